@@ -15,8 +15,8 @@ use coordinator::codis3::Slot;
 
 use tokio::task::JoinSet;
 
-use crate::DashboardError;
 use crate::control::{Control, slots_of};
+use crate::error::DashboardError;
 use crate::product::{Change, Product, Refusal};
 use crate::servers::ServerInfo;
 
@@ -102,7 +102,8 @@ pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<(), Dashb
     }
     if !control.read(has_slots) && with_keys.len() > 1 {
         let text = format!(
-            "{} have keys: add one of them alone, or assign the slots yourself",
+            "{} have keys: add one of them alone, or assign the slots yourself with \
+             `keyway admin group create` and `keyway admin assign`",
             with_keys.join(" and ")
         );
         return Err(Refusal::new(text).into());

@@ -45,6 +45,18 @@ pub(crate) enum ProductCommand {
         /// The number of the group
         group: u16,
     },
+    /// Assign offline slots to a group that has their keys already; no key moves
+    Assign {
+        /// The group
+        #[arg(long, value_name = "GROUP")]
+        to: u16,
+        /// Slots, such as `0-99,200`
+        #[arg(long, value_name = "SLOTS", value_parser = slots)]
+        slots: SlotSet,
+        /// Also slots of other groups. Clients do not find the keys there any more
+        #[arg(long)]
+        force: bool,
+    },
     /// Migrate slots to another group
     Migrate {
         /// The group that receives them
@@ -98,6 +110,17 @@ pub(crate) enum GroupCommand {
         /// The servers
         #[arg(value_name = "HOST:PORT", required = true)]
         servers: Vec<BackendAddr>,
+    },
+    /// Create a group with this number and this primary, without slots
+    Create {
+        /// The number of the group
+        group: u16,
+        /// The primary
+        #[arg(value_name = "HOST:PORT")]
+        server: BackendAddr,
+        /// Its data center
+        #[arg(long, value_name = "NAME", default_value = "")]
+        datacenter: String,
     },
     /// Add a replica to a group. Its data is replaced by that of the primary
     AddReplica {

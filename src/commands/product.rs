@@ -3,10 +3,11 @@
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
+use admin_api::SlotSet;
 use admin_api::client::{ApiError, parse, successful};
 use admin_api::http::{HttpClient, Method, send};
 use admin_api::product::{EventReport, ProductReport};
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use dashboard::Order;
 use dashboard::product::Share;
 use routing::{BackendAddr, SlotId};
@@ -178,6 +179,12 @@ async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order
         }
         ProductCommand::Maintenance { server } => Order::Maintain { addr: server.to_string() },
         ProductCommand::Drill { group } => Order::Drill { group: *group },
+        ProductCommand::Assign { to, slots, force } => {
+            if !force {
+                check_offline(dashboard, slots).await?;
+            }
+            Order::Assign { slots: slots.iter().map(|slot| (slot.number(), *to)).collect() }
+        }
         ProductCommand::Migrate { to, slots: Some(slots), .. } => {
             Order::Migrate { slots: slots.iter().map(|slot| (slot.number(), *to)).collect() }
         }
@@ -225,6 +232,14 @@ async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order
     })
 }
 
+async fn check_offline(dashboard: &Client<'_>, slots: &SlotSet) -> Result<()> {
+    let offline = dashboard.product().await?.offline;
+    if let Some(slot) = slots.iter().find(|slot| !offline.contains(*slot)) {
+        bail!("slot {slot} is not offline: `migrate` moves its keys, --force leaves them behind");
+    }
+    Ok(())
+}
+
 async fn token_of(dashboard: &Client<'_>, proxy: &BackendAddr) -> Result<String> {
     let report = dashboard.product().await?;
     let known = report.proxies.into_iter().find(|one| one.admin_addr == proxy.as_str());
@@ -236,6 +251,18 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
     Ok(match command {
         GroupCommand::Add { servers } => {
             Order::AddServers { addrs: servers.iter().map(ToString::to_string).collect() }
+        }
+        GroupCommand::Create { group, server, datacenter } => {
+            // An empty group remains if its server was refused.
+            let groups = dashboard.product().await?.groups;
+            if !groups.iter().any(|one| one.id == *group && one.servers.is_empty()) {
+                dashboard.order(&Order::CreateGroup { group: *group }).await?;
+            }
+            Order::AddServer {
+                group: *group,
+                addr: server.to_string(),
+                datacenter: datacenter.clone(),
+            }
         }
         GroupCommand::AddReplica { group, server, datacenter } => Order::AddReplica {
             group: *group,

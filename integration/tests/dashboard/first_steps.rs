@@ -1,5 +1,6 @@
 //! From an empty product to proxies that serve: without a configuration file.
 
+use integration::product::key_in;
 use integration::proxy::command;
 use integration::{RedisServer, wait_until};
 use serde_json::json;
@@ -83,4 +84,32 @@ fn the_command_line_shows_and_changes_the_product() {
     assert!(text.contains("rebalance the slots") && text.contains("done"), "{text}");
     let refused = scene.dashboard.order(&json!({"order": "remove_group", "group": 1}));
     assert!(refused.is_err_and(|cause| cause.contains("group 1 has servers")));
+}
+
+#[test]
+fn slots_are_assigned_to_servers_that_have_their_keys() {
+    let scene = Scene::start(2, 0, 1);
+    let run = |line: &str| {
+        let line = format!("admin --dashboard {} {line}", scene.dashboard.addr());
+        command(scene.dir.path())
+            .args(line.split(' '))
+            .output()
+            .expect("run keyway")
+            .status
+            .success()
+    };
+    assert!(!run("group create 5 127.0.0.1:1"));
+    for (server, (group, slots)) in scene.servers.iter().zip([(5, "0-99"), (6, "100-1023")]) {
+        assert_eq!(
+            server.client().text(&["SET", &key_in(7, "key"), &group.to_string()]),
+            "+OK\r\n"
+        );
+        assert!(run(&format!("group create {group} {}", server.addr())));
+        assert!(run(&format!("assign --slots {slots} --to {group}")));
+    }
+    let read = || scene.proxies[0].client().text(&["GET", &key_in(7, "key")]);
+    assert!(!run("assign --slots 7 --to 6"));
+    assert_eq!(read(), "$1\r\n5\r\n");
+    assert!(run("assign --slots 7 --to 6 --force"));
+    assert_eq!(read(), "$1\r\n6\r\n");
 }
