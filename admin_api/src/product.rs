@@ -204,6 +204,9 @@ pub struct FailoverReport {
     pub old: String,
     /// The new primary.
     pub new: String,
+    /// The replication offset of the new primary. No write before it is lost.
+    #[serde(default)]
+    pub offset: u64,
     /// The bytes of its replication stream that the old primary had sent to no replica, as far as they are known.
     pub lost_bytes: u64,
     /// The time in which these writes were made, in milliseconds.

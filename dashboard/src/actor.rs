@@ -5,7 +5,7 @@
 //! | `Execute`       | HTTP server | the leader executes an order; others refuse it           |
 //! | `QueryOverview` | HTTP server | returns the product and its state, or the leader's address |
 //! | `QueryLoad`     | HTTP server | asks all proxies for the requests of each slot           |
-//! | `Reload`        | HTTP server | the leader begins anew, and reads the product again       |
+//! | `Reload`        | HTTP server | the leader begins a new term, and reads the product again |
 //! | `Resign`        | wiring      | the process stops: its session ends, so another dashboard can lead at once |
 //!
 //! ```text
@@ -33,9 +33,9 @@ use slog::{Logger, info, warn};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::DashboardError;
 use crate::control::Control;
 use crate::election::{Elected, elect, register};
+use crate::error::DashboardError;
 use crate::events::Events;
 use crate::failover::Failover;
 use crate::leases::{LeaseSource, Leases};
@@ -119,7 +119,7 @@ impl Leader {
             sentinel_problem: sentinels::problem(&self.control),
             silent_primaries: self.failover.silent_primaries(&self.control),
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
-            failovers: self.failover.records(),
+            failovers: self.control.losses.records(),
         }
     }
 }
@@ -425,7 +425,7 @@ impl State {
         let product = store.load().await?;
         let events = Events::load(&store.load_document(Document::Events).await?);
         let migrations = Migrations::restore(&store.load_document(Document::Migrations).await?);
-        let failover = Failover::restore(&store.load_document(Document::Failovers).await?);
+        let failovers = store.load_document(Document::Failovers).await?;
         let settings = Rc::clone(&self.settings);
         let maintained = store.load_document(Document::Maintenance).await?;
         let leased = store.load_document(Document::Leases).await?;
@@ -435,11 +435,12 @@ impl State {
         let log = self.log.clone();
         let control = Control::new(settings, proxies, store, leases, product, events, log);
         control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
+        control.losses.restore(&failovers);
         let control = Rc::new(control);
         let leader = Rc::new(Leader {
             migrations: Rc::new(migrations),
             observer: Rc::default(),
-            failover: Rc::new(failover),
+            failover: Rc::default(),
             control: Rc::clone(&control),
         });
         leader.failover.inherit(standby.end());

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use mover::TransferContext;
 use routing::BackendAddr;
 
-use crate::DashboardError;
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::product::{KEY_SPACE, sources_of};
 
 /// What every transfer between two groups needs.

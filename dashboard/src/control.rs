@@ -18,6 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
 use mover::Replicas;
 use slog::{Logger, error, warn};
@@ -25,13 +26,13 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::DashboardError;
+use crate::error::DashboardError;
 use crate::events::{Event, Events, RequestCounts};
 use crate::leases::Leases;
+use crate::losses::Losses;
 use crate::maintenance::MaintainedServers;
 use crate::product::{Change, KEY_SPACE, Product, Refusal};
 use crate::proxies::{Patience, Proxies, SlotRequests};
-use crate::replication::LostPrimary;
 use crate::sentinels::Configuration;
 use crate::servers::Servers;
 use crate::settings::Settings;
@@ -70,8 +71,8 @@ pub(crate) struct Control {
     tasks: RefCell<JoinSet<()>>,
     /// Groups whose promotion a request executes.
     pub(crate) promoting: RefCell<BTreeSet<u16>>,
-    /// Old primaries that have not returned yet, by address.
-    pub(crate) lost_primaries: RefCell<BTreeMap<String, LostPrimary>>,
+    /// The offsets of the primaries, and what failovers have lost.
+    pub(crate) losses: Losses,
     /// The replicas that confirm keys, by group.
     pub(crate) replicas: RefCell<BTreeMap<u16, Rc<Replicas>>>,
     /// Servers in maintenance.
@@ -111,7 +112,7 @@ impl Control {
             outdated: RefCell::default(),
             tasks: RefCell::default(),
             promoting: RefCell::default(),
-            lost_primaries: RefCell::default(),
+            losses: Losses::default(),
             replicas: RefCell::default(),
             maintained: RefCell::default(),
             sentinels: Configuration::default(),
@@ -381,12 +382,28 @@ impl Control {
         }
     }
 
+    /// Stores a document that the next leader relies on. After a failure, this one resigns.
+    pub(crate) async fn store_document(
+        &self,
+        name: Document,
+        data: Vec<u8>,
+    ) -> Result<(), DashboardError> {
+        let _turn = self.turn.lock().await;
+        self.write_or_resign(self.store.save_document(name, data)).await
+    }
+
     async fn store(&self, changes: &[Change]) -> Result<(), DashboardError> {
+        self.write_or_resign(self.store.write(changes)).await
+    }
+
+    async fn write_or_resign(
+        &self,
+        write: impl Future<Output = Result<(), CoordinatorError>>,
+    ) -> Result<(), DashboardError> {
         if self.has_resigned.get() {
             return Err(DashboardError::NoLeader);
         }
-        let stored = self.store.write(changes).await;
-        stored.map_err(|error| {
+        write.await.map_err(|error| {
             if !self.has_resigned.get() {
                 error!(self.log, "this dashboard resigns as the leader and reads the product again";
                     "error" => %error);

@@ -6,14 +6,14 @@
 //! dead one      ── choose a replica ──► advice, or a promotion (`replication.rs`)
 //! ```
 //!
-//! `product/silence.rs` and `product/candidates.rs` have the rules.
+//! `product/silence.rs` and `product/candidates.rs` have the rules. `losses.rs` reports the lost writes.
 //!
 //! Invariants:
 //! F-4 a failover begins only while the session of this leader is connected, and its first step is a write that checks
 //!     the epoch. So a leader without contact changes nothing.
 //! F-5 a group has one promotion at a time, and at most one automatic failover per `failover_pause`.
 //!
-//! Bounds: one question at a time for each observer; [`RECORDS_MAX`] finished failovers.
+//! Bounds: one question at a time for each observer.
 
 mod drill;
 
@@ -24,7 +24,6 @@ use std::time::Duration;
 
 use config::FailoverMode;
 use coordinator::codis3::{Dashboard, Group, PromotingState, Proxy};
-use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
@@ -34,14 +33,11 @@ use crate::observer::Observer;
 use crate::observers::{
     ALARMED_PAUSE, Answers, CALM_PAUSE, Observers, SUSPICION_TIMEOUT, ask_observers,
 };
-use crate::product::{
-    Candidate, Cause, Loss, Lost, Offsets, Product, Silence, begin_promotion, choose_replica,
-};
-use crate::replication::{self, LostPrimary, Promoted};
+use crate::product::{Candidate, Cause, Lost, Product, Silence, begin_promotion, choose_replica};
+use crate::replication::{self, Promoted};
 use crate::sentinels;
 use crate::servers::ServerInfo;
 use crate::standby::Silences;
-use crate::store::Document;
 
 /// How often the list of dashboards is read.
 const DASHBOARDS_PERIOD: Duration = Duration::from_secs(3);
@@ -52,24 +48,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The state of a server is only used if it is not older.
 const STATE_AGE_MAX: Duration = Duration::from_secs(4);
 
-const RECORDS_MAX: usize = 100;
-
-/// A finished failover.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailoverRecord {
-    /// When it ended, in seconds since 1970.
-    pub time: u64,
-    /// The group.
-    pub group: u16,
-    /// The dead primary.
-    pub old: String,
-    /// The new primary.
-    pub new: String,
-    /// The known writes that the new primary has not received: their bytes in the replication stream.
-    pub lost_bytes: u64,
-    /// The time for which it was behind, in milliseconds.
-    pub lost_ms: u64,
-}
+/// One dashboard cannot know whether a primary still answers the proxies of Codis.
+const NO_SECOND_OBSERVER: &str = "no other dashboard, and no proxy of Keyway, can confirm it";
 
 /// A primary that some observers do not reach.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,42 +82,19 @@ struct Suspect {
     next_attempt: Option<Instant>,
 }
 
-/// The last observations of a primary.
-#[derive(Default)]
-struct Primary {
-    run_id: String,
-    /// The time of the last one.
-    seen: Option<Instant>,
-    offsets: Offsets,
-}
-
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Failover {
     suspects: RefCell<BTreeMap<u16, Suspect>>,
     dashboards: RefCell<Vec<Dashboard>>,
-    /// What is known of the primaries, by address.
-    primaries: RefCell<BTreeMap<String, Primary>>,
-    records: RefCell<Vec<FailoverRecord>>,
     /// What this dashboard has seen before it became the leader.
     earlier: RefCell<Silences>,
 }
 
 impl Failover {
-    /// With the failovers of earlier leaders. Damaged ones are ignored.
-    pub(crate) fn restore(stored: &[u8]) -> Self {
-        let records = RefCell::new(serde_json::from_slice(stored).unwrap_or_default());
-        Self { records, ..Self::default() }
-    }
-
     /// Continues with what this dashboard has seen before.
     pub(crate) fn inherit(&self, silences: Silences) {
         self.earlier.replace(silences);
-    }
-
-    /// The last failovers, the oldest one first.
-    pub(crate) fn records(&self) -> Vec<FailoverRecord> {
-        self.records.borrow().clone()
     }
 
     /// The primaries without an answer.
@@ -167,7 +124,6 @@ impl Failover {
         loop {
             let primaries = control.read(watched);
             self.forget(&primaries);
-            self.note_offsets(&primaries, &observer);
             let (new, ()) = tokio::join!(self.search(&control, &primaries), self.ask(&control));
             let is_calm = self.suspects.borrow().is_empty() && new.is_empty();
             self.suspect(new);
@@ -192,30 +148,6 @@ impl Failover {
     /// Removes suspects that are no primaries any more.
     fn forget(&self, primaries: &BTreeMap<u16, String>) {
         self.suspects.borrow_mut().retain(|group, one| primaries.get(group) == Some(&one.addr));
-        let known: BTreeSet<&String> = primaries.values().collect();
-        self.primaries.borrow_mut().retain(|addr, _| known.contains(addr));
-    }
-
-    fn note_offsets(&self, primaries: &BTreeMap<u16, String>, observer: &Observer) {
-        let mut known = self.primaries.borrow_mut();
-        observer.read(|last| {
-            for addr in primaries.values() {
-                let Some(observed) = last.servers.get(addr) else { continue };
-                let Ok(info) = &observed.answer else { continue };
-                let offset = info.get("master_repl_offset").and_then(|text| text.parse().ok());
-                let primary = known.entry(addr.clone()).or_default();
-                if let Some(offset) = offset.filter(|_| primary.seen != Some(observed.seen)) {
-                    primary.seen = Some(observed.seen);
-                    primary.run_id = info.get("run_id").cloned().unwrap_or_default();
-                    primary.offsets.note(observed.seen, offset);
-                }
-            }
-        });
-    }
-
-    /// The last known offset of a primary.
-    fn offset_of(&self, addr: &str) -> Option<u64> {
-        self.primaries.borrow().get(addr)?.offsets.last()
     }
 
     /// Primaries that do not answer this dashboard, and were no suspects before.
@@ -286,18 +218,19 @@ impl Failover {
     async fn decide(self: &Rc<Self>, control: &Rc<Control>, observer: &Observer) {
         let after = control.settings.failover.after;
         let dead: Vec<(u16, Lost)> = {
-            let (suspects, primaries) = (self.suspects.borrow(), self.primaries.borrow());
-            let is_known =
-                |addr: &String| primaries.get(addr).is_some_and(|one| one.seen.is_some());
+            let suspects = self.suspects.borrow();
             let dead = suspects.iter().filter(|(_, one)| one.silence.is_dead(after));
             let lost = |one: &Suspect| Lost {
                 silent_for: one.silence.time(),
-                is_known: is_known(&one.addr),
+                is_known: control.losses.is_known(&one.addr),
             };
             dead.map(|(group, one)| (*group, lost(one))).collect()
         };
         for (group, lost) in dead {
-            let info = recent_info(observer);
+            if !has_asked_replicas(control, observer, group) {
+                continue;
+            }
+            let info = recent_info(control, observer);
             let chosen = control.read(|product| {
                 let group = product.group(group).cloned().unwrap_or_default();
                 choose_replica(&group, &info, lost)
@@ -337,6 +270,11 @@ impl Failover {
         if settings.mode != FailoverMode::On {
             return Some(format!("`failover` is `{}`", settings.mode));
         }
+        if self.suspects.borrow().get(&group).is_some_and(|one| one.silence.observers() < 2)
+            && control.read(|product| !product.proxies().is_empty())
+        {
+            return Some(NO_SECOND_OBSERVER.to_owned());
+        }
         if !control.store.is_connected() {
             return Some("this dashboard has no contact with the coordinator".to_owned());
         }
@@ -350,8 +288,8 @@ impl Failover {
         if self.suspects.borrow().get(&group).is_some_and(is_waiting) {
             return Some("the last attempt has failed, or has not ended".to_owned());
         }
-        let records = self.records.borrow();
-        let last = records.iter().rev().find(|record| record.group == group).map(|one| one.time);
+        let mut records = control.losses.records().into_iter();
+        let last = records.rfind(|one| one.group == group && !one.is_manual).map(|one| one.time);
         let pause = last.map(|last| (last + settings.pause.as_secs()).saturating_sub(now()));
         if let Some(seconds @ 1..) = pause {
             return Some(format!("the last failover of the group is too recent: {seconds} s left"));
@@ -411,12 +349,6 @@ impl Failover {
         let Some(old) = control.read(|product| product.primary(group).map(str::to_owned)) else {
             return;
         };
-        let (known, run_id) = {
-            let primaries = self.primaries.borrow();
-            let primary = primaries.get(&old);
-            let loss = primary.and_then(|primary| primary.offsets.loss(candidate.offset));
-            (loss, primary.map(|primary| primary.run_id.clone()).unwrap_or_default())
-        };
         let done = replication::take_over(control, group, &candidate.addr).await;
         let is_replaced =
             || control.read(|product| product.primary(group) == Some(candidate.addr.as_str()));
@@ -427,52 +359,43 @@ impl Failover {
                 (format!("{old} is dead"), Some(error.to_string()))
             }
             Ok(Promoted::Complete) => (format!("without loss: {old} has answered again"), None),
-            Ok(Promoted::WithoutPrimary) | Err(_) => {
-                let Loss { bytes, ms } = known.unwrap_or_default();
-                let lost = LostPrimary { run_id, offset: candidate.offset };
-                control.lost_primaries.borrow_mut().insert(old.clone(), lost);
-                let record = FailoverRecord {
-                    time: now(),
-                    group,
-                    old: old.clone(),
-                    new: candidate.addr.clone(),
-                    lost_bytes: bytes,
-                    lost_ms: ms,
-                };
-                self.add_record(control, record).await;
-                (format!("{old} was dead, {bytes} known bytes of its writes are lost"), None)
-            }
+            // `losses.rs` reports it.
+            Ok(Promoted::WithoutPrimary) | Err(_) => return,
         };
         let event = format!("failover of group {group} to {}: {action}", candidate.addr);
         warn!(control.log, "failover"; "group" => group, "old" => old, "new" => candidate.addr,
             "result" => error.as_ref().unwrap_or(&action));
         control.note(OWN_NAME, event, error).await;
     }
-
-    async fn add_record(&self, control: &Control, record: FailoverRecord) {
-        let encoded = {
-            let mut records = self.records.borrow_mut();
-            records.push(record);
-            let surplus = records.len().saturating_sub(RECORDS_MAX);
-            records.drain(..surplus);
-            serde_json::to_vec(&*records).unwrap_or_default()
-        };
-        control.save_document(Document::Failovers, encoded).await;
-    }
 }
 
-/// The state of the servers that have answered in the last seconds.
-fn recent_info(observer: &Observer) -> BTreeMap<String, ServerInfo> {
-    observer.read(|last| {
+/// Whether all replicas of a group have answered or timed out. Before, a new leader would choose the fastest one.
+fn has_asked_replicas(control: &Control, observer: &Observer, group: u16) -> bool {
+    let group = control.read(|product| product.group(group).cloned().unwrap_or_default());
+    observer
+        .read(|last| group.servers.iter().skip(1).all(|one| last.servers.contains_key(&one.addr)))
+}
+
+/// The state of the servers that have answered in the last seconds. Those in maintenance get the worst priority.
+fn recent_info(control: &Control, observer: &Observer) -> BTreeMap<String, ServerInfo> {
+    let mut all: BTreeMap<String, ServerInfo> = observer.read(|last| {
         let recent = last.servers.iter().filter(|(_, one)| one.seen.elapsed() <= STATE_AGE_MAX);
         let answers = recent.filter_map(|(addr, one)| Some((addr, one.answer.as_ref().ok()?)));
         answers.map(|(addr, info)| (addr.clone(), info.clone())).collect()
-    })
+    });
+    for addr in control.maintained.borrow().keys() {
+        let priority = all.get_mut(addr).and_then(|info| info.get_mut("slave_priority"));
+        if let Some(priority) = priority.filter(|priority| *priority != "0") {
+            *priority = u64::MAX.to_string();
+        }
+    }
+    all
 }
 
-/// The primaries of groups with slots, without those that are being replaced (INVARIANT F-5).
+/// The primaries of groups that have or receive slots, without those that are being replaced (INVARIANT F-5).
 fn watched(product: &Product) -> BTreeMap<u16, String> {
-    let used: BTreeSet<u16> = product.slots().iter().map(|slot| slot.group_id).collect();
+    let used: BTreeSet<u16> =
+        product.slots().iter().flat_map(|slot| [slot.group_id, slot.action.target_id]).collect();
     let is_watched = |group: &&Group| {
         group.promoting.state == PromotingState::Nothing && used.contains(&group.id)
     };

@@ -13,38 +13,39 @@
 //! Old dashboards have no leader among these processes. So they act in the order of their addresses, [`TURN`] after
 //! each other, and every one reads the groups before it acts.
 //!
-//! Bounds: one question at a time for each observer, with a timeout.
+//! Each activity has its own loop, so that a slow dashboard does not interrupt the checks of the primaries.
+//!
+//! Bounds: one question at a time for each observer, with a timeout; one promotion at a time.
 
 mod api;
+mod fences;
+mod followers;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
 use config::Secret;
-use coordinator::codis3::{Group, Proxy};
+use coordinator::codis3::{Group, PromotingState, Proxy};
 use net::Credentials;
-use slog::{Logger, info, warn};
+use slog::{Logger, error, info, warn};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 pub use api::OldDashboard;
 
-use self::api::{Api, Reported};
-use crate::observers::{Observers, ask_observers};
+use self::api::{Api, ChangeError, Reported};
+use self::followers::Followers;
+use crate::losses::{Losses, describe};
+use crate::observers::{ALARMED_PAUSE, CALM_PAUSE, Observers, SUSPICION_TIMEOUT, ask_observers};
 use crate::product::{Lost, Silence, choose_replica};
 use crate::proxies::Proxies;
-use crate::servers::Servers;
+use crate::servers::{ServerInfo, Servers};
 
-/// How often the dashboard is asked.
-const READ_PERIOD: Duration = Duration::from_secs(3);
-
-/// The pause between two rounds, while all primaries answer and while one does not.
-const CALM_PAUSE: Duration = Duration::from_millis(500);
-const ALARMED_PAUSE: Duration = Duration::from_millis(100);
-
-/// A primary without an answer for so long is a suspect.
-const SUSPICION_TIMEOUT: Duration = Duration::from_millis(300);
+/// How often the dashboard and the servers are asked for their state.
+const READ_PERIOD: Duration = Duration::from_secs(2);
 
 /// How long a process waits for each one before it in the order.
 const TURN: Duration = Duration::from_secs(5);
@@ -59,6 +60,8 @@ pub struct HaSettings {
     pub dashboard: OldDashboard,
     /// The product.
     pub product_name: String,
+    /// The ZooKeeper that has the fences of the product.
+    pub zookeeper: Option<String>,
     /// The credentials of the servers.
     pub credentials: Credentials,
     /// The password of the other processes and of the proxies.
@@ -69,13 +72,16 @@ pub struct HaSettings {
     pub others: Vec<String>,
     /// The time without an answer after which a primary is dead.
     pub after: Duration,
+    /// The minimum time between two failovers of a group.
+    pub pause: Duration,
+    /// Dead primaries are only reported, and nothing is changed.
+    pub is_passive: bool,
 }
 
 /// A primary without an answer.
 struct Suspect {
     addr: String,
     silence: Silence,
-    next_attempt: Option<Instant>,
 }
 
 struct Ha {
@@ -84,126 +90,165 @@ struct Ha {
     servers: Rc<Servers>,
     proxies: Rc<Proxies>,
     log: Logger,
-    reported: Reported,
-    read_at: Option<Instant>,
-    /// Proxies of Keyway, which can be asked, by address.
-    observers: BTreeMap<String, Proxy>,
-    suspects: BTreeMap<u16, Suspect>,
-    /// Servers that have to follow a new primary, with their groups.
-    followers: BTreeSet<(u16, String)>,
-    last_error: Option<String>,
+    losses: Losses,
+    /// The last reported primaries, by group.
+    primaries: RefCell<BTreeMap<u16, String>>,
+    /// When the silent primary of a group was last replaced, by any process.
+    replaced: RefCell<BTreeMap<u16, Instant>>,
+    /// Proxies with the admin API of Codis 3, by address.
+    observers: RefCell<BTreeMap<String, Proxy>>,
+    suspects: RefCell<BTreeMap<u16, Suspect>>,
+    /// Promotions that have failed, perhaps after they were stored: the replicas, by group.
+    unconfirmed: RefCell<BTreeMap<u16, String>>,
+    last_error: RefCell<Option<String>>,
+}
+
+/// Asks a dashboard for the name of its product until it answers.
+pub async fn read_product_name(dashboard: &OldDashboard, log: &Logger) -> String {
+    let api = Api::new(dashboard, "");
+    loop {
+        match api.read_product_name().await {
+            Ok(name) => return name,
+            Err(error) => warn!(log, "cannot read the name of the product"; "error" => error),
+        }
+        sleep(RETRY_DELAY).await;
+    }
 }
 
 /// Watches the primaries and replaces dead ones.
 pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> Infallible {
-    let proxies = Proxies::new(&settings.product_name, settings.password.clone());
-    let api = Api {
-        dashboard: settings.dashboard.clone(),
-        product_name: settings.product_name.clone(),
-        http: proxies.http().clone(),
-    };
-    let mut ha = Ha {
+    let ha = Ha {
+        api: Api::new(&settings.dashboard, &settings.product_name),
         servers: Rc::new(Servers::new(settings.credentials.clone(), false)),
+        proxies: Rc::new(Proxies::new(&settings.product_name, settings.password.clone())),
         settings,
-        api,
-        proxies: Rc::new(proxies),
         log,
-        reported: Reported::default(),
-        read_at: None,
-        observers: BTreeMap::new(),
-        suspects: BTreeMap::new(),
-        followers: BTreeSet::new(),
-        last_error: None,
+        losses: Losses::default(),
+        primaries: RefCell::default(),
+        replaced: RefCell::default(),
+        observers: RefCell::default(),
+        suspects: RefCell::default(),
+        unconfirmed: RefCell::default(),
+        last_error: RefCell::default(),
     };
-    loop {
-        ha.read_if_due().await;
-        ha.watch().await;
-        ha.replace_dead().await;
-        sleep(if ha.suspects.is_empty() { CALM_PAUSE } else { ALARMED_PAUSE }).await;
+    tokio::select! {
+        never = ha.follow_product() => never,
+        never = ha.watch() => never,
+        never = ha.replace_dead() => never,
+        never = fences::watch(&ha.api, ha.settings.zookeeper.as_deref(), &ha.log) => never,
     }
 }
 
 impl Ha {
-    async fn read_if_due(&mut self) {
-        if self.read_at.is_none_or(|at| at.elapsed() >= READ_PERIOD) && self.suspects.is_empty() {
-            self.read().await;
-            self.find_observers().await;
-            self.add_followers().await;
+    /// Reads groups, servers and proxies, and adds replicas.
+    async fn follow_product(&self) -> Infallible {
+        let mut followers = Followers::default();
+        loop {
+            if let Some(reported) = self.read().await {
+                let servers = reported.servers();
+                self.losses.retain(&servers);
+                let (info, ()) = tokio::join!(
+                    self.read_servers(servers),
+                    self.find_observers(&reported.proxies)
+                );
+                for (group, addr) in followers.find(&reported, &info) {
+                    if !self.settings.is_passive && self.add_replica(&reported, group, &addr).await
+                    {
+                        followers.note_added(&addr);
+                    }
+                }
+            }
+            sleep(READ_PERIOD).await;
         }
     }
 
-    /// Reads the groups. False if the dashboard does not answer.
-    async fn read(&mut self) -> bool {
-        self.read_at = Some(Instant::now());
-        let error = match self.api.read().await {
-            Ok(reported) => {
-                self.reported = reported;
-                None
-            }
-            Err(error) => Some(error),
-        };
-        if error != self.last_error {
-            match &error {
+    /// Reads the groups. `None`: the dashboard does not answer.
+    async fn read(&self) -> Option<Reported> {
+        let reported = self.api.read().await;
+        let error = reported.as_ref().err().cloned();
+        if self.last_error.replace(error.clone()) != error {
+            match error {
                 Some(error) => warn!(self.log, "the dashboard does not answer"; "error" => error),
                 None => info!(self.log, "the dashboard answers"),
             }
         }
-        self.last_error = error;
-        self.last_error.is_none()
+        let reported = reported.ok()?;
+        let primaries = reported.primaries();
+        self.suspects.borrow_mut().retain(|group, suspect| {
+            let is_primary = primaries.get(group) == Some(&suspect.addr);
+            if !is_primary {
+                self.replaced.borrow_mut().insert(*group, Instant::now());
+            }
+            is_primary
+        });
+        self.primaries.replace(primaries);
+        Some(reported)
     }
 
-    /// Proxies of Keyway. Others cannot be asked.
-    async fn find_observers(&mut self) {
-        let known = &self.reported.proxies;
-        self.observers.retain(|addr, _| known.contains(addr));
-        for addr in known {
-            if !self.observers.contains_key(addr)
-                && let Ok(proxy) = self.proxies.find(addr).await
-            {
-                self.observers.insert(addr.clone(), proxy);
+    /// The state of the servers that answer.
+    async fn read_servers(&self, addrs: Vec<String>) -> BTreeMap<String, ServerInfo> {
+        let (seen, mut questions) = (Instant::now(), JoinSet::new());
+        for addr in addrs {
+            let servers = Rc::clone(&self.servers);
+            questions
+                .spawn_local(async move { servers.info(&addr).await.map(|info| (addr, info)) });
+        }
+        let answers = questions.join_all().await.into_iter().flatten();
+        answers.inspect(|(addr, info)| self.losses.observe(addr, seen, info)).collect()
+    }
+
+    /// A proxy that does not answer stays an observer. One that has restarted may have a new token.
+    async fn find_observers(&self, addrs: &[String]) {
+        let mut questions = JoinSet::new();
+        for addr in addrs.iter().cloned() {
+            let client = Rc::clone(&self.proxies);
+            questions.spawn_local(async move { client.find(&addr).await.map(|one| (addr, one)) });
+        }
+        let found = questions.join_all().await;
+        let mut observers = self.observers.borrow_mut();
+        observers.retain(|addr, _| addrs.contains(addr));
+        observers.extend(found.into_iter().flatten());
+    }
+
+    /// Returns whether the server was added.
+    async fn add_replica(&self, before: &Reported, group: u16, addr: &str) -> bool {
+        // The server may have been promoted in the meantime.
+        if self.read().await.is_none_or(|now| now.primaries() != before.primaries()) {
+            return false;
+        }
+        let added = self.api.add_replica(group, addr).await;
+        match &added {
+            Ok(()) => {
+                info!(self.log, "a server follows its primary"; "group" => group, "server" => addr);
+            }
+            Err(error) => {
+                warn!(self.log, "a server does not follow its primary yet"; "group" => group,
+                    "server" => addr, "error" => %error);
             }
         }
+        added.is_ok()
     }
 
-    /// The other servers of a group follow its new primary, the old one when it answers again.
-    async fn add_followers(&mut self) {
-        for (group, addr) in self.followers.clone() {
-            if self.servers.info(&addr).await.is_err() {
-                continue;
+    async fn watch(&self) -> Infallible {
+        loop {
+            let mut others = self.primaries.borrow().clone();
+            others.retain(|group, _| !self.suspects.borrow().contains_key(group));
+            let addrs: Vec<String> = others.values().cloned().collect();
+            let (silent, ()) =
+                tokio::join!(self.servers.silent(&addrs, SUSPICION_TIMEOUT), self.ask());
+            for (group, addr) in others.into_iter().filter(|(_, addr)| silent.contains_key(addr)) {
+                let suspect = Suspect { addr, silence: Silence::default() };
+                self.suspects.borrow_mut().insert(group, suspect);
             }
-            match self.api.add_replica(group, &addr).await {
-                Ok(()) => {
-                    info!(self.log, "a server follows the new primary"; "group" => group, "server" => &addr);
-                    self.followers.remove(&(group, addr));
-                }
-                Err(error) => {
-                    warn!(self.log, "a server does not follow the new primary yet"; "group" => group,
-                        "server" => addr, "error" => error);
-                }
-            }
-        }
-    }
-
-    async fn watch(&mut self) {
-        let groups = self.reported.groups.iter();
-        let primaries: BTreeMap<u16, String> = groups
-            .filter_map(|group| Some((group.id, group.servers.first()?.addr.clone())))
-            .collect();
-        self.suspects.retain(|group, suspect| primaries.get(group) == Some(&suspect.addr));
-        self.ask().await;
-        let is_new = |group: &u16| !self.suspects.contains_key(group);
-        let others: Vec<_> = primaries.into_iter().filter(|(group, _)| is_new(group)).collect();
-        let addrs: Vec<String> = others.iter().map(|(_, addr)| addr.clone()).collect();
-        let silent = self.servers.silent(&addrs, SUSPICION_TIMEOUT).await;
-        for (group, addr) in others.into_iter().filter(|(_, addr)| silent.contains_key(addr)) {
-            let suspect = Suspect { addr, silence: Silence::default(), next_attempt: None };
-            self.suspects.insert(group, suspect);
+            let is_calm = self.suspects.borrow().is_empty();
+            sleep(if is_calm { CALM_PAUSE } else { ALARMED_PAUSE }).await;
         }
     }
 
     /// Asks all observers about the suspects.
-    async fn ask(&mut self) {
-        let addrs: Vec<String> = self.suspects.values().map(|one| one.addr.clone()).collect();
+    async fn ask(&self) {
+        let addrs: Vec<String> =
+            self.suspects.borrow().values().map(|one| one.addr.clone()).collect();
         if addrs.is_empty() {
             return;
         }
@@ -211,71 +256,114 @@ impl Ha {
         let observers = Observers {
             own: self.settings.own.clone(),
             dashboards: self.settings.others.clone(),
-            proxies: self.observers.values().cloned().collect(),
+            proxies: self.observers.borrow().values().cloned().collect(),
         };
         let answers = ask_observers(&self.servers, &self.proxies, observers, &addrs).await;
-        for suspect in self.suspects.values_mut() {
+        self.suspects.borrow_mut().retain(|_, suspect| {
             let silent = answers.silent.get(&suspect.addr).into_iter().flatten();
             suspect.silence.note(sent, silent.map(String::as_str), answers.known);
+            !suspect.silence.is_over()
+        });
+    }
+
+    /// For how long the primary of a group has been silent, if it is dead and the processes before this one had their turn.
+    fn dead_for(&self, group: u16) -> Option<Duration> {
+        let before = self.settings.others.iter().filter(|other| **other < self.settings.own);
+        let after = self.settings.after + TURN * u32::try_from(before.count()).unwrap_or(u32::MAX);
+        let suspects = self.suspects.borrow();
+        let silence = &suspects.get(&group)?.silence;
+        silence.is_dead(after).then(|| silence.time())
+    }
+
+    async fn replace_dead(&self) -> Infallible {
+        let mut attempts: BTreeMap<u16, Instant> = BTreeMap::new();
+        loop {
+            attempts.retain(|_, last| last.elapsed() < RETRY_DELAY);
+            let mut due: Vec<u16> = self.suspects.borrow().keys().copied().collect();
+            due.retain(|group| self.dead_for(*group).is_some());
+            due.extend(self.unconfirmed.borrow().keys());
+            due.retain(|group| !attempts.contains_key(group));
+            for group in due {
+                self.attempt(group).await;
+                attempts.insert(group, Instant::now());
+            }
+            sleep(ALARMED_PAUSE).await;
         }
-        self.suspects.retain(|_, suspect| !suspect.silence.is_over());
     }
 
-    /// The time for which this process lets the others act.
-    fn turn(&self) -> Duration {
-        let before =
-            self.settings.others.iter().filter(|other| **other < self.settings.own).count();
-        TURN * u32::try_from(before).unwrap_or(u32::MAX)
-    }
-
-    async fn replace_dead(&mut self) {
-        let after = self.settings.after + self.turn();
-        let is_due = |suspect: &Suspect| {
-            suspect.silence.is_dead(after)
-                && suspect.next_attempt.is_none_or(|next| next <= Instant::now())
+    /// Replaces the primary of a group if it is still dead, or repeats a promotion that is incomplete.
+    async fn attempt(&self, id: u16) {
+        let Some(reported) = self.read().await else { return };
+        let unconfirmed = self.unconfirmed.borrow_mut().remove(&id);
+        let Some(group) = reported.groups.iter().find(|one| one.id == id) else { return };
+        let primary = group.servers.first().map(|server| &server.addr);
+        let is_promoting = group.promoting.state != PromotingState::Nothing;
+        let is_stored = |replica: &String| {
+            matches!(self.settings.dashboard, OldDashboard::Codis2(_))
+                && primary.is_none_or(|primary| primary == replica)
+                && self.dead_for(id).is_none()
         };
-        let dead = self.suspects.iter().find(|(_, suspect)| is_due(suspect));
-        let Some((group, suspect)) = dead else { return };
-        let (group, old, time) = (*group, suspect.addr.clone(), suspect.silence.time());
-        // Another process or an operator may have replaced it.
-        if !self.read().await {
-            return;
+        if let Some(replica) = unconfirmed.filter(|replica| is_promoting || is_stored(replica)) {
+            self.promote(id, replica).await;
+        } else if let (Some(old), Some(silent_for)) = (primary, self.dead_for(id))
+            && let Err(error) = self.replace(&reported, group, old, silent_for).await
+        {
+            warn!(self.log, "a primary is dead, but was not replaced"; "group" => id,
+                "primary" => old, "error" => error);
         }
-        let known = self.reported.groups.iter().find(|one| one.id == group).cloned();
-        let known = known.filter(|one| one.servers.first().is_some_and(|first| first.addr == old));
-        let Some(known) = known else { return };
-        let done = self.replace(&known, time).await;
-        match &done {
-            Ok(new) => {
-                warn!(self.log, "a dead primary was replaced"; "group" => group, "old" => &old, "new" => new);
-                let others = known.servers.iter().filter(|server| server.addr != *new);
-                self.followers.extend(others.map(|server| (group, server.addr.clone())));
-                self.suspects.remove(&group);
-                self.read().await;
+    }
+
+    /// Promotes the best replica. An error is the reason why none may take over.
+    async fn replace(
+        &self,
+        reported: &Reported,
+        group: &Group,
+        old: &str,
+        silent_for: Duration,
+    ) -> Result<(), String> {
+        if reported.has_sentinels {
+            return Err("the Sentinels of the product replace its primaries".to_owned());
+        }
+        let last = self.replaced.borrow().get(&group.id).copied();
+        if last.is_some_and(|last| last.elapsed() < self.settings.pause) {
+            return Err("the last failover of the group is too recent".to_owned());
+        }
+        let replicas = group.servers.iter().skip(1).map(|server| server.addr.clone());
+        let info = self.read_servers(replicas.collect()).await;
+        let lost = Lost { silent_for, is_known: self.losses.is_known(old) };
+        let replica = choose_replica(group, &info, lost)?;
+        if self.settings.is_passive {
+            return Err(format!("--no-maintains is set: promote {}", replica.addr));
+        }
+        let loss = describe(replica.offset, self.losses.loss(old, replica.offset));
+        warn!(self.log, "replacing a dead primary"; "group" => group.id, "old" => old,
+            "new" => &replica.addr, "loss" => loss);
+        self.promote(group.id, replica.addr).await;
+        Ok(())
+    }
+
+    /// After an error, the dashboard may report the new primary although the proxies use the old one.
+    async fn promote(&self, group: u16, replica: String) {
+        let mut done = self.api.promote(group, &replica).await;
+        if let Err(ChangeError::Fenced(addrs)) = &done {
+            done = match fences::remove_all(&self.api, addrs, &self.log).await {
+                Ok(()) => self.api.promote(group, &replica).await,
+                Err(reason) => Err(ChangeError::Other(format!(
+                    "stale fences: {}; {reason}; see docs/coming-from-codis.md#stale-fences",
+                    addrs.join(" ")
+                ))),
+            };
+        }
+        match done {
+            Ok(()) => {
+                warn!(self.log, "a dead primary was replaced"; "group" => group, "new" => replica);
+                self.replaced.borrow_mut().insert(group, Instant::now());
             }
             Err(error) => {
-                warn!(self.log, "a primary is dead, but was not replaced"; "group" => group,
-                    "primary" => old, "error" => error);
-                if let Some(suspect) = self.suspects.get_mut(&group) {
-                    suspect.next_attempt = Some(Instant::now() + RETRY_DELAY);
-                }
+                error!(self.log, "a promotion is incomplete, trying again"; "group" => group,
+                    "new" => &replica, "error" => %error);
+                self.unconfirmed.borrow_mut().insert(group, replica);
             }
         }
-    }
-
-    /// Promotes the best replica, and returns its address.
-    async fn replace(&self, group: &Group, silent_for: Duration) -> Result<String, String> {
-        let mut info = BTreeMap::new();
-        for server in group.servers.iter().skip(1) {
-            if let Ok(answer) = self.servers.info(&server.addr).await {
-                info.insert(server.addr.clone(), answer);
-            }
-        }
-        let lost = Lost { silent_for, is_known: true };
-        let replica = choose_replica(group, &info, lost)?.addr;
-        self.api.promote(group.id, &replica).await.map_err(|error| {
-            format!("{error}; if a fence is the reason, see docs/coming-from-codis.md#stale-fences")
-        })?;
-        Ok(replica)
     }
 }

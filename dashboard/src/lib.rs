@@ -24,6 +24,7 @@
 //! | `arrivals.rs`    | keys that arrive while their group promotes a replica            |
 //! | `replication.rs` | replicas and promotions                                         |
 //! | `failover.rs`    | watches the primaries, and replaces dead ones                   |
+//! | `losses.rs`      | records the writes that a failover loses                        |
 //! | `standby.rs`     | watches the primaries while another dashboard leads             |
 //! | `leases.rs`      | the leases of proxies                                           |
 //! | `maintenance.rs` | takes servers out of use for a restart                          |
@@ -48,6 +49,7 @@ mod events;
 mod failover;
 mod ha;
 mod leases;
+mod losses;
 mod maintenance;
 mod migrations;
 mod min_replicas;
@@ -74,8 +76,9 @@ pub use actor::{DashboardActor, Execute, QueryLoad, QueryOverview, Reload, Resig
 pub use coordinator::codis3 as stored;
 pub use error::DashboardError;
 pub use events::{Event, RequestCounts};
-pub use failover::{FailoverRecord, SilentPrimary};
-pub use ha::{HaSettings, OldDashboard, replace_dead_primaries};
+pub use failover::SilentPrimary;
+pub use ha::{HaSettings, OldDashboard, read_product_name, replace_dead_primaries};
+pub use losses::FailoverRecord;
 pub use migrations::Progress;
 pub use new_servers::key_count;
 pub use observer::{Observations, Observed};

@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 use slog::info;
 use tokio::time::{Instant, sleep};
 
-use crate::DashboardError;
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::observer::Observer;
 use crate::orders;

@@ -27,9 +27,9 @@ use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 use tokio::time::{sleep, timeout};
 
-use crate::DashboardError;
 use crate::arrivals::context;
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::new_servers::key_count;
 use crate::product::{Batch, KEY_SPACE};

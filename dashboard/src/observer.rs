@@ -96,6 +96,7 @@ impl Observer {
                 (proxies, servers.map(|server| server.addr.clone()).collect::<Vec<_>>())
             });
             self.forget(&proxies, &servers);
+            control.losses.retain(&servers);
             for proxy in proxies {
                 if self.asked.borrow_mut().insert(proxy.token.clone()) {
                     let (observer, task) = (Rc::clone(&self), Rc::clone(&control));
@@ -112,6 +113,9 @@ impl Observer {
                     control.spawn(async move {
                         let seen = Instant::now();
                         let answer = task.servers.info(&addr).await;
+                        if let Ok(info) = &answer {
+                            task.losses.observe(&addr, seen, info);
+                        }
                         let observed = Observed { answer, at: now(), seen };
                         observer.asked.borrow_mut().remove(&addr);
                         observer.last.borrow_mut().servers.insert(addr, observed);

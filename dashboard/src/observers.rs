@@ -10,7 +10,7 @@ use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery};
 use coordinator::codis3::Proxy;
 use tokio::task::JoinSet;
 
-use crate::proxies::Proxies;
+use crate::proxies::{Proxies, Vote};
 use crate::servers::Servers;
 
 /// The pause between two rounds, while all primaries answer and while one does not.
@@ -23,7 +23,7 @@ pub(crate) const SUSPICION_TIMEOUT: Duration = Duration::from_millis(300);
 /// The answers of all observers.
 #[derive(Debug, Default)]
 pub(crate) struct Answers {
-    /// The number of observers.
+    /// The number of observers, without proxies that cannot check servers.
     pub(crate) known: usize,
     /// Those that have responded.
     pub(crate) responding: usize,
@@ -52,13 +52,13 @@ pub(crate) async fn ask_observers(
     let (servers, about) = (Rc::clone(servers), addrs.to_vec());
     questions.spawn_local(async move {
         let silent = servers.silent(&about, LIVENESS_TIMEOUT).await;
-        (observers.own, Some(silent))
+        (observers.own, Vote::Silent(silent))
     });
     for addr in observers.dashboards {
         let (client, query) = (Rc::clone(client), LivenessQuery::about(addrs));
         questions.spawn_local(async move {
             let silent = client.silent_to_dashboard(&addr, &query).await;
-            (addr, silent)
+            (addr, silent.map_or(Vote::Missing, Vote::Silent))
         });
     }
     for proxy in observers.proxies {
@@ -70,7 +70,10 @@ pub(crate) async fn ask_observers(
     }
     let mut answers = Answers { known: questions.len(), ..Answers::default() };
     while let Some(answer) = questions.join_next().await {
-        let Ok((observer, Some(silent))) = answer else { continue };
+        if let Ok((_, Vote::Unsupported)) = answer {
+            answers.known -= 1;
+        }
+        let Ok((observer, Vote::Silent(silent))) = answer else { continue };
         answers.responding += 1;
         for addr in silent.into_keys() {
             answers.silent.entry(addr).or_default().push(observer.clone());

@@ -72,7 +72,7 @@ pub async fn read_old_product(
 }
 
 /// Codis and RebornDB use different paths.
-async fn find(coordinator: &dyn Coordinator, name: &str) -> Result<Paths, ImportError> {
+pub(crate) async fn find(coordinator: &dyn Coordinator, name: &str) -> Result<Paths, ImportError> {
     let mut found = Vec::new();
     for family in [Family::Codis, Family::Reborn] {
         let paths = Paths::new(family, name)?;

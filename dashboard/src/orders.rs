@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 use slog::warn;
 
 use crate::control::{Control, all_slots, slots_of};
+use crate::error::DashboardError;
 use crate::migrations::{Migrations, slot_set};
 use crate::product::{Change, Plan, Product, Refusal, Share, plan_import};
 use crate::replication::{self, Promoted, slots_of_group};
 use crate::store::Document;
-use crate::{DashboardError, maintenance, new_servers, sentinels, weights};
+use crate::{maintenance, new_servers, sentinels, weights};
 
 /// A request that changes the product. In JSON, `order` has the name of the variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

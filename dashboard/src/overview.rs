@@ -6,7 +6,8 @@ use coordinator::codis3::Dashboard;
 use tokio::time::Instant;
 
 use crate::events::{Event, RequestCounts};
-use crate::failover::{FailoverRecord, SilentPrimary};
+use crate::failover::SilentPrimary;
+use crate::losses::FailoverRecord;
 use crate::migrations::Progress;
 use crate::observer::Observations;
 use crate::product::Product;

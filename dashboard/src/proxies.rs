@@ -38,6 +38,18 @@ const REPEAT_PERIOD: Duration = Duration::from_secs(4);
 /// The timeout for other changes.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
+const STATUS_NOT_FOUND: u16 = 404;
+
+/// What an observer reports about servers.
+pub(crate) enum Vote {
+    /// These do not answer it, with the reason.
+    Silent(BTreeMap<String, String>),
+    /// It does not respond.
+    Missing,
+    /// It is a `codis-proxy`, which cannot check servers.
+    Unsupported,
+}
+
 /// The requests of each slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SlotRequests {
@@ -182,19 +194,18 @@ impl Proxies {
         answer.ok()?.and_then(|body| parse(&body)).ok()
     }
 
-    /// The servers that do not answer a proxy, with the reason. `None`: the proxy does not respond.
-    pub(crate) async fn silent_to_proxy(
-        &self,
-        proxy: &Proxy,
-        query: &LivenessQuery,
-    ) -> Option<BTreeMap<String, String>> {
+    /// Asks a proxy which servers do not answer it.
+    pub(crate) async fn silent_to_proxy(&self, proxy: &Proxy, query: &LivenessQuery) -> Vote {
         let client = self.client(proxy);
         let answer = timeout(OBSERVER_TIMEOUT, client.ask("liveness/{xauth}", query)).await;
-        let report: LivenessReport = parse(&answer.ok()?.ok()?).ok()?;
-        Some(report.silent)
+        match answer.map(|body| parse::<LivenessReport>(&body?)) {
+            Ok(Ok(report)) => Vote::Silent(report.silent),
+            Ok(Err(ApiError::Status(STATUS_NOT_FOUND))) => Vote::Unsupported,
+            Ok(Err(_)) | Err(_) => Vote::Missing,
+        }
     }
 
-    /// The same for another dashboard.
+    /// The servers that do not answer another dashboard, with the reason. `None`: it does not respond.
     pub(crate) async fn silent_to_dashboard(
         &self,
         addr: &str,

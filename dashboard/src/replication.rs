@@ -12,7 +12,7 @@
 //! | finished  | the replica is the primary, and the proxies send requests to it                 |
 //!
 //! If the replica does not catch up in time, the old primary stays. A primary that does not answer cannot be
-//! waited for: writes that the replica has not received are lost, and the log says so.
+//! waited for: writes that the replica has not received are lost, and `losses.rs` reports them.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,11 +24,12 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::arrivals::end_arrivals;
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{
     Cause, Change, Product, Refusal, abort_promotion, begin_promotion, continue_promotion,
 };
-use crate::{DashboardError, sentinels};
+use crate::{losses, sentinels};
 
 /// How often requests are searched without a change.
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
@@ -121,7 +122,7 @@ async fn synchronize(
     if !has_failed {
         set(SyncState::Syncing).await?;
     }
-    report_lost_writes(control, addr).await;
+    losses::correct(control, addr).await?;
     let state = match control.servers.replicate(addr, primary).await {
         Ok(()) => {
             info!(control.log, "a server has its role"; "server" => addr,
@@ -141,34 +142,6 @@ async fn synchronize(
         update_reads(control, addr).await;
     }
     Ok(state == SyncState::Synced)
-}
-
-/// A primary that was replaced because it did not answer.
-#[derive(Clone, Debug)]
-pub(crate) struct LostPrimary {
-    /// Identifies its process.
-    pub(crate) run_id: String,
-    /// The offset of its replica when that took over.
-    pub(crate) offset: u64,
-}
-
-/// Reports the writes of an old primary that its replica has not received, before they are deleted. After a restart,
-/// they are unknown.
-async fn report_lost_writes(control: &Control, addr: &str) {
-    let Some(lost) = control.lost_primaries.borrow().get(addr).cloned() else { return };
-    let Ok(info) = control.servers.info(addr).await else { return };
-    control.lost_primaries.borrow_mut().remove(addr);
-    let is_same = info.get("run_id").is_some_and(|id| *id == lost.run_id);
-    let offset = info.get("master_repl_offset").and_then(|text| text.parse::<u64>().ok());
-    let result = match offset.filter(|_| is_same) {
-        Some(offset) => {
-            let bytes = offset.saturating_sub(lost.offset);
-            format!("{bytes} bytes of its writes were not replicated and are lost")
-        }
-        None => "it has restarted, so its last writes are unknown".to_owned(),
-    };
-    warn!(control.log, "an old primary has returned"; "server" => addr, "result" => &result);
-    control.note(OWN_NAME, format!("the old primary {addr} has returned: {result}"), None).await;
 }
 
 /// Lets proxies read from a server that follows its primary now, if it serves reads.
@@ -221,6 +194,10 @@ pub(crate) async fn promote(
         Ok(_) => Cause::Planned,
         Err(_) => Cause::Lost,
     };
+    if cause == Cause::Planned && control.maintained.borrow().contains_key(replica) {
+        let text = format!("{replica} is in maintenance and may be stopped: restart it first");
+        return Err(Refusal::new(text).into());
+    }
     run_promotion(control, group, replica, cause).await
 }
 
@@ -248,11 +225,6 @@ async fn run_promotion(
     // ORDER: the next promotion may begin during the update, and belongs to its own request.
     drop(promoting);
     update_proxies(control, group).await;
-    if (promoted.as_ref().ok(), cause) == (Some(&Promoted::WithoutPrimary), Cause::Lost) {
-        let text =
-            format!("group {group}: the old primary did not answer, its last writes may be lost");
-        control.note(OWN_NAME, text, None).await;
-    }
     promoted
 }
 
@@ -337,8 +309,10 @@ async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_
 async fn finish_prepared(control: &Control, group: u16) -> Result<(), DashboardError> {
     let replica = control.read(|product| promoted_replica(product, group)).unwrap_or_default();
     let role = control.servers.role(&replica).await;
-    if role.is_ok_and(|role| role.primary.is_some())
-        && let Err(error) = catch_up(control, group, &replica, false).await
+    // INVARIANT F-8.
+    let is_planned = !control.losses.is_accepted(group);
+    if !role.is_ok_and(|role| role.primary.is_none())
+        && let Err(error) = catch_up(control, group, &replica, is_planned).await
     {
         return give_back(control, group).await.and(Err(error));
     }
@@ -370,6 +344,7 @@ async fn begin(
         );
         return Err(Refusal::new(text).into());
     }
+    losses::begin(control, group, replica, cause).await?;
     sentinels::release(control, group).await?;
     let slots = slots_of_group(control, group);
     let (new, before) = control.read(|product| {
@@ -403,7 +378,9 @@ async fn catch_up(
         let offsets =
             control.servers.offsets(&old, replica).await.map_err(DashboardError::Server)?;
         match offsets {
-            Some((primary, replica)) if replica >= primary => return Ok(Promoted::Complete),
+            Some((primary, replica)) if replica >= primary => {
+                return losses::discard(control, group).await.map(|()| Promoted::Complete);
+            }
             _ if Instant::now() >= deadline => {
                 let behind = offsets.map_or_else(
                     || "it is not connected".to_owned(),
@@ -427,7 +404,10 @@ async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
         control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
     }
-    control.fill(&slots_of_group(control, group)).await?;
+    // ORDER: requests do not wait for the report, and a proxy that does not answer does not prevent it.
+    let slots = slots_of_group(control, group);
+    let (filled, reported) = tokio::join!(control.fill(&slots), losses::report(control, group));
+    filled.and(reported)?;
     control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
     let new = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
     control.note(OWN_NAME, format!("group {group} has the new primary {new}"), None).await;

@@ -28,8 +28,8 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::DashboardError;
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
 use crate::new_servers::known_as;
 use crate::observer::{Observed, Observer};

@@ -17,8 +17,8 @@ use coordinator::codis3::Proxy;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::DashboardError;
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::new_servers::key_count;
 use crate::product::{Plan, Refusal, Share, plan_by_weight, plan_rebalance, spread_weights};
 use crate::servers::ServerInfo;

@@ -34,6 +34,13 @@ groups:
           summary: "A replica has replaced the dead primary of group {{ $labels.group }}"
           description: "`keyway admin --dashboard ADDR events` has the servers and the known loss of writes. Start the old primary again: it becomes a replica."
 
+      - alert: KeywayFailoverLostWrites
+        expr: keyway_product_failover_lost_bytes > 0 and time() - keyway_product_failover_timestamp_seconds < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The failover of group {{ $labels.group }} has lost {{ $value }} bytes of the replication stream"
+          description: "`keyway admin --dashboard ADDR events` has the offset and the time of the lost writes."
+
       - alert: KeywayReplicaDown
         expr: keyway_product_server_up{role="replica"} == 0
         for: 2m

@@ -16,8 +16,9 @@
 //! * [`proxies`]: online proxies and fences.
 //! * [`groups`]: servers, promotion, ranges of slots.
 //! * [`migration`]: slot migrations, also with servers that do not support the commands of Codis.
+//! * [`rest`]: the REST API for failovers.
 //!
-//! It does not simulate locks, task queues and the REST interface, which do not affect proxies. It
+//! It does not simulate locks and task queues, which do not affect proxies. It
 //! checks for answers when ZooKeeper notifies it instead of twice a second.
 //!
 //! Bounds: one session; every wait has a deadline.
@@ -27,6 +28,7 @@ pub mod forms;
 pub mod groups;
 pub mod migration;
 pub mod proxies;
+pub mod rest;
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The command line of `keyway ha`.
 
+use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use clap::{ArgGroup, Args};
 use routing::BackendAddr;
 
 use super::LogArgs;
@@ -9,7 +9,7 @@ use super::LogArgs;
 const EXAMPLES: &str = "\
 Examples:
   keyway ha --codis-config 10.0.0.1:18087 --productName shop
-  keyway ha --dashboard 10.0.0.1:18080 --productName shop --listen 10.0.0.7:18088 --other 10.0.0.8:18088";
+  keyway ha --dashboard 10.0.0.1:18080 --listen 10.0.0.7:18088 --other 10.0.0.8:18088";
 
 /// Replace dead primaries of a product with an old dashboard, like codis-ha
 ///
@@ -17,23 +17,23 @@ Examples:
 /// the proxies of Keyway, must have had no answer from a primary before a replica is promoted. `keyway dashboard` does
 /// this by itself. See docs/failover.md.
 #[derive(Args)]
-#[command(
-    after_help = EXAMPLES,
-    group = ArgGroup::new("target").args(["codis_config", "dashboard"]).required(true)
-)]
+#[command(after_help = EXAMPLES)]
 pub(crate) struct HaArgs {
     /// Dashboard of Codis 1.9, Codis 2.0 or RebornDB
-    #[arg(long, value_name = "ADDR")]
-    pub(crate) codis_config: Option<BackendAddr>,
+    #[arg(long, value_name = "ADDR", default_value = "localhost:18087")]
+    pub(crate) codis_config: BackendAddr,
     /// Dashboard of Codis 3
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["codis_config", "zookeeper"])]
     pub(crate) dashboard: Option<BackendAddr>,
-    /// Name of the product
+    /// ZooKeeper of the product of --codis-config, to find stale fences before they block a promotion
+    #[arg(long, value_name = "ADDRS", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) zookeeper: Option<String>,
+    /// Expected name of the product; the name that the dashboard reports is used
     #[arg(
-        long = "productName", alias = "product-name", value_name = "NAME", default_value = "test",
+        long = "productName", alias = "product-name", value_name = "NAME",
         value_parser = NonEmptyStringValueParser::new()
     )]
-    pub(crate) product_name: String,
+    pub(crate) product_name: Option<String>,
     /// Password of the servers and of the proxies; prefer the environment variable
     #[arg(
         long,
@@ -53,6 +53,15 @@ pub(crate) struct HaArgs {
     /// A primary is dead after so many seconds without an answer
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..))]
     pub(crate) after: u64,
+    /// Minimum time between two failovers of a group
+    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    pub(crate) pause: u64,
+    /// Only report dead primaries, and change nothing
+    #[arg(long, conflicts_with = "zookeeper")]
+    pub(crate) no_maintains: bool,
+    /// Ignored with a warning: see --after
+    #[arg(long, value_name = "SECONDS")]
+    pub(crate) interval: Option<u64>,
     #[command(flatten)]
     pub(crate) logs: LogArgs,
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix_rt::System;
 use anyhow::Context as _;
 use config::{DashboardConfig, Loader, Secret};
-use dashboard::{HaSettings, OldDashboard, replace_dead_primaries};
+use dashboard::{HaSettings, OldDashboard, read_product_name, replace_dead_primaries};
 use net::Credentials;
 use slog::{info, warn};
 use web::serve_liveness;
@@ -22,10 +22,25 @@ use crate::sockets::bind;
 pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
     let Log { logger: log, file, _guard, .. } = start_log(args)?;
     log_panics(log.clone());
-    let settings = settings_of(args);
+    if args.interval.is_some() {
+        warn!(log, "the flag --interval has no effect: primaries are checked twice per second");
+    }
+    let dashboard = match &args.dashboard {
+        Some(addr) => OldDashboard::Codis3(addr.to_string()),
+        None => OldDashboard::Codis2(args.codis_config.to_string()),
+    };
     let done: anyhow::Result<()> = System::new().block_on(async {
         let mut signals = Signals::new()?;
         start_process_tasks(file, &log)?;
+        let name = tokio::select! {
+            name = read_product_name(&dashboard, &log) => name,
+            _ = signals.next() => return Ok(()),
+        };
+        // codis-ha ignores the flag, so existing command lines may have any name.
+        if args.product_name.as_ref().is_some_and(|expected| *expected != name) {
+            warn!(log, "the dashboard has another product than --productName"; "product" => &name);
+        }
+        let settings = settings_of(args, dashboard, name);
         if let Some(listen) = &args.listen {
             let listener = bind("other processes", listen.as_str()).await?.into_std()?;
             let max = limits::admin_connections_max()?;
@@ -65,18 +80,18 @@ fn start_log(args: &HaArgs) -> Result<Log, Failure> {
     Ok(logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?)
 }
 
-fn settings_of(args: &HaArgs) -> HaSettings {
-    let old = args.codis_config.as_ref().map(|addr| OldDashboard::Codis2(addr.to_string()));
-    let new = args.dashboard.as_ref().map(|addr| OldDashboard::Codis3(addr.to_string()));
+fn settings_of(args: &HaArgs, dashboard: OldDashboard, product_name: String) -> HaSettings {
     let password = Secret::new(&args.product_auth);
     HaSettings {
-        // clap requires one of both.
-        dashboard: old.or(new).unwrap_or(OldDashboard::Codis2(String::new())),
-        product_name: args.product_name.clone(),
+        dashboard,
+        product_name,
+        zookeeper: args.zookeeper.clone(),
         credentials: Credentials { user: String::new(), password: password.clone() },
         password,
         own: args.listen.as_ref().map(ToString::to_string).unwrap_or_default(),
         others: args.other.iter().map(ToString::to_string).collect(),
         after: Duration::from_secs(args.after),
+        pause: Duration::from_secs(args.pause),
+        is_passive: args.no_maintains,
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Failover, recent_info};
-use crate::DashboardError;
+use super::{Failover, NO_SECOND_OBSERVER, recent_info};
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::observer::Observer;
 use crate::orders::Answer;
 use crate::product::{Lost, Refusal, choose_replica};
@@ -40,16 +40,18 @@ impl Failover {
             lines.push(format!("- it does not answer {} even now", silent.join(", ")));
         }
         // The primary still answers, so only the state of the replicas counts.
-        match choose_replica(&known, &recent_info(observer), Lost::NOT_YET) {
+        match choose_replica(&known, &recent_info(control, observer), Lost::NOT_YET) {
             Ok(candidate) => {
-                let last = self.offset_of(&primary).unwrap_or(candidate.offset);
-                let behind = last.saturating_sub(candidate.offset);
+                let loss = control.losses.loss(&primary, candidate.offset).unwrap_or_default();
                 lines.push(format!(
-                    "- {} would be the new primary; {behind} bytes of writes would be lost",
+                    "- {} would be the new primary; writes that would be lost: {loss}",
                     candidate.addr
                 ));
+                let is_alone =
+                    answers.known < 2 && control.read(|product| !product.proxies().is_empty());
                 let obstacle = sentinels::responsible(control)
-                    .or_else(|| self.obstacle(control, observer, group, &candidate.addr));
+                    .or_else(|| self.obstacle(control, observer, group, &candidate.addr))
+                    .or_else(|| is_alone.then(|| NO_SECOND_OBSERVER.to_owned()));
                 let after = control.settings.failover.after;
                 lines.push(match obstacle {
                     None => format!(

@@ -5,24 +5,41 @@
 //! | groups | `GET /api/server_groups` | `GET /topom/stats` |
 //! | promotion | `POST /api/server_group/ID/promote` | `PUT /api/topom/group/promote/...` |
 //! | replicas | `PUT /api/server_group/ID/addServer` | `PUT /api/topom/group/action/create/...` |
+//! | fences | `GET /api/remove_fence`, not in Codis 1.9 | none |
 //!
 //! Bounds: [`READ_TIMEOUT`] and [`CHANGE_TIMEOUT`].
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::auth::dashboard_xauth;
 use admin_api::http::{HttpClient, Method, excerpt, send};
-use coordinator::codis3::{Group, GroupServer, Proxy};
+use coordinator::codis3::{Dashboard, Group, GroupServer, Proxy, Sentinels};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use thiserror::Error;
 
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A promotion waits for all proxies.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const STATUS_OK: u16 = 200;
+
+/// The addresses of the stale fences follow this text.
+const FENCED: &str = "Some proxies may not stop cleanly:";
+
+/// Why a change has failed.
+#[derive(Debug, Error)]
+pub(super) enum ChangeError {
+    /// It is stored, but no proxy was notified because of these fences.
+    #[error("stale fences: {}", .0.join(" "))]
+    Fenced(Vec<String>),
+    #[error("{0}")]
+    Other(String),
+}
 
 /// The dashboard of a product.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +57,24 @@ pub(super) struct Reported {
     pub(super) groups: Vec<Group>,
     /// The admin addresses of the proxies.
     pub(super) proxies: Vec<String>,
+    /// The servers that were taken out of use, with their groups.
+    pub(super) offline: Vec<(u16, String)>,
+    /// Whether Redis Sentinels monitor the groups.
+    pub(super) has_sentinels: bool,
+}
+
+impl Reported {
+    /// The primaries, by group.
+    pub(super) fn primaries(&self) -> BTreeMap<u16, String> {
+        let primary = |group: &Group| Some((group.id, group.servers.first()?.addr.clone()));
+        self.groups.iter().filter_map(primary).collect()
+    }
+
+    /// All servers, including the offline ones.
+    pub(super) fn servers(&self) -> Vec<String> {
+        let used = self.groups.iter().flat_map(|group| &group.servers).map(|server| &server.addr);
+        used.chain(self.offline.iter().map(|(_, addr)| addr)).cloned().collect()
+    }
 }
 
 /// A server of Codis 2.
@@ -54,13 +89,17 @@ struct OldServer {
 #[derive(Deserialize)]
 struct OldGroup {
     id: u16,
+    product_name: String,
     /// `null` if there is none.
     servers: Option<Vec<OldServer>>,
 }
 
-/// A proxy of Codis 2. A proxy of Keyway has its admin API at this address.
+/// A proxy of Codis 2.
 #[derive(Deserialize)]
 struct OldProxy {
+    /// The address for clients, and the name of its fence.
+    addr: String,
+    /// A proxy of Keyway has its admin API at this address.
     debug_var_addr: String,
 }
 
@@ -74,43 +113,80 @@ struct Models<T> {
 struct Stats {
     group: Models<Group>,
     proxy: Models<Proxy>,
+    /// Absent in Codis 3.0.
+    sentinels: Option<SentinelStats>,
+}
+
+#[derive(Deserialize)]
+struct SentinelStats {
+    model: Option<Sentinels>,
 }
 
 /// See the module.
 pub(super) struct Api {
-    pub(super) dashboard: OldDashboard,
+    dashboard: OldDashboard,
     pub(super) product_name: String,
-    pub(super) http: HttpClient,
+    http: HttpClient,
 }
 
 impl Api {
+    pub(super) fn new(dashboard: &OldDashboard, product_name: &str) -> Self {
+        let http = HttpClient::new(CONNECT_TIMEOUT);
+        Self { dashboard: dashboard.clone(), product_name: product_name.to_owned(), http }
+    }
+
+    pub(super) async fn read_product_name(&self) -> Result<String, String> {
+        match &self.dashboard {
+            OldDashboard::Codis2(_) => {
+                let group = self.list::<OldGroup>("/api/server_groups").await?.pop();
+                Ok(group.ok_or("the product has no group")?.product_name)
+            }
+            OldDashboard::Codis3(_) => {
+                Ok(self.get::<Dashboard>("/topom/model").await?.product_name)
+            }
+        }
+    }
+
     /// Reads groups and proxies.
     pub(super) async fn read(&self) -> Result<Reported, String> {
         match &self.dashboard {
-            OldDashboard::Codis2(addr) => {
-                let groups: Option<Vec<OldGroup>> =
-                    self.get(&format!("http://{addr}/api/server_groups")).await?;
-                let proxies: Option<Vec<OldProxy>> =
-                    self.get(&format!("http://{addr}/api/proxy/list")).await?;
-                let proxies = proxies.unwrap_or_default().into_iter();
+            OldDashboard::Codis2(_) => {
+                let groups: Vec<OldGroup> = self.list("/api/server_groups").await?;
+                let proxies: Vec<OldProxy> = self.list("/api/proxy/list").await?;
                 Ok(Reported {
-                    groups: groups.unwrap_or_default().into_iter().map(group).collect(),
-                    proxies: proxies.map(|proxy| proxy.debug_var_addr).collect(),
+                    offline: groups.iter().flat_map(offline_servers).collect(),
+                    groups: groups.into_iter().map(group).collect(),
+                    proxies: proxies.into_iter().map(|proxy| proxy.debug_var_addr).collect(),
+                    has_sentinels: false,
                 })
             }
-            OldDashboard::Codis3(addr) => {
-                let stats: Stats = self.get(&format!("http://{addr}/topom/stats")).await?;
+            OldDashboard::Codis3(_) => {
+                let stats: Stats = self.get("/topom/stats").await?;
                 let proxies = stats.proxy.models.into_iter();
+                let sentinels = stats.sentinels.and_then(|stats| stats.model);
                 Ok(Reported {
                     groups: stats.group.models,
                     proxies: proxies.map(|proxy| proxy.admin_addr).collect(),
+                    offline: Vec::new(),
+                    has_sentinels: sentinels.is_some_and(|model| !model.servers.is_empty()),
                 })
             }
         }
     }
 
+    /// The client addresses of the proxies that have a session with ZooKeeper. Not for Codis 3.
+    pub(super) async fn registered_proxies(&self) -> Result<Vec<String>, String> {
+        let proxies: Vec<OldProxy> = self.list("/api/proxy/list").await?;
+        Ok(proxies.into_iter().map(|proxy| proxy.addr).collect())
+    }
+
+    /// Removes the fences of all proxies that are not online.
+    pub(super) async fn remove_fences(&self) -> Result<(), ChangeError> {
+        self.change(Method::GET, &self.url("/api/remove_fence"), Vec::new()).await
+    }
+
     /// Makes a replica the primary of its group.
-    pub(super) async fn promote(&self, group: u16, replica: &str) -> Result<(), String> {
+    pub(super) async fn promote(&self, group: u16, replica: &str) -> Result<(), ChangeError> {
         match &self.dashboard {
             OldDashboard::Codis2(addr) => {
                 let url = format!("http://{addr}/api/server_group/{group}/promote");
@@ -123,7 +199,7 @@ impl Api {
     }
 
     /// Makes a server a replica of the primary of its group.
-    pub(super) async fn add_replica(&self, group: u16, server: &str) -> Result<(), String> {
+    pub(super) async fn add_replica(&self, group: u16, server: &str) -> Result<(), ChangeError> {
         match &self.dashboard {
             OldDashboard::Codis2(addr) => {
                 let url = format!("http://{addr}/api/server_group/{group}/addServer");
@@ -135,14 +211,24 @@ impl Api {
         }
     }
 
-    async fn change_new(&self, path: &str) -> Result<(), String> {
-        let (OldDashboard::Codis2(addr) | OldDashboard::Codis3(addr)) = &self.dashboard;
+    async fn change_new(&self, path: &str) -> Result<(), ChangeError> {
         let path = path.replace("{x}", dashboard_xauth(&self.product_name).expose());
-        self.change(Method::PUT, &format!("http://{addr}/api/topom/{path}"), Vec::new()).await
+        self.change(Method::PUT, &self.url(&format!("/api/topom/{path}")), Vec::new()).await
     }
 
-    async fn get<T: DeserializeOwned>(&self, url: &str) -> Result<T, String> {
-        let response = send(self.http.request(Method::GET, url), Vec::new(), READ_TIMEOUT).await;
+    fn url(&self, path: &str) -> String {
+        let (OldDashboard::Codis2(addr) | OldDashboard::Codis3(addr)) = &self.dashboard;
+        format!("http://{addr}{path}")
+    }
+
+    /// An empty list may be `null`.
+    async fn list<T: DeserializeOwned>(&self, path: &str) -> Result<Vec<T>, String> {
+        Ok(self.get::<Option<Vec<T>>>(path).await?.unwrap_or_default())
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        let request = self.http.request(Method::GET, &self.url(path));
+        let response = send(request, Vec::new(), READ_TIMEOUT).await;
         let response = response.map_err(|error| error.to_string())?;
         if response.status != STATUS_OK {
             return Err(refusal(response.status, &response.body));
@@ -151,13 +237,19 @@ impl Api {
             .map_err(|error| format!("unexpected response: {error}"))
     }
 
-    async fn change(&self, method: Method, url: &str, body: Vec<u8>) -> Result<(), String> {
+    async fn change(&self, method: Method, url: &str, body: Vec<u8>) -> Result<(), ChangeError> {
         let response = send(self.http.request(method, url), body, CHANGE_TIMEOUT).await;
-        let response = response.map_err(|error| error.to_string())?;
-        match response.status {
-            STATUS_OK => Ok(()),
-            status => Err(refusal(status, &response.body)),
+        let response = response.map_err(|error| ChangeError::Other(error.to_string()))?;
+        if response.status == STATUS_OK {
+            return Ok(());
         }
+        let text = String::from_utf8_lossy(&response.body);
+        Err(match text.lines().find_map(|line| line.split_once(FENCED)) {
+            Some((_, addrs)) if !addrs.trim().is_empty() => {
+                ChangeError::Fenced(addrs.split_whitespace().map(excerpt).collect())
+            }
+            _ => ChangeError::Other(refusal(response.status, &response.body)),
+        })
     }
 }
 
@@ -169,10 +261,17 @@ fn replica_form(group: u16, addr: &str) -> Vec<u8> {
     json!({"type": "slave", "group_id": group, "addr": addr}).to_string().into_bytes()
 }
 
-/// The primary comes first. Servers that were taken out of use are left out.
+fn offline_servers(group: &OldGroup) -> impl Iterator<Item = (u16, String)> {
+    let offline = group.servers.iter().flatten().filter(|server| server.kind == "offline");
+    offline.map(|server| (group.id, server.addr.clone()))
+}
+
+/// The primary comes first, and offline servers are left out. In the middle of a promotion there is no primary: then the
+/// group is empty.
 fn group(old: OldGroup) -> Group {
     let mut servers = old.servers.unwrap_or_default();
-    servers.retain(|server| server.kind != "offline");
+    let has_primary = servers.iter().any(|server| server.kind == "master");
+    servers.retain(|server| has_primary && server.kind != "offline");
     servers.sort_by_key(|server| server.kind != "master");
     let servers =
         servers.into_iter().map(|one| GroupServer { addr: one.addr, ..GroupServer::default() });

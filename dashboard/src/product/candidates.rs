@@ -9,6 +9,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::time::Duration;
 
 use coordinator::codis3::Group;
@@ -144,6 +145,13 @@ pub struct Loss {
     pub ms: u64,
 }
 
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = Duration::from_millis(self.ms).as_secs_f64();
+        write!(f, "{} bytes, {seconds:.1} seconds", self.bytes)
+    }
+}
+
 /// The last replication offsets of a primary.
 ///
 /// Bounds: the last [`OFFSETS_MAX`].
@@ -162,12 +170,6 @@ impl Offsets {
         self.0.push_back((at, offset));
         let surplus = self.0.len().saturating_sub(OFFSETS_MAX);
         self.0.drain(..surplus);
-    }
-
-    /// The last offset.
-    #[must_use]
-    pub fn last(&self) -> Option<u64> {
-        self.0.back().map(|(_, offset)| *offset)
     }
 
     /// What is lost if a replica with this offset takes over. `None`: no offset is known.

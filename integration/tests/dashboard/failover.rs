@@ -363,3 +363,47 @@ fn a_server_is_restarted_for_maintenance_without_a_lost_write() {
     assert_eq!(report.history.check(), Ok(()));
     scene.end();
 }
+
+#[test]
+fn lost_writes_are_reported_in_bytes_and_seconds() {
+    let mut scene = Scene::start(1, 1, &[("KEYWAY_DASHBOARD_FAILOVER", "advise")]);
+    // The replica cannot connect again with this password.
+    scene.servers[1].client().text(&["CONFIG", "SET", "masterauth", "wrong"]);
+    scene.servers[1].client().text(&["CLIENT", "KILL", "TYPE", "master"]);
+    let (mut client, value) = (scene.proxies[0].client(), "x".repeat(1000));
+    assert_eq!(client.text(&["SET", "seen", &value]), "+OK\r\n");
+    scene.wait("the dashboard has seen the write", |product| servers(product)[0]["keys"] == 1);
+    assert_eq!(client.text(&["SET", "last", &value]), "+OK\r\n");
+    scene.servers[0].freeze();
+    let addr = scene.servers[1].addr().to_string();
+    scene.dashboards[0].expect(&json!({"order": "promote", "group": 1, "addr": addr}));
+    let record = &scene.product().expect("the dashboard answers")["failovers"][0];
+    let [bytes, ms] =
+        ["lost_bytes", "lost_ms"].map(|name| record[name].as_u64().expect("a number"));
+    assert!(bytes > 1000 && ms > 0, "{record}");
+    let seconds = Duration::from_millis(ms).as_secs_f64();
+    let events = scene.dashboards[0].client().get("/api/keyway/events").text();
+    assert!(events.contains(&format!("{bytes} bytes, {seconds:.1} seconds")), "{events}");
+    let metrics = scene.dashboards[0].client().get("/metrics").text();
+    assert!(metrics.contains(&format!("lost_seconds{{group=\"1\"}} {seconds}")), "{metrics}");
+    scene.servers[0].thaw();
+    scene.wait("the loss includes the last write", |product| {
+        product["failovers"][0]["lost_bytes"].as_u64() > Some(2000)
+    });
+    scene.end();
+}
+
+#[test]
+fn a_server_in_maintenance_is_not_promoted() {
+    let scene = Scene::start(2, 1, &[]);
+    let (dashboard, all) = (&scene.dashboards[0], servers(&scene.product().expect("it answers")));
+    dashboard.expect(&json!({"order": "maintain", "addr": all[1]["addr"]}));
+    let refused = dashboard.order(&json!({"order": "promote", "group": 1, "addr": all[1]["addr"]}));
+    assert!(refused.is_err_and(|cause| cause.contains("is in maintenance")));
+    let other = all[2]["addr"].as_str().expect("an address");
+    wait_until("a failover would choose the other replica", PATIENCE, || {
+        let answer = dashboard.expect(&json!({"order": "drill", "group": 1})).to_string();
+        if answer.contains(&format!("{other} would be")) { Ok(()) } else { Err(answer) }
+    });
+    scene.end();
+}

@@ -1,78 +1,60 @@
 //! `keyway ha` replaces dead primaries of products with an old dashboard.
 
-#![expect(clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::net::TcpListener;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
 
-use integration::http_receiver::{HttpReceiver, HttpRequest};
+use integration::log::Log;
+use integration::old_dashboard::{Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::process::Process;
 use integration::proxy::program;
-use integration::{KeywayDashboard, RawClient, RedisServer, wait_until};
-use serde_json::{Value, json};
+use integration::{KeywayDashboard, RedisServer, ZooKeeper, wait_until};
 use tempfile::TempDir;
 
 use crate::scene::PATIENCE;
 
-/// The servers of the only group: address and type.
-type Group = Arc<Mutex<Vec<(String, &'static str)>>>;
+/// A process of `keyway ha`.
+struct Ha {
+    _process: Process,
+    log: Log,
+}
 
-/// Starts two processes that ask each other.
-fn start(target: &[&str]) -> Vec<Process> {
-    let addrs = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
-    let start = |own: usize| {
+impl Ha {
+    fn start(arguments: &[&str]) -> Self {
         let mut command = Command::new(program());
-        command.args(["ha", "--productName", "codis-demo", "--after", "2"]).args(target);
-        command.args(["--listen", &addrs[own], "--other", &addrs[1 - own]]);
-        Process::spawn("keyway ha", &mut command).expect("it starts")
-    };
-    vec![start(0), start(1)]
-}
-
-fn follow(addr: &str, primary: Option<&str>) {
-    let (host, port) = primary.and_then(|addr| addr.split_once(':')).unwrap_or(("NO", "ONE"));
-    let addr = addr.parse().expect("an address");
-    assert!(RawClient::connect(addr).text(&["SLAVEOF", host, port]).starts_with("+OK"));
-}
-
-/// Answers like the dashboard of Codis 2.0.
-fn answer(group: &Group, request: &HttpRequest) -> (u16, String) {
-    let mut servers = group.lock().unwrap_or_else(PoisonError::into_inner);
-    let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
-    let addr = body["addr"].as_str().unwrap_or_default().to_owned();
-    let done = || (200, json!({"msg": "OK", "ret": 0}).to_string());
-    match (request.method.as_str(), request.path.as_str()) {
-        ("GET", "/api/server_groups") => {
-            let server =
-                |(addr, kind): &(String, &str)| json!({"type": kind, "group_id": 1, "addr": addr});
-            let servers: Vec<Value> = servers.iter().map(server).collect();
-            (200, json!([{"id": 1, "product_name": "codis-demo", "servers": servers}]).to_string())
-        }
-        ("GET", "/api/proxy/list") => (200, "[]".to_owned()),
-        ("POST", "/api/server_group/1/promote") => {
-            follow(&addr, None);
-            for server in servers.iter_mut() {
-                match server.1 {
-                    "master" => server.1 = "offline",
-                    _ if server.0 == addr => server.1 = "master",
-                    _ => {}
-                }
-            }
-            done()
-        }
-        ("PUT", "/api/server_group/1/addServer") => {
-            let primary =
-                servers.iter().find(|server| server.1 == "master").map(|one| one.0.clone());
-            follow(&addr, primary.as_deref());
-            servers
-                .iter_mut()
-                .filter(|server| server.0 == addr)
-                .for_each(|server| server.1 = "slave");
-            done()
-        }
-        other => panic!("unexpected request: {other:?}"),
+        command.args(["ha", "--after", "2", "--log-format", "json"]).args(arguments);
+        let mut process =
+            Process::spawn("keyway ha", command.stderr(Stdio::piped())).expect("it starts");
+        let log = Log::collect(process.take_stderr().expect("there is a pipe"));
+        Self { _process: process, log }
     }
+
+    fn wait_logged(&self, part: &str) {
+        wait_until(&format!("it logs `{part}`"), PATIENCE, || match self.log.text() {
+            text if text.contains(part) => Ok(()),
+            text => Err(text),
+        });
+    }
+}
+
+/// Starts two processes that ask each other. The first one acts first.
+fn start(target: &[&str]) -> [Ha; 2] {
+    let mut addrs = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    addrs.sort_unstable();
+    [0, 1].map(|own| {
+        Ha::start(&[target, &["--listen", &addrs[own], "--other", &addrs[1 - own]]].concat())
+    })
+}
+
+/// Creates the fence of a proxy that has lost its session, but still accepts clients.
+fn stale_fence(dashboard: &OldDashboard) -> (TcpListener, String) {
+    let addr = format!("127.0.0.1:{}", free_port());
+    let listener = TcpListener::bind(&addr).expect("the port is free");
+    dashboard.client().create_directory(&dashboard.path(&format!("fence/{addr}")));
+    (listener, addr)
 }
 
 /// Waits until a server replicates this primary.
@@ -91,16 +73,16 @@ fn wait_replica(server: &RedisServer, primary: &RedisServer) {
 #[test]
 fn dead_primaries_of_codis_2_are_replaced() {
     let mut old = RedisServer::start();
-    // The first replica in the list has no data: codis-ha would choose it.
+    // It has no data. codis-ha would choose it if it came first in the list.
     let empty = RedisServer::start();
     let replicas = [(); 2].map(|()| RedisServer::options().replica_of(&old).start());
-    let others = [&empty, &replicas[0], &replicas[1]].map(|one| (one.addr().to_string(), "slave"));
-    let mut servers = others.to_vec();
-    servers.push((old.addr().to_string(), "master"));
-    let group: Group = Arc::new(Mutex::new(servers));
-    let state = Arc::clone(&group);
-    let dashboard = HttpReceiver::start(0, move |request| answer(&state, request));
-    let mut processes = start(&["--codis-config", &dashboard.addr().to_string()]);
+    let zookeeper = ZooKeeper::start();
+    let servers = [&old, &empty, &replicas[0], &replicas[1]];
+    let dashboard =
+        Arc::new(OldDashboard::of_product(zookeeper.client(), Flavour::Codis20, &[(1, &servers)]));
+    let api = dashboard.serve();
+    let [first, _second] =
+        start(&["--codis-config", &api.addr().to_string(), "--productName", "unused"]);
     let mut client = old.client();
     assert_eq!(client.text(&["SET", "key", "value"]), "+OK\r\n");
     assert_eq!(client.text(&["WAIT", "2", "10000"]), ":2\r\n");
@@ -111,10 +93,58 @@ fn dead_primaries_of_codis_2_are_replaced() {
         replicas.iter().position(|server| is_new(&server)).ok_or("none is")
     });
     wait_replica(&replicas[1 - new], &replicas[new]);
+    // Another process than the one that has replaced it adds the old primary.
+    drop(first);
     old.restart();
     wait_replica(&old, &replicas[new]);
     assert!(old.client().text(&["GET", "key"]).contains("value"));
-    processes.iter_mut().for_each(Process::kill);
+}
+
+#[test]
+fn a_promotion_that_a_stale_fence_blocks_is_completed_when_its_proxy_is_dead() {
+    let mut old = RedisServer::start();
+    let replica = RedisServer::options().replica_of(&old).start();
+    let zookeeper = ZooKeeper::start();
+    let dashboard = Arc::new(OldDashboard::of_product(
+        zookeeper.client(),
+        Flavour::Reborn,
+        &[(1, &[&old, &replica])],
+    ));
+    let mut proxy = dashboard
+        .start_online("one", dashboard.proxy_options("one", &zookeeper.addr().to_string()));
+    let (listener, fence) = stale_fence(&dashboard);
+    let api = dashboard.serve();
+    let ha = Ha::start(&["--codis-config", &api.addr().to_string()]);
+    old.kill();
+    ha.wait_logged(&format!("the proxy {fence} may still run"));
+    assert!(dashboard.fences().contains(&fence));
+    drop(listener);
+    ha.wait_logged("a dead primary was replaced");
+    assert_eq!(proxy.client().text(&["SET", "key", "value"]), "+OK\r\n");
+    assert_eq!(dashboard.fences().len(), 1);
+    proxy.crash();
+}
+
+#[test]
+fn stale_fences_are_found_in_zookeeper() {
+    let (server, zookeeper) = (RedisServer::start(), ZooKeeper::start());
+    let dashboard = Arc::new(OldDashboard::of_product(
+        zookeeper.client(),
+        Flavour::Codis192,
+        &[(1, &[&server])],
+    ));
+    let (_listener, alive) = stale_fence(&dashboard);
+    drop(stale_fence(&dashboard));
+    let api = dashboard.serve();
+    let ha = Ha::start(&[
+        "--codis-config",
+        &api.addr().to_string(),
+        "--zookeeper",
+        &zookeeper.addr().to_string(),
+    ]);
+    ha.wait_logged("a stale fence blocks promotions");
+    ha.wait_logged("the fence of a dead proxy was removed");
+    assert_eq!(dashboard.fences(), [alive]);
 }
 
 #[test]
@@ -129,12 +159,13 @@ fn dead_primaries_of_codis_3_are_replaced() {
     dashboard.wait_product("the replica follows", PATIENCE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
     });
-    let mut processes = start(&["--dashboard", &dashboard.addr().to_string()]);
+    let [first, _second] = start(&["--dashboard", &dashboard.addr().to_string()]);
     old.kill();
     dashboard.wait_product("the replica is the primary", PATIENCE, |product| {
         product["groups"][0]["servers"][0]["addr"] == replica.addr().to_string()
     });
     old.restart();
     wait_replica(&old, &replica);
-    processes.iter_mut().for_each(Process::kill);
+    drop(replica);
+    first.wait_logged("the last failover of the group is too recent");
 }

@@ -4,6 +4,7 @@ mod access;
 mod balance;
 mod chaos;
 mod codis_api;
+mod codis_product;
 mod dialogs;
 mod drain;
 mod endurance;

@@ -18,14 +18,15 @@ const KEYS_PER_SECOND: u64 = 150;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Kills the primary of a group while slots migrate from group 1 to group 2.
+/// Kills the primary of a group while slots migrate from group 1 to group 2, which has none yet.
 fn kill_during_a_migration(killed: usize) {
     let dir = TempDir::new().expect("make a folder");
     let mut primaries = [RedisServer::start(), RedisServer::start()];
     let replicas = [0, 1].map(|one| RedisServer::options().replica_of(&primaries[one]).start());
     let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
     let mut proxies = [proxy_of(&dashboard), proxy_of(&dashboard)];
-    dashboard.add_servers(&[primaries[0].addr(), primaries[1].addr()]);
+    dashboard.add_servers(&[primaries[0].addr()]);
+    dashboard.add_servers(&[primaries[1].addr()]);
     let mut client = proxies[0].client();
     for key in 0..KEYS {
         assert_eq!(client.text(&["SET", &format!("key{key}"), "value"]), "+OK\r\n");
@@ -48,7 +49,7 @@ fn kill_during_a_migration(killed: usize) {
         "order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0
     }));
     dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
-        is_idle(product) && sizes(product) == [12, 1012]
+        is_idle(product) && sizes(product) == [524, 500]
     });
     let mut client = proxies[1].client();
     let is_lost = |key: &usize| client.text(&["GET", &format!("key{key}")]) != "$5\r\nvalue\r\n";

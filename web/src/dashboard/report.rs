@@ -158,6 +158,7 @@ fn failover(record: &FailoverRecord) -> FailoverReport {
         group: record.group,
         old: record.old.clone(),
         new: record.new.clone(),
+        offset: record.offset,
         lost_bytes: record.lost_bytes,
         lost_ms: record.lost_ms,
     }
