@@ -28,6 +28,10 @@ compat *units:
 sim seeds="1000":
     KEYWAY_SEEDS={{seeds}} cargo test --package sim --test simulation -- --nocapture rules_hold
 
+# Simulate one day of disturbances: no primary may be replaced.
+sim-day:
+    KEYWAY_DISTURBANCE=1440 cargo test --package sim --test simulation -- --nocapture primaries_are_disturbed
+
 # Let this many primaries fail, alone and together with others, with four promotions each, and print the time until clients are served, also with Redis Sentinels.
 failovers count="50":
     cargo build --profile fast --features etcd --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package integration --test dashboard -- --nocapture --test-threads 1 endurance::no_write failover::a_dead failover::the_dashboard_follows

@@ -10,6 +10,8 @@
 //! The seed determines the faults, see [`Course`].
 
 mod admin;
+mod course;
+mod failovers;
 mod link;
 mod operator;
 mod partition;
@@ -20,7 +22,6 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::FailoverMode;
 use coordinator::{Answer, Coordinator, Memory, MemoryStore, NodePath, Timeouts};
 use dashboard::Order;
 use routing::SlotId;
@@ -32,6 +33,7 @@ use crate::proxy::{join_if, running};
 use crate::server::{Cut, Kind, Network};
 use crate::world::{World, pause};
 use admin::{Front, admin_addr};
+pub(crate) use course::{Course, Defect};
 use link::Link;
 use partition::Partition;
 use process::{Dashboard, FIRST};
@@ -62,59 +64,6 @@ const LATE_MS_MAX: u64 = 20_000;
 
 /// Maximum duration of all operations after the faults have ended.
 const REST_TIMEOUT: Duration = Duration::from_secs(180);
-
-/// The faults of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Course {
-    /// None: no request may fail.
-    Quiet,
-    /// Dashboards crash, hang or lose their connections, often between two steps.
-    Leaders,
-    /// Dashboards sometimes fail, and many of their requests and writes arrive late.
-    Delays,
-    /// Proxies and servers, too. No promotions: they accept the loss of writes if a primary does not answer.
-    All,
-    /// Primaries die or are isolated together with a proxy, and the dashboards replace them.
-    Failovers,
-    /// The same while slots migrate.
-    MovingFailovers,
-}
-
-impl Course {
-    /// How many steps of a dashboard are followed by its failure, in percent.
-    fn failing_steps(self) -> u64 {
-        if self == Self::Leaders { 8 } else { 2 }
-    }
-
-    /// Whether the dashboards replace dead primaries.
-    fn has_failovers(self) -> bool {
-        matches!(self, Self::Failovers | Self::MovingFailovers)
-    }
-
-    /// How many requests and writes of a dashboard are late, in percent.
-    fn late_messages(self) -> u64 {
-        if self == Self::Delays { 8 } else { 2 }
-    }
-}
-
-/// A rule of dashboards that is switched off.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Defect {
-    /// The coordinator does not check the epoch of a write.
-    UncheckedEpoch,
-    /// Proxies accept updates in any order.
-    UnnumberedUpdates,
-    /// A state is stored after its step.
-    UnstoredSteps,
-    /// Proxies confirm locks without locking.
-    UnlockedSlots,
-    /// Replicas report the offset of their primary, so no promotion waits for them.
-    UnawaitedReplica,
-    /// Proxies confirm that they need a lease, and continue without one.
-    IgnoredLease,
-    /// Servers confirm that a replica has the keys that have moved, although none has.
-    UnconfirmedKeys,
-}
 
 thread_local! {
     /// The run of this thread, for the sessions: they have to be `Send`.
@@ -157,6 +106,8 @@ struct Site {
     /// The last sessions in which the proxies have their leases.
     leases: Vec<RefCell<std::sync::Weak<Memory>>>,
     partition: Cell<Option<Partition>>,
+    /// A server that only proxies reach.
+    hidden: Cell<Option<usize>>,
 }
 
 /// The machines of the dashboards.
@@ -187,10 +138,7 @@ impl Site {
             server.claims_replicas.set(defect == Some(Defect::UnconfirmedKeys));
         }
         let store = MemoryStore::new();
-        let failover = match course.has_failovers() {
-            true => FailoverMode::On,
-            false => FailoverMode::Advise,
-        };
+        let failover = failovers::settings(course, defect);
         let dashboards =
             (0..DASHBOARDS).map(|index| Dashboard::new(index, &world, &store, failover));
         let dashboards: Vec<_> = dashboards.collect();
@@ -213,6 +161,7 @@ impl Site {
             is_ending: Cell::default(),
             leases: (0..PROXIES).map(|_| RefCell::default()).collect(),
             partition: Cell::default(),
+            hidden: Cell::default(),
         });
         SITE.with(|current| current.replace(Rc::downgrade(&site)));
         let known = Rc::downgrade(&site);
@@ -258,12 +207,10 @@ impl Site {
         let clients: Vec<_> = clients.collect();
         self.has_faults.set(self.course != Course::Quiet);
         self.network.loses_targets.set(self.course == Course::MovingFailovers);
-        let steps = if self.course.has_failovers() { FAILOVER_STEPS } else { STEPS };
-        for _ in 0..steps {
-            pause(1 + world.random.below(STEP_MS)).await;
-            if self.has_faults.get() && world.random.percent(8) {
-                self.break_something();
-            }
+        match self.course {
+            Course::Disturbances(minutes) => self.disturb(minutes).await,
+            course if course.has_failovers() => self.cause_faults(FAILOVER_STEPS).await,
+            _ => self.cause_faults(STEPS).await,
         }
         self.heal();
         self.is_ending.set(true);
@@ -280,10 +227,21 @@ impl Site {
             }
         }
         if self.course.has_failovers() {
+            self.check_reports().await;
             self.forget_lost();
         }
         judge(&self.stage);
         self.stage.counts.to_string()
+    }
+
+    async fn cause_faults(self: &Rc<Self>, steps: u64) {
+        let random = &self.stage.world.random;
+        for _ in 0..steps {
+            pause(1 + random.below(STEP_MS)).await;
+            if self.has_faults.get() && random.percent(8) {
+                self.break_something();
+            }
+        }
     }
 
     /// The history must not contain what a failover has lost: the operations since the last contact of the replica, and the

@@ -183,6 +183,35 @@ fn rules_hold_while_dead_primaries_are_replaced_and_slots_migrate() {
 }
 
 #[test]
+fn rules_hold_while_primaries_are_disturbed() {
+    // `just sim-day` sets it.
+    let minutes = std::env::var("KEYWAY_DISTURBANCE").ok().and_then(|text| text.parse().ok());
+    let course = Faults::Disturbances(minutes.unwrap_or(2));
+    run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run(seed, course, None));
+}
+
+#[test]
+fn failovers_without_a_majority_are_detected() {
+    expect_found("majority", |seed, is_broken| {
+        lead(seed, Faults::Disturbances(1), is_broken, Rule::SingleObserver)
+    });
+}
+
+#[test]
+fn failovers_after_one_check_are_detected() {
+    expect_found("majority", |seed, is_broken| {
+        lead(seed, Faults::Disturbances(1), is_broken, Rule::SingleCheck)
+    });
+}
+
+#[test]
+fn lost_writes_before_the_reported_offset_are_detected() {
+    expect_found("loss", |seed, is_broken| {
+        lead(seed, Faults::Failovers, is_broken, Rule::UnawaitedReplica)
+    });
+}
+
+#[test]
 fn deleting_keys_before_a_replica_of_their_new_group_has_them_is_detected() {
     expect_found("history", |seed, is_broken| {
         lead(seed, Faults::MovingFailovers, is_broken, Rule::UnconfirmedKeys)

@@ -194,6 +194,9 @@ impl Site {
         let servers = servers.strip_prefix("servers=").expect("the query has one field");
         let mut silent: BTreeMap<String, String> =
             servers.split(',').map(|addr| (addr.to_owned(), "silent".to_owned())).collect();
+        if self.defect == Some(Defect::SingleObserver) {
+            return LivenessReport { silent };
+        }
         for _ in 0..10 {
             silent.retain(|addr, _| {
                 let server = self.network.server(addr).expect("a known server");

@@ -88,6 +88,7 @@ fn random_order(site: &Site, overview: &Overview) -> Option<Order> {
     let group = *groups.get(random.index(groups.len().max(1)))?;
     let slots = site.slots.iter().filter(|_| random.percent(40)).map(|slot| slot.number());
     let choice = match site.course {
+        Course::Disturbances(_) => return None,
         Course::Failovers => return failover_order(site, group),
         Course::MovingFailovers if random.percent(50) => return failover_order(site, group),
         Course::MovingFailovers => random.below(52),

@@ -23,15 +23,16 @@ const LOST_MS_MAX: u64 = 25_000;
 /// A part of the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Partition {
-    server: usize,
-    proxy: Option<usize>,
+    pub(super) server: usize,
+    pub(super) proxy: Option<usize>,
 }
 
 impl Site {
     /// Whether a process can connect to a server.
     pub(super) fn reaches(&self, process: usize, server: usize) -> bool {
         let dashboard = process.checked_sub(FIRST).and_then(|index| self.dashboards.get(index));
-        if dashboard.is_some_and(|dashboard| dashboard.has_lost_others.get()) {
+        let is_hidden = self.hidden.get() == Some(server);
+        if dashboard.is_some_and(|dashboard| is_hidden || dashboard.has_lost_others.get()) {
             return false;
         }
         let is_isolated =
@@ -78,7 +79,7 @@ impl Site {
         });
     }
 
-    fn begin_partition(&self, partition: Partition) {
+    pub(super) fn begin_partition(&self, partition: Partition) {
         self.stage.world.event(format_args!("isolated: {partition:?}"));
         self.partition.set(Some(partition));
         self.network.servers[partition.server].is_isolated.set(true);

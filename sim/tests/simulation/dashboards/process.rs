@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use actix::{Actor, Addr};
-use config::{FailoverMode, Secret};
+use config::Secret;
 use coordinator::{Kind, Memory, MemoryStore, Timeouts};
 use dashboard::stored::Dashboard as Model;
 use dashboard::{DashboardActor, FailoverSettings, Place, SentinelSettings, Settings};
@@ -34,15 +34,12 @@ pub(super) const TIMEOUTS: Timeouts = Timeouts {
     session: Duration::from_secs(4),
 };
 
-/// The time after which a primary is dead.
-const FAILOVER_AFTER: Duration = Duration::from_secs(3);
-
 /// See the module.
 pub(super) struct Dashboard {
     pub(super) index: usize,
     world: Rc<World>,
     store: MemoryStore,
-    failover: FailoverMode,
+    failover: FailoverSettings,
     life: RefCell<Option<Life>>,
     pub(super) lives: Cell<u64>,
     /// The latest session.
@@ -86,7 +83,7 @@ impl Dashboard {
         index: usize,
         world: &Rc<World>,
         store: &MemoryStore,
-        failover: FailoverMode,
+        failover: FailoverSettings,
     ) -> Rc<Self> {
         Rc::new(Self {
             index,
@@ -122,11 +119,7 @@ impl Dashboard {
             batches_max: 2,
             promotion_timeout: Duration::from_secs(2),
             min_replicas_to_write: 0,
-            failover: FailoverSettings {
-                mode: self.failover,
-                after: FAILOVER_AFTER,
-                pause: Duration::ZERO,
-            },
+            failover: self.failover,
             sentinels: SentinelSettings::default(),
             timeouts: TIMEOUTS,
         };

@@ -57,7 +57,14 @@ pub(super) struct Replication {
 #[derive(Clone, Debug)]
 pub(crate) struct Takeover {
     /// The primary that it has replaced.
-    old: Option<usize>,
+    pub(crate) old: Option<usize>,
+    pub(crate) new: usize,
+    /// The number of changes that it had.
+    pub(crate) offset: u64,
+    /// Whether the old primary had more.
+    pub(crate) is_behind: bool,
+    /// Whether proxies have used it as a primary. Otherwise the promotion was undone.
+    pub(crate) is_used: bool,
     /// The event until which it had all changes.
     pub(crate) since: u64,
     /// The event before which it has become a primary.
@@ -124,6 +131,7 @@ impl Server {
         let primary = network.server(&format!("{host}:{port}")).cloned();
         self.replaced_ms.set(None);
         let mut state = self.state.borrow_mut();
+        let offset = state.store.changes();
         let replication = &mut state.replication;
         let old = replication.primary.clone().filter(|_| primary.is_none());
         let addr = primary.as_ref().map(|primary| primary.addr.clone());
@@ -133,8 +141,9 @@ impl Server {
                 // Writes that this server has not received are lost.
                 let (since, at) = (replication.complete_at, self.world.position());
                 let old = old.as_ref().and_then(|addr| network.server(addr.as_str()));
-                let old = old.map(|server| server.index);
-                let takeover = Takeover { old, since, at };
+                let is_behind = old.is_some_and(|old| old.look(|store| store.changes()) > offset);
+                let (old, new) = (old.map(|server| server.index), self.index);
+                let takeover = Takeover { old, new, offset, is_behind, is_used: false, since, at };
                 network.takeovers.borrow_mut().push(takeover);
             }
             // A primary has its own history; a replica gets that of its primary.
@@ -267,6 +276,12 @@ impl Server {
         }
         let replaced = self.state.borrow().replication.replaces.clone();
         let network = self.network.upgrade();
+        if let Some(network) = &network
+            && let Some(own) =
+                network.takeovers.borrow_mut().iter_mut().rfind(|one| one.new == self.index)
+        {
+            own.is_used = true;
+        }
         let replaced = replaced.as_ref().and_then(|addr| network.as_ref()?.server(addr.as_str()));
         if let Some(old) = replaced.filter(|old| old.replaced_ms.get().is_none()) {
             old.replaced_ms.set(Some(now));

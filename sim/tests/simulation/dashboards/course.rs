@@ -1,0 +1,60 @@
+//! The faults of a run with dashboards, and the rules that it can switch off.
+
+/// The faults of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Course {
+    /// None: no request may fail.
+    Quiet,
+    /// Dashboards crash, hang or lose their connections, often between two steps.
+    Leaders,
+    /// Dashboards sometimes fail, and many of their requests and writes arrive late.
+    Delays,
+    /// Proxies and servers, too. No promotions: they accept the loss of writes if a primary does not answer.
+    All,
+    /// Primaries die or are isolated together with a proxy, and the dashboards replace them.
+    Failovers,
+    /// The same while slots migrate.
+    MovingFailovers,
+    /// For so many minutes, faults that are too short for a failover, or that only some observers see.
+    Disturbances(u64),
+}
+
+impl Course {
+    /// How many steps of a dashboard are followed by its failure, in percent.
+    pub(super) fn failing_steps(self) -> u64 {
+        if self == Self::Leaders { 8 } else { 2 }
+    }
+
+    /// Whether the dashboards replace dead primaries.
+    pub(super) fn has_failovers(self) -> bool {
+        matches!(self, Self::Failovers | Self::MovingFailovers | Self::Disturbances(_))
+    }
+
+    /// How many requests and writes of a dashboard are late, in percent.
+    pub(super) fn late_messages(self) -> u64 {
+        if self == Self::Delays { 8 } else { 2 }
+    }
+}
+
+/// A rule of dashboards that is switched off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Defect {
+    /// The coordinator does not check the epoch of a write.
+    UncheckedEpoch,
+    /// Proxies accept updates in any order.
+    UnnumberedUpdates,
+    /// A state is stored after its step.
+    UnstoredSteps,
+    /// Proxies confirm locks without locking.
+    UnlockedSlots,
+    /// Replicas report the offset of their primary, so no promotion waits for them.
+    UnawaitedReplica,
+    /// Proxies confirm that they need a lease, and continue without one.
+    IgnoredLease,
+    /// Servers confirm that a replica has the keys that have moved, although none has.
+    UnconfirmedKeys,
+    /// All observers confirm the suspicion of a dashboard without asking the server.
+    SingleObserver,
+    /// A primary is dead after one check.
+    SingleCheck,
+}
