@@ -61,7 +61,12 @@ impl Scene {
         let target = source % 3 + 1;
         let order =
             json!({"order": "migrate_some", "source": source, "target": target, "count": 200});
-        self.order(&order);
+        self.run(workload, &order, fault);
+    }
+
+    /// Requests migrations, causes a fault, and waits for their end.
+    fn run(&mut self, workload: &Workload, order: &Value, fault: impl FnOnce(&mut Self)) {
+        self.order(order);
         workload.wait_requests_or(50, Duration::from_secs(2));
         fault(self);
         wait_until("the slots have migrated", PATIENCE, || {
@@ -96,7 +101,10 @@ fn every_migration_completes_whatever_fails() {
             }
         });
         scene.migrate(&workload, 2, |scene| {
-            scene.zookeeper.kill_leader();
+            let leader = scene.zookeeper.leader();
+            scene.zookeeper.members()[leader].freeze();
+            workload.wait_requests_or(u64::MAX / 2, SUSPENSION / 2);
+            scene.zookeeper.members()[leader].kill();
         });
         scene.migrate(&workload, 3, |scene| {
             scene.proxies[0].freeze();
@@ -108,10 +116,20 @@ fn every_migration_completes_whatever_fails() {
                 scene.dashboards.remove(leader).kill();
             }
         });
+        let product = scene.dashboards[0].product().expect("there is a leader");
+        let rebalance = json!({"order": "rebalance", "is_confirmed": true});
+        scene.run(&workload, &rebalance, |scene| {
+            scene.proxies[1].crash();
+            let token = &product["proxies"][1]["token"];
+            scene.order(&json!({"order": "remove_proxy", "token": token, "is_forced": true}));
+            scene.proxies[1] = proxy_of(&scene.dashboards[0]);
+            workload.endpoints[1].change(scene.proxies[1].addr());
+        });
     });
     eprintln!("{} events, errors: {:?}", report.history.len(), report.errors);
     report.history.merge(workload.read_all());
     assert_eq!(report.history.check(), Ok(()));
     let product = scene.dashboards[0].product().expect("there is a leader");
     assert_eq!(sizes(&product).iter().sum::<usize>(), 1024);
+    assert!(sizes(&product).iter().all(|size| (341..=342).contains(size)), "{product}");
 }

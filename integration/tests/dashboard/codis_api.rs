@@ -2,7 +2,7 @@
 
 use integration::admin::dashboard_xauth;
 use integration::wait_until;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::scene::{PATIENCE, Scene, sizes};
 
@@ -34,7 +34,7 @@ fn groups_and_slots_are_managed_like_in_codis() {
         if addrs.iter().all(|addr| version(addr).is_string()) { Ok(stats) } else { Err(stats) }
     });
     assert_eq!(stats["slots"].as_array().map(Vec::len), Some(1024));
-    assert_eq!(stats["slots"][1023], serde_json::json!({"id": 1023, "group_id": 2, "action": {}}));
+    assert_eq!(stats["slots"][1023], json!({"id": 1023, "group_id": 2, "action": {}}));
     assert_eq!(stats["group"]["models"][0]["servers"][0]["server"], addrs[0]);
     let token = stats["proxy"]["models"][0]["token"].as_str().expect("a token").to_owned();
     assert_eq!(stats["proxy"]["stats"][&token]["stats"]["online"], true);
@@ -86,4 +86,58 @@ fn codis_tools_reload_and_stop_the_dashboard() {
         }
     });
     scene.dashboard.kill();
+}
+
+/// The routes that the other tests do not use.
+#[test]
+fn proxies_replicas_and_migrations_are_managed_like_in_codis() {
+    let mut scene = Scene::start(3, 2, 1);
+    let (mut client, x) = (scene.dashboard.client(), xauth());
+    let (server, proxy) = (scene.servers[2].addr(), scene.proxies[0].admin_addr());
+    let stats = client.get("/topom/stats").json();
+    let token = stats["proxy"]["models"][0]["token"].as_str().expect("a token");
+    for path in [
+        format!("loglevel/{x}/info"),
+        format!("proxy/online/{x}/{proxy}"),
+        format!("proxy/reinit/{x}/{token}"),
+        format!("group/create/{x}/3"),
+        format!("group/add/{x}/3/{server}/dc1"),
+        format!("group/action/create/{x}/{server}"),
+        format!("group/action/remove/{x}/{server}"),
+        format!("group/replica-groups-all/{x}/0"),
+        format!("group/resync/{x}/3"),
+        format!("group/resync-all/{x}"),
+        format!("group/del/{x}/3/{server}"),
+        format!("group/remove/{x}/3"),
+        format!("slots/action/disabled/{x}/1"),
+        format!("slots/action/interval/{x}/1000"),
+        format!("slots/action/create/{x}/0/2"),
+        format!("slots/action/create-range/{x}/1/2/2"),
+        format!("slots/action/create-some/{x}/1/2/1"),
+        format!("slots/action/remove/{x}/2"),
+    ] {
+        client.put(&format!("/api/topom/{path}")).expect_ok();
+    }
+    let stats = client.get("/topom/stats").json();
+    assert_eq!(
+        stats["slots"][0]["action"],
+        json!({"index": 1, "state": "pending", "target_id": 2})
+    );
+    assert_eq!(stats["slots"][2]["action"], json!({}));
+    assert_eq!(stats["slots"][3]["action"]["target_id"], 2);
+    assert_eq!(stats["slot_action"]["interval"], 1000);
+    client.put_body(&format!("/api/topom/slots/assign/{x}/offline"), br#"[{"id":9}]"#).expect_ok();
+    let slots = client.get(&format!("/api/topom/slots/{x}")).json();
+    assert_eq!(slots, client.get("/topom/slots").json());
+    let primary = scene.servers[0].addr().to_string();
+    assert_eq!(
+        (&slots[8]["backend_addr"], &slots[9]["backend_addr"]),
+        (&json!(primary), &Value::Null)
+    );
+    wait_until("the server has answered", PATIENCE, || {
+        let info = client.get(&format!("/api/topom/group/info/{primary}")).text();
+        if info.contains("\"maxmemory\"") { Ok(()) } else { Err(info) }
+    });
+    client.put(&format!("/api/topom/proxy/remove/{x}/{token}/0")).expect_ok();
+    assert!(scene.proxies[0].wait_exit(PATIENCE).success());
 }

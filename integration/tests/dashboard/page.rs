@@ -12,7 +12,9 @@ use crate::scene::{PATIENCE, Scene, is_idle, sizes};
 
 /// Enough keys for a visible migration with [`SLOW_RATE`].
 const KEYS: usize = 3000;
-const SLOW_RATE: u64 = 100;
+
+/// A batch of 300 keys must not end before the test has cancelled it, even on a busy machine.
+const SLOW_RATE: u64 = 10;
 
 /// The folder for screenshots, `target/page`.
 pub(crate) fn pictures() -> PathBuf {

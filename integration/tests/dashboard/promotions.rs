@@ -31,8 +31,7 @@ fn a_promotion_loses_no_write() {
     });
     report.history.merge(workload.read_all());
     assert_eq!(report.history.check(), Ok(()));
-    let lost = report.errors.keys().filter(|text| !text.contains("may have been executed"));
-    assert_eq!(lost.count(), 0, "{:?}", report.errors);
+    assert!(report.errors.is_empty(), "{:?}", report.errors);
 }
 
 #[test]
