@@ -194,6 +194,7 @@ reply is that of the server. With several, the replies are merged:
 
 * `CONFIG GET` returns the parameters of the servers instead of those of the proxy. The limits of SLOWLOG and LATENCY are the exception:
   these are commands of the proxy. CONFIG SET changes them in the proxy, too, until it restarts.
+* CONFIG SET refuses a new `requirepass`, because the proxy could not connect to the servers afterwards.
 * `CONFIG RESETSTAT` also resets the statistics of commands and errors in the INFO of the proxy.
 * `CLIENT PAUSE` pauses the clients of this proxy, not those of the servers. CLIENT PAUSE and CLIENT UNPAUSE are never paused.
 * `ACL` changes the users of the servers. Clients log in to the proxy, with `session_auth`, and all use the user of the proxy there

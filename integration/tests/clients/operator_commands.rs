@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use integration::wait::{DEADLINE, Deadline, wait_until};
-use integration::{KeywayProxy, RawClient, RedisServer};
+use integration::{KeywayProxy, RawClient, RedisServer, TwoGroups};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -170,4 +170,12 @@ fn a_replica_of_the_only_server_can_connect_through_the_proxy() {
     assert_eq!(client.text(&["GET", "key"]), "$5\r\nvalue\r\n");
     let migrated = client.text(&["MIGRATE", "127.0.0.1", "1", "nosuch", "0", "100"]);
     assert_eq!(migrated, "+NOKEY\r\n");
+}
+
+#[test]
+fn a_password_that_the_proxy_does_not_have_is_not_set() {
+    let groups = TwoGroups::with(KeywayProxy::options().config("operator_commands = true"));
+    let reply = groups.client().text(&["CONFIG", "SET", "timeout", "0", "RequirePass", "new"]);
+    assert!(reply.starts_with("-ERR with a new requirepass"), "{reply}");
+    assert_eq!(groups.one.client().text(&["PING"]), "+PONG\r\n");
 }

@@ -13,6 +13,9 @@ use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
 use crate::worker::Thresholds;
 
+const PASSWORD_REFUSED: &[u8] = b"-ERR with a new requirepass, the proxy could not connect to its \
+    servers; set it on the servers and in product_auth, or set session_auth for clients\r\n";
+
 pub(super) fn get(call: &mut Call<'_>) {
     let (servers, format, request) = (call.servers(), call.format, request(call));
     let shared = Arc::clone(&call.worker.shared);
@@ -49,7 +52,15 @@ pub(super) fn set(call: &mut Call<'_>) {
     let (servers, format, request) = (call.servers(), call.format, request(call));
     let (shared, workers) = (Arc::clone(&call.worker.shared), call.links.workers.clone());
     let values: Vec<Box<[u8]>> = call.args.iter().skip(2).map(Box::from).collect();
+    let sets_password = values
+        .as_chunks::<2>()
+        .0
+        .iter()
+        .any(|[name, value]| name.eq_ignore_ascii_case(b"requirepass") && !value.is_empty());
     call.defer(OnDisconnect::Finish, async move {
+        if sets_password {
+            return PASSWORD_REFUSED.to_vec();
+        }
         let reply = ask(&servers, &request, format).await;
         if reply.starts_with(b"+") {
             let mut is_changed = false;
