@@ -225,6 +225,7 @@ fn requests_to_a_named_replica_are_not_retried_on_the_primary() {
     let primary = codis_server();
     let replica = FakeServer::start(move |request| match request {
         [name, _] if name == "PING" => Some(refusal.to_owned()),
+        [name, _] if name == "INFO" => Some("$12\r\nrole:slave\r\n\r\n".to_owned()),
         _ => None,
     });
     let [first, second] = [&primary, &replica].map(|server| server.addr().to_string());
@@ -235,7 +236,10 @@ fn requests_to_a_named_replica_are_not_retried_on_the_primary() {
     for _ in 0..3 {
         assert_eq!(client.text(&["PING", &second, "there?"]), refusal);
     }
-    assert_eq!(seen(&replica), vec!["0 PING there?"; 3]);
+    // Each connection to a replica asks for its role first.
+    let mut requests = seen(&replica);
+    requests.retain(|request| request != "0 INFO replication");
+    assert_eq!(requests, vec!["0 PING there?"; 3]);
     proxy.terminate();
 }
 

@@ -184,6 +184,14 @@ fn an_answer_waits_for_requests_to_the_old_primary() {
     let (mut client, key) = with_request_in_flight(&mut product, &proxy);
     let action = replace_primary(&product.dashboard, &product.one, &spare);
     check_unanswered(&product.dashboard, &action);
+    let mut probes = Vec::new();
+    wait_until("the proxy has read the action and holds the slot", DEADLINE, || {
+        let mut probe = proxy.client();
+        send_surely(&mut probe, &["STRLEN", &key]);
+        probes.push(probe);
+        let parked = proxy.admin().get("/keyway/stats").json()["requests_parked"].as_u64();
+        if parked > Some(0) { Ok(()) } else { Err(parked) }
+    });
     // New requests wait for the new primary.
     let mut late = proxy.client();
     late.send(encode(&["SET", &key, "late"]));
