@@ -12,9 +12,12 @@
 //!
 //! Invariant H-1: a key has the same slot on every machine and in every version.
 
+mod crc;
+
 use memchr::memchr;
 
 use crate::SlotId;
+use crc::{crc16, crc32};
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,16 +60,16 @@ impl KeySpace {
     #[must_use]
     #[inline]
     pub fn slot_of(self, key: &[u8]) -> SlotId {
-        let hashed = self.hash_tag(key).unwrap_or(key);
+        let hashed = if has_brace(key) { self.hash_tag(key).unwrap_or(key) } else { key };
         SlotId::from_hash(match self {
-            Self::Codis => (crc32fast::hash(hashed) % 1024) as u16,
+            Self::Codis => (crc32(hashed) % 1024) as u16,
             Self::Cluster => crc16(hashed) % 16384,
         })
     }
 
     /// The hash tag of a key; `None` if the whole key is hashed.
     #[must_use]
-    #[inline]
+    #[inline(never)]
     pub fn hash_tag(self, key: &[u8]) -> Option<&[u8]> {
         let start = memchr(b'{', key)? + 1;
         let rest = key.get(start..)?;
@@ -84,32 +87,22 @@ pub fn slot_of(key: &[u8]) -> SlotId {
     KeySpace::Codis.slot_of(key)
 }
 
-/// CRC-16 with the polynomial 0x1021 and the initial value 0.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc: u16, byte| {
-        let index = (crc >> 8) ^ u16::from(*byte);
-        // The index is below 256, the length of the table.
-        (crc << 8) ^ CRC16_TABLE.get(usize::from(index)).copied().unwrap_or_default()
-    })
-}
-
-/// The CRC of each byte.
-#[expect(clippy::indexing_slicing, reason = "evaluated by the compiler, which checks the index")]
-const CRC16_TABLE: [u16; 256] = {
-    let mut table = [0; 256];
-    let mut byte: u16 = 0;
-    while byte < 256 {
-        let mut crc = byte << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-            bit += 1;
-        }
-        table[byte as usize] = crc;
-        byte += 1;
+/// Whether a key contains `{`. For keys of the usual length, this is cheaper than a call of `memchr`.
+#[inline]
+fn has_brace(key: &[u8]) -> bool {
+    /// Checks the first and the last `N` bytes. Without an early exit, the compiler compares them at once.
+    #[inline]
+    fn is_at_ends<const N: usize>(key: &[u8]) -> bool {
+        let has = |bytes: &[u8; N]| bytes.iter().fold(false, |has, byte| has | (*byte == b'{'));
+        key.first_chunk().is_some_and(has) | key.last_chunk().is_some_and(has)
     }
-    table
-};
+    match key.len() {
+        0..8 => key.contains(&b'{'),
+        8..16 => is_at_ends::<8>(key),
+        16..=32 => is_at_ends::<16>(key),
+        _ => memchr(b'{', key).is_some(),
+    }
+}
 
 #[cfg(test)]
 mod tests;

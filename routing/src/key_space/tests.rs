@@ -56,7 +56,27 @@ fn a_slot_number_is_below_the_number_of_slots() {
     }
 }
 
+#[test]
+fn a_brace_is_found_at_every_position() {
+    for len in 0..70 {
+        assert!(!has_brace(&vec![b'z'; len]));
+        for position in 0..len {
+            let mut key = vec![b'z'; len];
+            key[position] = b'{';
+            assert!(has_brace(&key), "at {position} of {len}");
+        }
+    }
+}
+
 proptest! {
+    #[test]
+    fn the_tables_compute_the_standard_crcs(key in proptest::collection::vec(any::<u8>(), 0..100)) {
+        prop_assert_eq!(crc32(&key), crc32fast::hash(&key));
+        let shift = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
+        let add = |crc: u16, byte: &u8| (0..8).fold(crc ^ (u16::from(*byte) << 8), shift);
+        prop_assert_eq!(crc16(&key), key.iter().fold(0, add));
+    }
+
     #[test]
     fn keys_with_the_same_tag_share_a_slot(
         tag in "[^{}]{1,20}",
