@@ -14,7 +14,7 @@
 //! Some dialects allow keys in several slots also for commands that cannot be split, provided that
 //! one server has all these slots.
 //!
-//! Bounds: the parts contain a second copy of the arguments, and a split needs about 32 bytes per
+//! Bounds: the parts contain a second copy of the arguments, and a split needs about 20 bytes per
 //! key.
 
 #[cfg(test)]
@@ -32,6 +32,9 @@ use crate::Args;
 use crate::Merge;
 use crate::policy::FanOutKind;
 
+/// The size of a part without its keys.
+const BEGINNING_BYTES_MAX: usize = 24;
+
 /// A request with keys in any slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FanOutRequest {
@@ -44,8 +47,8 @@ pub struct FanOutRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Item {
     slot: SlotId,
-    key: Span,
-    value: Option<Span>,
+    /// Its arguments in the request, with their headers and line ends.
+    encoded: Span,
 }
 
 /// The result of planning a multi-key request.
@@ -59,18 +62,19 @@ pub(crate) enum FanOut {
 }
 
 /// Returns the keys of a request. `None` if there are none, or a key of MSET has no value.
-fn items(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> Option<SmallVec<[Item; 16]>> {
+fn items(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> Option<Vec<Item>> {
     let step = if kind == FanOutKind::Mset { 2 } else { 1 };
     let keys = args.len().saturating_sub(1);
     if keys == 0 || !keys.is_multiple_of(step) {
         return None;
     }
-    // Most requests have few keys and must not allocate.
-    let mut items = SmallVec::new();
-    for index in (1..args.len()).step_by(step) {
-        let (key, span) = (args.get(index)?, args.span(index)?);
-        let value = if step == 2 { args.span(index + 1) } else { None };
-        items.push(Item { slot: key_space.slot_of(key), key: span, value });
+    let mut items = Vec::with_capacity(keys);
+    let (mut index, mut start) = (1, args.span(0)?.end + 2);
+    while index <= keys {
+        let end = args.span(index + step - 1)?.end + 2;
+        let slot = key_space.slot_of(args.get(index)?);
+        items.push(Item { slot, encoded: Span { start, end } });
+        (index, start) = (index + step, end);
     }
     Some(items)
 }
@@ -89,6 +93,12 @@ pub struct Part {
 impl FanOutRequest {
     /// Finds the keys of a request and their slots.
     pub(crate) fn plan(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> FanOut {
+        // Most requests have one key and must not allocate.
+        if let (2, Some(key)) = (args.len(), args.get(1))
+            && kind != FanOutKind::Mset
+        {
+            return FanOut::OneSlot(key_space.slot_of(key));
+        }
         let Some(items) = items(key_space, kind, args) else {
             return FanOut::WrongArity;
         };
@@ -96,7 +106,7 @@ impl FanOutRequest {
             Some((first, rest)) if rest.iter().all(|item| item.slot == first.slot) => {
                 FanOut::OneSlot(first.slot)
             }
-            _ => FanOut::ManySlots(Self { kind: Some(kind), items: items.into_vec() }),
+            _ => FanOut::ManySlots(Self { kind: Some(kind), items }),
         }
     }
 
@@ -104,13 +114,13 @@ impl FanOutRequest {
     /// has only one key or is invalid.
     pub(crate) fn by_key(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> Option<Self> {
         let items = items(key_space, kind, args).filter(|items| items.len() > 1)?;
-        Some(Self { kind: Some(kind), items: items.into_vec() })
+        Some(Self { kind: Some(kind), items })
     }
 
     /// A request that cannot be split and requires one server with all these slots.
     pub(crate) fn unsplittable(slots: impl Iterator<Item = SlotId>) -> Self {
         let nowhere = Span { start: 0, end: 0 };
-        let items = slots.map(|slot| Item { slot, key: nowhere, value: None }).collect();
+        let items = slots.map(|slot| Item { slot, encoded: nowhere }).collect();
         Self { kind: None, items }
     }
 
@@ -145,45 +155,57 @@ impl FanOutRequest {
     ) -> Option<(SmallVec<[Part; 4]>, Merge)> {
         let kind = self.kind?;
         let mut parts: SmallVec<[Part; 4]> = SmallVec::new();
-        let mut owned: SmallVec<[(usize, Item); 16]> = SmallVec::new();
+        let mut sizes: SmallVec<[PartSize; 4]> = SmallVec::new();
+        let mut owners = Vec::with_capacity(self.items.len());
         for (place, item) in self.items.iter().enumerate() {
             let destination = destination_of(place, item.slot);
             let known = parts.iter().position(|part| part.destination == destination);
-            let part = known.unwrap_or_else(|| {
+            let owner = known.unwrap_or_else(|| {
                 parts.push(Part { destination, slot: item.slot, range: 0..0 });
+                sizes.push(PartSize::default());
                 parts.len() - 1
             });
-            owned.push((part, *item));
+            let size = sizes.get_mut(owner)?;
+            size.keys += 1;
+            size.bytes += item.encoded.of(frame).len();
+            owners.push(owner);
         }
-        let merge = Merge::new(kind, parts.len(), owned.iter().map(|(part, _)| *part));
-        // ORDER: the sort is stable, so the keys of a part stay in order. Parts are numbered by
-        // their first key, so the chunks are in the same order as `parts`.
-        owned.sort_by_key(|(part, _)| *part);
-        out.reserve(frame.len());
-        for (part, items) in parts.iter_mut().zip(owned.chunk_by(|a, b| a.0 == b.0)) {
+        out.reserve(frame.len() + parts.len() * BEGINNING_BYTES_MAX);
+        for (part, size) in parts.iter_mut().zip(&sizes) {
             let start = out.len();
-            encode_part(kind, frame, items, out);
+            encode_beginning(kind, size.keys, out);
             part.range = start..out.len();
+            out.resize(out.len() + size.bytes, 0);
         }
+        // ORDER: each key is appended to its part, so the keys of a part stay in order.
+        let growing = parts.as_mut_slice();
+        for (item, owner) in self.items.iter().zip(&owners) {
+            let (encoded, end) = (item.encoded.of(frame), &mut growing.get_mut(*owner)?.range.end);
+            out.get_mut(*end..*end + encoded.len())?.copy_from_slice(encoded);
+            *end += encoded.len();
+        }
+        let merge = Merge::new(kind, parts.len(), owners);
         Some((parts, merge))
     }
 }
 
-fn encode_part(kind: FanOutKind, frame: &[u8], items: &[(usize, Item)], out: &mut Vec<u8>) {
+/// The keys of a part, and the bytes of their arguments.
+#[derive(Clone, Copy, Default)]
+struct PartSize {
+    keys: usize,
+    bytes: usize,
+}
+
+/// Appends a request for this number of keys, up to its first key.
+fn encode_beginning(kind: FanOutKind, keys: usize, out: &mut Vec<u8>) {
     let (name, args_per_key) = match kind {
-        FanOutKind::Mget => ("MGET", 1),
-        FanOutKind::Mset => ("MSET", 2),
-        FanOutKind::Del => ("DEL", 1),
-        FanOutKind::Unlink => ("UNLINK", 1),
-        FanOutKind::Exists => ("EXISTS", 1),
-        FanOutKind::Touch => ("TOUCH", 1),
+        FanOutKind::Mget => ("$4\r\nMGET\r\n", 1),
+        FanOutKind::Mset => ("$4\r\nMSET\r\n", 2),
+        FanOutKind::Del => ("$3\r\nDEL\r\n", 1),
+        FanOutKind::Unlink => ("$6\r\nUNLINK\r\n", 1),
+        FanOutKind::Exists => ("$6\r\nEXISTS\r\n", 1),
+        FanOutKind::Touch => ("$5\r\nTOUCH\r\n", 1),
     };
-    encode::array_header(out, 1 + items.len() * args_per_key);
-    encode::bulk(out, name.as_bytes());
-    for (_, item) in items {
-        encode::bulk(out, item.key.of(frame));
-        if let Some(value) = item.value {
-            encode::bulk(out, value.of(frame));
-        }
-    }
+    encode::array_header(out, 1 + keys * args_per_key);
+    out.extend_from_slice(name.as_bytes());
 }

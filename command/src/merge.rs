@@ -30,7 +30,7 @@ pub struct Merge {
     join: Join,
     /// Whether the command changes data.
     is_write: bool,
-    replies: SmallVec<[Option<Bytes>; 4]>,
+    replies: SmallVec<[Option<Bytes>; 2]>,
     missing: usize,
 }
 
@@ -38,7 +38,7 @@ pub struct Merge {
 #[derive(Debug)]
 enum Join {
     /// Return the values in the order of the keys. Contains the part of each key.
-    Values { owners: SmallVec<[usize; 16]> },
+    Values { owners: Vec<usize> },
     /// Return the sum of the integers.
     Sum,
     /// Return `OK` if all parts do.
@@ -60,9 +60,9 @@ enum Failure {
 impl Merge {
     /// Creates a merge of `parts` replies. `owners` contains the part of each key, in the order of
     /// the keys.
-    pub(crate) fn new(kind: FanOutKind, parts: usize, owners: impl Iterator<Item = usize>) -> Self {
+    pub(crate) fn new(kind: FanOutKind, parts: usize, owners: Vec<usize>) -> Self {
         let join = match kind {
-            FanOutKind::Mget => Join::Values { owners: owners.collect() },
+            FanOutKind::Mget => Join::Values { owners },
             FanOutKind::Mset => Join::AllOk,
             FanOutKind::Del | FanOutKind::Unlink | FanOutKind::Exists | FanOutKind::Touch => {
                 Join::Sum
@@ -171,6 +171,7 @@ impl Merge {
         }
         out.reserve(self.replies.iter().flatten().map(Bytes::len).sum());
         encode::array_header(out, owners.len());
+        let cursors = cursors.as_mut_slice();
         for owner in owners {
             let value = cursors.get_mut(*owner).and_then(Iterator::next);
             match value {
