@@ -358,7 +358,7 @@ impl BackendConnActor {
             return Ok(());
         }
         let unwritten = self.out.len();
-        let (written, flushed) = self.out.poll_flush(cx, io);
+        let (written, flushed) = self.out.poll_send(cx, io);
         if written > 0 {
             self.last_io_ms = self.worker.clock.now_ms();
             if self.is_late {
@@ -388,6 +388,7 @@ impl BackendConnActor {
         }
     }
 
+    #[inline(always)]
     fn accept(&mut self, batch: ForwardBatch) {
         match batch.before {
             Before::Nothing => {}

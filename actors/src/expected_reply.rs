@@ -43,11 +43,10 @@ impl ExpectedReply {
 
     /// Rounds the size down to a step. Small replies have the size 0.
     pub(crate) fn new(class: ReplyClass, bytes: usize) -> Self {
-        let steps = (1..UNKNOWN).take_while(|step| bytes_of(*step) <= bytes).last();
         match class {
             ReplyClass::Small => Self::default(),
-            ReplyClass::Medium => Self((1 << CLASS_SHIFT) | steps.unwrap_or(0)),
-            ReplyClass::Large => Self((2 << CLASS_SHIFT) | steps.unwrap_or(0)),
+            ReplyClass::Medium => Self((1 << CLASS_SHIFT) | step_of(bytes)),
+            ReplyClass::Large => Self((2 << CLASS_SHIFT) | step_of(bytes)),
         }
     }
 
@@ -103,6 +102,14 @@ fn bytes_of(step: u8) -> usize {
         Some(step) => (2 + usize::from(step & 1)) << (10 + (step >> 1)),
         None => 0,
     }
+}
+
+/// The largest step with at most this many bytes.
+fn step_of(bytes: usize) -> u8 {
+    let Some(doublings) = (bytes / 2048).checked_ilog2() else { return 0 };
+    let is_upper_half = (bytes >> (10 + doublings)) == 3;
+    let step = 2 * doublings + u32::from(is_upper_half) + 1;
+    u8::try_from(step).unwrap_or(u8::MAX).min(UNKNOWN - 1)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The clients of a worker that have sent nothing for a while.
 //!
-//! A session needs about 2 KB, and most clients of a large installation are idle. So after [`IDLE_MS`] a session ends if it has
+//! A session needs about 2 KB, and most clients of a large installation are idle. So after ten seconds a session ends if it has
 //! no state of its own, and the supervisor keeps only the socket and the record of the client. With the next bytes of the
 //! client, a new session begins.
 //!
@@ -8,23 +8,16 @@
 //! supervisor ─ Suspend ─► session ─ ClientIdle ─► supervisor: waits for the socket ─ ClientActive ─► a new session
 //! ```
 //!
-//! Bounds: one task per idle client. [`SUSPENDED_MAX`] sessions end at a time, because each one needs some system calls.
+//! Bounds: one waker per idle client. [`SUSPENDED_MAX`] sessions end at a time, because each one needs some system calls.
 
-use std::cell::RefCell;
 use std::os::fd::OwnedFd;
-use std::pin::Pin;
-use std::rc::Rc;
-use std::task::{Context as TaskContext, Poll, ready};
+use std::sync::Arc;
+use std::task::{Context as TaskContext, Wake, Waker};
 
 use actix::prelude::*;
 use net::{Socket, socket};
-use tokio::task::JoinHandle;
 
-use crate::supervisor::SupervisorActor;
 use crate::worker::ClientSlot;
-
-/// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
-pub(crate) const IDLE_MS: u64 = 10_000;
 
 /// The most sessions that end in one sweep of the supervisor.
 pub(crate) const SUSPENDED_MAX: usize = 100;
@@ -50,59 +43,40 @@ pub(crate) struct ClientActive {
     pub(crate) id: u64,
 }
 
-/// A client without a session.
+/// A client without a session. It has no task either, which would need a quarter of its memory.
 pub(crate) struct IdleClient {
-    waited: Rc<Waited>,
-    slot: ClientSlot,
-    waiting: JoinHandle<()>,
-}
-
-/// What the task of an idle client needs.
-struct Waited {
-    id: u64,
-    /// Empty when a session has taken it.
-    socket: RefCell<Option<Socket>>,
-    supervisor: Addr<SupervisorActor>,
+    pub(crate) socket: Socket,
+    pub(crate) slot: ClientSlot,
 }
 
 impl IdleClient {
-    /// Waits for the next bytes of the client.
+    /// Waits for the next bytes of the client, and notifies the supervisor then.
     ///
     /// # Errors
     /// Those of the operating system.
     pub(crate) fn new(
         idle: ClientIdle,
-        supervisor: Addr<SupervisorActor>,
+        supervisor: Arc<Recipient<ClientActive>>,
     ) -> std::io::Result<Self> {
-        let ClientIdle { id, socket, slot } = idle;
-        let socket = RefCell::new(Some(socket::attach(socket)?));
-        let waited = Rc::new(Waited { id, socket, supervisor });
-        let waiting = actix_rt::spawn(Wait(Rc::clone(&waited)));
-        Ok(Self { waited, slot, waiting })
-    }
-
-    /// The socket, for a new session.
-    pub(crate) fn into_parts(self) -> Option<(Socket, ClientSlot)> {
-        self.waiting.abort();
-        let socket = self.waited.socket.take()?;
-        Some((socket, self.slot))
+        let socket = socket::attach(idle.socket)?;
+        let waker = Waker::from(Arc::new(Notification { id: idle.id, supervisor }));
+        // The session reads an error, too.
+        if socket::poll_readable(&socket, &mut TaskContext::from_waker(&waker)).is_ready() {
+            waker.wake();
+        }
+        Ok(Self { socket, slot: idle.slot })
     }
 }
 
-/// A future without further state, because its size counts for every idle client.
-struct Wait(Rc<Waited>);
+/// The waker that the socket of an idle client keeps.
+struct Notification {
+    id: u64,
+    supervisor: Arc<Recipient<ClientActive>>,
+}
 
-impl Future for Wait {
-    type Output = ();
-
+impl Wake for Notification {
     #[expect(clippy::disallowed_methods, reason = "BOUND: one message per idle client")]
-    fn poll(self: Pin<&mut Self>, cx: &mut TaskContext<'_>) -> Poll<()> {
-        let Waited { id, socket, supervisor } = &*self.0;
-        if let Some(socket) = &*socket.borrow() {
-            // The session reads an error, too.
-            let _ = ready!(socket::poll_readable(socket, cx));
-            supervisor.do_send(ClientActive { id: *id });
-        }
-        Poll::Ready(())
+    fn wake(self: Arc<Self>) {
+        self.supervisor.do_send(ClientActive { id: self.id });
     }
 }

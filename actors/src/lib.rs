@@ -28,6 +28,7 @@ pub mod counter;
 pub mod defect;
 pub mod error_code;
 mod expected_reply;
+mod forwarded_commands;
 pub mod handed_client;
 pub mod hot_keys;
 mod idle_clients;

@@ -27,6 +27,7 @@ impl<M> Default for LocalQueue<M> {
 
 impl<M> LocalQueue<M> {
     /// Adds a message.
+    #[inline(always)]
     pub(crate) fn send(&self, message: M) {
         let mut messages = self.messages.borrow_mut();
         messages.push(message);

@@ -208,6 +208,8 @@ impl Handler<Reply> for MigratorActor {
             | Reply::RedirectBroken
             | Reply::Monitor(_)
             | Reply::StillParked
+            | Reply::Piped(_)
+            | Reply::Mail
             | Reply::Resume => {}
         }
         self.finish_message();

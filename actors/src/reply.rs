@@ -10,23 +10,28 @@
 //! ```
 //!
 //! Bounds: every reply belongs to a request that its sender has entered in a bounded window, so the
-//! mailbox of the recipient needs no bound of its own. Some messages are not replies:
+//! queue of the recipient needs no bound of its own. Some messages are not replies:
 //! [`Reply::StillParked`] is sent once per second and session. [`Reply::Push`] and [`Reply::Invalidate`] are
 //! handled before the worker reads more messages from a server, and the session limits the bytes that its
 //! client has not read.
 //!
-//! Cost: one dynamic call and one allocation (the envelope of the message) per batch.
+//! Sessions receive replies through a [`ReplyReceiver`], which allocates nothing. Other actors use their mailbox.
+
+mod queue;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Waker;
 
 use actix::prelude::*;
 use bytes::Bytes;
 use command::Merge;
+use net::pipe::Pipe;
 use smallvec::SmallVec;
 
 use crate::client_error::RequestFailure;
 use crate::slow_log::Stamps;
+use queue::Queue;
 
 /// Identifies a request to its sender, as a wrapping sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +53,8 @@ impl Ticket {
 pub enum Reply {
     /// Replies of a backend.
     Batch(ReplyBatch),
+    /// A large reply, or a piece of it, in a pipe. Only for sessions.
+    Piped(PipedReply),
     /// Requests that no backend has answered.
     Failed(RepliesFailed),
     /// Requests that the router has split, and how to merge the replies to their parts. Sent before
@@ -67,6 +74,8 @@ pub enum Reply {
     Resume,
     /// Some requests still wait for a slot or for their keys. They are not lost.
     StillParked,
+    /// There is a message in the mailbox of the session: see `session/address.rs`.
+    Mail,
 }
 
 /// Changed keys for a client.
@@ -103,6 +112,16 @@ pub struct ReplyBatch {
     pub replies: SmallVec<[ReplySpan; 1]>,
     /// When the requests were written and the replies were read.
     pub stamps: Stamps,
+}
+
+/// A reply, or a piece of one, whose bytes have stayed in the kernel.
+#[derive(Debug)]
+pub struct PipedReply {
+    pub(crate) pipe: Pipe,
+    pub(crate) span: ReplySpan,
+    /// The bytes of the reply that follow this piece.
+    pub(crate) missing: usize,
+    pub(crate) stamps: Stamps,
 }
 
 /// One reply of a [`ReplyBatch`], or a piece of one.
@@ -144,13 +163,19 @@ pub struct RepliesFailed {
 ///
 /// Cheap to clone: cloning a [`Recipient`] allocates, so all requests of a sender share one.
 #[derive(Clone, Debug)]
-pub struct ReplyTo(Arc<Recipient<Reply>>);
+pub struct ReplyTo(Arc<Port>);
+
+#[derive(Debug)]
+enum Port {
+    Mailbox(Recipient<Reply>),
+    Queue(Queue<Reply>),
+}
 
 impl ReplyTo {
     /// An actor creates this once, when it starts.
     #[must_use]
     pub fn new(recipient: Recipient<Reply>) -> Self {
-        Self(Arc::new(recipient))
+        Self(Arc::new(Port::Mailbox(recipient)))
     }
 
     /// Sends a reply. It is dropped if the recipient has stopped.
@@ -159,7 +184,10 @@ impl ReplyTo {
         reason = "BOUND: each reply belongs to an entered request"
     )]
     pub(crate) fn send(&self, reply: Reply) {
-        self.0.do_send(reply);
+        match &*self.0 {
+            Port::Mailbox(recipient) => recipient.do_send(reply),
+            Port::Queue(queue) => queue.push(reply),
+        }
     }
 
     /// Reports requests that get no reply from a backend.
@@ -167,14 +195,72 @@ impl ReplyTo {
         self.send(Reply::Failed(RepliesFailed { failed, text: None, stamps }));
     }
 
+    /// Whether the recipient is a session.
+    pub(crate) fn is_session(&self) -> bool {
+        matches!(*self.0, Port::Queue(_))
+    }
+
     /// Whether the recipient still runs.
     pub(crate) fn is_connected(&self) -> bool {
-        self.0.connected()
+        match &*self.0 {
+            Port::Mailbox(recipient) => recipient.connected(),
+            Port::Queue(queue) => !queue.is_closed(),
+        }
     }
 
     /// Distinguishes senders, as long as a clone of this exists.
     pub(crate) fn id(&self) -> usize {
         Arc::as_ptr(&self.0).addr()
+    }
+}
+
+/// Receives the replies to a session. After it was dropped, replies are dropped, too.
+#[derive(Debug)]
+pub(crate) struct ReplyReceiver(ReplyTo);
+
+impl ReplyReceiver {
+    pub(crate) fn new() -> Self {
+        Self(ReplyTo(Arc::new(Port::Queue(Queue::new()))))
+    }
+
+    #[inline]
+    pub(crate) fn reply_to(&self) -> &ReplyTo {
+        &self.0
+    }
+
+    #[inline]
+    fn queue(&self) -> Option<&Queue<Reply>> {
+        match &*self.0.0 {
+            Port::Queue(queue) => Some(queue),
+            Port::Mailbox(_) => None,
+        }
+    }
+
+    /// Sets the task that is woken whenever a reply arrives in the empty queue.
+    pub(crate) fn register(&self, waker: &Waker) {
+        if let Some(queue) = self.queue() {
+            queue.register(waker);
+        }
+    }
+
+    /// The number of replies that wait.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.queue().map_or(0, Queue::len)
+    }
+
+    /// Takes the oldest reply.
+    #[inline(always)]
+    pub(crate) fn pop(&self) -> Option<Reply> {
+        self.queue()?.pop()
+    }
+}
+
+impl Drop for ReplyReceiver {
+    fn drop(&mut self) {
+        if let Some(queue) = self.queue() {
+            queue.close();
+        }
     }
 }
 
@@ -184,20 +270,8 @@ pub(crate) mod testing {
 
     use super::*;
 
-    struct Nobody;
-
-    impl Actor for Nobody {
-        type Context = Context<Self>;
-    }
-
-    impl Handler<Reply> for Nobody {
-        type Result = ();
-
-        fn handle(&mut self, _: Reply, _ctx: &mut Self::Context) {}
-    }
-
-    /// The address of an actor that does not run.
+    /// The address of a session that has ended.
     pub(crate) fn no_recipient() -> ReplyTo {
-        ReplyTo::new(Context::<Nobody>::new().address().recipient())
+        ReplyReceiver::new().reply_to().clone()
     }
 }

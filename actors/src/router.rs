@@ -40,6 +40,7 @@ mod backends;
 mod batch;
 pub(crate) mod fill;
 mod holding;
+mod incoming;
 mod migrating;
 pub(crate) mod named;
 mod own_writes;
@@ -54,9 +55,7 @@ mod split;
 pub(crate) mod tracking;
 
 use std::collections::HashSet;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context as TaskContext, Poll};
 
 use actix::prelude::*;
 use command::Access;
@@ -76,13 +75,14 @@ use crate::worker::{Settings, Tick, Worker};
 use backends::{Backends, Conn};
 use batch::BatchContext;
 use fill::Filling;
+use incoming::{TakeBatches, take_batches};
 use own_writes::OwnWrites;
 use parking::{Parking, ParkingLimits};
 use redirect::{Redirected, redirect};
 use reservations::Reservations;
 use routes::{BackendIndex, RouteIndex, RoutePolicy, Routes, SlotRoute};
 use server_list::{ServerList, publish_table};
-use slot_load::{SlotLoad, count_slots};
+use slot_load::SlotLoad;
 use tracking::connect_broadcasting;
 
 /// Every so many ticks, sessions are notified that their requests are still parked. Otherwise they
@@ -193,57 +193,6 @@ impl Actor for RouterActor {
         self.retry_to = Some(ctx.address().recipient());
         ctx.spawn(TakeBatches);
     }
-}
-
-/// Routes the batches of the sessions.
-struct TakeBatches;
-
-impl ActorFuture<RouterActor> for TakeBatches {
-    type Output = ();
-
-    fn poll(
-        self: Pin<&mut Self>,
-        router: &mut RouterActor,
-        _ctx: &mut Context<RouterActor>,
-        cx: &mut TaskContext<'_>,
-    ) -> Poll<()> {
-        router.worker.batches.register(cx);
-        take_batches(router);
-        Poll::Pending
-    }
-}
-
-/// Routes all batches that wait. Handlers call it if their message must not overtake earlier requests.
-fn take_batches(router: &mut RouterActor) {
-    let mut batches = std::mem::take(&mut router.batches);
-    router.worker.batches.take(&mut batches);
-    for batch in batches.drain(..) {
-        route_batch(router, batch);
-    }
-    router.batches = batches;
-}
-
-fn route_batch(router: &mut RouterActor, batch: RouteBatch) {
-    router.turn = router.turn.wrapping_add(1);
-    if let Some(weight) = router.load.take() {
-        count_slots(&router.worker.counters, weight, &batch.requests);
-    }
-    router.check_lease();
-    let mut context = BatchContext::new(batch.reply_to, batch.mode, batch.data);
-    let mut is_plain = is_direct(router);
-    for request in batch.requests {
-        match router.routes.of_slot(request.slot) {
-            SlotRoute::Backends(route) if is_plain && request.fan_out.is_none() => {
-                let backend = router.choose(route, context.mode, request.access);
-                router.add_pending(backend, request.to_forward());
-            }
-            _ => {
-                router.route(&mut context, request);
-                is_plain = is_direct(router);
-            }
-        }
-    }
-    router.finish(context);
 }
 
 impl Handler<RetryBatch> for RouterActor {
@@ -368,29 +317,19 @@ impl RouterActor {
         found
     }
 
-    /// The backend for a request: for reads a connected replica of the first replica group that has
-    /// one, otherwise the primary.
+    /// The backend for a request: for reads a replica if one is connected, otherwise the primary.
+    #[inline(always)]
     fn choose(&mut self, route: RouteIndex, mode: ConnMode, access: Access) -> BackendIndex {
-        let primary = self.routes.primary(route);
-        if access != Access::Read || !self.routes.has_replicas(route) {
-            return primary;
+        if access == Access::Read
+            && self.routes.has_replicas(route)
+            && let Some(replica) = ready_replica(self, route, mode)
+        {
+            return replica;
         }
-        for group in 0..self.routes.replica_groups(route).len() {
-            let replicas = self.routes.replica_groups(route).get(group).map_or(0, Vec::len);
-            for offset in 0..replicas {
-                let place = (self.turn + offset) % replicas;
-                if let Some(replica) = self.routes.replica(route, group, place)
-                    && self
-                        .conn(replica, mode, ReplyClass::Small)
-                        .is_some_and(|conn| conn.status.is_ready())
-                {
-                    return replica;
-                }
-            }
-        }
-        primary
+        self.routes.primary(route)
     }
 
+    #[inline(always)]
     fn add_pending(&mut self, backend: BackendIndex, request: ForwardRequest) {
         if self.pending.len() <= backend.0 {
             self.pending.resize_with(self.backends.places(), Vec::new);
@@ -421,6 +360,7 @@ impl RouterActor {
     }
 
     /// Sends requests to a backend.
+    #[inline(always)]
     fn send(&mut self, backend: BackendIndex, mode: ConnMode, batch: ForwardBatch) {
         // Requests of one batch have one class (E-1).
         let class = batch.requests.first().map_or(ReplyClass::Small, |first| first.reply.class());
@@ -462,12 +402,27 @@ impl Settings {
     }
 }
 
-/// Whether requests only depend on the route of their slot.
-fn is_direct(router: &RouterActor) -> bool {
-    !router.is_lease_over
-        && router.own_writes.is_none()
-        && router.parking.is_empty()
-        && router.redirected.is_empty()
+/// A connected replica of the first replica group that has one.
+#[inline(never)]
+fn ready_replica(
+    router: &mut RouterActor,
+    route: RouteIndex,
+    mode: ConnMode,
+) -> Option<BackendIndex> {
+    for group in 0..router.routes.replica_groups(route).len() {
+        let replicas = router.routes.replica_groups(route).get(group).map_or(0, Vec::len);
+        for offset in 0..replicas {
+            let place = (router.turn + offset) % replicas;
+            if let Some(replica) = router.routes.replica(route, group, place)
+                && router
+                    .conn(replica, mode, ReplyClass::Small)
+                    .is_some_and(|conn| conn.status.is_ready())
+            {
+                return Some(replica);
+            }
+        }
+    }
+    None
 }
 
 fn has_leased_lock(table: &SlotTable) -> bool {

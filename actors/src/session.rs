@@ -8,7 +8,7 @@
 //!
 //! A session has three parts:
 //!
-//! * the connection: this actor with its socket, buffers and window (`pump`, `requests`, `window`);
+//! * the connection: this actor with its socket, buffers and window (`pump`, `requests`, `replies`, `window`);
 //! * [`ClientState`]: what the client has set, such as the database and the protocol version. It
 //!   never reaches a backend connection, because clients share those;
 //! * the commands that the proxy answers itself (`commands`): functions over the client's state and
@@ -31,6 +31,7 @@
 //! `session_output_bytes_max`, or when it holds more than its share while all clients together exceed
 //! `proxy_max_offheap_size`. The supervisor enforces the time limits (`record`).
 
+pub(crate) mod address;
 mod authentication;
 mod client_state;
 mod commands;
@@ -51,6 +52,7 @@ mod queueing;
 pub(crate) mod record;
 mod refused_transaction;
 pub(crate) mod replica_link;
+mod replies;
 mod reply_sizes;
 mod reply_writer;
 mod requests;
@@ -64,6 +66,7 @@ use std::rc::Rc;
 use actix::prelude::*;
 use bytes::{Bytes, BytesMut};
 use net::Socket;
+use net::socket::InputWatch;
 use resp::request::RequestFramer;
 use slog::{debug, info};
 use tokio::task::AbortHandle;
@@ -71,9 +74,7 @@ use tokio::task::AbortHandle;
 use crate::client_error::CloseReason;
 use crate::handed_client::ClientReceiver;
 use crate::io::OutBuffer;
-use crate::reply::{RepliesFailed, Reply, ReplyBatch, ReplyTo};
 use crate::router::RouterActor;
-use crate::slow_log::Stamps;
 use crate::stats::Workers;
 use crate::subscribers::Subscribers;
 use crate::supervisor::{SessionEnded, SupervisorActor};
@@ -83,7 +84,7 @@ use joined_replies::JoinedReplies;
 use pushes::Pushes;
 use record::ClientRecord;
 use reply_sizes::ReplySizes;
-use window::{ReplyWindow, Settled};
+use window::ReplyWindow;
 
 /// Closes a client at once.
 #[derive(Message)]
@@ -128,6 +129,7 @@ pub struct SessionActor {
     /// Counts the client until the session is dropped.
     slot: ClientSlot,
     io: Socket,
+    input_watch: InputWatch,
     phase: Phase,
     /// Whether the client has closed its side of the connection.
     is_half_closed: bool,
@@ -151,7 +153,7 @@ pub struct SessionActor {
     sent_script: Option<Box<evalsha::Sent>>,
     replica_link: Option<Box<replica_link::ReplicaLink>>,
     /// The request whose cost is measured for the hot keys.
-    measured: Option<Box<hot_keys::Measured>>,
+    measured: Option<hot_keys::Measured>,
     /// Receives the client when another process replaces this one.
     successor: Option<ClientReceiver>,
     joined: JoinedReplies,
@@ -200,6 +202,7 @@ impl SessionActor {
             links,
             slot,
             io,
+            input_watch: InputWatch::default(),
             phase: Phase::Open,
             is_half_closed: false,
             waits_for_replies: false,
@@ -223,8 +226,7 @@ impl Actor for SessionActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.client.reply_to = Some(ReplyTo::new(ctx.address().recipient()));
-        ctx.spawn(pump::Pump);
+        ctx.spawn(pump::StartPump);
     }
 
     #[expect(clippy::disallowed_methods, reason = "BOUND: one per session")]
@@ -256,112 +258,6 @@ impl Actor for SessionActor {
     }
 }
 
-impl Handler<Reply> for SessionActor {
-    type Result = ();
-
-    fn handle(&mut self, reply: Reply, ctx: &mut Self::Context) {
-        match reply {
-            Reply::Batch(batch) => self.take_replies(&batch),
-            Reply::Failed(batch) => self.take_failures(batch, ctx),
-            Reply::Split(merges) => {
-                for (ticket, merge) in merges {
-                    self.window.plan_merge(ticket, merge);
-                }
-            }
-            Reply::Local(ticket, reply) => {
-                // The clock may be late, because the reply can come from another worker.
-                self.worker.clock.refresh();
-                if self.client.record.runs_alone.replace(false) {
-                    self.pushes.hold(false);
-                    self.cancellable = None;
-                    let now_ms = self.worker.clock.now_ms();
-                    self.client.record.progress_ms.set(now_ms);
-                    self.client.update_primary_reads(&self.worker.settings, now_ms);
-                    replica_link::begin(self);
-                }
-                self.window.stamp(Stamps::unsent(self.worker.clock.now_us()));
-                self.window
-                    .settle_local(ticket, &mut self.out, |out| out.extend_from_slice(&reply));
-            }
-            Reply::Push(message)
-                if !matches!(self.phase, Phase::Lingering | Phase::Replicating) =>
-            {
-                self.pushes.add(&self.client.record, message);
-            }
-            Reply::Push(_) => {}
-            Reply::Invalidate(invalidation) => tracking::take_invalidation(self, &invalidation),
-            Reply::RedirectBroken => tracking::report_broken_redirect(self),
-            Reply::Monitor(line) => {
-                if line.line.is_empty() {
-                    self.close(CloseReason::OutputLimit, ctx);
-                }
-                if self.client.record.is_monitor.get() {
-                    self.pushes.add_line(line.line.clone());
-                }
-            }
-            Reply::Resume => holding::resume(self),
-            // Extends the time limit for replies.
-            Reply::StillParked => {
-                self.client.record.progress_ms.set(self.worker.clock.now_ms());
-            }
-        }
-        if self.pushes.can_write() && !self.window.is_within_reply() {
-            self.pushes.repeat(&self.client.record, |ticket| self.window.is_sent(ticket));
-            self.out.acquire(&mut self.worker.out_pool.borrow_mut());
-            self.pushes.write(self.client.record.protocol.get(), &mut self.out);
-        }
-    }
-}
-
-impl SessionActor {
-    fn take_replies(&mut self, batch: &ReplyBatch) {
-        if self.sent_script.is_some() && evalsha::repeat(self, batch) {
-            return;
-        }
-        self.out.acquire(&mut self.worker.out_pool.borrow_mut());
-        if self.measured.is_some() {
-            hot_keys::measure(self, batch);
-        }
-        self.window.stamp(batch.stamps);
-        let maybe_large = self.window.maybe_large();
-        let (settled, mut start) = self.window.settle_first(batch, &mut self.out);
-        for reply in batch.replies.iter().skip(settled) {
-            let range = start..start + reply.len as usize;
-            start = range.end;
-            self.window.settle(
-                reply.ticket,
-                reply.part,
-                reply.piece,
-                &batch.data,
-                range,
-                &mut self.out,
-            );
-        }
-        let has_maybe_large = self.window.maybe_large() < maybe_large;
-        self.reply_sizes.update(batch, has_maybe_large, &self.worker.first_replies);
-        self.client.record.progress_ms.set(self.worker.clock.now_ms());
-    }
-
-    fn take_failures(&mut self, batch: RepliesFailed, ctx: &mut Context<Self>) {
-        let dialect = self.worker.commands.dialect();
-        self.window.stamp(batch.stamps);
-        for (ticket, part, failure) in batch.failed {
-            self.worker.counters.count_failed(failure);
-            let text = batch.text.as_deref().unwrap_or_else(|| failure.to_client(dialect));
-            let settled = self.window.settle_failed(ticket, part, text, &mut self.out);
-            if settled == Settled::Broken {
-                self.close(CloseReason::BrokenReply, ctx);
-                return;
-            }
-        }
-        if self.worker.settings.config.session_break_on_failure {
-            self.close_reason = CloseReason::BreakOnFailure;
-            self.phase = Phase::Draining;
-        }
-        self.client.record.progress_ms.set(self.worker.clock.now_ms());
-    }
-}
-
 impl Handler<CloseSession> for SessionActor {
     type Result = ();
 
@@ -387,8 +283,11 @@ impl Handler<DrainSession> for SessionActor {
 
 impl SessionActor {
     fn close(&mut self, reason: CloseReason, ctx: &mut Context<Self>) {
-        self.close_reason = reason;
-        ctx.stop();
+        // actix also delivers the remaining messages to an actor that is stopping.
+        if ctx.state().alive() {
+            self.close_reason = reason;
+            ctx.stop();
+        }
     }
 
     /// The bytes of replies that the client has not received yet.
@@ -401,7 +300,8 @@ impl SessionActor {
         let output = self.output_bytes();
         let record = &self.client.record;
         record.in_flight.set(self.window.len());
-        record.is_partial.set(!self.input.is_empty());
+        // While complete requests wait, the session does not read the rest of the next one.
+        record.is_partial.set(!self.input.is_empty() && self.stalled.is_empty());
         if record.unsent_bytes.replace(self.out.len()) == 0 {
             record.write_ms.set(self.worker.clock.now_ms());
         }

@@ -6,7 +6,7 @@
 //! | `NewClient`    | ListenerActor | starts a session                                         |
 //! | `SessionEnded` | SessionActor  | removes the session; the last one completes a drain      |
 //! | `ClientIdle`   | SessionActor  | keeps the client without a session: see `idle_clients`   |
-//! | `ClientActive` | a task per idle client | starts its next session                         |
+//! | `ClientActive` | the socket of an idle client | starts its next session                         |
 //! | `Ask`          | Workers       | runs a function of the caller on the worker's thread     |
 //! | `QueryRouter`  | wiring        | returns the router                                       |
 //! | `Drain`        | wiring        | ends all sessions after their requests in flight         |
@@ -35,6 +35,7 @@ use crate::handed_client::{ClientReceiver, HandedState};
 use crate::idle_clients::{ClientActive, ClientIdle, IdleClient, SUSPENDED_MAX, Suspend};
 use crate::reply::ReplyTo;
 use crate::router::RouterActor;
+use crate::session::address::SessionAddr;
 use crate::session::handover::HandOver;
 use crate::session::record::{ClientFilter, ClientRecord};
 use crate::session::{CloseSession, DrainSession, Links, SessionActor};
@@ -105,8 +106,8 @@ struct Client {
 
 /// How the supervisor reaches a client.
 enum Link {
-    Session(Addr<SessionActor>),
-    Idle(IdleClient),
+    Session(SessionAddr),
+    Idle(Box<IdleClient>),
     /// It has disconnected.
     Ended,
 }
@@ -118,6 +119,10 @@ pub struct SupervisorActor {
     workers: Workers,
     links: Option<Rc<Links>>,
     clients: BTreeMap<u64, Client>,
+    /// Shared by the idle clients.
+    active_to: Option<Arc<Recipient<ClientActive>>>,
+    /// The id at which the next search for idle clients begins.
+    next_idle: u64,
     ticks: u64,
     cpu: CpuMeter,
     is_draining: bool,
@@ -137,6 +142,8 @@ impl SupervisorActor {
             workers,
             links: None,
             clients: BTreeMap::new(),
+            active_to: None,
+            next_idle: 0,
             ticks: 0,
             cpu: CpuMeter::default(),
             is_draining: false,
@@ -162,7 +169,6 @@ impl Actor for SupervisorActor {
 impl Handler<NewClient> for SupervisorActor {
     type Result = ();
 
-    #[expect(clippy::disallowed_methods, reason = "BOUND: one order per session")]
     fn handle(&mut self, client: NewClient, _ctx: &mut Self::Context) {
         let Some(links) = self.links.as_ref().filter(|_| !self.is_draining) else {
             return;
@@ -190,9 +196,9 @@ impl Handler<NewClient> for SupervisorActor {
         if let Some((state, unread)) = client.handed.map(|handed| *handed) {
             session.restore(&state, unread);
         }
-        let addr = session.start();
+        let addr = SessionAddr::new(session, Actor::start);
         if let Some(successor) = &self.successor {
-            addr.do_send(HandOver(successor.clone()));
+            addr.send(HandOver(successor.clone()));
         }
         let link = RefCell::new(Link::Session(addr));
         self.clients.insert(client.id, Client { link, record });
@@ -217,13 +223,14 @@ impl Handler<ClientIdle> for SupervisorActor {
         let kept = if client.record.is_closing.get() || self.is_draining {
             None
         } else {
-            IdleClient::new(idle, ctx.address()).ok()
+            let me = self.active_to.get_or_insert_with(|| Arc::new(ctx.address().recipient()));
+            IdleClient::new(idle, Arc::clone(me)).ok()
         };
         let Some(kept) = kept else {
             self.clients.remove(&id);
             return self.finish_drain();
         };
-        client.link.replace(Link::Idle(kept));
+        client.link.replace(Link::Idle(Box::new(kept)));
         self.worker.counters.clients_idle.add(1);
         if self.successor.is_some() {
             self.hand_over(client);
@@ -264,11 +271,10 @@ impl Handler<QueryRouter> for SupervisorActor {
 impl Handler<Drain> for SupervisorActor {
     type Result = ResponseFuture<()>;
 
-    #[expect(clippy::disallowed_methods, reason = "BOUND: one order per session")]
     fn handle(&mut self, _: Drain, _ctx: &mut Self::Context) -> Self::Result {
         self.is_draining = true;
         for session in self.clients.values().filter_map(|client| self.session_of(client)) {
-            session.do_send(DrainSession);
+            session.send(DrainSession);
         }
         self.without_sessions()
     }
@@ -305,6 +311,7 @@ impl SupervisorActor {
         }
         if self.ticks.is_multiple_of(TICKS_PER_REPORT) {
             self.report_hot_keys();
+            self.worker.pipes.close_empty();
             self.worker.counters.busy.set(self.cpu.read());
         }
         if self.ticks.is_multiple_of(TICKS_PER_SWEEP) {
@@ -321,7 +328,7 @@ impl SupervisorActor {
     }
 
     /// The session of a client. An idle one gets a new session.
-    fn session_of(&self, client: &Client) -> Option<Addr<SessionActor>> {
+    fn session_of(&self, client: &Client) -> Option<SessionAddr> {
         let mut link = client.link.borrow_mut();
         if let Link::Session(addr) = &*link {
             return Some(addr.clone());
@@ -329,25 +336,23 @@ impl SupervisorActor {
         let Link::Idle(idle) = std::mem::replace(&mut *link, Link::Ended) else { return None };
         self.worker.counters.clients_idle.sub(1);
         let (worker, links) = (Rc::clone(&self.worker), Rc::clone(self.links.as_ref()?));
-        let (io, slot) = idle.into_parts()?;
+        let IdleClient { socket: io, slot } = *idle;
         let session = SessionActor::resume(worker, links, Rc::clone(&client.record), slot, io);
-        let addr = session.start();
+        let addr = SessionAddr::new(session, Actor::start);
         *link = Link::Session(addr.clone());
         Some(addr)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "BOUND: one order per session")]
     fn hand_over(&self, client: &Client) {
         if let (Some(session), Some(successor)) = (self.session_of(client), &self.successor) {
-            session.do_send(HandOver(successor.clone()));
+            session.send(HandOver(successor.clone()));
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "BOUND: one order per session and sweep")]
     fn close(&self, client: &Client, reason: CloseReason) {
         client.record.is_closing.set(true);
         if let Some(session) = self.session_of(client) {
-            session.do_send(CloseSession(reason));
+            session.send(CloseSession(reason));
         }
     }
 
@@ -362,16 +367,21 @@ impl SupervisorActor {
     }
 
     /// Ends the sessions of idle clients.
-    #[expect(clippy::disallowed_methods, reason = "BOUND: SUSPENDED_MAX per sweep")]
-    fn suspend_idle(&self) {
+    fn suspend_idle(&mut self) {
         let now_ms = self.worker.clock.now_ms();
-        let idle = self.clients.values().filter(|client| client.record.is_idle(now_ms));
-        let session = |client: &Client| match &*client.link.borrow() {
-            Link::Session(session) => Some(session.clone()),
-            Link::Idle(_) | Link::Ended => None,
-        };
-        for session in idle.filter_map(session).take(SUSPENDED_MAX) {
-            session.do_send(Suspend);
+        let mut suspended = 0;
+        // Some sessions refuse, for example with watched keys. So each sweep continues after the last one.
+        for (id, client) in self.clients.range(std::mem::take(&mut self.next_idle)..) {
+            if suspended == SUSPENDED_MAX {
+                self.next_idle = *id;
+                return;
+            }
+            if let Link::Session(session) = &*client.link.borrow()
+                && client.record.is_idle(now_ms)
+            {
+                session.send(Suspend);
+                suspended += 1;
+            }
         }
     }
 
@@ -398,7 +408,7 @@ impl SupervisorActor {
     pub(crate) fn reply_to_client(&self, id: u64) -> Option<ReplyTo> {
         let client = self.clients.get(&id)?;
         client.record.is_addressed.set(true);
-        self.session_of(client).map(|session| ReplyTo::new(session.recipient()))
+        self.session_of(client).map(|session| session.reply_to)
     }
 
     /// Closes the matching clients except for one, and returns their number.

@@ -26,6 +26,7 @@ use command::{Args, CommandRules, CommandTable};
 use config::{Compression, Config, CrossSlot};
 use hot_keys::Sampler;
 use net::Credentials;
+use net::pipe::Pipes;
 use resp::request::{Framed, RequestFramer, RequestLimits};
 use routing::{BackendAddr, KeySpace};
 use slog::Logger;
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 use crate::blocked_clients::BlockedClients;
 use crate::busy_servers::BusyServers;
 use crate::expected_reply::FirstReplies;
+use crate::forwarded_commands::ForwardedCommands;
 use crate::hot_keys::HotKeys;
 use crate::idle_conns::IdleConns;
 use crate::io::ReadArena;
@@ -288,9 +290,11 @@ pub(crate) struct Worker {
     pub(crate) counters: Arc<WorkerCounters>,
     pub(crate) clock: Clock,
     pub(crate) arena: RefCell<ReadArena>,
+    pub(crate) pipes: Pipes,
     pub(crate) out_pool: RefCell<OutPool>,
     /// The buffer for the positions of the arguments of a request.
     pub(crate) spans: RefCell<Vec<resp::request::Span>>,
+    pub(crate) forwarded: ForwardedCommands,
     /// Requests for the router.
     pub(crate) batches: LocalQueue<RouteBatch>,
     pub(crate) backends: BackendNames,
@@ -334,8 +338,10 @@ impl Worker {
             counters,
             clock: Clock::since(shared.started),
             arena: RefCell::default(),
+            pipes: Pipes::default(),
             out_pool: RefCell::default(),
             spans: RefCell::default(),
+            forwarded: ForwardedCommands::default(),
             batches: LocalQueue::default(),
             backends: BackendNames::default(),
             slow_log: RefCell::new(slow_log),
@@ -409,8 +415,8 @@ impl Clock {
 
     /// Sets the clock to the system time.
     pub(crate) fn refresh(&self) {
-        let elapsed = self.started.elapsed().as_micros();
-        self.now_us.set(u64::try_from(elapsed).unwrap_or(u64::MAX));
+        let elapsed = self.started.elapsed();
+        self.now_us.set(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()));
     }
 }
 

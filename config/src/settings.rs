@@ -271,6 +271,9 @@ settings! {
     backend_ping_period: Period = Duration::from_secs(5);
     /// Interval of TCP keepalive on backend connections. 0: off.
     backend_keepalive_period: Period = Duration::from_secs(75);
+    /// Pass values of 32 KB or more from servers to clients without copying them, with the system
+    /// call splice of Linux.
+    backend_splice: Switch = true;
     /// Maximum number of requests in flight per backend connection. More requests wait.
     backend_max_pipeline: Count = 20_480;
     /// Maximum number of requests that wait for a backend connection. More requests get an error

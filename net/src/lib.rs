@@ -4,6 +4,7 @@
 //! |------------|---------------------------------------------------------------------------------|
 //! | [`socket`] | opens and configures every connection of the proxy; TLS for servers belongs here |
 //! | [`client`] | sends requests to one server and reads the replies                              |
+//! | [`pipe`]   | passes large values between sockets without copying them                        |
 //! | [`migrate`] | the arguments of `MIGRATE`                                                     |
 //! | [`probe`]  | reads the version and the role of a server                                      |
 //! | [`liveness`] | which servers answer                                                         |
@@ -21,6 +22,7 @@ pub mod liveness;
 #[cfg(feature = "sim")]
 pub mod memory;
 pub mod migrate;
+pub mod pipe;
 pub mod probe;
 pub mod sample;
 pub mod sentinel;

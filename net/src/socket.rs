@@ -12,8 +12,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use routing::BackendAddr;
+use rustix::net::SendFlags;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::task::coop::has_budget_remaining;
 
 #[cfg(feature = "sim")]
 pub use crate::memory::{AcceptedSocket, Socket};
@@ -95,6 +98,53 @@ pub fn poll_readable(io: &Socket, cx: &mut Context<'_>) -> Poll<io::Result<()>> 
     #[cfg(feature = "sim")]
     let Socket::Tcp(io) = io else { return Poll::Ready(Ok(())) };
     io.poll_read_ready(cx)
+}
+
+/// Lets one task wait for the input of a socket. The task is often woken for other reasons. Then the check costs one load,
+/// and not a new registration of its waker.
+///
+/// A task that reads without calling [`Self::is_readable`] first must replace this value with the default.
+#[derive(Debug, Default)]
+pub struct InputWatch {
+    /// The socket has the waker. It keeps it until it becomes readable.
+    is_registered: bool,
+}
+
+impl InputWatch {
+    /// Whether a read may return something. If not, the task is woken when that changes.
+    #[inline]
+    pub fn is_readable(&mut self, io: &Socket, cx: &mut Context<'_>) -> bool {
+        #[cfg(feature = "sim")]
+        let Socket::Tcp(io) = io else { return true };
+        if io.try_io(Interest::READABLE, || Ok(())).is_ok() {
+            self.is_registered = false;
+            return true;
+        }
+        if self.is_registered {
+            return false;
+        }
+        // Without budget, tokio registers nothing and polls the task again.
+        let has_budget = has_budget_remaining();
+        let is_readable = io.poll_read_ready(cx).is_ready();
+        self.is_registered = has_budget && !is_readable;
+        is_readable
+    }
+}
+
+/// Writes without asking tokio whether the socket has room, which it nearly always has. Returns the number of written bytes:
+/// 0 if the caller has to use `poll_write`.
+///
+/// # Errors
+/// Those of the operating system.
+#[inline(always)]
+pub fn write_now(io: &Socket, bytes: &[u8]) -> io::Result<usize> {
+    #[cfg(feature = "sim")]
+    let Socket::Tcp(io) = io else { return Ok(0) };
+    // Rust programs ignore SIGPIPE.
+    match rustix::net::send(io, bytes, SendFlags::empty()) {
+        Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => Ok(0),
+        result => Ok(result?),
+    }
 }
 
 /// Attaches an accepted connection to this thread.

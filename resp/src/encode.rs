@@ -112,6 +112,9 @@ pub fn request(out: &mut Vec<u8>, args: &[&[u8]]) {
 
 /// Appends a header with a length or a count.
 pub(crate) fn header(out: &mut Vec<u8>, kind: u8, count: usize) {
+    if let Ok(digit @ 0..10) = u8::try_from(count) {
+        return out.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']);
+    }
     out.push(kind);
     number::write(out, u64::try_from(count).unwrap_or(u64::MAX));
     out.extend_from_slice(CRLF);

@@ -7,6 +7,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::ops::Range;
+
 /// Maximum size of a number in a header line. The longest valid one has 20 bytes (`i64::MIN`).
 const NUMBER_BYTES_MAX: usize = 31;
 
@@ -41,6 +43,28 @@ pub(crate) fn header(line: &[u8]) -> Header {
         }
         _ => longer_header(line),
     }
+}
+
+/// The content of the bulk string at the start of `buf`, if it is complete, valid and shorter than 1000 bytes. A CRLF follows
+/// the returned range.
+#[inline(always)]
+pub(crate) fn short_bulk(buf: &[u8]) -> Option<Range<usize>> {
+    // An empty bulk string has this size.
+    let &[b'$', a @ b'0'..=b'9', b, c, d, e] = buf.first_chunk()? else { return None };
+    let digit = |byte: u8| usize::from(byte - b'0');
+    let (start, len) = if [b, c] == *b"\r\n" {
+        (4, digit(a))
+    } else if a == b'0' || !b.is_ascii_digit() {
+        return None;
+    } else if [c, d] == *b"\r\n" {
+        (5, digit(a) * 10 + digit(b))
+    } else if [d, e] == *b"\r\n" && c.is_ascii_digit() {
+        (6, digit(a) * 100 + digit(b) * 10 + digit(c))
+    } else {
+        return None;
+    };
+    let end = start + len;
+    (buf.get(end..end + 2)? == b"\r\n").then_some(start..end)
 }
 
 fn longer_header(line: &[u8]) -> Header {

@@ -101,12 +101,24 @@ impl ReplyFramer {
         self.pending == 0 && self.body == 0
     }
 
+    /// A framer whose reply ends after this number of bytes of a bulk string, including its CRLF.
+    #[must_use]
+    pub fn before_end(bytes: usize) -> Self {
+        Self { pending: 0, body: bytes }
+    }
+
+    /// The number of remaining bytes of the current reply, if all belong to one bulk string.
+    #[must_use]
+    pub fn bytes_to_end(&self) -> Option<usize> {
+        (self.pending == 0 && self.body > 0).then_some(self.body)
+    }
+
     /// Finds the end of the current reply, or stores its state if it is incomplete.
     ///
     /// # Errors
     ///
     /// When the reply is invalid or exceeds a limit. The connection must be closed.
-    #[inline]
+    #[inline(always)]
     pub fn scan(&mut self, buf: &[u8]) -> Result<ReplyScan, ReplyError> {
         if self.is_between_replies() {
             if let Some(len) = short_len(buf) {
@@ -128,6 +140,10 @@ impl ReplyFramer {
         while pending > 0 && self.body == 0 {
             let rest = buf.get(position..).unwrap_or_default();
             pending -= 1;
+            if let Some(len) = short_len(rest) {
+                position += len;
+                continue;
+            }
             match header(rest)? {
                 Item::Line { len } => position += len,
                 Item::Bulk { len, body } => {
@@ -175,21 +191,16 @@ impl ReplyFramer {
 /// Returns the length of the first reply if it is complete and has one of the most frequent short
 /// forms. `None` otherwise. An error or a push message has none of these forms.
 #[must_use]
-#[inline]
+#[inline(always)]
 pub fn short_len(buf: &[u8]) -> Option<usize> {
-    let (start, body) = match buf {
-        [b'$', a @ b'0'..=b'9', b'\r', b'\n', ..] => (4, usize::from(a - b'0')),
-        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => {
-            (5, usize::from(a - b'0') * 10 + usize::from(b - b'0'))
-        }
-        [b'+', b'O', b'K', b'\r', b'\n', ..] | [b'$', b'-', b'1', b'\r', b'\n', ..] => {
-            return Some(5);
-        }
-        [b':', b'0'..=b'9', b'\r', b'\n', ..] => return Some(4),
-        _ => return None,
-    };
-    let end = start + body;
-    (buf.get(end..end + 2)? == b"\r\n").then_some(end + 2)
+    if let Some(content) = number::short_bulk(buf) {
+        return Some(content.end + 2);
+    }
+    match buf {
+        [b'+', b'O', b'K', b'\r', b'\n', ..] | [b'$', b'-', b'1', b'\r', b'\n', ..] => Some(5),
+        [b':', b'0'..=b'9', b'\r', b'\n', ..] => Some(4),
+        _ => None,
+    }
 }
 
 /// Parses the header at the start of `buf`.
@@ -345,7 +356,7 @@ impl Elements<'_> {
 impl<'a> Iterator for Elements<'a> {
     type Item = Result<&'a [u8], ReplyError>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         self.remaining = self.remaining.checked_sub(1)?;
         let split = match ReplyFramer::default().scan(self.rest) {

@@ -78,28 +78,55 @@ impl Span {
     }
 
     #[inline]
+    #[expect(clippy::cast_possible_truncation, reason = "requests are limited")]
     fn new(start: usize, end: usize) -> Self {
         // `request_bytes_max` keeps every offset within u32, see `RequestFramer::new`.
-        let offset = |position| u32::try_from(position).unwrap_or(u32::MAX);
-        Self { start: offset(start), end: offset(end) }
+        Self { start: start as u32, end: end as u32 }
     }
 }
 
 /// The beginning of a request up to the end of its name, to which later requests are compared. Most
-/// requests of a pipeline begin in the same way.
+/// applications use few commands.
 #[derive(Clone, Copy, Debug)]
-pub struct Beginning<'a> {
-    bytes: &'a [u8],
+pub struct Beginning {
+    words: [u64; 3],
     name: Span,
     args: usize,
 }
 
-impl<'a> Beginning<'a> {
-    /// The beginning of a request with these arguments.
+impl Beginning {
+    /// The beginning of a request with these arguments. `None` if it has more than 24 bytes.
     #[must_use]
-    pub fn of(request: &'a [u8], args: &[Span]) -> Option<Self> {
+    pub fn of(request: &[u8], args: &[Span]) -> Option<Self> {
         let name = *args.first()?;
-        Some(Self { bytes: request.get(..name.end as usize + 2)?, name, args: args.len() })
+        let bytes = request.get(..name.end as usize + 2).filter(|bytes| bytes.len() <= 24)?;
+        Some(Self { words: Self::words(bytes)?, name, args: args.len() })
+    }
+
+    /// The number of arguments of the whole request.
+    #[must_use]
+    #[inline]
+    pub fn args(&self) -> usize {
+        self.args
+    }
+
+    /// A hash of the number of arguments and the first letters of the name, for the request at the start of `buf`.
+    #[must_use]
+    #[inline]
+    pub fn hash(buf: &[u8]) -> Option<u8> {
+        // The positions are those in `*2\r\n$3\r\nGET\r\n`.
+        let [_, args, _, _, _, name @ ..] = *buf.first_chunk::<13>()?;
+        let word = u64::from_le_bytes(name) ^ (u64::from(args) << 8);
+        let [hash, ..] = word.wrapping_mul(0x9E37_79B9_7F4A_7C15).to_be_bytes();
+        Some(hash)
+    }
+
+    /// The first, the middle and the last eight bytes. They overlap.
+    #[inline(always)]
+    fn words(bytes: &[u8]) -> Option<[u64; 3]> {
+        let word = |start: usize| Some(u64::from_ne_bytes(*bytes.get(start..)?.first_chunk()?));
+        let last = bytes.len().checked_sub(8)?;
+        Some([word(0)?, word(last / 2)?, word(last)?])
     }
 }
 
@@ -165,6 +192,12 @@ impl RequestFramer {
         Self { limits: RequestLimits { request_bytes_max, ..limits }, progress: None }
     }
 
+    /// The limits that it checks.
+    #[must_use]
+    pub fn limits(&self) -> RequestLimits {
+        self.limits
+    }
+
     /// Finds the request at the start of `buf`.
     ///
     /// After [`Framed::Incomplete`], the next call must have the same bytes and more. Otherwise it
@@ -186,19 +219,20 @@ impl RequestFramer {
 
     /// Finds the request at the start of `buf` if it is complete and begins like an earlier one, and
     /// returns its length. Otherwise [`Self::next`] has to be called.
-    #[inline]
+    #[inline(always)]
     pub fn next_like(
         &self,
-        beginning: &Beginning<'_>,
+        beginning: &Beginning,
         buf: &[u8],
         args: &mut Vec<Span>,
     ) -> Option<usize> {
-        if !buf.starts_with(beginning.bytes) || self.progress.is_some() {
+        let mut position = beginning.name.end as usize + 2;
+        let ([a, b, c], [x, y, z]) = (Beginning::words(buf.get(..position)?)?, beginning.words);
+        if (a, b, c) != (x, y, z) || self.progress.is_some() {
             return None;
         }
         args.clear();
         args.push(beginning.name);
-        let mut position = beginning.bytes.len();
         for _ in 1..beginning.args {
             match argument(&self.limits, buf, position) {
                 Ok(Argument::Present { start, end }) => {
@@ -292,8 +326,24 @@ impl RequestFramer {
 }
 
 /// Parses the argument at `position` of `buf`.
-#[inline]
+#[inline(always)]
 fn argument(
+    limits: &RequestLimits,
+    buf: &[u8],
+    position: usize,
+) -> Result<Argument, ProtocolError> {
+    if let Some(content) = buf.get(position..).and_then(number::short_bulk)
+        && let (start, end) = (position + content.start, position + content.end)
+        && end - start <= limits.bulk_bytes_max
+        && end + 2 <= limits.request_bytes_max
+    {
+        return Ok(Argument::Present { start, end });
+    }
+    argument_of_any_form(limits, buf, position)
+}
+
+#[cold]
+fn argument_of_any_form(
     limits: &RequestLimits,
     buf: &[u8],
     position: usize,

@@ -117,6 +117,7 @@ impl<S> InFlight<S> {
     }
 
     /// Adds a run whose bytes were appended to the output buffer.
+    #[inline(always)]
     pub(super) fn push(&mut self, run: Run<S>) {
         if run.requests.is_empty() {
             return;
@@ -163,7 +164,7 @@ impl<S> InFlight<S> {
 
     /// Removes the first `count` requests after their replies. All belong to the front run, which is
     /// returned if these were its last requests.
-    #[inline]
+    #[inline(always)]
     pub(super) fn answer(&mut self, count: usize) -> Option<Run<S>> {
         let Some(Entry::Run(run)) = self.entries.front_mut() else {
             return None;

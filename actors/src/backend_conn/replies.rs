@@ -12,6 +12,8 @@
 //!
 //! Push messages (RESP3) are no replies. Only connections with tracking get them (`tracking.rs`).
 
+mod piped;
+
 use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
@@ -88,6 +90,10 @@ struct Collected {
 impl BackendConnActor {
     pub(super) fn read(&mut self, cx: &mut TaskContext<'_>) -> Result<(), Loss> {
         for _ in 0..READS_PER_TURN {
+            if self.in_flight.reply_bytes() > 0 && piped::pass_on(self).is_some() {
+                note_input(self);
+                continue;
+            }
             let Some(io) = &mut self.io else {
                 return Ok(());
             };
@@ -107,12 +113,8 @@ impl BackendConnActor {
                 }
             };
             self.worker.clock.refresh();
-            self.last_io_ms = self.worker.clock.now_ms();
+            note_input(self);
             self.replies.carried.clear();
-            if self.status.is_late.get() {
-                self.status.is_late.set(false);
-                self.worker.shared.busy_servers.clear(&self.status.target.addr);
-            }
             self.take_replies(&data)?;
         }
         // There may be more to read, and the socket does not signal it again.
@@ -257,15 +259,11 @@ impl BackendConnActor {
     fn send_collected(&self, run: &Run<ReplyTo>, data: &Bytes, collected: &mut Collected) {
         let Collected { start, end, replies, converted } = std::mem::take(collected);
         if let (Some(reply_to), false) = (&run.reply_to, replies.is_empty()) {
-            let latency_us = self.worker.clock.now_us().saturating_sub(run.entered_us);
-            self.status.latency.record(latency_us, replies.len() as u64);
-            let stamps = self.stamps_of(run);
             let data = match self.conversion {
                 Some(_) => Bytes::from(converted),
                 None => data.slice(start..end),
             };
-            let batch = ReplyBatch { data, replies, stamps };
-            reply_to.send(Reply::Batch(batch));
+            send_replies(self, run, reply_to, data, replies);
         }
     }
 
@@ -316,6 +314,14 @@ impl BackendConnActor {
     }
 }
 
+/// Records that the server has sent something.
+fn note_input(conn: &mut BackendConnActor) {
+    conn.last_io_ms = conn.worker.clock.now_ms();
+    if conn.status.is_late.replace(false) {
+        conn.worker.shared.busy_servers.clear(&conn.status.target.addr);
+    }
+}
+
 /// Takes the replies at `start` that have a short form and belong to the front run, as nearly all
 /// replies. Returns their length; 0 if the first one needs [`BackendConnActor::take_piece`].
 fn take_short(
@@ -324,35 +330,54 @@ fn take_short(
     start: usize,
     collected: &mut Collected,
 ) -> usize {
-    let run = conn.in_flight.front_run().filter(|run| run.reply_to.is_some());
-    let Some(requests) = run.filter(|_| conn.conversion.is_none()).map(Run::unanswered) else {
+    let Some(run) = conn.in_flight.front_run().filter(|_| conn.conversion.is_none()) else {
         return 0;
     };
+    let Some(reply_to) = &run.reply_to else { return 0 };
+    let requests = run.unanswered();
     if collected.replies.is_empty() {
         collected.start = start;
-        collected.replies.reserve_exact(requests.len());
+        if requests.len() > 1 {
+            collected.replies.reserve_exact(requests.len());
+        }
     }
-    let (mut end, mut count) = (start, 0);
+    let (mut rest, mut count) = (data.get(start..).unwrap_or_default(), 0);
     for request in requests {
-        let len = resp::reply::short_len(data.get(end..).unwrap_or_default());
         let is_simple = request.more_replies == 0 && request.redirections == 0;
-        let Some(len) = len.filter(|_| is_simple) else { break };
+        let Some(len) = resp::reply::short_len(rest).filter(|_| is_simple) else { break };
         let (ticket, part, piece) = (request.ticket, request.part, Piece::Whole);
         // A short reply has at most three digits of length.
         let short = u32::try_from(len).unwrap_or(u32::MAX);
         collected.replies.push(ReplySpan { ticket, part, piece, len: short });
-        end += len;
+        rest = rest.get(len..).unwrap_or_default();
         count += 1;
     }
-    if count > 0 {
-        collected.end = end;
-        conn.backoff.reset();
-        ConnStatus::count(&conn.status.replies_total, count);
-        if let Some(run) = conn.in_flight.answer(count) {
-            conn.send_collected(&run, data, collected);
-        }
+    if count == 0 {
+        return 0;
     }
-    end - start
+    collected.end = data.len() - rest.len();
+    if count == requests.len() {
+        let bytes = data.slice(collected.start..collected.end);
+        send_replies(conn, run, reply_to, bytes, std::mem::take(&mut collected.replies));
+    }
+    conn.backoff.reset();
+    ConnStatus::count(&conn.status.replies_total, count);
+    conn.in_flight.answer(count);
+    collected.end - start
+}
+
+/// Sends replies to requests of a run.
+#[inline(always)]
+fn send_replies(
+    conn: &BackendConnActor,
+    run: &Run<ReplyTo>,
+    reply_to: &ReplyTo,
+    data: Bytes,
+    replies: SmallVec<[ReplySpan; 1]>,
+) {
+    let latency_us = conn.worker.clock.now_us().saturating_sub(run.entered_us);
+    conn.status.latency.record(latency_us, replies.len() as u64);
+    reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps: conn.stamps_of(run) }));
 }
 
 fn is_read_refusal(reply: &[u8]) -> bool {

@@ -115,6 +115,7 @@ impl ForwardRequest {
 }
 
 /// Appends the bytes of requests. Neighbors are copied together.
+#[inline(always)]
 pub(super) fn write(requests: &[ForwardRequest], data: &Bytes, parts: &Bytes, out: &mut OutBuffer) {
     let mut requests = requests.iter().peekable();
     while let Some(first) = requests.next() {

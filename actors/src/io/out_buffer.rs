@@ -17,6 +17,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use net::{Socket, socket};
 use tokio::io::AsyncWrite;
 
 /// Pieces up to this size are copied into the tail. A copy of 4 KB is cheaper than a reference count
@@ -32,6 +33,10 @@ const SLICES_MAX: usize = 32;
 
 /// An empty tail with more capacity is returned to the allocator.
 const TAIL_CAPACITY_KEPT: usize = 64 * 1024;
+
+/// The most spare buffers of a worker. Most sessions write their output in the same turn, but some wait for the replies of
+/// another server.
+const SPARE_TAILS_MAX: usize = 32;
 
 /// Bytes in the order in which they will be written.
 #[derive(Debug, Default)]
@@ -78,6 +83,7 @@ impl OutBuffer {
     }
 
     /// Appends a range of a piece. A small one is copied, a large one is shared.
+    #[inline]
     pub(crate) fn push_range(&mut self, bytes: &Bytes, range: Range<usize>) {
         match bytes.get(range.clone()) {
             Some(small) if small.len() <= self.copy_bytes_max() => {
@@ -151,15 +157,41 @@ impl OutBuffer {
         (written, Poll::Ready(Ok(())))
     }
 
+    /// The same as [`Self::poll_flush`]. Cheaper in the usual case: only small pieces, and a socket with room.
+    #[inline(always)]
+    pub(crate) fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+        io: &mut Socket,
+    ) -> (usize, Poll<std::io::Result<()>>) {
+        let mut sent = 0;
+        if !self.is_stalled && self.segments.is_empty() && self.tail_written == 0 {
+            sent = match socket::write_now(io, &self.tail) {
+                Ok(sent) => sent,
+                Err(error) => return (0, Poll::Ready(Err(error))),
+            };
+            if sent == self.tail.len() {
+                self.tail.clear();
+                return (sent, Poll::Ready(Ok(())));
+            }
+            self.advance(sent);
+        }
+        let (written, flushed) = self.poll_flush(cx, io);
+        (sent + written, flushed)
+    }
+
     /// Releases the memory of an empty buffer, or adds it to `pool` if it is small.
     pub(crate) fn release(&mut self, pool: &mut Vec<Vec<u8>>) {
         debug_assert!(self.is_empty(), "only an empty buffer can release its memory");
         let tail = std::mem::take(&mut self.tail);
         self.tail_written = 0;
-        self.segments = VecDeque::new();
-        // BOUND: usually one spare buffer is enough for a worker, because a session writes its output
-        // in the same turn. A few more are for clients that were slow for a moment.
-        if pool.len() < 4 && tail.capacity() > 0 && tail.capacity() <= TAIL_CAPACITY_KEPT {
+        if self.segments.capacity() > 0 {
+            self.segments = VecDeque::new();
+        }
+        if pool.len() < SPARE_TAILS_MAX
+            && tail.capacity() > 0
+            && tail.capacity() <= TAIL_CAPACITY_KEPT
+        {
             pool.push(tail);
         }
     }

@@ -9,6 +9,8 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::out_buffer::WAITING_COPY_BYTES_MAX;
+
 /// Size of a chunk: two reads of a 64 KB value.
 const CHUNK_BYTES: usize = 192 * 1024;
 
@@ -25,19 +27,43 @@ pub(crate) struct ReadArena {
 impl ReadArena {
     /// Returns a buffer that begins with `carried`, the incomplete end of the last read of this socket,
     /// and has at least [`SPARE_BYTES_MIN`] of space after it.
+    #[inline]
     pub(crate) fn begin(&mut self, carried: &[u8]) -> &mut BytesMut {
         let needed = carried.len() + SPARE_BYTES_MIN;
         // Reuses a chunk from the beginning if no `Bytes` refer to it.
         if self.chunk.capacity() < needed && !self.chunk.try_reclaim(needed) {
             self.chunk = BytesMut::with_capacity(CHUNK_BYTES.max(needed));
         }
-        self.chunk.extend_from_slice(carried);
+        if !carried.is_empty() {
+            self.chunk.extend_from_slice(carried);
+        }
         &mut self.chunk
     }
 
     /// Takes the carried bytes together with those of the read.
     pub(crate) fn take(&mut self) -> Bytes {
         self.chunk.split().freeze()
+    }
+
+    /// The bytes that [`Self::take`] would return.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.chunk
+    }
+
+    /// Takes the bytes before `start`, and the others as a buffer with `room` for more. `None` if the chunk does not have this
+    /// room, or if the buffer is too small to justify keeping the chunk.
+    pub(crate) fn take_with_room(
+        &mut self,
+        start: usize,
+        room: usize,
+    ) -> Option<(Bytes, BytesMut)> {
+        let end = self.chunk.len().checked_add(room).filter(|end| *end <= self.chunk.capacity())?;
+        if self.chunk.len().checked_sub(start)? + room <= WAITING_COPY_BYTES_MAX {
+            return None;
+        }
+        let unused = self.chunk.split_off(end);
+        let mut taken = std::mem::replace(&mut self.chunk, unused);
+        Some((taken.split_to(start).freeze(), taken))
     }
 
     /// Discards the carried bytes after a read without data.
@@ -68,6 +94,20 @@ mod tests {
             taken.push(arena.take());
         }
         assert!(taken.iter().all(|bytes| bytes.len() == 30_003));
+    }
+
+    #[test]
+    fn a_large_request_is_completed_where_it_was_read() {
+        let mut arena = ReadArena::default();
+        arena.begin(b"before").extend_from_slice(&[7; 30_000]);
+        let address = arena.bytes()[6..].as_ptr();
+        assert!(arena.take_with_room(6, CHUNK_BYTES).is_none());
+        let (before, mut begun) = arena.take_with_room(6, 40_000).unwrap();
+        arena.begin(b"another socket");
+        begun.extend_from_slice(&[7; 40_000]);
+        assert_eq!((&before[..], begun.as_ptr()), (&b"before"[..], address));
+        assert_eq!(begun, vec![7; 70_000]);
+        assert_eq!(arena.take(), "another socket");
     }
 
     #[test]

@@ -14,6 +14,9 @@ use crate::client_error::RequestFailure;
 /// with 16 bits.
 const KEYS_SPLIT_MAX: usize = 32 * 1024;
 
+/// The most memory that is reserved for the parts of a batch with the first one.
+const RESERVED_BYTES_MAX: usize = 8 * 1024;
+
 impl RouterActor {
     /// Splits a request into one part per route, in the place of the request.
     pub(super) fn fan_out(
@@ -38,6 +41,11 @@ impl RouterActor {
             // The request has a route, so each of its slots has one.
             SlotRoute::Held | SlotRoute::Offline => 0,
         };
+        if batch.new_parts.is_empty() {
+            // The other requests of a pipeline are probably split, too.
+            let rest = batch.data.len().saturating_sub(request.start as usize);
+            batch.new_parts.reserve((rest + rest / 4).min(RESERVED_BYTES_MAX));
+        }
         let made = keys.split(request.frame(&batch.data), destination_of, &mut batch.new_parts);
         let Some((parts, merge)) = made else {
             return self.forward_whole(batch, request, keys);

@@ -137,6 +137,8 @@ impl Handler<Reply> for Answers {
             | Reply::RedirectBroken
             | Reply::Monitor(_)
             | Reply::StillParked
+            | Reply::Piped(_)
+            | Reply::Mail
             | Reply::Resume => {}
         }
         if self.finish_if_complete() {

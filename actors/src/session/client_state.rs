@@ -17,7 +17,7 @@ use super::reply_writer::ReplyFormat;
 use super::transaction::{Transaction, Watched, WatchedKeys};
 use crate::backend_conn::ConnMode;
 use crate::handed_client::HandedReplies;
-use crate::reply::ReplyTo;
+use crate::reply::ReplyReceiver;
 use crate::subscribers::Subscribers;
 use crate::subscribers::client_topics::ClientTopics;
 use crate::worker::{Settings, Worker};
@@ -43,8 +43,8 @@ pub(super) struct ClientState {
     pub(super) watched: WatchedKeys,
     /// Its subscriptions, from the first one on.
     topics: Option<Rc<RefCell<ClientTopics>>>,
-    /// The address for messages and replies; set when the session starts.
-    pub(super) reply_to: Option<ReplyTo>,
+    /// Receives its replies and messages.
+    pub(super) replies: ReplyReceiver,
     /// Set by SYNC: see `replica_link.rs`.
     pub(super) new_link: Option<NewLink>,
     /// For dialects without transactions.
@@ -74,7 +74,7 @@ impl ClientState {
             transaction: Transaction::default(),
             watched: WatchedKeys::default(),
             topics: None,
-            reply_to: None,
+            replies: ReplyReceiver::new(),
             new_link: None,
             refused: RefusedTransaction::default(),
             primary_reads_until_ms: 0,
@@ -99,14 +99,11 @@ impl ClientState {
         self.is_marked = false;
     }
 
-    /// The client's subscriptions, to change them. `None` if the session has not started.
-    pub(super) fn topics(
-        &mut self,
-        subscribers: &Rc<Subscribers>,
-    ) -> Option<&Rc<RefCell<ClientTopics>>> {
-        let reply_to = self.reply_to.as_ref()?;
+    /// The client's subscriptions, to change them.
+    pub(super) fn topics(&mut self, subscribers: &Rc<Subscribers>) -> &Rc<RefCell<ClientTopics>> {
+        let reply_to = self.replies.reply_to();
         let new = || Rc::new(RefCell::new(ClientTopics::new(subscribers, &self.record, reply_to)));
-        Some(self.topics.get_or_insert_with(new))
+        self.topics.get_or_insert_with(new)
     }
 
     /// The client's subscriptions, if it has ever had any.

@@ -54,7 +54,8 @@ pub(super) fn pause_before(
     hold_until(session, async move {
         pause.wait().await;
         drop(blocked);
-    })
+    });
+    true
 }
 
 /// Whether a request has to wait until the servers have described its command.
@@ -76,20 +77,18 @@ pub(super) fn learn_before(
     hold_until(session, async move {
         let info = timeout(ANSWER_TIMEOUT, description(&servers, &name)).await;
         commands.learn(&name, info.ok().flatten().as_ref(), worker.clock.now_ms());
-    })
+    });
+    true
 }
 
-fn hold_until(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) -> bool {
-    let Some(me) = session.client.reply_to.clone() else {
-        return false;
-    };
+fn hold_until(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
+    let me = session.client.replies.reply_to().clone();
     session.phase = Phase::Holding;
     let waiting = actix_rt::spawn(async move {
         ready.await;
         me.send(Reply::Resume);
     });
     session.cancellable = Some(waiting.abort_handle());
-    true
 }
 
 pub(super) fn resume(session: &mut SessionActor) {

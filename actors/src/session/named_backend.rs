@@ -33,9 +33,7 @@ pub(super) fn plan<'t>(planned: Planned<'t>, args: &Args<'_>, dialect: Dialect) 
 /// Sends a request without its first argument to the backend that this argument names.
 #[expect(clippy::disallowed_methods, reason = "BOUND: the request holds credit of the window")]
 pub(super) fn ask_backend(session: &SessionActor, ticket: Ticket, args: &Args<'_>) {
-    let Some(me) = session.client.reply_to.as_ref() else {
-        return;
-    };
+    let me = session.client.replies.reply_to();
     let kept = args.iter().enumerate().filter(|(index, _)| *index != 1);
     let kept: Vec<&[u8]> = kept.map(|(_, arg)| arg).collect();
     let addr = args.get(1).unwrap_or_default();

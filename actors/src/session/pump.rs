@@ -1,6 +1,6 @@
 //! Reads and writes the client's socket.
 //!
-//! [`Pump`] runs whenever the session is woken, after the actor has handled all its messages. So all
+//! [`Pump`] runs whenever the session is woken, and first takes all replies from its queue. So all
 //! replies that have arrived are written at once, and all requests that have arrived are routed in
 //! one batch.
 
@@ -9,13 +9,16 @@ use std::task::{Context as TaskContext, Poll};
 
 use actix::prelude::*;
 use bytes::{Bytes, BytesMut};
+use net::socket::InputWatch;
+use resp::request::{Framed, RequestFramer};
 use tokio::io::AsyncWrite;
 use tokio_util::io::poll_read_buf;
 
 use super::record::ClientRecord;
 use super::window::{SlowRecorder, is_within_read};
-use super::{Phase, SessionActor, handover, replica_link, tracking};
+use super::{Phase, SessionActor, handover, replica_link, replies, tracking};
 use crate::client_error::CloseReason;
+use crate::io::ReadArena;
 use crate::slow_log::{self, Parts, Slow, wrapped};
 use crate::worker::Worker;
 
@@ -45,7 +48,26 @@ pub(super) fn reservation(received: usize, missing: usize) -> usize {
     reserved + READ_AHEAD_BYTES
 }
 
-pub(super) struct Pump;
+/// Starts the [`Pump`] after the mailbox was read.
+pub(super) struct StartPump;
+
+impl ActorFuture<SessionActor> for StartPump {
+    type Output = ();
+
+    fn poll(
+        self: Pin<&mut Self>,
+        session: &mut SessionActor,
+        ctx: &mut Context<SessionActor>,
+        cx: &mut TaskContext<'_>,
+    ) -> Poll<()> {
+        session.client.replies.register(cx.waker());
+        // This pauses the mailbox until the next message is announced: see `address.rs`.
+        ctx.wait(Pump);
+        Poll::Ready(())
+    }
+}
+
+struct Pump;
 
 impl ActorFuture<SessionActor> for Pump {
     type Output = ();
@@ -56,6 +78,23 @@ impl ActorFuture<SessionActor> for Pump {
         ctx: &mut Context<SessionActor>,
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
+        if session.client.replies.len() > 0 {
+            match replies::take_all(session) {
+                Ok(false) => {}
+                Ok(true) => {
+                    ctx.spawn(StartPump);
+                    return Poll::Ready(());
+                }
+                Err(reason) => {
+                    session.close(reason, ctx);
+                    return Poll::Ready(());
+                }
+            }
+            // Messages that were added in the meantime may not have woken the session.
+            if session.client.replies.len() > 0 {
+                cx.waker().wake_by_ref();
+            }
+        }
         if let Err(reason) = session.pump(cx) {
             if session.close_reason == CloseReason::ByClient {
                 session.close_reason = reason;
@@ -72,17 +111,21 @@ impl SessionActor {
         if self.phase == Phase::Lingering {
             return self.discard_input(cx);
         }
-        self.flush(cx)?;
+        if has_output(self) {
+            self.flush(cx)?;
+        }
         if self.phase == Phase::Replicating && self.out.is_empty() {
             return replica_link::pump(self, cx);
         }
         self.read(cx)?;
-        let is_paused = !self.may_enter();
-        self.flush(cx)?;
-        if is_paused && self.may_enter() {
-            // Replies of the proxy filled the output, and all of it is written: neither a reply of a
-            // backend nor the socket will wake the session for the requests that it has read.
-            cx.waker().wake_by_ref();
+        if has_output(self) {
+            let is_paused = !self.may_enter();
+            self.flush(cx)?;
+            if is_paused && self.may_enter() {
+                // Replies of the proxy filled the output, and all of it is written: neither a reply of a
+                // backend nor the socket will wake the session for the requests that it has read.
+                cx.waker().wake_by_ref();
+            }
         }
         if self.phase == Phase::Draining && self.window.is_empty() && self.out.is_empty() {
             return self.finish(cx);
@@ -93,31 +136,17 @@ impl SessionActor {
         self.account()
     }
 
-    /// Updates the statistics for the requests whose replies are about to be written.
-    fn count_answered(&mut self) {
-        if !self.window.has_answered() {
-            return;
-        }
-        // The latency includes the time in the proxy since the reply was read.
-        self.worker.clock.refresh();
-        let now_us = self.worker.clock.now_us();
-        for answered in self.window.take_answered() {
-            self.worker.counters.count_answered(answered, now_us);
-        }
-        if self.window.recorder().has_slow() {
-            log_slow(self.window.recorder(), &self.worker, &self.client.record, wrapped(now_us));
-        }
-    }
-
     fn flush(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         if self.joined.waits(is_within_read(&self.window), self.out.len(), cx) {
             return Ok(());
         }
-        self.count_answered();
+        if self.window.has_answered() {
+            count_answered(self);
+        }
         if self.out.is_empty() {
             return Ok(());
         }
-        let (written, flushed) = self.out.poll_flush(cx, &mut self.io);
+        let (written, flushed) = self.out.poll_send(cx, &mut self.io);
         if written > 0 {
             self.worker.counters.client_bytes_out.add(written as u64);
             self.client.record.write_ms.set(self.worker.clock.now_ms());
@@ -141,7 +170,7 @@ impl SessionActor {
     }
 
     /// The same if the number of unsent bytes is known.
-    #[inline]
+    #[inline(always)]
     pub(super) fn may_enter_with(&self, output: usize) -> bool {
         let output_max = self.worker.settings.config.session_output_pause_bytes;
         self.phase == Phase::Open
@@ -159,15 +188,18 @@ impl SessionActor {
             }
             if !self.stalled.is_empty() {
                 let data = std::mem::take(&mut self.stalled);
-                self.take_requests(&data);
+                self.take_requests(data);
                 continue;
             }
             if self.is_half_closed {
                 self.phase = Phase::Draining;
                 return Ok(());
             }
+            if !self.input_watch.is_readable(&self.io, cx) {
+                return Ok(());
+            }
             match self.poll_read(cx) {
-                Poll::Ready(Ok(Some(data))) => self.take_requests(&data),
+                Poll::Ready(Ok(Some(data))) => self.take_requests(data),
                 Poll::Ready(Ok(None)) => {}
                 Poll::Ready(Err(reason)) => return Err(reason),
                 Poll::Pending => return Ok(()),
@@ -179,8 +211,10 @@ impl SessionActor {
     }
 
     /// Reads ahead while a command runs that ends if the client disconnects.
+    #[cold]
     fn watch_blocked_client(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         while self.cancellable.is_some() && self.stalled.len() < BLOCKED_READ_AHEAD_BYTES {
+            self.input_watch = InputWatch::default();
             let mut ahead = BytesMut::from(&self.stalled[..]);
             ahead.extend_from_slice(&self.input);
             match poll_read_buf(Pin::new(&mut self.io), cx, &mut ahead) {
@@ -210,7 +244,7 @@ impl SessionActor {
             let mut arena = self.worker.arena.borrow_mut();
             let read = poll_read_buf(io, cx, arena.begin(&self.input));
             let is_some = matches!(read, Poll::Ready(Ok(count)) if count > 0);
-            let data = is_some.then(|| arena.take());
+            let data = is_some.then(|| take_read(&mut arena, &self.framer, &self.worker));
             if data.is_none() {
                 arena.discard();
             }
@@ -230,8 +264,12 @@ impl SessionActor {
                 self.input_missing = self.input_missing.saturating_sub(count);
             }
         }
-        if let Some(data) = data {
-            self.input = BytesMut::new();
+        if let Some((data, begun)) = data {
+            if let Some(begun) = begun {
+                (self.input, self.input_missing) = begun;
+            } else if self.input.capacity() > 0 {
+                self.input = BytesMut::new();
+            }
             return Poll::Ready(Ok(Some(data)));
         }
         if self.input_missing > 0 {
@@ -243,6 +281,7 @@ impl SessionActor {
 
     /// Closes the connection after all replies are written. If the client has not closed its side,
     /// its remaining input is discarded for a moment, because a reset could overtake the last reply.
+    #[cold]
     fn finish(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         let is_shut = Pin::new(&mut self.io).poll_shutdown(cx);
         if self.is_half_closed || !matches!(is_shut, Poll::Ready(Ok(()))) {
@@ -254,6 +293,7 @@ impl SessionActor {
         self.discard_input(cx)
     }
 
+    #[cold]
     fn discard_input(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         for _ in 0..READS_PER_TURN {
             let mut arena = self.worker.arena.borrow_mut();
@@ -267,6 +307,62 @@ impl SessionActor {
         }
         cx.waker().wake_by_ref();
         Ok(())
+    }
+}
+
+/// Takes the bytes of a read. If they end within a large request, its beginning is returned separately, with the number of
+/// missing bytes and with room for them: so it is not copied.
+#[inline]
+fn take_read(
+    arena: &mut ReadArena,
+    framer: &RequestFramer,
+    worker: &Worker,
+) -> (Bytes, Option<(BytesMut, usize)>) {
+    if arena.bytes().len() > LARGE_REQUEST_BYTES
+        && let Some((start, missing)) = large_incomplete(arena.bytes(), framer, worker)
+        && let Some((complete, begun)) = arena.take_with_room(start, missing + READ_AHEAD_BYTES)
+    {
+        return (complete, Some((begun, missing)));
+    }
+    (arena.take(), None)
+}
+
+/// The start and the missing bytes of a large, incomplete request in `data`. `None` if a small request precedes it: finding
+/// the ends of many small requests twice would cost more than the copy.
+#[cold]
+fn large_incomplete(
+    data: &[u8],
+    framer: &RequestFramer,
+    worker: &Worker,
+) -> Option<(usize, usize)> {
+    let mut framer = RequestFramer::new(framer.limits());
+    let mut start = 0;
+    loop {
+        let rest = data.get(start..).filter(|rest| rest.len() > LARGE_REQUEST_BYTES)?;
+        match framer.next(rest, &mut worker.spans.borrow_mut()) {
+            Ok(Framed::Request { len }) if len > LARGE_REQUEST_BYTES => start += len,
+            Ok(Framed::Incomplete { missing }) => return Some((start, missing)),
+            _ => return None,
+        }
+    }
+}
+
+/// Whether there are replies to write or to count.
+#[inline]
+fn has_output(session: &SessionActor) -> bool {
+    !session.out.is_empty() || session.window.has_answered()
+}
+
+/// Updates the statistics for the requests whose replies are about to be written.
+#[inline]
+fn count_answered(session: &mut SessionActor) {
+    let (worker, window) = (&session.worker, &mut session.window);
+    // The latency includes the time in the proxy since the reply was read.
+    worker.clock.refresh();
+    let now_us = worker.clock.now_us();
+    window.take_answered(|answered| worker.counters.count_answered(answered, now_us));
+    if window.recorder().has_slow() {
+        log_slow(window.recorder(), worker, &session.client.record, wrapped(now_us));
     }
 }
 

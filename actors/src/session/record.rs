@@ -13,7 +13,9 @@ use config::Config;
 
 use crate::client_error::CloseReason;
 use crate::conn_mode::TrackingId;
-use crate::idle_clients::IDLE_MS;
+
+/// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
+const IDLE_MS: u64 = 10_000;
 
 /// How long the session discards the input of a client after the last reply. If it closed the socket
 /// at once, a reset could destroy the reply.

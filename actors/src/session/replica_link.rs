@@ -185,6 +185,8 @@ pub(super) fn begin(session: &mut SessionActor) {
 }
 
 /// Runs whenever one of the sockets is ready.
+#[cold]
+#[inline(never)]
 pub(super) fn pump(
     session: &mut SessionActor,
     cx: &mut TaskContext<'_>,

@@ -133,17 +133,25 @@ impl ReplySizes {
     ) {
         let is_small = batch.data.len() <= batch.replies.len() * SMALL_BYTES_MAX;
         if !(self.is_steady && is_small) {
-            self.update_size(batch, has_maybe_large, first_replies);
+            let largest = self.largest(batch);
+            self.update_size(largest, has_maybe_large, first_replies);
         }
     }
 
-    fn update_size(
+    /// Updates the estimate from a piece of `len` bytes, after which `missing` bytes of its reply follow.
+    pub(super) fn update_with_piece(
         &mut self,
-        batch: &ReplyBatch,
-        has_maybe_large: bool,
+        len: usize,
+        missing: usize,
         first_replies: &FirstReplies,
     ) {
-        let largest = self.largest(batch).min(BYTES_MAX);
+        let size = self.begun + len + missing;
+        (self.begun, self.announced) = if missing > 0 { (self.begun + len, size) } else { (0, 0) };
+        self.update_size(size, missing == 0, first_replies);
+    }
+
+    fn update_size(&mut self, largest: usize, has_maybe_large: bool, first_replies: &FirstReplies) {
+        let largest = largest.min(BYTES_MAX);
         let is_first = self.is_unknown && (has_maybe_large || self.announced > 0);
         if largest < self.bytes && !has_maybe_large && !is_first {
             return;

@@ -19,7 +19,6 @@ use smallvec::SmallVec;
 use super::client_state::ClientState;
 use super::commands::{self, Call, DeferredReply, Effects, OnDisconnect};
 use super::dialect_rules::{DialectRules, Unauthenticated};
-use super::forwarding::Forwarding;
 use super::holding::pause_before;
 use super::planning::{may_change, plan_again};
 use super::pump::reservation;
@@ -27,7 +26,8 @@ use super::pushes::refusal_for_subscriber;
 use super::reply_writer::ReplyWriter;
 use super::window::{LocalReply, Tag};
 use super::{
-    Phase, SessionActor, authentication, evalsha, hot_keys, named_backend, queueing, tracking,
+    Phase, SessionActor, authentication, evalsha, forwarding, hot_keys, named_backend, queueing,
+    tracking,
 };
 use crate::client_error::{CloseReason, text};
 use crate::reject_reason::RejectReason;
@@ -65,64 +65,14 @@ impl Batch {
 impl SessionActor {
     /// Processes the requests in `data`, which begins at the start of a request. Stops when the
     /// window is full, and keeps the rest.
-    pub(super) fn take_requests(&mut self, data: &Bytes) {
-        self.out.acquire(&mut self.worker.out_pool.borrow_mut());
-        let mut spans = self.worker.spans.take();
-        let mut batch = Batch::new(data);
-        let commands = Arc::clone(&self.worker.commands);
+    pub(super) fn take_requests(&mut self, data: Bytes) {
+        let mut batch = Batch { data, requests: SmallVec::new() };
         self.window.recorder().set_threshold(self.worker.slow_us.get());
-        let mut forwarding = Forwarding::new(self, &commands, data);
-        let mut position = 0;
-        while let Some(rest) = data.get(position..).filter(|rest| !rest.is_empty()) {
-            if !self.may_enter() {
-                self.stalled = data.slice(position..);
-                break;
-            }
-            match self.framer.next(rest, &mut spans) {
-                Ok(Framed::Request { len }) => {
-                    let frame = position..position + len;
-                    if forwarding.enter(self, frame.clone(), &spans, &mut batch) {
-                        let end = frame.end;
-                        position = forwarding.enter_alike(self, end, &mut spans, &mut batch);
-                        continue;
-                    }
-                    if !self.enter_stored(&commands, data, frame, &spans, &mut batch) {
-                        self.stalled = data.slice(position..);
-                        break;
-                    }
-                    forwarding.renew(self);
-                    position += len;
-                }
-                Ok(Framed::Inline { len, encoded }) => {
-                    forwarding.end_series(self);
-                    self.route(&mut batch);
-                    let encoded = Bytes::from(encoded);
-                    let mut inline = Batch::new(&encoded);
-                    let frame = 0..encoded.len();
-                    if !self.enter_stored(&commands, &encoded, frame, &spans, &mut inline) {
-                        self.stalled = data.slice(position..);
-                        break;
-                    }
-                    self.route(&mut inline);
-                    forwarding.renew(self);
-                    position += len;
-                }
-                Ok(Framed::Skip { len }) => position += len,
-                Ok(Framed::Incomplete { missing }) => {
-                    keep_incomplete(self, rest, missing);
-                    break;
-                }
-                Err(error) => {
-                    self.refuse_framing(&error);
-                    break;
-                }
-            }
+        let position = forwarding::enter(self, &mut batch, 0);
+        if position < batch.data.len() {
+            take_other_requests(self, &mut batch, position);
         }
-        forwarding.end_series(self);
-        self.route(&mut batch);
-        if spans.capacity() <= SPANS_KEPT_MAX {
-            self.worker.spans.replace(spans);
-        }
+        send(self, batch);
     }
 
     /// Replies with a protocol error and closes the connection, because the start of the next
@@ -322,17 +272,8 @@ impl SessionActor {
 
     /// Sends the requests of a batch to the router.
     pub(super) fn route(&mut self, batch: &mut Batch) {
-        self.window.recorder().copy_pending(&batch.data);
         let requests = std::mem::take(&mut batch.requests);
-        let Some(me) = self.client.reply_to.as_ref().filter(|_| !requests.is_empty()) else {
-            return;
-        };
-        self.worker.batches.send(RouteBatch {
-            reply_to: me.clone(),
-            mode: self.client.mode(),
-            data: batch.data.clone(),
-            requests,
-        });
+        send(self, Batch { data: batch.data.clone(), requests });
     }
 
     /// Runs a command that the proxy answers itself, and applies its effects to the connection.
@@ -398,18 +339,17 @@ impl SessionActor {
         on_disconnect: OnDisconnect,
         untracked_keys: Vec<Box<[u8]>>,
     ) {
-        if let Some(me) = self.client.reply_to.clone() {
-            let tracking = self.client.record.tracking.get();
-            let client = tracking.and_then(|id| self.worker.tracking.get(id));
-            let running = actix_rt::spawn(async move {
-                me.send(Reply::Local(ticket, reply.await));
-                if let Some(client) = client {
-                    client.invalidate_keys(&untracked_keys);
-                }
-            });
-            if on_disconnect == OnDisconnect::Cancel {
-                self.cancellable = Some(running.abort_handle());
+        let me = self.client.replies.reply_to().clone();
+        let tracking = self.client.record.tracking.get();
+        let client = tracking.and_then(|id| self.worker.tracking.get(id));
+        let running = actix_rt::spawn(async move {
+            me.send(Reply::Local(ticket, reply.await));
+            if let Some(client) = client {
+                client.invalidate_keys(&untracked_keys);
             }
+        });
+        if on_disconnect == OnDisconnect::Cancel {
+            self.cancellable = Some(running.abort_handle());
         }
     }
 
@@ -426,6 +366,63 @@ impl SessionActor {
     pub(super) fn drain(&mut self, reason: CloseReason) {
         self.close_reason = reason;
         self.phase = Phase::Draining;
+    }
+}
+
+/// Processes the requests from `position` on. The first one needs more than being forwarded.
+#[inline(never)]
+fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut position: usize) {
+    session.out.acquire(&mut session.worker.out_pool.borrow_mut());
+    let (data, commands) = (batch.data.clone(), Arc::clone(&session.worker.commands));
+    while let Some(rest) = data.get(position..).filter(|rest| !rest.is_empty()) {
+        if !session.may_enter() {
+            break;
+        }
+        let mut spans = session.worker.spans.take();
+        let entered = match session.framer.next(rest, &mut spans) {
+            Ok(Framed::Request { len }) => {
+                if forwarding::is_possible(session) {
+                    session.worker.forwarded.add(&commands, rest, &spans);
+                }
+                let frame = position..position + len;
+                session.enter_stored(&commands, &data, frame, &spans, batch).then_some(len)
+            }
+            Ok(Framed::Inline { len, encoded }) => {
+                session.route(batch);
+                let encoded = Bytes::from(encoded);
+                let (mut own, frame) = (Batch::new(&encoded), 0..encoded.len());
+                let is_entered = session.enter_stored(&commands, &encoded, frame, &spans, &mut own);
+                send(session, own);
+                is_entered.then_some(len)
+            }
+            Ok(Framed::Skip { len }) => Some(len),
+            Ok(Framed::Incomplete { missing }) => {
+                keep_incomplete(session, rest, missing);
+                Some(rest.len())
+            }
+            Err(error) => {
+                session.refuse_framing(&error);
+                Some(rest.len())
+            }
+        };
+        if spans.capacity() <= SPANS_KEPT_MAX {
+            session.worker.spans.replace(spans);
+        }
+        let Some(len) = entered else { break };
+        position = forwarding::enter(session, batch, position + len);
+    }
+    if position < data.len() {
+        session.stalled = data.slice(position..);
+    }
+}
+
+/// Sends a batch to the router, unless it has no requests.
+#[inline(always)]
+fn send(session: &mut SessionActor, Batch { data, requests }: Batch) {
+    session.window.recorder().copy_pending(&data);
+    if !requests.is_empty() {
+        let (reply_to, mode) = (session.client.replies.reply_to().clone(), session.client.mode());
+        session.worker.batches.send(RouteBatch { reply_to, mode, data, requests });
     }
 }
 

@@ -1,6 +1,7 @@
 //! Ends the session of an idle client, which stays connected: see [`crate::idle_clients`].
 
 use actix::prelude::*;
+use config::ReplicaReads;
 use net::socket;
 
 use super::handover::may_leave;
@@ -15,7 +16,7 @@ impl Handler<Suspend> for SessionActor {
     #[expect(clippy::disallowed_methods, reason = "BOUND: one message per session")]
     fn handle(&mut self, _: Suspend, ctx: &mut Self::Context) {
         // The client may have sent a request since the supervisor has read its record.
-        if !may_suspend(self) {
+        if !ctx.state().alive() || !may_suspend(self) {
             return;
         }
         // Without a free descriptor, the session continues.
@@ -38,5 +39,16 @@ fn may_suspend(session: &SessionActor) -> bool {
         && client.is_authenticated()
         && client.handed_replies() == HandedReplies::All
         && !client.reads_from_primaries(session.worker.clock.now_ms())
+        && !client.record.is_addressed.get()
+        && client.replies.len() == 0
+        && !may_have_recent_writes(session)
         && may_leave(session)
+}
+
+/// Whether the router may still send reads of this session to primaries. It would not do that for the next session.
+fn may_have_recent_writes(session: &SessionActor) -> bool {
+    let (config, record) = (&session.worker.settings.config, &session.client.record);
+    let idle_ms = session.worker.clock.now_ms().saturating_sub(record.progress_ms.get());
+    config.replica_reads == ReplicaReads::OwnWrites
+        && u128::from(idle_ms) <= config.replica_lag_max.as_millis()
 }

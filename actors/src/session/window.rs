@@ -25,6 +25,7 @@
 //! once. S-3 `request_bytes` and `maybe_large` are the sums over the entries. S-4 after a piece of a
 //! reply has left, only the rest of that reply follows.
 
+mod batches;
 mod compressed;
 mod entry;
 mod held;
@@ -52,6 +53,7 @@ use held::HeldReplies;
 pub(super) use leaving::is_within_read;
 pub(crate) use slow_recorder::SlowRecorder;
 pub(crate) use tag::{Answered, Tag};
+pub(super) use unsent::is_next_unchanged;
 
 /// How a command of the proxy has replied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,7 +176,13 @@ impl ReplyWindow {
         Ticket::from_number(self.head.wrapping_add(self.entries.len() as u32))
     }
 
+    /// Reserves memory for this number of further requests.
+    pub(crate) fn reserve(&mut self, requests: usize) {
+        self.entries.reserve(requests);
+    }
+
     /// Adds a request and returns its ticket.
+    #[inline(always)]
     pub(crate) fn enter(&mut self, request_bytes: u32, is_muted: bool, tag: Tag) -> Ticket {
         let ticket = self.next_ticket();
         self.request_bytes += request_bytes as usize;
@@ -188,7 +196,7 @@ impl ReplyWindow {
 
     /// Records the request that entered last for the slow log. `data` is the data of the current
     /// read, and `frame` the position of the request in it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn record(
         &mut self,
         data: &[u8],
@@ -252,7 +260,7 @@ impl ReplyWindow {
             if let Some(entry) = self.entry(ticket) {
                 entry.is_muted = is_muted;
             }
-            self.hold(ticket, start);
+            hold(self, ticket, start);
             return;
         }
         let error = ErrorCode::of(buffer.get(start..).unwrap_or_default());
@@ -358,7 +366,7 @@ impl ReplyWindow {
             EntryState::Waiting if piece == Piece::Whole && len <= HELD_BYTES_MAX => {
                 let start = self.held.bytes.len();
                 self.held.bytes.extend_from_slice(data.get(range).unwrap_or_default());
-                self.hold(ticket, start);
+                hold(self, ticket, start);
             }
             EntryState::Waiting => {
                 let mut segments = Segments::default();
@@ -382,9 +390,11 @@ impl ReplyWindow {
         !self.answered.is_empty()
     }
 
-    /// The requests that have left since the last call.
-    pub(crate) fn take_answered(&mut self) -> impl Iterator<Item = Answered> {
-        self.answered.drain(..)
+    /// Calls `count` for the requests that have left since the last call.
+    #[inline]
+    pub(crate) fn take_answered(&mut self, count: impl FnMut(Answered)) {
+        self.answered.iter().copied().for_each(count);
+        self.answered.clear();
     }
 
     /// Returns memory that an idle window does not need.
@@ -408,17 +418,17 @@ impl ReplyWindow {
         debug_assert!(entry.is_some(), "S-2: a reply to a request that is not in the window");
         entry
     }
+}
 
-    /// Makes the end of the held replies, from `start` on, the reply to a request behind the first.
-    fn hold(&mut self, ticket: Ticket, start: usize) {
-        let stamps = self.stamps;
-        if let Some(reply) = self.held.hold(start)
-            && let Some(entry) = self.entry(ticket)
-        {
-            entry.state = EntryState::Held { reply, stamps };
-        }
-        leaving::compact_held(self);
+/// Makes the end of the held replies, from `start` on, the reply to a request behind the first.
+fn hold(window: &mut ReplyWindow, ticket: Ticket, start: usize) {
+    let stamps = window.stamps;
+    if let Some(reply) = window.held.hold(start)
+        && let Some(entry) = window.entry(ticket)
+    {
+        entry.state = EntryState::Held { reply, stamps };
     }
+    leaving::compact_held(window);
 }
 
 #[cfg(test)]

@@ -143,9 +143,10 @@ impl Peer {
     pub(crate) async fn expect(&mut self, expected: &[u8]) {
         let mut bytes = vec![0; expected.len()];
         let read = self.0.read_exact(&mut bytes).await;
+        let is_equal = bytes == expected;
         let (bytes, expected) = (bytes.escape_ascii(), expected.escape_ascii());
         assert!(read.is_ok(), "closed; expected `{expected}`, has `{bytes}`");
-        assert!(bytes.to_string() == expected.to_string(), "`{bytes}` instead of `{expected}`");
+        assert!(is_equal, "`{bytes}` instead of `{expected}`");
     }
 
     /// Reads until the connection is closed and returns the data.

@@ -8,6 +8,8 @@
 
 #[cfg(test)]
 mod fixture;
+#[cfg(test)]
+mod large_values;
 
 use actors::supervisor::Drain;
 use config::Config;
@@ -46,8 +48,6 @@ fn replies_of_two_backends_keep_the_order_of_the_requests() {
     }
 }
 
-/// Method: the backend writes its replies in two pieces, split at each byte in turn. The proxy
-/// reads the first piece before the second is sent.
 /// A slow server does not hold up the replies of the others for long.
 #[test]
 fn replies_do_not_wait_for_a_server_that_does_not_answer() {
@@ -66,6 +66,8 @@ fn replies_do_not_wait_for_a_server_that_does_not_answer() {
     });
 }
 
+/// Method: the backend writes its replies in two pieces, split at each byte in turn. The proxy
+/// reads the first piece before the second is sent.
 #[test]
 fn replies_split_at_any_byte_are_unchanged() {
     let replies: [&[u8]; 7] = [

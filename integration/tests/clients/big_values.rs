@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use integration::proxy::ProxyOptions;
-use integration::{KeywayProxy, RawClient, RedisServer};
+use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, wait_until};
 
 const MB: usize = 1024 * 1024;
 
@@ -133,4 +133,32 @@ fn incomplete_large_values_are_freed_after_a_disconnect() {
     // The previous client may still be connected; all of them together would be 384 MB.
     let held = proxy.memory_bytes("VmHWM") - idle;
     assert!(held < 2 * value.len(), "{held} bytes");
+}
+
+#[test]
+fn large_values_pass_through_pipes_unless_that_is_disabled() {
+    let server = RedisServer::start();
+    let value = vec![b'v'; 64 * 1024];
+    for is_enabled in [true, false] {
+        let options = KeywayProxy::options().config(&format!("backend_splice = {is_enabled}"));
+        let proxy = options.over([&server]).start();
+        let pipes = || {
+            let files = std::fs::read_dir(format!("/proc/{}/fd", proxy.process_id())).unwrap();
+            let targets = files.filter_map(|file| std::fs::read_link(file.ok()?.path()).ok());
+            targets.filter(|target| target.to_string_lossy().starts_with("pipe:")).count()
+        };
+        let (mut client, before) = (proxy.client(), pipes());
+        assert!(client.command(&[b"SET", b"key", &value[..]]) == b"+OK\r\n");
+        let has_pipes = (0..20).any(|_| {
+            assert!(
+                client.command(&["GET", "key"]) == [b"$65536\r\n", &value[..], b"\r\n"].concat()
+            );
+            pipes() > before
+        });
+        assert_eq!(has_pipes, is_enabled);
+        wait_until("the pipes are closed", DEADLINE, || match pipes() {
+            open if open == before => Ok(()),
+            open => Err(open),
+        });
+    }
 }

@@ -323,6 +323,26 @@ fn a_request_that_begins_like_an_earlier_one_is_found() {
     assert_eq!(framer.next_like(&beginning, &requests[20..40], &mut args), None, "incomplete");
 }
 
+#[test]
+fn every_byte_of_a_beginning_is_compared() {
+    let (mut framer, mut args) = (RequestFramer::new(RequestLimits::default()), Vec::new());
+    for name_len in 0..20 {
+        let mut request = Vec::new();
+        encode::request(&mut request, &[&vec![b'a'; name_len], b"key"]);
+        framer.next(&request, &mut args).unwrap();
+        let Some(beginning) = Beginning::of(&request, &args) else {
+            assert!(name_len > 13);
+            continue;
+        };
+        assert_eq!(framer.next_like(&beginning, &request, &mut args), Some(request.len()));
+        for position in 0..args[0].end as usize + 2 {
+            let mut other = request.clone();
+            other[position] ^= 1;
+            assert_eq!(framer.next_like(&beginning, &other, &mut args), None, "byte {position}");
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn pipelined_requests_can_be_split_anywhere(

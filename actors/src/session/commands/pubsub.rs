@@ -13,9 +13,7 @@ use crate::subscribers::topic::Topic;
 /// Replies when the servers have confirmed the subscriptions, with one message per topic.
 pub(super) fn subscribe(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>, kind: TopicKind) {
     let wanted: Vec<Topic> = call.args.iter().skip(1).map(|name| Topic::new(kind, name)).collect();
-    let Some(topics) = call.client.topics(&call.links.subscribers) else {
-        return reply.error("ERR the connection is closing");
-    };
+    let topics = call.client.topics(&call.links.subscribers);
     if topics.borrow().len() + wanted.len() > TOPICS_MAX {
         return reply.error("ERR too many subscriptions; use patterns or several connections");
     }

@@ -76,9 +76,7 @@ pub(super) fn help(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// The client receives the requests of all clients of the proxy from now on.
 pub(super) fn monitor(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
-    if let Some(me) = call.client.reply_to.clone() {
-        call.client.record.is_monitor.set(true);
-        call.worker.shared.monitors.add(call.client.record.id, me);
-    }
+    call.client.record.is_monitor.set(true);
+    call.worker.shared.monitors.add(call.client.record.id, call.client.replies.reply_to().clone());
     reply.ok();
 }

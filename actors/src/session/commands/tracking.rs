@@ -60,7 +60,7 @@ fn enable(
 ) {
     let (worker, record) = (Rc::clone(call.worker), Rc::clone(&call.client.record));
     let (links, mode, format) = (Rc::clone(call.links), call.client.mode(), call.format);
-    let Some(me) = call.client.reply_to.clone() else { return };
+    let me = call.client.replies.reply_to().clone();
     call.defer(OnDisconnect::Cancel, async move {
         let mut encoded = Vec::new();
         let mut reply = ReplyWriter::new(&mut encoded, format);

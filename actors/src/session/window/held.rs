@@ -13,6 +13,14 @@ pub(super) struct HeldReply {
     len: u32,
 }
 
+impl HeldReply {
+    /// `None` if the position is beyond 4 GiB.
+    #[inline]
+    pub(super) fn new(start: usize, len: u32) -> Option<Self> {
+        Some(Self { start: u32::try_from(start).ok()?, len })
+    }
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct HeldReplies {
@@ -39,7 +47,7 @@ impl HeldReplies {
         self.get(reply)
     }
 
-    fn get(&self, reply: HeldReply) -> &[u8] {
+    pub(super) fn get(&self, reply: HeldReply) -> &[u8] {
         let start = reply.start as usize;
         self.bytes.get(start..start + reply.len as usize).unwrap_or_default()
     }

@@ -1,10 +1,9 @@
 //! Requests leave the window when their reply has arrived and no earlier request waits for one.
 
-use super::entry::{Entry, EntryState};
+use super::entry::EntryState;
 use super::{Answered, ReplyWindow};
 use crate::error_code::ErrorCode;
-use crate::io::{COPY_BYTES_MAX, OutBuffer};
-use crate::reply::{Piece, ReplyBatch};
+use crate::io::OutBuffer;
 use crate::slow_log::Stamps;
 
 impl ReplyWindow {
@@ -17,39 +16,8 @@ impl ReplyWindow {
         self.maybe_large -= usize::from(tag.may_be_large);
         self.head = self.head.wrapping_add(1);
         self.entries.pop_front();
-        match self.answered.last_mut() {
-            Some(last) if last.tag == tag && last.error == error => last.count += 1,
-            _ => self.answered.push(Answered { tag, error, count: 1 }),
-        }
+        add_answered(self, Answered { tag, error, count: 1 });
         self.recorder.release(recorded_bytes, tag, stamps, self.stamps.read_us);
-    }
-
-    /// Settles the first requests of the window with the first replies of a batch, as far as these are for the
-    /// same requests, and small. Returns their number and the end of their bytes.
-    pub(crate) fn settle_first(
-        &mut self,
-        batch: &ReplyBatch,
-        out: &mut OutBuffer,
-    ) -> (usize, usize) {
-        let (mut count, mut end) = (0, 0);
-        for reply in &batch.replies {
-            let is_next = reply.ticket.number() == self.head && reply.piece == Piece::Whole;
-            let is_plain =
-                |entry: &Entry| matches!(entry.state, EntryState::Waiting) && !entry.is_muted;
-            let len = reply.len as usize;
-            if !is_next || len > COPY_BYTES_MAX || !self.entries.front().is_some_and(is_plain) {
-                break;
-            }
-            let error = ErrorCode::of(batch.data.get(end..end + len).unwrap_or_default());
-            self.pop_head(error, self.stamps);
-            end += len;
-            count += 1;
-        }
-        if count > 0 {
-            out.extend(batch.data.get(..end).unwrap_or_default());
-            self.release(out);
-        }
-        (count, end)
     }
 
     /// Appends all replies to `out` that no longer wait for an earlier one (S-1).
@@ -102,6 +70,15 @@ impl ReplyWindow {
         if has_held {
             compact_held(self);
         }
+    }
+}
+
+/// Records requests that have left, for the statistics.
+#[inline(always)]
+pub(super) fn add_answered(window: &mut ReplyWindow, new: Answered) {
+    match window.answered.last_mut() {
+        Some(last) if last.tag == new.tag && last.error == new.error => last.count += new.count,
+        _ => window.answered.push(new),
     }
 }
 

@@ -82,7 +82,7 @@ impl SlowRecorder {
 
     /// Records a request, which is a range of the data of the current read. Returns the number of
     /// recorded bytes, for [`SlowRecorder::release`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn record(
         &mut self,
         data: &[u8],
@@ -107,6 +107,7 @@ impl SlowRecorder {
         recorded_bytes
     }
 
+    #[inline(never)]
     fn record_shortened(
         &mut self,
         data: &[u8],
@@ -139,6 +140,18 @@ impl SlowRecorder {
     #[inline]
     pub(super) fn set_oldest_age(&mut self, age_us: u32) {
         self.is_oldest_slow = age_us >= self.threshold_us;
+    }
+
+    /// Whether any request in the window may be slow.
+    #[inline]
+    pub(super) fn is_oldest_slow(&self) -> bool {
+        self.is_oldest_slow
+    }
+
+    /// Releases requests at the front of the window that were not slow.
+    #[inline]
+    pub(super) fn release_fast(&mut self, recorded_bytes: usize) {
+        self.released += recorded_bytes;
     }
 
     /// Releases the request at the front of the window, which leaves it at `now_us`.

@@ -2,6 +2,7 @@ use super::held::WASTE_BYTES_MIN;
 use super::*;
 use crate::io::WAITING_COPY_BYTES_MAX;
 
+mod batches;
 mod model;
 
 fn window(requests_max: usize, bytes_max: usize) -> ReplyWindow {
@@ -36,7 +37,7 @@ fn replies_are_joined_with_those_of_the_same_read_only() {
     for (ticket, expected) in tickets.into_iter().zip([true, false, false]) {
         settle_whole(&mut window, ticket, 1, &mut out);
         assert_eq!(is_within_read(&window), expected, "{ticket:?}");
-        window.take_answered().for_each(drop);
+        window.take_answered(|_| {});
     }
 }
 

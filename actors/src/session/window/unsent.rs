@@ -19,3 +19,11 @@ impl ReplyWindow {
         ticket.number().wrapping_sub(self.head) > u32::MAX / 2
     }
 }
+
+/// Whether the client receives the reply to this request next, as the server sends it.
+pub(crate) fn is_next_unchanged(window: &ReplyWindow, ticket: Ticket) -> bool {
+    ticket.number() == window.head
+        && window.entries.front().is_some_and(|entry| {
+            !entry.is_muted && matches!(entry.state, EntryState::Waiting | EntryState::Leaving)
+        })
+}

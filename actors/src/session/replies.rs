@@ -1,0 +1,142 @@
+//! Takes the replies and the other messages for a client from the session's queue.
+//!
+//! Replies enter the window, which appends them to the output in the order of the requests.
+
+use bytes::Bytes;
+use smallvec::smallvec;
+
+use super::window::{Settled, is_next_unchanged};
+use super::{Phase, SessionActor, evalsha, holding, hot_keys, replica_link, tracking};
+use crate::client_error::CloseReason;
+use crate::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch};
+use crate::slow_log::Stamps;
+
+/// Handles the messages that wait now. Returns whether the mailbox has to be read, or the reason to close the client.
+pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> {
+    let mut has_mail = false;
+    for _ in 0..session.client.replies.len() {
+        match session.client.replies.pop() {
+            Some(Reply::Batch(batch)) => take_batch(session, &batch),
+            Some(Reply::Mail) => has_mail = true,
+            Some(reply) => take(session, reply)?,
+            None => break,
+        }
+        if session.pushes.can_write() && !session.window.is_within_reply() {
+            session.pushes.repeat(&session.client.record, |ticket| session.window.is_sent(ticket));
+            session.out.acquire(&mut session.worker.out_pool.borrow_mut());
+            session.pushes.write(session.client.record.protocol.get(), &mut session.out);
+        }
+    }
+    Ok(has_mail)
+}
+
+/// Handles any message. Not inlined, so that the code for batches stays small.
+#[inline(never)]
+fn take(session: &mut SessionActor, reply: Reply) -> Result<(), CloseReason> {
+    match reply {
+        Reply::Batch(batch) => take_batch(session, &batch),
+        Reply::Piped(piped) => take_piped(session, piped)?,
+        Reply::Failed(batch) => take_failures(session, batch)?,
+        Reply::Split(merges) => {
+            for (ticket, merge) in merges {
+                session.window.plan_merge(ticket, merge);
+            }
+        }
+        Reply::Local(ticket, reply) => {
+            // The clock may be late, because the reply can come from another worker.
+            session.worker.clock.refresh();
+            if session.client.record.runs_alone.replace(false) {
+                session.pushes.hold(false);
+                session.cancellable = None;
+                let now_ms = session.worker.clock.now_ms();
+                session.client.record.progress_ms.set(now_ms);
+                session.client.update_primary_reads(&session.worker.settings, now_ms);
+                replica_link::begin(session);
+            }
+            session.window.stamp(Stamps::unsent(session.worker.clock.now_us()));
+            session
+                .window
+                .settle_local(ticket, &mut session.out, |out| out.extend_from_slice(&reply));
+        }
+        Reply::Push(message) if !matches!(session.phase, Phase::Lingering | Phase::Replicating) => {
+            session.pushes.add(&session.client.record, message);
+        }
+        Reply::Push(_) | Reply::Mail => {}
+        Reply::Invalidate(invalidation) => tracking::take_invalidation(session, &invalidation),
+        Reply::RedirectBroken => tracking::report_broken_redirect(session),
+        Reply::Monitor(line) => {
+            if line.line.is_empty() {
+                return Err(CloseReason::OutputLimit);
+            }
+            if session.client.record.is_monitor.get() {
+                session.pushes.add_line(line.line.clone());
+            }
+        }
+        Reply::Resume => holding::resume(session),
+        // Extends the time limit for replies.
+        Reply::StillParked => {
+            session.client.record.progress_ms.set(session.worker.clock.now_ms());
+        }
+    }
+    Ok(())
+}
+
+#[inline(always)]
+fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
+    if session.sent_script.is_some() && evalsha::repeat(session, batch) {
+        return;
+    }
+    session.out.acquire(&mut session.worker.out_pool.borrow_mut());
+    if session.measured.is_some() {
+        hot_keys::measure(session, &batch.replies, batch.stamps);
+    }
+    let maybe_large = session.window.maybe_large();
+    session.window.settle_batch(batch, &mut session.out);
+    let has_maybe_large = session.window.maybe_large() < maybe_large;
+    session.reply_sizes.update(batch, has_maybe_large, &session.worker.first_replies);
+    session.client.record.progress_ms.set(session.worker.clock.now_ms());
+}
+
+/// Sends the bytes of a pipe to the client if nothing has to be sent before them. The others are read into memory, so a slow
+/// client never keeps a pipe.
+fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), CloseReason> {
+    let PipedReply { mut pipe, span, missing, stamps } = piped;
+    let is_next = session.out.is_empty()
+        && is_next_unchanged(&session.window, span.ticket)
+        && session.sent_script.is_none();
+    let sent = if is_next { pipe.send(&session.io) } else { 0 };
+    let data = Bytes::from(session.worker.pipes.drain(pipe).map_err(|_| CloseReason::BrokenReply)?);
+    if sent == 0 {
+        take_batch(session, &ReplyBatch { data, replies: smallvec![span], stamps });
+        return Ok(());
+    }
+    hot_keys::measure(session, &[span], stamps);
+    // For the window, the beginning of the reply has left.
+    let piece = if missing == 0 { Piece::Last } else { Piece::More };
+    session.window.stamp(stamps);
+    session.window.settle(span.ticket, span.part, piece, &data, 0..data.len(), &mut session.out);
+    let worker = &session.worker;
+    session.reply_sizes.update_with_piece(span.len as usize, missing, &worker.first_replies);
+    worker.counters.client_bytes_out.add(sent as u64);
+    session.client.record.progress_ms.set(worker.clock.now_ms());
+    Ok(())
+}
+
+fn take_failures(session: &mut SessionActor, batch: RepliesFailed) -> Result<(), CloseReason> {
+    let dialect = session.worker.commands.dialect();
+    session.window.stamp(batch.stamps);
+    for (ticket, part, failure) in batch.failed {
+        session.worker.counters.count_failed(failure);
+        let text = batch.text.as_deref().unwrap_or_else(|| failure.to_client(dialect));
+        let settled = session.window.settle_failed(ticket, part, text, &mut session.out);
+        if settled == Settled::Broken {
+            return Err(CloseReason::BrokenReply);
+        }
+    }
+    if session.worker.settings.config.session_break_on_failure {
+        session.close_reason = CloseReason::BreakOnFailure;
+        session.phase = Phase::Draining;
+    }
+    session.client.record.progress_ms.set(session.worker.clock.now_ms());
+    Ok(())
+}
