@@ -64,7 +64,7 @@ pub(crate) fn measure(
     programs: &Programs,
     kind: TargetKind,
 ) -> Result<IdleSample> {
-    let rig = Rig::start(processes, programs, &[kind], false)?;
+    let rig = Rig::start(processes, programs, &[kind], false, 1)?;
     let target = rig.target(kind)?;
     let key = SMALL.names().next().context("there are no keys")?;
     let mut first = Client::connect(target.addr)?;

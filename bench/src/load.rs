@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::client::Client;
-use crate::measure::{cpu_time, resident_bytes};
+use crate::measure::{cpu_time, resident_bytes, user_time};
 use crate::processes::Processes;
 use crate::programs::Programs;
 use crate::targets::{Rig, Target};
@@ -31,6 +31,8 @@ pub(crate) struct Sample {
     pub(crate) requests_per_second: u64,
     /// CPU time of the proxy. `None` for the direct target.
     pub(crate) proxy_cpu_us: Option<f64>,
+    /// Its part outside of the kernel.
+    pub(crate) user_cpu_us: Option<f64>,
     /// CPU time of all servers together.
     pub(crate) backend_cpu_us: f64,
     pub(crate) p50_ms: f64,
@@ -79,9 +81,12 @@ impl Load<'_> {
         let wanted = warmup.requests_per_second * u64::from(self.seconds);
         let requests = workload.whole_requests(wanted);
         let counters = self.counters()?;
+        let user_time = || target.proxy().map(|process| user_time(process.pid())).transpose();
+        let user = user_time()?;
         let (proxy, backends) = self.cpu_times(target)?;
         let summary = self.run(target, workload, requests)?;
         let (proxy_after, backends_after) = self.cpu_times(target)?;
+        let user_used = user_time()?.zip(user).map(|(after, before)| after.saturating_sub(before));
         check_counters(workload, requests, counters, self.counters()?)?;
 
         let proxy_used = proxy_after.zip(proxy).map(|(after, before)| after.saturating_sub(before));
@@ -89,6 +94,7 @@ impl Load<'_> {
         Ok(Sample {
             requests_per_second: summary.requests_per_second,
             proxy_cpu_us: proxy_used.map(|used| us_per_request(used, requests)),
+            user_cpu_us: user_used.map(|used| us_per_request(used, requests)),
             backend_cpu_us: us_per_request(backends_used, requests),
             p50_ms: summary.p50_ms,
             p99_ms: summary.p99_ms,

@@ -89,6 +89,10 @@ struct Options {
     #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
 
+    /// The number of workers of Keyway. The baseline and the other proxies have one.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=256))]
+    workers: u32,
+
     /// Put Keyway in front of a Redis Cluster.
     #[arg(long)]
     cluster: bool,
@@ -228,7 +232,7 @@ fn measure(options: &Options, processes: &Processes, programs: &Programs) -> Res
         loads: chosen.map(|workload| (*workload, Rounds::new())).collect(),
         idle: Rounds::new(),
     };
-    let rig = Rig::start(processes, programs, &kinds, options.cluster)?;
+    let rig = Rig::start(processes, programs, &kinds, options.cluster, options.workers)?;
     for target in &rig.targets {
         load::fill(target).with_context(|| format!("fill the keys through `{}`", target.kind))?;
     }

@@ -22,12 +22,19 @@ const TICKS_PER_SECOND: u64 = 100;
 pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
     match schedstat_time(pid) {
         Some(time) if !time.is_zero() => Ok(time),
-        _ => {
-            let path = format!("/proc/{pid}/stat");
-            let text = fs::read_to_string(&path).with_context(|| format!("read `{path}`"))?;
-            parse_stat(&text).with_context(|| format!("find the CPU time in `{path}`"))
-        }
+        _ => read_stat(pid, parse_stat),
     }
+}
+
+/// Returns the CPU time of a process in user mode. The kernel estimates it from samples.
+pub(crate) fn user_time(pid: u32) -> Result<Duration> {
+    read_stat(pid, |text| stat_time(text, 14))
+}
+
+fn read_stat(pid: u32, parse: fn(&str) -> Option<Duration>) -> Result<Duration> {
+    let path = format!("/proc/{pid}/stat");
+    let text = fs::read_to_string(&path).with_context(|| format!("read `{path}`"))?;
+    parse(&text).with_context(|| format!("find the CPU time in `{path}`"))
 }
 
 /// Returns the resident memory of a process in bytes.
@@ -61,13 +68,15 @@ fn parse_schedstat(text: &str) -> Option<Duration> {
 
 /// `utime + stime`, fields 14 and 15.
 fn parse_stat(text: &str) -> Option<Duration> {
+    Some(stat_time(text, 14)? + stat_time(text, 15)?)
+}
+
+fn stat_time(text: &str, field: usize) -> Option<Duration> {
     // Field 2 is the name of the program in brackets, which can contain spaces and brackets. Field
     // 3 follows the last bracket.
     let (_, fields) = text.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(14 - 3);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(Duration::from_millis((user + system) * (1000 / TICKS_PER_SECOND)))
+    let ticks: u64 = fields.split_whitespace().nth(field - 3)?.parse().ok()?;
+    Some(Duration::from_millis(ticks * (1000 / TICKS_PER_SECOND)))
 }
 
 fn parse_resident(status: &str) -> Option<u64> {

@@ -92,10 +92,10 @@ impl Report {
         writeln!(out, "## Load\n")?;
         writeln!(
             out,
-            "| workload | target | requests/s | proxy CPU µs/request | Redis CPU µs/request \
+            "| workload | target | requests/s | proxy CPU µs/request | in user mode | Redis CPU µs/request \
              | p50 ms | p99 ms | resident MiB |"
         )?;
-        writeln!(out, "|---|---|--:|--:|--:|--:|--:|--:|")?;
+        writeln!(out, "|---|---|--:|--:|--:|--:|--:|--:|--:|")?;
         for (workload, rounds) in &self.loads {
             for (kind, samples) in rounds {
                 let row = load_row(samples);
@@ -179,8 +179,10 @@ fn load_row(samples: &[Sample]) -> String {
     let p99 = median(samples, |sample| sample.p99_ms);
     let resident = median(samples, |sample| sample.resident_bytes as f64 / MIB);
     let proxy = spread_cell(samples.iter().filter_map(|sample| sample.proxy_cpu_us));
+    let user = Spread::of(samples.iter().filter_map(|sample| sample.user_cpu_us));
+    let user = user.map_or_else(|| "-".to_owned(), |user| significant(user.median));
     let backends = spread_cell(samples.iter().map(|sample| sample.backend_cpu_us));
-    format!("{rate:.0} | {proxy} | {backends} | {p50:.2} | {p99:.2} | {resident:.1}")
+    format!("{rate:.0} | {proxy} | {user} | {backends} | {p50:.2} | {p99:.2} | {resident:.1}")
 }
 
 /// Returns the median of one value, or NaN if there are no results.

@@ -111,9 +111,9 @@ impl Rig {
         programs: &Programs,
         kinds: &[TargetKind],
         has_cluster: bool,
+        workers: u32,
     ) -> Result<Self> {
-        // One worker, because the other proxies have one thread.
-        let mut rig = Self::empty(1, false)?;
+        let mut rig = Self::empty(workers, false)?;
         rig.start_backends(processes, programs, false)?;
         if has_cluster {
             rig.start_backends(processes, programs, true)?;
@@ -317,7 +317,7 @@ impl Rig {
                 if kind == TargetKind::Keyway {
                     self.admin = Some(admin);
                 }
-                let workers = self.workers;
+                let workers = if kind == TargetKind::Keyway { self.workers } else { 1 };
                 let line = format!("proxy --listen {addr} --admin {admin} --workers {workers}");
                 arguments.extend(line.split(' ').map(str::to_owned));
                 match node {

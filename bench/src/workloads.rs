@@ -54,7 +54,7 @@ pub(crate) struct Workload {
 }
 
 /// The floor for memory per idle connection.
-pub(crate) const IDLE_BYTES_MAX: f64 = 1.25 * 1024.0;
+pub(crate) const IDLE_BYTES_MAX: f64 = 1000.0;
 
 const fn small(
     name: &'static str,

@@ -7,6 +7,7 @@ fn sample(cpu: f64) -> Sample {
     Sample {
         requests_per_second: 50_000,
         proxy_cpu_us: Some(cpu),
+        user_cpu_us: Some(2.0),
         backend_cpu_us: 4.0,
         p50_ms: 0.5,
         p99_ms: 1.25,
@@ -20,7 +21,7 @@ fn report(keyway: &[f64], nutcracker: &[f64], idle_growth: u64) -> Report {
     let loads = Rounds::from([
         (TargetKind::Keyway, samples(keyway)),
         (TargetKind::Nutcracker, samples(nutcracker)),
-        (TargetKind::Direct, vec![Sample { proxy_cpu_us: None, ..sample(0.0) }]),
+        (TargetKind::Direct, vec![Sample { proxy_cpu_us: None, user_cpu_us: None, ..sample(0.0) }]),
     ]);
     let before_bytes = 1024 * 1024;
     let after_bytes = before_bytes + idle_growth * u64::from(IDLE_CONNECTIONS);
@@ -49,8 +50,8 @@ fn floors_are_compared_with_the_median_of_the_ratios() {
     // Only the ratios matter: the second round was slow for both.
     check(&[9.0, 18.0, 9.0], &[10.0, 20.0, 10.0], 1000, true);
     check(&[9.0, 9.0, 30.0], &[10.0, 10.0, 10.0], 1000, true);
-    check(&[9.0], &[10.0], 3072, true);
-    check(&[9.0], &[10.0], 3073, false);
+    check(&[9.0], &[10.0], 1000, true);
+    check(&[9.0], &[10.0], 1001, false);
 }
 
 #[test]
@@ -84,12 +85,12 @@ fn the_report_is_markdown() {
 
 ## Load
 
-| workload | target | requests/s | proxy CPU µs/request | Redis CPU µs/request \
+| workload | target | requests/s | proxy CPU µs/request | in user mode | Redis CPU µs/request \
 | p50 ms | p99 ms | resident MiB |
-|---|---|--:|--:|--:|--:|--:|--:|
-| GET 64 B, pipeline 1 | keyway | 50000 | 8.50 [8.00-9.00] | 4.00 [4.00-4.00] | 0.50 | 1.25 | 3.0 |
-| GET 64 B, pipeline 1 | nutcracker | 50000 | 10.0 [10.0-10.0] | 4.00 [4.00-4.00] | 0.50 | 1.25 | 3.0 |
-| GET 64 B, pipeline 1 | direct | 50000 | - | 4.00 [4.00-4.00] | 0.50 | 1.25 | 3.0 |
+|---|---|--:|--:|--:|--:|--:|--:|--:|
+| GET 64 B, pipeline 1 | keyway | 50000 | 8.50 [8.00-9.00] | 2.00 | 4.00 [4.00-4.00] | 0.50 | 1.25 | 3.0 |
+| GET 64 B, pipeline 1 | nutcracker | 50000 | 10.0 [10.0-10.0] | 2.00 | 4.00 [4.00-4.00] | 0.50 | 1.25 | 3.0 |
+| GET 64 B, pipeline 1 | direct | 50000 | - | - | 4.00 [4.00-4.00] | 0.50 | 1.25 | 3.0 |
 
 ## 5000 idle connections, after one GET each
 
@@ -102,7 +103,7 @@ fn the_report_is_markdown() {
 | workload | ratio [min-max] | floor | |
 |---|--:|--:|---|
 | GET 64 B, pipeline 1 | 0.85 [0.80-0.90] | <= 0.95 | ok |
-| bytes per idle connection | 4000 [4000-4000] | <= 3072 | missed |
+| bytes per idle connection | 4000 [4000-4000] | <= 1000 | missed |
 ";
     assert_eq!(report(&[8.0, 9.0], &[10.0, 10.0], 4000).to_string(), expected);
 }
