@@ -243,7 +243,12 @@ mod tests {
         assert!(current(&dir).is_none());
         let addr = |text: &str| -> BackendAddr { text.parse().unwrap() };
         let assignment = SlotAssignment {
-            source: Some(SlotSource { addr: addr("h:2"), group: 2, keeps_target: true }),
+            source: Some(SlotSource {
+                addr: addr("h:2"),
+                group: 2,
+                keeps_target: true,
+                has_user: false,
+            }),
             replica_groups: vec![vec![addr("h:3")], vec![addr("h:4"), addr("h:5")]],
             is_locked: true,
             forward_method: 1,

@@ -42,6 +42,9 @@ pub struct SlotForm {
     /// Which value wins when both servers have a key: the target's if true, else the source's.
     #[serde(default, skip_serializing_if = "is_default")]
     pub migrate_keeps_target: bool,
+    /// Whether the source logs in to the target as its own ACL user.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub migrate_source_user: bool,
     /// Whether to refuse a migration that would close a cycle of servers. Only in requests.
     #[serde(default, skip_deserializing, skip_serializing_if = "is_default")]
     pub refuse_cycle: bool,
@@ -102,6 +105,7 @@ impl SlotForm {
             migrate_from: text(source.map(|source| &source.addr)),
             migrate_from_group_id: source.map_or(0, |source| source.group.into()),
             migrate_keeps_target: source.is_some_and(|source| source.keeps_target),
+            migrate_source_user: source.is_some_and(|source| source.has_user),
             refuse_cycle: false,
             forward_method: assignment.forward_method,
             replica_groups: assignment.replica_groups.iter().map(texts).collect(),
@@ -131,8 +135,9 @@ impl SlotForm {
             return Err(SlotError::Migration { slot: number });
         }
         let source_group = group(self.migrate_from_group_id)?;
-        let keeps_target = self.migrate_keeps_target;
-        let source = source.map(|addr| SlotSource { addr, group: source_group, keeps_target });
+        let (keeps_target, has_user) = (self.migrate_keeps_target, self.migrate_source_user);
+        let source =
+            source.map(|addr| SlotSource { addr, group: source_group, keeps_target, has_user });
         let replicas = self.replica_groups.iter().map(|group| group.iter().map(addr).collect());
         let assignment = SlotAssignment {
             group: if primary.is_some() { primary_group } else { 0 },

@@ -68,6 +68,7 @@ mod servers;
 mod settings;
 #[cfg(feature = "sim")]
 pub mod sim;
+mod source_users;
 mod standby;
 mod store;
 mod weights;

@@ -21,7 +21,9 @@ use std::time::Duration;
 use admin_api::SlotSet;
 use admin_api::moves::{MoveOptions, StrayKeys};
 use coordinator::codis3::ActionState;
-use mover::{KeyTransfer, Remaining, TransferObserver, TransferRequest, Transferred};
+use mover::{
+    KeyTransfer, Remaining, TransferError, TransferObserver, TransferRequest, Transferred,
+};
 use routing::BackendAddr;
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
@@ -32,7 +34,8 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::new_servers::key_count;
-use crate::product::{Batch, KEY_SPACE};
+use crate::product::{Batch, BatchMethod, KEY_SPACE, batch_with_source_user};
+use crate::source_users;
 pub use running::Progress;
 use running::Running;
 
@@ -159,7 +162,9 @@ impl Migrations {
         let (slots, key) = (slot_set(&batch.slots), batch.target);
         info!(control.log, "slots migrate"; "slots" => %slots, "source" => batch.source,
             "target" => batch.target, "state" => ?batch.state);
+        let mut with_user = None;
         loop {
+            with_user = with_user.or(control.read(|product| batch_with_source_user(product, key)));
             match self.step(control, &batch, running).await {
                 Ok(Some(next)) => {
                     running.progress.borrow_mut().error = None;
@@ -174,6 +179,9 @@ impl Migrations {
                     sleep(RETRY_DELAY).await;
                 }
             }
+        }
+        if let Some(ends) = with_user {
+            source_users::delete(control, ends).await;
         }
         self.running.borrow_mut().remove(&key);
         if let Some(text) = running.note_of_large_keys() {
@@ -204,16 +212,8 @@ impl Migrations {
                 Ok(None)
             }
             ActionState::Pending => {
-                let (method, keeps_target) = match &transfer {
-                    Some(transfer) => {
-                        let prepared = transfer.prepare().await.map_err(of_server)?;
-                        (prepared.forward_method, prepared.keeps_target)
-                    }
-                    None => (0, false),
-                };
-                let begun = control
-                    .change(|product| Ok(batch.begun(product, method, keeps_target)))
-                    .await?;
+                let method = prepare(control, batch, transfer).await.map_err(of_server)?;
+                let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
                 // Otherwise, the slots that still wait are chosen again.
                 Ok(next(ActionState::Preparing).filter(|_| !begun.is_empty()))
             }
@@ -313,10 +313,12 @@ impl Migrations {
         if let Some(mut transfer) = transfer {
             running.progress.borrow_mut().keys_total = estimate_keys(control, batch).await;
             loop {
-                if running.waits_for_promotion() {
-                    // Afterwards, the transfer needs the new primary.
+                if running.waits_for_promotion() || !is_current(control, batch, &transfer) {
+                    // The transfer needs the new primary.
                     return Ok(Some(batch.clone()));
                 }
+                // Also during a pause: a target loses the user when it restarts.
+                source_users::permit(control, batch.target).await.map_err(of_server)?;
                 if running.has_new_rates.replace(false)
                     && let Some(changed) = self.transfer(control, batch, running)?
                 {
@@ -333,7 +335,10 @@ impl Migrations {
                     continue;
                 }
                 let left = transfer.check_source().await.map_err(of_server)?;
-                if left == Remaining::Nothing && !running.is_cancelled.get() {
+                // The replica of the source may have keys that its old primary has sent.
+                let is_replaced =
+                    running.waits_for_promotion() || !is_current(control, batch, &transfer);
+                if left == Remaining::Nothing && !running.is_cancelled.get() && !is_replaced {
                     break;
                 }
             }
@@ -395,8 +400,31 @@ impl Migrations {
         };
         let observer = Rc::clone(running) as Rc<dyn TransferObserver>;
         let context = context(control, batch.source, batch.target);
-        Ok(Some(KeyTransfer::new(request, context, observer)))
+        let has_user =
+            control.read(|product| batch_with_source_user(product, batch.target)).is_some();
+        Ok(Some(KeyTransfer::new(request, context, observer).with_source_user(has_user)))
     }
+}
+
+/// Checks the servers of a pending batch, and chooses how its keys move.
+async fn prepare(
+    control: &Control,
+    batch: &Batch,
+    transfer: Option<KeyTransfer>,
+) -> Result<BatchMethod, TransferError> {
+    let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
+    let mover::Prepared { forward_method, keeps_target } = transfer.prepare().await?;
+    // Other sources are not replaced during a migration.
+    let has_source_user =
+        keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
+    Ok(BatchMethod { forward_method, keeps_target, has_source_user })
+}
+
+/// Whether a transfer still connects the primaries of its batch.
+fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
+    let TransferRequest { source, target, .. } = transfer.request();
+    let primary = |group| control.read(|product| product.primary(group)?.parse().ok());
+    primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
 }
 
 /// Called after the state of a batch has changed. An error must not repeat the earlier step: some proxies use the new state

@@ -40,7 +40,9 @@ mod silence;
 mod slots;
 mod weighted;
 
-pub use batches::{Batch, has_replica, is_promoting, sources_of};
+pub use batches::{
+    Batch, BatchMethod, batch_with_source_user, has_replica, is_promoting, sources_of,
+};
 pub use candidates::{Candidate, Loss, Lost, Offsets, choose_replica};
 pub use import::plan_import;
 pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion, switch_primary};

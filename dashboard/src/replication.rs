@@ -29,7 +29,7 @@ use crate::events::OWN_NAME;
 use crate::product::{
     Cause, Change, Product, Refusal, abort_promotion, begin_promotion, continue_promotion,
 };
-use crate::{losses, sentinels};
+use crate::{losses, sentinels, source_users};
 
 /// How often requests are searched without a change.
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
@@ -404,6 +404,7 @@ async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
         control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
     }
+    source_users::permit_new_primary(control, group).await;
     // ORDER: requests do not wait for the report, and a proxy that does not answer does not prevent it.
     let slots = slots_of_group(control, group);
     let (filled, reported) = tokio::join!(control.fill(&slots), losses::report(control, group));

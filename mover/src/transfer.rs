@@ -15,6 +15,7 @@
 //! | `stray.rs`           | keys on the target that it should not have                           |
 //! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
 //! | `confirm.rs`         | waits until a replica of the target has the keys                     |
+//! | `source_user.rs`     | lets the target refuse late keys of a replaced source                |
 //! | `codis.rs`           | moves keys between Codis servers                                     |
 //! | `compare.rs`         | compares keys on both servers                                        |
 //! | `look.rs`            | searches servers for keys; `scan.rs`                                 |
@@ -36,6 +37,7 @@ pub(crate) mod prepare;
 mod rate_limiter;
 mod scan;
 pub(crate) mod server;
+mod source_user;
 pub(crate) mod stray;
 
 use std::rc::Rc;
@@ -51,6 +53,7 @@ use tokio::time::{Instant, sleep, timeout};
 pub use confirm::Replicas;
 pub use rate_limiter::TransferLimits;
 use server::{CredentialsOf, ServerConn, ServerError};
+pub use source_user::SourceUser;
 
 use prepare::Method;
 
@@ -191,6 +194,8 @@ pub struct KeyTransfer {
     limits: Rc<TransferLimits>,
     /// The keys return to the server from which they came.
     is_rollback: bool,
+    /// The source logs in as its [`SourceUser`].
+    has_source_user: bool,
 }
 
 impl KeyTransfer {
@@ -202,13 +207,25 @@ impl KeyTransfer {
         observer: Rc<dyn TransferObserver>,
     ) -> Self {
         let limits = Rc::new(TransferLimits::new(&request.options));
-        Self { request, context, observer, limits, is_rollback: false }
+        Self { request, context, observer, limits, is_rollback: false, has_source_user: false }
+    }
+
+    /// Which keys move, and how.
+    #[must_use]
+    pub fn request(&self) -> &TransferRequest {
+        &self.request
     }
 
     /// Shares rate limits with other transfers.
     #[must_use]
     pub fn with_limits(self, limits: Rc<TransferLimits>) -> Self {
         Self { limits, ..self }
+    }
+
+    /// Sets whether the source logs in as its [`SourceUser`], which the driver has created.
+    #[must_use]
+    pub fn with_source_user(self, has_source_user: bool) -> Self {
+        Self { has_source_user, ..self }
     }
 
     /// Marks the transfer as a rollback, with source and target exchanged. If the configured method is not

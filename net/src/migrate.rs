@@ -2,9 +2,23 @@
 
 use std::time::Duration;
 
+use config::Secret;
 use routing::BackendAddr;
 
 use crate::Credentials;
+
+/// The start of the names of all source users.
+pub const SOURCE_USER_PREFIX: &str = "keyway-source-";
+
+/// The source user of a server: the ACL user as which it sends keys to a target. The target can refuse the keys of
+/// this one server by revoking the permissions of the user.
+#[must_use]
+pub fn source_user(source: &BackendAddr, of_target: &Credentials) -> Credentials {
+    // AUTH needs a password even if the user accepts any.
+    let password = Some(&of_target.password).filter(|password| !password.is_empty());
+    let password = password.cloned().unwrap_or_else(|| Secret::new("none"));
+    Credentials { user: format!("{SOURCE_USER_PREFIX}{source}"), password }
+}
 
 /// Where and how `MIGRATE` sends keys.
 #[derive(Clone, Copy, Debug)]
@@ -48,8 +62,6 @@ impl Migrate<'_> {
 
 #[cfg(test)]
 mod tests {
-    use config::Secret;
-
     use super::*;
 
     #[test]

@@ -22,6 +22,8 @@ pub struct SlotSource {
     /// If both servers have a key, use the value of the target, because it had no keys of the slot
     /// before the migration. Otherwise use the value of the source until the key is released.
     pub keeps_target: bool,
+    /// The source logs in to the target as its own ACL user when it sends keys.
+    pub has_user: bool,
 }
 
 /// The backends of one slot.

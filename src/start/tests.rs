@@ -49,8 +49,12 @@ fn saved_slots_are_used_if_all_their_servers_are_given() {
 fn the_source_of_a_migrating_slot_has_to_be_given() {
     let mut table = spread("h:1 h:2");
     let slot = SlotId::new(1000).unwrap();
-    let source =
-        routing::SlotSource { addr: "h:4".parse().unwrap(), group: 0, keeps_target: false };
+    let source = routing::SlotSource {
+        addr: "h:4".parse().unwrap(),
+        group: 0,
+        keeps_target: false,
+        has_user: false,
+    };
     let migrating = SlotAssignment { source: Some(source), ..table.assignment(slot).clone() };
     table.fill(2, [(slot, migrating)]).unwrap();
     check(

@@ -48,6 +48,8 @@ pub(super) struct Lane {
     pause: Option<Pause>,
     /// The next command waits for a turn (`turns.rs`).
     pub(super) waits_for_turn: bool,
+    /// The source could not log in as its own user, so the next move uses the credentials of the proxy.
+    pub(super) lacks_source_user: bool,
 }
 
 impl Lane {

@@ -24,6 +24,8 @@ pub(crate) struct Migration {
     /// of these slots at the beginning, and not if a primary was replaced since: the new primary may
     /// have old copies of keys that were released.
     pub(crate) replaces: bool,
+    /// Whether the source logs in to the target as its own ACL user.
+    pub(crate) has_source_user: bool,
 }
 
 impl Migration {
@@ -37,7 +39,13 @@ impl Migration {
             MigrationMethod::SemiAsync => true,
             MigrationMethod::Sync | MigrationMethod::Migrate => false,
         };
-        Some(Self { source: source.addr.clone(), target, is_semi_async, replaces })
+        Some(Self {
+            source: source.addr.clone(),
+            target,
+            is_semi_async,
+            replaces,
+            has_source_user: source.has_user,
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use bytes::Bytes;
 use config::MigrationMethod;
-use net::migrate::Migrate;
+use net::migrate::{Migrate, source_user};
 use routing::{BackendAddr, Direction};
 use slog::{info, warn};
 use smallvec::smallvec;
@@ -146,7 +146,9 @@ impl MigratorActor {
             else {
                 continue;
             };
-            let request = encode_move(&self.worker.settings, &lane_id, &keys);
+            let has_user = lane_id.migration.has_source_user
+                && self.lanes.get_mut(&lane_id).is_some_and(|lane| !lane.lacks_source_user);
+            let request = encode_move(&self.worker.settings, &lane_id, &keys, has_user);
             let sent_ms = self.worker.clock.now_ms();
             let (migration, database) = (Arc::clone(&lane_id.migration), lane_id.database);
             let command = SourceCommand::Move { lane: lane_id.clone(), keys, sent_ms, _turn: turn };
@@ -283,8 +285,15 @@ impl MigratorActor {
         let method = lane_id.method;
         let lane = self.lanes.entry(lane_id);
         lane.end_command();
+        let had_user =
+            lane_id.migration.has_source_user && !std::mem::take(&mut lane.lacks_source_user);
         match reply {
             MoveReply::Released => self.release_keys(&keys),
+            // The target has restarted, or the dashboard has another password than this proxy.
+            MoveReply::Failed(text) if had_user && text.contains("WRONGPASS") => {
+                lane.lacks_source_user = true;
+                lane.add_single(keys);
+            }
             MoveReply::TargetHasKey | MoveReply::Failed(_) if keys.len() > 1 => {
                 lane.add_single(keys);
             }
@@ -355,15 +364,17 @@ impl MigratorActor {
 }
 
 /// Encodes the command that moves some keys.
-fn encode_move(settings: &Settings, lane: &LaneId, keys: &[Key]) -> Vec<u8> {
+fn encode_move(settings: &Settings, lane: &LaneId, keys: &[Key], has_user: bool) -> Vec<u8> {
     let target = &lane.migration.target;
     let timeout = settings.config.migration_timeout;
     if let (MoveMethod::Sync, Some((_, key))) = (lane.method, keys.first()) {
         return wire::tag_one(target, timeout, key);
     }
+    let credentials = settings.credentials_of(target);
+    let user = has_user.then(|| source_user(&lane.migration.source, credentials));
     let migrate = Migrate {
         target,
-        credentials: settings.credentials_of(target),
+        credentials: user.as_ref().unwrap_or(credentials),
         database: lane.database.into(),
         timeout,
         replaces: lane.migration.replaces,

@@ -31,7 +31,12 @@ fn a_switch_changes_only_the_primary_of_its_slots() {
 fn a_switch_also_replaces_the_source_of_a_migrating_slot() {
     let mut table = SlotTable::offline();
     let from = |source_port| SlotAssignment {
-        source: Some(SlotSource { addr: addr(source_port), group: 1, keeps_target: false }),
+        source: Some(SlotSource {
+            addr: addr(source_port),
+            group: 1,
+            keeps_target: false,
+            has_user: false,
+        }),
         ..SlotAssignment::primary_only(addr(2), 2)
     };
     table.fill(1, [(slot(1), from(1)), (slot(2), from(3))]).unwrap();

@@ -46,6 +46,9 @@ pub struct Action {
     /// Whether the target's copy of a key is never older than the source's. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub keeps_target: bool,
+    /// Whether the source logs in to the target as its own ACL user. Ignored by Codis.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub has_source_user: bool,
 }
 
 /// A slot. A slot without a node is offline.

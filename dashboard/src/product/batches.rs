@@ -23,6 +23,7 @@
 //! D-6 while a group promotes a replica, no key moves from or to it. Before the new primary of a target serves requests,
 //!     the source has executed all commands that it has received. Otherwise it could send keys to the old primary and
 //!     delete them.
+//! D-7 a target refuses the keys of a source that has been replaced, if the batch has a source user.
 
 use std::collections::BTreeSet;
 
@@ -41,6 +42,17 @@ pub struct Batch {
     pub state: ActionState,
     /// The slots, in order.
     pub slots: Vec<u16>,
+}
+
+/// How the keys of a batch move. It is stored with each slot: see [`Action`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BatchMethod {
+    /// See [`Action::forward_method`].
+    pub forward_method: u8,
+    /// See [`Action::keeps_target`].
+    pub keeps_target: bool,
+    /// See [`Action::has_source_user`].
+    pub has_source_user: bool,
 }
 
 impl Product {
@@ -92,6 +104,14 @@ pub fn sources_of(product: &Product, group: u16) -> BTreeSet<u16> {
     arriving.map(|slot| slot.group_id).filter(|source| *source != 0).collect()
 }
 
+/// The source and the target of the batch in which a group takes part, if it has a source user.
+#[must_use]
+pub fn batch_with_source_user(product: &Product, group: u16) -> Option<(u16, u16)> {
+    let slots = product.slots.iter().filter(|slot| slot.action.has_source_user);
+    let mut ends = slots.map(|slot| (slot.group_id, slot.action.target_id));
+    ends.find(|(source, target)| *source == group || *target == group)
+}
+
 impl Batch {
     /// The slots of the batch in another state.
     #[must_use]
@@ -105,7 +125,8 @@ impl Batch {
     /// The slots of a pending batch when their migration begins, with its method. None if a request was withdrawn or a
     /// group began to promote a replica while the servers were checked.
     #[must_use]
-    pub fn begun(&self, product: &Product, forward_method: u8, keeps_target: bool) -> Vec<Change> {
+    pub fn begun(&self, product: &Product, method: BatchMethod) -> Vec<Change> {
+        let BatchMethod { forward_method, keeps_target, has_source_user } = method;
         let is_pending = |id: &u16| {
             let action = product.slots.get(usize::from(*id)).map(|slot| &slot.action);
             action.is_some_and(|action| {
@@ -118,7 +139,13 @@ impl Batch {
         }
         let state = ActionState::Preparing;
         self.changed_slots(product, |slot| Slot {
-            action: Action { state, forward_method, keeps_target, ..slot.action.clone() },
+            action: Action {
+                state,
+                forward_method,
+                keeps_target,
+                has_source_user,
+                ..slot.action.clone()
+            },
             ..slot.clone()
         })
     }
@@ -154,6 +181,7 @@ impl Batch {
                 state: ActionState::Prepared,
                 target_id: self.source,
                 keeps_target: false,
+                has_source_user: false,
                 ..slot.action.clone()
             },
         })

@@ -47,6 +47,7 @@ fn form(product: &Product, slot: &Slot, proxy: &Proxy) -> SlotForm {
                     migrate_from: primary.to_owned(),
                     migrate_from_group_id: source.into(),
                     migrate_keeps_target: slot.action.keeps_target,
+                    migrate_source_user: slot.action.has_source_user,
                     ..form
                 },
                 None => form,

@@ -80,7 +80,10 @@ fn proxies_receive_each_state_of_a_migration() {
     assert_eq!(form(&product, 7), plain);
     let batch = product.next_batch(&BTreeSet::new(), 100).unwrap();
     assert_eq!((batch.source, batch.target, &batch.slots[..]), (1, 2, &[7][..]));
-    product.apply(&batch.begun(&product, 1, true));
+    product.apply(&batch.begun(
+        &product,
+        BatchMethod { forward_method: 1, keeps_target: true, has_source_user: false },
+    ));
     assert_eq!(form(&product, 7), plain);
     product.apply(&batch.with_state(&product, ActionState::Prepared));
     let locked = r#"{"id":7,"locked":true,"backend_addr":"10.0.0.2:6379","backend_addr_group_id":2,"migrate_from":"10.0.0.1:6379","migrate_from_group_id":1,"migrate_keeps_target":true,"forward_method":1}"#;
@@ -99,12 +102,12 @@ fn a_migration_does_not_begin_after_its_withdrawal_or_during_a_promotion() {
     let mut product = assigned(&[511, 1023]);
     product.apply(&product.request_migrations(&[(7, 2), (8, 2)]).unwrap());
     let batch = product.next_batch(&BTreeSet::new(), 100).unwrap();
-    assert_eq!(batch.begun(&product, 0, true).len(), 2);
+    assert_eq!(batch.begun(&product, BatchMethod::default()).len(), 2);
     let mut promoting = product.clone();
     promoting.apply(&[begin_promotion(&product, 1, "10.0.0.1:6380", Cause::Planned).unwrap()]);
-    assert_eq!(batch.begun(&promoting, 0, true), []);
+    assert_eq!(batch.begun(&promoting, BatchMethod::default()), []);
     product.apply(&product.withdraw_migrations(&[8]).unwrap());
-    assert_eq!(batch.begun(&product, 0, true), []);
+    assert_eq!(batch.begun(&product, BatchMethod::default()), []);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use integration::{KeywayDashboard, KeywayProxy, RedisServer};
+use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -18,44 +18,84 @@ const KEYS_PER_SECOND: u64 = 150;
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Kills the primary of a group while slots migrate from group 1 to group 2, which has none yet.
-fn kill_during_a_migration(killed: usize) {
-    let dir = TempDir::new().expect("make a folder");
-    let mut primaries = [RedisServer::start(), RedisServer::start()];
-    let replicas = [0, 1].map(|one| RedisServer::options().replica_of(&primaries[one]).start());
-    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
-    let mut proxies = [proxy_of(&dashboard), proxy_of(&dashboard)];
-    dashboard.add_servers(&[primaries[0].addr()]);
-    dashboard.add_servers(&[primaries[1].addr()]);
-    let mut client = proxies[0].client();
-    for key in 0..KEYS {
-        assert_eq!(client.text(&["SET", &format!("key{key}"), "value"]), "+OK\r\n");
+/// Slots migrate slowly from group 1 to group 2, which has none yet.
+struct Migrating {
+    proxies: [KeywayProxy; 2],
+    dashboard: KeywayDashboard,
+    primaries: [RedisServer; 2],
+    replicas: [RedisServer; 2],
+    _dir: TempDir,
+}
+
+impl Migrating {
+    fn start() -> Self {
+        let dir = TempDir::new().expect("make a folder");
+        let primaries = [RedisServer::start(), RedisServer::start()];
+        let replicas = [0, 1].map(|one| RedisServer::options().replica_of(&primaries[one]).start());
+        let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
+        let proxies = [proxy_of(&dashboard), proxy_of(&dashboard)];
+        dashboard.add_servers(&[primaries[0].addr()]);
+        dashboard.add_servers(&[primaries[1].addr()]);
+        let mut client = proxies[0].client();
+        for key in 0..KEYS {
+            assert_eq!(client.text(&["SET", &format!("key{key}"), "value"]), "+OK\r\n");
+        }
+        for (replica, primary) in replicas.iter().zip(&primaries) {
+            replica.wait_for_writes_of(primary);
+        }
+        dashboard.expect(&json!({
+            "order": "limit_migrations", "keys_per_second": KEYS_PER_SECOND, "bytes_per_second": 0
+        }));
+        dashboard.expect(&json!({"order": "migrate_some", "source": 1, "target": 2, "count": 500}));
+        dashboard.wait_product("keys migrate", PATIENCE, |product| {
+            product["migrations"][0]["keys"].as_u64().is_some_and(|keys| keys > 100)
+        });
+
+        Self { proxies, dashboard, primaries, replicas, _dir: dir }
     }
-    replicas[killed].wait_for_writes_of(&primaries[killed]);
-    dashboard.expect(&json!({
-        "order": "limit_migrations", "keys_per_second": KEYS_PER_SECOND, "bytes_per_second": 0
-    }));
-    dashboard.expect(&json!({"order": "migrate_some", "source": 1, "target": 2, "count": 500}));
-    dashboard.wait_product("keys migrate", PATIENCE, |product| {
-        product["migrations"][0]["keys"].as_u64().is_some_and(|keys| keys > 100)
-    });
-    primaries[killed].kill();
-    let expected = Value::from(replicas[killed].addr().to_string());
-    dashboard.wait_product("the replica is the primary", PATIENCE, |product| {
-        product["groups"][killed]["servers"][0]["addr"] == expected
-            && product["failovers"].as_array().is_some_and(|all| all.len() == 1)
-    });
-    dashboard.expect(&json!({
-        "order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0
-    }));
-    dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
-        is_idle(product) && sizes(product) == [524, 500]
-    });
-    let mut client = proxies[1].client();
-    let is_lost = |key: &usize| client.text(&["GET", &format!("key{key}")]) != "$5\r\nvalue\r\n";
-    let lost: Vec<usize> = (0..KEYS).filter(is_lost).collect();
-    assert!(lost.is_empty(), "{} keys are lost: {lost:?}", lost.len());
-    proxies.iter_mut().for_each(KeywayProxy::crash);
+
+    fn wait_replaced(&self, group: usize) {
+        let expected = Value::from(self.replicas[group].addr().to_string());
+        self.dashboard.wait_product("the replica is the primary", PATIENCE, |product| {
+            product["groups"][group]["servers"][0]["addr"] == expected
+                && product["failovers"].as_array().is_some_and(|all| all.len() == 1)
+        });
+    }
+
+    fn finish(&self) {
+        self.dashboard.expect(&json!({
+            "order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0
+        }));
+        self.dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
+            is_idle(product) && sizes(product) == [524, 500]
+        });
+    }
+
+    /// Sends a command for every key, and checks the replies.
+    fn expect_all(&self, command: &str, expected: &str) {
+        let mut client = self.proxies[1].client();
+        let replies = (0..KEYS).map(|key| (key, client.text(&[command, &format!("key{key}")])));
+        let wrong: Vec<_> = replies.filter(|(_, reply)| reply != expected).collect();
+        assert!(wrong.is_empty(), "{} wrong replies to {command}: {wrong:?}", wrong.len());
+    }
+
+    fn source_user(&self) -> String {
+        format!("keyway-source-{}", self.primaries[0].addr())
+    }
+}
+
+impl Drop for Migrating {
+    fn drop(&mut self) {
+        self.proxies.iter_mut().for_each(KeywayProxy::crash);
+    }
+}
+
+fn kill_during_a_migration(killed: usize) {
+    let mut scene = Migrating::start();
+    scene.primaries[killed].kill();
+    scene.wait_replaced(killed);
+    scene.finish();
+    scene.expect_all("GET", "$5\r\nvalue\r\n");
 }
 
 #[test]
@@ -66,4 +106,38 @@ fn a_dead_source_is_replaced_during_a_migration() {
 #[test]
 fn a_dead_target_is_replaced_during_a_migration() {
     kill_during_a_migration(1);
+}
+
+#[test]
+fn a_replaced_source_cannot_restore_deleted_keys() {
+    let mut scene = Migrating::start();
+    // A request of a client leaves a MIGRATE in the socket of the source. The first ones open the connection.
+    scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));
+    let mut client = scene.proxies[0].client();
+    (0..200).for_each(|key| drop(client.command(&["GET", &format!("key{key}")])));
+    scene.primaries[0].freeze();
+    (200..600).for_each(|key| client.send(format!("GET key{key}\r\n")));
+    scene.wait_replaced(0);
+    scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": false}));
+    scene.finish();
+    scene.expect_all("DEL", ":1\r\n");
+    scene.primaries[0].thaw();
+    wait_until("the target has refused keys of the old source", PATIENCE, || {
+        let refused = scene.primaries[1].client().text(&["ACL", "LOG"]);
+        if refused.contains(&scene.source_user()) { Ok(()) } else { Err(refused) }
+    });
+    scene.expect_all("EXISTS", ":0\r\n");
+}
+
+#[test]
+fn requests_succeed_if_the_target_loses_the_user_of_its_source() {
+    let scene = Migrating::start();
+    let mut target = scene.primaries[1].client();
+    wait_until("the user is deleted", PATIENCE, || {
+        let deleted = target.text(&["ACL", "DELUSER", &scene.source_user()]);
+        if deleted == ":1\r\n" { Ok(()) } else { Err(deleted) }
+    });
+    scene.expect_all("GET", "$5\r\nvalue\r\n");
+    scene.finish();
+    assert_eq!(target.text(&["ACL", "USERS"]), "*1\r\n$7\r\ndefault\r\n");
 }

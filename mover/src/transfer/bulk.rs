@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::moves::Comparison;
-use net::migrate::Migrate;
+use net::migrate::{Migrate, source_user};
 use resp::value::Value;
 use slog::warn;
 use tokio::time::Instant;
@@ -239,7 +239,10 @@ impl Bulk<'_> {
         timeout_ms: u64,
     ) -> Result<Migrated, ServerError> {
         let target = &self.transfer.request.target;
-        let credentials = (self.transfer.context.credentials_of)(target);
+        let mut credentials = (self.transfer.context.credentials_of)(target);
+        if self.transfer.has_source_user {
+            credentials = source_user(&self.transfer.request.source, &credentials);
+        }
         let migrate = Migrate {
             target,
             credentials: &credentials,

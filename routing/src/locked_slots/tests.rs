@@ -14,7 +14,7 @@ fn on(primary: &str) -> SlotAssignment {
 }
 
 fn migrating() -> SlotAssignment {
-    let source = SlotSource { addr: addr("s:1"), group: 1, keeps_target: true };
+    let source = SlotSource { addr: addr("s:1"), group: 1, keeps_target: true, has_user: false };
     SlotAssignment { source: Some(source), ..on("t:1") }
 }
 

@@ -17,6 +17,7 @@ mod migrate;
 mod replicas;
 mod slots;
 mod talk;
+mod users;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,6 +34,7 @@ pub(crate) use talk::Talk;
 use crate::store::{Place, Store, Value};
 use crate::wire::{Reply, take_request};
 use crate::world::{World, pause};
+use migrate::CopyOptions;
 use replicas::{Arrival, Replication, Takeover, number_of};
 use slots::View;
 
@@ -58,6 +60,10 @@ enum Restored {
     Busy,
     /// The target is a replica.
     ReadOnly,
+    /// The user of the source has no permission.
+    Forbidden,
+    /// The user of the source does not exist. The target may have stored the copy.
+    UnknownUser,
 }
 
 /// A task of a server.
@@ -70,7 +76,7 @@ enum Work {
     Restore {
         place: Place,
         value: Value,
-        is_replaced: bool,
+        options: CopyOptions,
         done: oneshot::Sender<Restored>,
     },
 }
@@ -132,6 +138,8 @@ struct State {
     moving: BTreeSet<Place>,
     /// A fault for the next copy that this server sends.
     next_cut: Option<Cut>,
+    /// ACL users, and whether they may send keys.
+    users: BTreeMap<String, bool>,
 }
 
 /// See the module.
@@ -317,15 +325,8 @@ impl Server {
                 self.woken.notified().await;
             }
             match work {
-                Work::Restore { place, value, is_replaced, done } => {
-                    let restored = self.restored(&place, is_replaced);
-                    self.world.event(format_args!(
-                        "server {}: a copy of {place:?} is {restored:?}",
-                        self.index
-                    ));
-                    if restored == Restored::InPlace {
-                        self.look(|store| store.put(place, value));
-                    }
+                Work::Restore { place, value, options, done } => {
+                    let restored = self.restore(place, value, &options);
                     // The sender may not wait any longer. The copy exists anyway.
                     let _ = done.send(restored);
                 }
@@ -335,17 +336,6 @@ impl Server {
                     }
                 }
             }
-        }
-    }
-
-    /// What happens to a copy of a key.
-    fn restored(&self, place: &Place, is_replaced: bool) -> Restored {
-        if self.is_replica() {
-            Restored::ReadOnly
-        } else if !is_replaced && self.look(|store| store.get(place).is_some()) {
-            Restored::Busy
-        } else {
-            Restored::InPlace
         }
     }
 

@@ -65,6 +65,7 @@ impl Move {
             addr: self.source.addr.clone(),
             group: group(&self.source),
             keeps_target: self.keeps_target,
+            has_user: false,
         };
         self.changes(&self.target, Some(source), is_locked)
     }

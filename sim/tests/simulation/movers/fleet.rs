@@ -187,6 +187,7 @@ fn change(form: &SlotForm) -> (SlotId, SlotAssignment) {
         addr,
         group: group(form.migrate_from_group_id),
         keeps_target: form.migrate_keeps_target,
+        has_user: form.migrate_source_user,
     });
     let assignment = SlotAssignment {
         primary: addr(&form.backend_addr),

@@ -27,6 +27,7 @@ impl Server {
             "AUTH" | "READONLY" | "ASKING" => Reply::ok(),
             "CLUSTER" => self.cluster(request),
             "CLIENT" => self.client(conn, request),
+            "ACL" => self.acl(request),
             "CONFIG" => Reply::ok(),
             "EXEC" => self.execute_queued(conn),
             "SLAVEOF" => self.follow(&request[1], &request[2]),

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Cut, Restored, Server, Work};
-use crate::store::{Place, is_read};
+use crate::store::{Place, Value, is_read};
 use crate::wire::Reply;
 
 const IO_ERROR: &str = "IOERR error or timeout reading to target instance";
@@ -24,28 +24,40 @@ const BUSY_ERROR: &str =
 const READ_ONLY_ERROR: &str = "ERR Target instance replied with error: READONLY You can't write \
                                against a read only replica.";
 
+const FORBIDDEN_ERROR: &str = "ERR Target instance replied with error: NOPERM no permissions";
+
+const USER_ERROR: &str = "ERR Target instance replied with error: WRONGPASS invalid username";
+
+/// How a source sends a copy.
+#[derive(Clone)]
+pub(super) struct CopyOptions {
+    is_replaced: bool,
+    /// `None`: the default user.
+    user: Option<String>,
+}
+
+/// The copies of Codis servers.
+const REPLACING: CopyOptions = CopyOptions { is_replaced: true, user: None };
+
 /// Why keys were not moved.
 enum NotMoved {
     /// It is unknown whether the target has the copies.
     Lost,
-    /// The target already has one of the keys.
-    Busy,
-    /// The target is a replica.
-    ReadOnly,
+    /// The target has replied with an error.
+    Refused(&'static str),
 }
 
 impl NotMoved {
     fn to_reply(&self) -> Reply {
         Reply::error(match self {
             Self::Lost => IO_ERROR,
-            Self::Busy => BUSY_ERROR,
-            Self::ReadOnly => READ_ONLY_ERROR,
+            Self::Refused(error) => error,
         })
     }
 }
 
 impl Server {
-    /// `MIGRATE host port "" database timeout [COPY] [REPLACE] KEYS key...`
+    /// `MIGRATE host port "" database timeout [COPY] [REPLACE] [AUTH2 user password] KEYS key...`
     pub(super) async fn migrate(
         self: &Rc<Self>,
         conn: u64,
@@ -62,7 +74,9 @@ impl Server {
             _ => std::slice::from_ref(key),
         };
         let has = |name: &str| options.iter().any(|option| option.eq_ignore_ascii_case(name));
-        let (is_replaced, is_copied) = (has("REPLACE"), has("COPY"));
+        let user = options.iter().skip_while(|option| *option != "AUTH2").nth(1).cloned();
+        let (options, is_copied) =
+            (&CopyOptions { is_replaced: has("REPLACE"), user }, has("COPY"));
         assert!(is_same, "the database must not change: {request:?}");
         let places = keys.iter().map(|key| (database, key.clone()));
         let places: Vec<_> = places.filter(|place| self.has(place)).collect();
@@ -71,8 +85,8 @@ impl Server {
         }
         let target = format!("{host}:{port}");
         let moved = match is_copied {
-            true => self.copy_all(&target, &places, timeout, is_replaced, true).await,
-            false => self.move_all(&target, &places, timeout, is_replaced).await,
+            true => self.copy_all(&target, &places, timeout, options, true).await,
+            false => self.move_all(&target, &places, timeout, options).await,
         };
         for place in places.iter().filter(|place| !self.has(place)) {
             self.note_arrival(conn, place);
@@ -90,7 +104,7 @@ impl Server {
             return Reply::error("ERR wrong number of arguments for 'slotsmgrttagone' command");
         };
         let places = self.look(|store| store.places_with_tag_of(&(database, key.clone())));
-        match self.move_all(&format!("{host}:{port}"), &places, timeout, true).await {
+        match self.move_all(&format!("{host}:{port}"), &places, timeout, &REPLACING).await {
             Ok(()) => Reply::count(places.len()),
             Err(not_moved) => not_moved.to_reply(),
         }
@@ -119,7 +133,7 @@ impl Server {
         let chosen: Vec<_> = found.iter().filter(is_wanted).take(count).cloned().collect();
         self.state.borrow_mut().moving.extend(chosen.iter().cloned());
         self.world.spawn(async move {
-            let moved = server.move_all(&target, &chosen, &timeout, true).await;
+            let moved = server.move_all(&target, &chosen, &timeout, &REPLACING).await;
             server.state.borrow_mut().moving.retain(|place| !chosen.contains(place));
             let left = server.look(|store| store.places_of(&slots));
             let left = left.iter().filter(is_wanted).count();
@@ -152,6 +166,26 @@ impl Server {
         }
     }
 
+    /// Receives the copy of a key.
+    pub(super) fn restore(&self, place: Place, value: Value, options: &CopyOptions) -> Restored {
+        let is_permitted = self.permits(options.user.as_deref());
+        let restored = if is_permitted == Some(false) {
+            Restored::Forbidden
+        } else if self.is_replica() {
+            Restored::ReadOnly
+        } else if !options.is_replaced && self.has(&place) {
+            Restored::Busy
+        } else {
+            Restored::InPlace
+        };
+        self.world
+            .event(format_args!("server {}: a copy of {place:?} is {restored:?}", self.index));
+        if restored == Restored::InPlace {
+            self.look(|store| store.put(place, value));
+        }
+        is_permitted.map_or(Restored::UnknownUser, |_| restored)
+    }
+
     pub(super) fn has(&self, place: &Place) -> bool {
         self.state.borrow().store.get(place).is_some()
     }
@@ -161,9 +195,9 @@ impl Server {
         target: &str,
         places: &[Place],
         timeout: &str,
-        is_replaced: bool,
+        options: &CopyOptions,
     ) -> Result<(), NotMoved> {
-        match self.copy_all(target, places, timeout, is_replaced, false).await {
+        match self.copy_all(target, places, timeout, options, false).await {
             Err(NotMoved::Lost) if self.hides_lost_copies.get() => Ok(()),
             result => result,
         }
@@ -175,7 +209,7 @@ impl Server {
         target: &str,
         places: &[Place],
         timeout: &str,
-        is_replaced: bool,
+        options: &CopyOptions,
         stays: bool,
     ) -> Result<(), NotMoved> {
         let network = self.network.upgrade().ok_or(NotMoved::Lost)?;
@@ -192,7 +226,8 @@ impl Server {
             let (done, is_done) = oneshot::channel();
             let value = self.look(|store| store.get(place).cloned());
             if let (Some(value), false) = (value, cut == Some(Cut::BeforeExecution)) {
-                let restore = Work::Restore { place: place.clone(), value, is_replaced, done };
+                let restore =
+                    Work::Restore { place: place.clone(), value, options: options.clone(), done };
                 let mut state = target.state.borrow_mut();
                 state.links.entry(self.index).or_default().push(restore, &self.world);
                 target.woken.notify_one();
@@ -207,8 +242,10 @@ impl Server {
             match timeout_at(deadline, is_done).await {
                 Ok(Ok(Restored::InPlace)) if stays => {}
                 Ok(Ok(Restored::InPlace)) => drop(self.look(|store| store.remove(&place))),
-                Ok(Ok(Restored::Busy)) => return Err(NotMoved::Busy),
-                Ok(Ok(Restored::ReadOnly)) => return Err(NotMoved::ReadOnly),
+                Ok(Ok(Restored::Busy)) => return Err(NotMoved::Refused(BUSY_ERROR)),
+                Ok(Ok(Restored::ReadOnly)) => return Err(NotMoved::Refused(READ_ONLY_ERROR)),
+                Ok(Ok(Restored::Forbidden)) => return Err(NotMoved::Refused(FORBIDDEN_ERROR)),
+                Ok(Ok(Restored::UnknownUser)) => return Err(NotMoved::Refused(USER_ERROR)),
                 _ => return Err(NotMoved::Lost),
             };
         }
