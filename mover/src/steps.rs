@@ -104,6 +104,7 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
         .map(|((name, _), table)| (name.clone(), table.into_iter().filter(is_wanted).collect()));
     let before: BTreeMap<_, Vec<SlotForm>> = before.collect();
     let keeps_target = target_counts(work, &before).await? && method == Method::Migrate;
+    work.transfer().copy_functions(method).await.map_err(|error| error.to_string())?;
     with_batch(work, |batch| {
         batch.before = before;
         batch.forward_method = method.forward_method();

@@ -13,6 +13,7 @@
 //! | `prepare.rs`         | checks both servers, and finds the method                            |
 //! | `migrate_command.rs` | checks whether a source supports the needed options of MIGRATE       |
 //! | `stray.rs`           | keys on the target that it should not have                           |
+//! | `functions.rs`       | copies function libraries to the target                              |
 //! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
 //! | `confirm.rs`         | waits until a replica of the target has the keys                     |
 //! | `source_user.rs`     | lets the target refuse late keys of a replaced source                |
@@ -31,6 +32,7 @@ mod codis;
 mod compare;
 mod confirm;
 mod dump_format;
+mod functions;
 pub(crate) mod look;
 mod migrate_command;
 pub(crate) mod prepare;
@@ -235,8 +237,8 @@ impl KeyTransfer {
         Self { is_rollback: true, ..self }
     }
 
-    /// Checks both servers before slots are locked. Deletes stray keys on the target if the options say
-    /// so.
+    /// Checks both servers before slots are locked. Copies functions to the target, and deletes its stray keys
+    /// if the options say so.
     ///
     /// Only for slots that do not migrate yet: otherwise, the keys on the target are not stray.
     ///
@@ -248,8 +250,19 @@ impl KeyTransfer {
         let credentials_of = &self.context.credentials_of;
         let method = prepare::check_servers(source, target, options.method, credentials_of).await?;
         let is_clean = stray::is_clean(self, slots).await?;
+        self.copy_functions(method).await?;
         let keeps_target = is_clean && method == Method::Migrate;
         Ok(Prepared { forward_method: method.forward_method(), keeps_target })
+    }
+
+    /// Copies the functions of the source, before the target gets requests. Codis servers have none.
+    pub(crate) async fn copy_functions(&self, method: Method) -> Result<(), TransferError> {
+        if method == Method::Migrate {
+            let mut source = self.connect(&self.request.source).await?;
+            let mut target = self.connect(&self.request.target).await?;
+            functions::copy(&mut source, &mut target, &self.context.log).await?;
+        }
+        Ok(())
     }
 
     /// Finds the method that the source supports, and checks the options that it needs.

@@ -182,3 +182,25 @@ async fn servers_are_checked_before_slots_are_locked() {
         "{error}"
     );
 }
+
+#[tokio::test]
+async fn the_target_gets_the_functions_of_the_source() {
+    let servers = Servers::start();
+    let load = |server: &RedisServer, name: &str, result: u8| {
+        let code = format!(
+            "#!lua name={name}\nredis.register_function('{name}', function() return {result} end)"
+        );
+        assert!(server.client().text(&["FUNCTION", "LOAD", &code]).contains(name));
+    };
+    let call = |name| servers.target.client().text(&["FCALL", name, "0"]);
+    load(&servers.source, "missing", 1);
+    load(&servers.source, "outdated", 2);
+    load(&servers.target, "outdated", 0);
+    load(&servers.target, "own", 3);
+    let transfer = servers.transfer(MoveOptions::default());
+    transfer.prepare().await.unwrap();
+    assert_eq!(["missing", "outdated", "own"].map(call), [":1\r\n", ":2\r\n", ":3\r\n"]);
+    load(&servers.source, "late", 4);
+    transfer.move_keys().await.unwrap();
+    assert_eq!(call("late"), ":4\r\n");
+}

@@ -32,6 +32,7 @@ use tokio::time::Instant;
 use super::batch_size::BatchSize;
 use super::compare;
 use super::confirm::Replicas;
+use super::functions;
 use super::scan::{Scan, sizes};
 use super::server::{ServerConn, ServerError};
 use super::{ComparedKey, KeyTransfer, Transferred, key_text};
@@ -57,8 +58,12 @@ type Sized = (Vec<u8>, u64);
 
 /// Moves every key of the slots that is not larger than the limit.
 pub(super) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, ServerError> {
-    let target = transfer.connect_target().await?;
-    let source = transfer.connect_source().await?;
+    let mut target = transfer.connect_target().await?;
+    let mut source = transfer.connect_source().await?;
+    // Clients may have loaded functions just before the target got its first slots.
+    if transfer.request.keeps_target {
+        functions::copy(&mut source, &mut target, &transfer.context.log).await?;
+    }
     let options = &transfer.request.options;
     let time = Duration::from_millis(options.batch_time_ms);
     let size = BatchSize::new(options.batch_keys_max, options.batch_bytes_max, time);
