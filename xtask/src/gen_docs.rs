@@ -189,8 +189,8 @@ reply is that of the server. With several, the replies are merged:
 | at least one error | the first error; other servers may have executed the command |
 | all equal | one of them |
 | integers, such as LASTSAVE | the smallest |
-| texts, such as MEMORY DOCTOR | all different texts, one after the other |
-| others, such as MEMORY STATS and ACL LOG | that of the first server |
+| texts, such as MEMORY MALLOC-STATS | all different texts, one after the other |
+| others, such as ACL LOG | that of the first server |
 
 * `CONFIG GET` returns the parameters of the servers instead of those of the proxy. The limits of SLOWLOG and LATENCY are the exception:
   these are commands of the proxy. CONFIG SET changes them in the proxy, too, until it restarts.

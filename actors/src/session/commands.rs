@@ -108,7 +108,7 @@ pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyW
         LocalCommand::Hello => hello::hello(call, reply),
         LocalCommand::Time => server::time(reply),
         LocalCommand::Role => server::role(reply),
-        LocalCommand::Lolwut => server::lolwut(reply),
+        LocalCommand::Lolwut => server::lolwut(call, reply),
         LocalCommand::Command => server::command(call, reply),
         LocalCommand::AllServers(command) => all_servers::run(command, call, reply),
         LocalCommand::Blocking => blocking::block(call),

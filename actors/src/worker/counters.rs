@@ -27,6 +27,8 @@ pub struct WorkerCounters {
     pub clients_total: Counter,
     /// Requests received since the start.
     pub requests_total: Counter,
+    /// The value of `requests_total` at the last CONFIG RESETSTAT.
+    requests_at_reset: Counter,
     /// Requests that the proxy answered with an error after routing them, since the start.
     pub failures_total: Counter,
     /// The same, by reason.
@@ -147,6 +149,12 @@ impl WorkerCounters {
             }
         }
         self.errors.reset();
+        self.requests_at_reset.set(self.requests_total.value());
+    }
+
+    /// The requests since the last CONFIG RESETSTAT.
+    pub(crate) fn requests_since_reset(&self) -> u64 {
+        self.requests_total.value().saturating_sub(self.requests_at_reset.value())
     }
 
     /// The requests that were refused for this reason, since the start.
@@ -171,6 +179,7 @@ impl WorkerCounters {
             clients_idle: Counter::default(),
             clients_total: Counter::default(),
             requests_total: Counter::default(),
+            requests_at_reset: Counter::default(),
             failures_total: Counter::default(),
             failures: Default::default(),
             key_moves_total: Counter::default(),

@@ -35,4 +35,8 @@ pub enum AllServersCommand {
     FunctionRestore,
     /// `FUNCTION STATS`
     FunctionStats,
+    /// `MEMORY DOCTOR`
+    MemoryDoctor,
+    /// `MEMORY STATS`
+    MemoryStats,
 }

@@ -90,8 +90,9 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (FanOut(FanOutKind::Touch), "touch"),
     (Container, "object memory"),
     (AnyBackend, "object|help memory|help"),
-    (ALL_SERVERS, "memory|doctor memory|malloc-stats memory|purge"),
-    (ALL_SERVERS, "memory|stats"),
+    (ALL_SERVERS, "memory|malloc-stats memory|purge"),
+    (Local(LocalCommand::AllServers(AllServersCommand::MemoryDoctor)), "memory|doctor"),
+    (Local(LocalCommand::AllServers(AllServersCommand::MemoryStats)), "memory|stats"),
     // The whole key space.
     (Local(LocalCommand::AllServers(AllServersCommand::DbSize)), "dbsize"),
     (Local(LocalCommand::AllServers(AllServersCommand::Scan)), "scan"),

@@ -110,6 +110,25 @@ fn the_limits_of_slowlog_and_latency_can_be_changed() {
     assert!(client.text(&["INFO", "commandstats"]).contains("cmdstat_ping"));
     assert_eq!(client.text(&["CONFIG", "RESETSTAT"]), "+OK\r\n");
     assert!(!client.text(&["INFO", "commandstats"]).contains("cmdstat_ping"));
+    let stats = client.text(&["INFO", "stats"]);
+    let count = stats.lines().find_map(|line| line.strip_prefix("total_commands_processed:"));
+    assert!(count.unwrap().parse::<u64>().unwrap() <= 2, "{stats}");
+}
+
+#[test]
+fn memory_reports_need_no_setting_and_cover_all_servers() {
+    let servers = [server(), server()];
+    let proxy = KeywayProxy::options().over(&servers).start();
+    let mut client = proxy.client();
+    for key in 0..20 {
+        client.command(&["SET", &format!("key:{key}"), "value"]);
+    }
+    for protocol in ["2", "3"] {
+        client.command(&["HELLO", protocol]);
+        let stats = client.text(&["MEMORY", "STATS"]);
+        assert!(stats.contains("keys.count\r\n:20\r\n"), "{stats}");
+        assert!(client.text(&["MEMORY", "DOCTOR"]).contains("Sam"));
+    }
 }
 
 #[test]

@@ -21,7 +21,7 @@ mod wait;
 use bytes::Bytes;
 use command::AllServersCommand;
 
-use super::{Call, OnDisconnect};
+use super::{Call, OnDisconnect, operator};
 use crate::client_error::RequestFailure;
 use crate::servers::{ServerList, Servers};
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
@@ -64,6 +64,8 @@ pub(super) fn run(command: AllServersCommand, call: &mut Call<'_>, reply: &mut R
         AllServersCommand::FunctionFlush => functions::flush(call),
         AllServersCommand::FunctionRestore => functions::restore(call),
         AllServersCommand::FunctionStats => functions::stats(call),
+        AllServersCommand::MemoryDoctor => operator::all_servers(call),
+        AllServersCommand::MemoryStats => operator::memory_stats(call),
     }
 }
 

@@ -49,9 +49,20 @@ pub(super) fn run(command: OperatorCommand, call: &mut Call<'_>, reply: &mut Rep
 }
 
 /// Sends the request to all servers and merges their replies.
-fn all_servers(call: &mut Call<'_>) {
+pub(super) fn all_servers(call: &mut Call<'_>) {
     let (servers, format, request) = (call.servers(), call.format, request(call));
     call.defer(OnDisconnect::Finish, async move { ask(&servers, &request, format).await.to_vec() });
+}
+
+/// MEMORY STATS: the sums of all servers.
+pub(super) fn memory_stats(call: &mut Call<'_>) {
+    let (servers, format, request) = (call.servers(), call.format, request(call));
+    call.defer(OnDisconnect::Finish, async move {
+        match servers.list().await {
+            Ok(list) => merged::summed(&servers.ask_all_for_client(&list.all(), &request).await),
+            Err(failure) => error(failure, format).to_vec(),
+        }
+    });
 }
 
 /// The encoded request of a client.

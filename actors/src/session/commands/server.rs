@@ -29,8 +29,9 @@ pub(super) fn role(reply: &mut ReplyWriter<'_>) {
     reply.array(0);
 }
 
-pub(super) fn lolwut(reply: &mut ReplyWriter<'_>) {
-    reply.text(concat!("Keyway ver. ", env!("CARGO_PKG_VERSION"), "\n"));
+pub(super) fn lolwut(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
+    let (own, redis) = (env!("CARGO_PKG_VERSION"), call.worker.shared.redis_version());
+    reply.text(&format!("Keyway ver. {own}, Redis ver. {redis}\n"));
 }
 
 /// COMMAND. The servers describe the commands that the table does not contain.

@@ -180,7 +180,7 @@ pub(super) const PERSISTENCE: &[Field] = &[
 
 pub(super) const STATS: &[Field] = &[
     ("total_connections_received", Proxy(|values| values.total(|of| of.clients_total.value()))),
-    ("total_commands_processed", Proxy(|values| values.total(|of| of.requests_total.value()))),
+    ("total_commands_processed", Proxy(|values| values.total(|of| of.requests_since_reset()))),
     ("instantaneous_ops_per_sec", Proxy(|values| format!("{:.0}", values.rates.requests))),
     ("total_net_input_bytes", Proxy(|values| values.total(|of| of.client_bytes_in.value()))),
     ("total_net_output_bytes", Proxy(|values| values.total(|of| of.client_bytes_out.value()))),

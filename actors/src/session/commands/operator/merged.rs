@@ -6,7 +6,7 @@
 //! | all are equal                | one of them                                     |
 //! | integers (LASTSAVE)          | the smallest                                    |
 //! | texts (MEMORY DOCTOR)        | all different texts, one after the other        |
-//! | others (MEMORY STATS)        | that of the first server                        |
+//! | others (ACL LOG)             | that of the first server                        |
 //!
 //! Pure. The reply of a single server is not changed.
 
@@ -39,6 +39,51 @@ pub(super) fn merged(replies: &[Bytes]) -> Bytes {
         _ => return first.clone(),
     }
     Bytes::from(encoded)
+}
+
+/// Merges replies to MEMORY STATS: adds the integers with the same name. Ratios are those of the first server.
+pub(super) fn summed(replies: &[Bytes]) -> Vec<u8> {
+    let decode = |reply: &Bytes| {
+        let (value, _) = Value::decode(reply).ok()??;
+        matches!(value, Value::Array(_) | Value::Map(_)).then_some(value)
+    };
+    let values: Option<Vec<Value>> = replies.iter().map(decode).collect();
+    let several = values.filter(|values| values.len() > 1);
+    let Some(total) = several.and_then(|values| values.into_iter().reduce(sum)) else {
+        return merged(replies).to_vec();
+    };
+    let mut encoded = Vec::new();
+    total.encode(&mut encoded);
+    encoded
+}
+
+fn sum(first: Value, second: Value) -> Value {
+    let fields = |flat: &[Value]| {
+        let (pairs, _) = flat.as_chunks::<2>();
+        pairs.iter().cloned().map(<(Value, Value)>::from).collect()
+    };
+    match (first, second) {
+        (Value::Integer(first), Value::Integer(second)) => {
+            Value::Integer(first.saturating_add(second))
+        }
+        (Value::Map(first), Value::Map(second)) => Value::Map(sum_fields(first, second)),
+        (Value::Array(first), Value::Array(second)) => {
+            let total = sum_fields(fields(&first), fields(&second));
+            Value::Array(total.into_iter().flat_map(<[Value; 2]>::from).collect())
+        }
+        (first, _) => first,
+    }
+}
+
+fn sum_fields(mut total: Vec<(Value, Value)>, other: Vec<(Value, Value)>) -> Vec<(Value, Value)> {
+    for (name, value) in other {
+        match total.iter_mut().find(|(known, _)| *known == name) {
+            Some(_) if name.as_str() == Some("keys.bytes-per-key") => {}
+            Some((_, known)) => *known = sum(std::mem::replace(known, Value::Null), value),
+            None => total.push((name, value)),
+        }
+    }
+    total
 }
 
 /// All different texts, in the type of the first one.
@@ -79,6 +124,19 @@ mod tests {
         check(&["+OK\r\n", "-ERR a\r\n", "-ERR b\r\n"], "-ERR a\r\n");
         check(&["+OK\r\n", ""], std::str::from_utf8(NO_REPLY).unwrap());
         check(&[], "-ERR no server is assigned to a slot\r\n");
+    }
+
+    #[test]
+    fn statistics_are_added_by_name() {
+        let check = |replies: [&str; 2], expected: &str| {
+            let encoded = |text: &str| format!("{}\r\n", text.replace(' ', "\r\n"));
+            let total = summed(&replies.map(|reply| Bytes::from(encoded(reply))));
+            assert_eq!(String::from_utf8(total).unwrap(), encoded(expected));
+        };
+        check(["*2 +a :1", "*4 +db *2 +b :5 +a :2"], "*4 +a :3 +db *2 +b :5");
+        check(["%2 +a ,1.5 +db %1 +b :1", "%2 +a ,2.5 +db %1 +b :1"], "%2 +a ,1.5 +db %1 +b :2");
+        check(["*2 +keys.bytes-per-key :9"; 2], "*2 +keys.bytes-per-key :9");
+        check(["*2 +a :1", "-ERR"], "-ERR");
     }
 
     #[test]
