@@ -1,71 +1,46 @@
 // The groups as cards. Their titles can be dragged to another card to migrate slots.
 
 import { groupColor } from "./charts.js";
-import { address, badge, byId, button, cell, element, labelled, showChildren } from "./elements.js";
+import { badge, byId, button, element, showChildren } from "./elements.js";
 import * as numbers from "./numbers.js";
 import { slotNumbers } from "./ranges.js";
 
-const HEADS = [["Group"], ["Role"], ["Server"], ["Keys", "right"], ["Memory", "right"], ["Requests", "right"], ["Behind", "right"], [""]];
-
 export function showGroups({ groups }) {
-  const heads = HEADS.map(([text, kind]) => {
-    const made = element("th", text);
-    made.scope = "col";
-    if (kind) made.className = kind;
-    return made;
-  });
-  showChildren(byId("groups"), [element("thead", element("tr", ...heads)), ...groups.map(rowsOf)]);
+  showChildren(byId("groups"), groups.map(groupCard));
 }
 
-/** The servers of a group. */
-function rowsOf(group) {
+/** An element with a class. */
+function part(name, className, ...children) {
+  return Object.assign(element(name, ...children), { className });
+}
+
+function groupCard(group) {
   const { id, servers } = group;
-  const rows = servers.map((server, place) => serverRow(server, place, id));
-  if (rows.length === 0) rows.push(element("tr", emptyCell(), element("td", groupButtons(group))));
-  rows[0].prepend(groupCell(group));
-  if (servers.length > 0) rows[0].lastChild.firstChild.prepend(...groupButtons(group).childNodes);
-  const made = element("tbody", ...rows);
-  made.className = "group";
+  const items = servers.map((server, place) => serverItem(server, place, id));
+  const list = items.length > 0 ? element("ul", ...items) : part("p", "empty", "No servers");
+  const made = part("article", "group", groupTitle(group), list, groupButtons(group));
   made.dataset.group = id;
+  made.ariaLabel = `Group ${id}`;
+  made.style.borderTopColor = groupColor(id - 1);
   return made;
 }
 
-function emptyCell() {
-  const made = element("td", "No servers");
-  made.colSpan = HEADS.length - 2;
-  made.className = "empty";
-  return made;
-}
-
-function groupCell({ id, slots, servers, is_promoting: isPromoting }) {
+function groupTitle({ id, slots, is_promoting: isPromoting }) {
   const count = slotNumbers(slots).length;
-  const name = element("span", chip(groupColor(id - 1)), ` Group ${id}`);
-  name.className = "handle";
+  const name = part("h3", "handle", `Group ${id}`);
   if (count > 0) {
     name.draggable = true;
     name.title = "Drag to another group to migrate slots";
   }
-  const details = element("small", `${count === 1 ? "1 slot" : `${count} slots`}${isPromoting ? ", promoting a replica" : ""}`);
-  const made = element("th", name, details);
-  made.scope = "rowgroup";
-  made.rowSpan = Math.max(1, servers.length);
-  return made;
+  const details = `${count === 1 ? "1 slot" : `${count} slots`}${isPromoting ? ", promoting a replica" : ""}`;
+  return part("div", "line", name, part("span", "hint", details));
 }
 
 function groupButtons({ id, slots, servers }) {
-  const made = element("span");
-  made.className = "actions";
+  const made = part("div", "actions");
   if (slots !== "") made.append(button("Migrate slots", "migrate", { group: id }));
   made.append(button(servers.length > 0 ? "Add replica" : "Add server", "add-replica", { group: id }));
   if (slots === "" && servers.length === 0) made.append(button("Remove group", "remove-group", { group: id }));
-  return made;
-}
-
-/** A small square in the colour of a group. */
-function chip(color) {
-  const made = element("span");
-  made.className = "chip";
-  made.style.background = color;
   return made;
 }
 
@@ -82,24 +57,32 @@ function behind({ error, lag, sync }, isPrimary) {
   return lag == null ? "not connected" : numbers.bytes(lag);
 }
 
-function serverRow(server, place, group) {
-  const { addr, error, version, keys, memory, memory_max: limit, ops } = server;
+/** The numbers of a server that answers. */
+function serverFacts({ version, keys, memory, memory_max: limit, ops }, lag) {
+  const used = limit > 0 ? `${numbers.bytes(memory)} of ${numbers.bytes(limit)}` : numbers.bytes(memory);
+  const facts = { Keys: numbers.count(keys), Memory: used, Requests: numbers.rate(ops), Behind: lag, Version: version || "–" };
+  return element("dl", ...Object.entries(facts).map(([label, text]) => {
+    const value = element("dd", text);
+    value.dataset.label = label;
+    return element("div", element("dt", label), value);
+  }));
+}
+
+function serverItem(server, place, group) {
+  const { addr, error } = server;
   const isPrimary = place === 0;
   const wrong = wrongRole(server, isPrimary);
   const name = isPrimary ? "primary" : "replica";
   const state = error ? badge(`✕ ${name} down`, "bad") : badge(wrong ? `▲ ${name}` : name, wrong ? "warn" : "good");
-  const info = address(addr, error ?? wrong);
-  if (version) info.title = `Version ${version}`;
-  const used = limit > 0 ? `${numbers.bytes(memory)} of ${numbers.bytes(limit)}` : numbers.bytes(memory);
   const lag = behind(server, isPrimary);
-  const actions = element("span");
-  actions.className = "actions";
+  const actions = part("span", "actions");
   if (!isPrimary) actions.append(button("Promote", "promote", { group, addr }));
   if (wrong || lag === "not connected") actions.append(button("Synchronize", "synchronize", { addr }));
   actions.append(button("Remove", "remove-server", { group, addr }));
-  const row = element("tr", labelled("Role", state), info, cell("Keys", error ? "–" : numbers.count(keys)),
-    cell("Memory", error ? "–" : used), cell("Requests", error ? "–" : numbers.rate(ops)), cell("Behind", lag), element("td", actions));
-  row.dataset.addr = addr;
-  if (error) row.dataset.kind = "bad";
-  return row;
+  const item = element("li", part("div", "line", state, part("span", "address", addr), actions));
+  if (error || wrong) item.append(part("p", "failure", error ?? wrong));
+  if (error) item.dataset.kind = "bad";
+  else item.append(serverFacts(server, lag));
+  item.dataset.addr = addr;
+  return item;
 }

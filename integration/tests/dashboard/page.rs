@@ -37,7 +37,7 @@ pub(crate) fn has_text(selector: &str, text: &str) -> String {
 
 /// The selector of a button for a server.
 fn button_of(server: &RedisServer, action: &str) -> String {
-    format!("tr[data-addr=\"{}\"] [data-action={action}]", server.addr())
+    format!("li[data-addr=\"{}\"] [data-action={action}]", server.addr())
 }
 
 /// A script that checks whether the dialog is closed.
@@ -78,7 +78,7 @@ fn the_page_adds_servers_and_shows_why_it_cannot() {
     for server in [one, two] {
         browser.wait_for("it is shown", &has_text("#groups", &server.addr().to_string()));
     }
-    browser.wait_for("half of the slots", &has_text("tbody[data-group=\"1\"]", "512 slots"));
+    browser.wait_for("half of the slots", &has_text(".group[data-group=\"1\"]", "512 slots"));
     browser.wait_for("nothing is wrong", &has_text("#status", "Healthy"));
     browser.screenshot(&pictures(), "dashboard-new.png");
     expect_no_errors(&mut browser);
@@ -158,9 +158,9 @@ fn slots_migrate_by_the_dialog_and_by_drag_and_drop() {
     scene.dashboard.wait_product("they have migrated", PATIENCE, |product| {
         is_idle(product) && sizes(product) == [412, 612]
     });
-    browser.wait_for("the page shows it", &has_text("tbody[data-group=\"2\"]", "612 slots"));
+    browser.wait_for("the page shows it", &has_text(".group[data-group=\"2\"]", "612 slots"));
 
-    browser.drag_and_drop("tbody[data-group=\"2\"] .handle", "tbody[data-group=\"1\"] .address");
+    browser.drag_and_drop(".group[data-group=\"2\"] .handle", ".group[data-group=\"1\"] .address");
     browser.wait_for("the dialog", &has_text("#dialog-title", "Migrate slots of group 2"));
     browser.screenshot(&pictures(), "dashboard-dropped.png");
     browser
@@ -188,9 +188,9 @@ fn the_page_promotes_a_replica_and_removes_a_proxy() {
     confirm(&mut browser);
     browser.wait_for(
         "the page shows the new primary",
-        &has_text("#groups tr[data-addr] .state", "primary"),
+        &has_text("#groups li[data-addr] .state", "primary"),
     );
-    let first = "return document.querySelector('#groups tr[data-addr]').dataset.addr";
+    let first = "return document.querySelector('#groups li[data-addr]').dataset.addr";
     browser.wait_for("it is first", &format!("{first} === '{}'", new.addr()));
     browser.wait_for(
         "the old one can return",

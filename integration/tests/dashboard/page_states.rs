@@ -48,7 +48,7 @@ fn a_dead_server_and_a_dead_proxy_are_obvious() {
     browser.wait_for("they are in the title", "return document.title.startsWith('✕ 2 problems')");
     browser.wait_for("the effect", &has_text("#problems li", "its 512 slots are not served"));
     let addr = scene.servers[1].addr();
-    let row = format!("#groups tr[data-addr=\"{addr}\"] .state");
+    let row = format!("#groups li[data-addr=\"{addr}\"] .state");
     browser.wait_for("the row of the server", &has_text(&row, "✕ primary down"));
     let color =
         browser.run(&format!("return getComputedStyle(document.querySelector('{row}')).color"));
@@ -86,7 +86,7 @@ fn the_keyboard_is_sufficient() {
     browser.wait_for("the dialog closes", IS_CLOSED);
     browser.wait_for("the servers are shown", &has_text("#groups", &addrs[1]));
 
-    let button = "tbody[data-group=\"2\"] [data-action=migrate]";
+    let button = ".group[data-group=\"2\"] [data-action=migrate]";
     tab_to(&mut browser, button);
     wait_update(&mut browser);
     tab_to(&mut browser, button);
@@ -107,7 +107,7 @@ fn selected_text_stays_selected() {
     let mut browser = open(&scene.dashboard);
     let server = "#groups .address";
     browser.wait_for("the server is shown", &has_text(server, "127.0.0.1"));
-    browser.select_text("#groups .state", "#groups td[data-label=Memory]");
+    browser.select_text("#groups .state", "#groups dd[data-label=Memory]");
     let selected = browser.run("return getSelection().toString()");
     assert!(selected.as_str().is_some_and(|text| text.len() > 3), "{selected}");
     wait_update(&mut browser);
@@ -155,8 +155,8 @@ fn a_large_product_fits_all_screens() {
         "window.fetch = async () => new Response(JSON.stringify({}))",
         large_product()
     ));
-    browser
-        .wait_for("all groups", "return document.querySelectorAll('#groups tbody').length === 20");
+    browser.wait_for("all groups", "return document.querySelectorAll('.group').length === 20");
+    browser.wait_for("the version", &has_text(".group dd[data-label=Version]", "8.2.1"));
     for width in [1280, 700, 400] {
         expect_fit(&mut browser, width);
         let inside = "const page = document.querySelector('main').getBoundingClientRect().right; \
