@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use actors::worker::Shared;
-use admin_api::{DashboardError, bring_online};
+use admin_api::{OnlineError, bring_online};
 use anyhow::{Context as _, bail};
 use config::Secret;
 use coordinator::codis3::{Dashboard, Paths, Stored as _};
@@ -178,7 +178,7 @@ async fn attempt(source: &Source, admin_addr: &str, shared: &Shared) -> anyhow::
 }
 
 fn is_final(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(DashboardError::OtherProduct { .. }))
+    matches!(error.downcast_ref(), Some(OnlineError::OtherProduct { .. }))
 }
 
 /// Reads a file of the store. This needs no lock, because files are replaced atomically.

@@ -19,7 +19,7 @@ use coordinator::codis1::{Proxy, ProxyState, Stored as _};
 use coordinator::codis3::Jodis;
 use discovery::coordination::{CoordinatorStatus, MembershipState};
 use discovery::jodis::JodisRegistration;
-use discovery::membership::{Dependencies, Membership, advertised, connect_to_product};
+use discovery::membership::{MemberDependencies, Membership, advertised, connect_to_product};
 use slog::{Logger, info, warn};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -131,7 +131,7 @@ fn member(
     let advertised = |given: &str, configured: &str, port: u16| {
         advertised(config.topology, given, configured, port, hostname)
     };
-    let deps = Dependencies {
+    let deps = MemberDependencies {
         shared: Arc::clone(shared),
         topology: topology.clone(),
         connect: connect_to_product(config),

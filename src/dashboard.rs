@@ -18,7 +18,9 @@ use anyhow::Context as _;
 use config::{DashboardConfig, StatePath, StoreName};
 use coordinator::{Kind, Timeouts};
 use dashboard::stored::Dashboard;
-use dashboard::{DashboardActor, FailoverSettings, Place, Resign, SentinelSettings, Settings};
+use dashboard::{
+    DashboardActor, DashboardSettings, FailoverSettings, Place, Resign, SentinelSettings,
+};
 use net::Credentials;
 use slog::{Logger, info};
 use tokio::sync::Notify;
@@ -143,10 +145,10 @@ async fn model(config: &DashboardConfig, addr: SocketAddr) -> anyhow::Result<Das
     })
 }
 
-fn settings(config: &DashboardConfig, model: Dashboard) -> Settings {
+fn settings(config: &DashboardConfig, model: Dashboard) -> DashboardSettings {
     let passwords = [&config.proxy_auth, &config.product_auth];
     let password = passwords.into_iter().find(|password| !password.is_empty());
-    Settings {
+    DashboardSettings {
         model,
         proxy_password: password.cloned().unwrap_or_default(),
         credentials: Credentials {

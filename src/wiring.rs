@@ -37,7 +37,7 @@ use anyhow::Context as _;
 use discovery::cluster::ClusterWatch;
 use discovery::lease::{LeaseTerms, ProxyLease};
 use discovery::sentinel::{SentinelActor, WatchSentinels};
-use mover::{AwaitSlots, Dependencies, HaltMoves, MoverActor};
+use mover::{AwaitSlots, HaltMoves, MoverActor, MoverDependencies};
 use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use tokio::sync::mpsc::unbounded_channel;
@@ -354,7 +354,7 @@ fn mover(
     let config = &shared.settings.config;
     let fleet = AdminFleet::new(config, &admin.identity, admin.socket.local_addr()?);
     let settings = Arc::clone(&shared.settings);
-    let dependencies = Dependencies {
+    let dependencies = MoverDependencies {
         fleet: Rc::new(fleet),
         credentials_of: Rc::new(move |addr| settings.credentials_of(addr).clone()),
         name: admin.identity.model.token.chars().take(MOVER_NAME_CHARS).collect(),

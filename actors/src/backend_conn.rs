@@ -58,7 +58,7 @@ pub(crate) use redirection::Elsewhere;
 pub use redirection::Redirection;
 pub(crate) use request::Before;
 pub use request::{ForwardBatch, ForwardRequest};
-pub use status::{BackendStatus, ConnState, Role, Target};
+pub use status::{BackendRole, BackendStatus, ConnState, Target};
 pub(crate) use tracking::ChangeTracking;
 
 use crate::busy_servers;
@@ -249,7 +249,7 @@ impl Handler<ConnectFinished> for BackendConnActor {
             Ok(connected) => {
                 info!(self.worker.log, "backend connected"; "backend" => %target.addr,
                     "database" => target.mode.database, "worker" => self.worker.index);
-                let is_stale = connected.is_stale && target.role == Role::Replica;
+                let is_stale = connected.is_stale && target.role == BackendRole::Replica;
                 self.set_converting(connected.is_converting);
                 ConnStatus::count(&self.status.connects_total, 1);
                 self.worker.counters.backend_conns.add(1);
@@ -288,7 +288,7 @@ impl Handler<Tick> for BackendConnActor {
     fn handle(&mut self, _: Tick, ctx: &mut Self::Context) {
         let now_ms = self.worker.clock.now_ms();
         let late_ms = self.in_flight.oldest_ms().map_or(0, |ms| now_ms.saturating_sub(ms));
-        if late_ms >= busy_servers::LATE_MS && self.status.target.role == Role::Primary {
+        if late_ms >= busy_servers::LATE_MS && self.status.target.role == BackendRole::Primary {
             self.status.is_late.set(true);
             let addr = &self.status.target.addr;
             let credentials = self.worker.settings.credentials_of(addr);
@@ -399,7 +399,7 @@ impl BackendConnActor {
         request::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);
         self.expect_shapes(&batch);
         let now_us = self.worker.clock.now_us();
-        let is_replica = self.status.target.role == Role::Replica;
+        let is_replica = self.status.target.role == BackendRole::Replica;
         let may_be_rerouted = (is_replica || self.worker.is_cluster) && batch.may_be_rerouted();
         let reply_bytes = batch.reply_bytes(self.worker.first_replies.bytes());
         let mut run = Run::new(Some(batch.reply_to), batch.requests, now_us);

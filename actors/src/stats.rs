@@ -32,7 +32,7 @@ const WORKER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state of the proxy.
 #[derive(Clone, Debug, Serialize)]
-pub struct Overview {
+pub struct ProxyOverview {
     /// The proxy's version.
     pub version: &'static str,
     /// Identifies this run of the proxy.
@@ -204,7 +204,7 @@ impl Workers {
     }
 
     /// The state of the proxy.
-    pub fn overview(&self) -> impl Future<Output = Overview> + 'static {
+    pub fn overview(&self) -> impl Future<Output = ProxyOverview> + 'static {
         let answers = self.answers(|worker| worker.router.send(QueryBackends));
         let shared = Arc::clone(&self.shared);
         async move { overview(&shared, answers.await) }
@@ -236,8 +236,8 @@ impl Workers {
 }
 
 /// Returns the state of the proxy, with the connections of the workers that have answered.
-fn overview(shared: &Shared, answers: Vec<Vec<BackendStatus>>) -> Overview {
-    Overview {
+fn overview(shared: &Shared, answers: Vec<Vec<BackendStatus>>) -> ProxyOverview {
+    ProxyOverview {
         version: env!("CARGO_PKG_VERSION"),
         run_id: shared.run_id.clone(),
         uptime_seconds: shared.started.elapsed().as_secs(),

@@ -35,7 +35,7 @@ const STATUS_OK: u16 = 200;
 
 /// The reason why a dashboard did not put the proxy online.
 #[derive(Debug, Error)]
-pub enum DashboardError {
+pub enum OnlineError {
     /// The dashboard manages another product. Retrying is useless.
     #[error(
         "the dashboard at `{dashboard}` manages product `{theirs}`, this proxy belongs to `{ours}`"
@@ -74,15 +74,15 @@ pub async fn bring_online(
     product_name: &str,
     admin_addr: &str,
     password: &Secret,
-) -> Result<(), DashboardError> {
-    let failed = |error| DashboardError::Failed { dashboard: dashboard.to_owned(), error };
+) -> Result<(), OnlineError> {
+    let failed = |error| OnlineError::Failed { dashboard: dashboard.to_owned(), error };
     let http = HttpClient::new(CONNECT_TIMEOUT);
     let request = http.request(Method::GET, &format!("http://{dashboard}/api/topom/model"));
     let response = send(request, Vec::new(), MODEL_TIMEOUT).await;
     let body = response.map_err(ApiError::from).and_then(successful).map_err(failed)?;
     let model: DashboardModel = parse(&body).map_err(failed)?;
     if model.product_name != product_name {
-        return Err(DashboardError::OtherProduct {
+        return Err(OnlineError::OtherProduct {
             dashboard: dashboard.to_owned(),
             theirs: excerpt(&model.product_name),
             ours: product_name.to_owned(),
@@ -101,8 +101,8 @@ pub async fn bring_online(
 ///
 /// # Errors
 /// The dashboard did not accept the request.
-pub async fn request_online(dashboard: &str, body: Vec<u8>) -> Result<(), DashboardError> {
-    let failed = |error| DashboardError::Failed { dashboard: dashboard.to_owned(), error };
+pub async fn request_online(dashboard: &str, body: Vec<u8>) -> Result<(), OnlineError> {
+    let failed = |error| OnlineError::Failed { dashboard: dashboard.to_owned(), error };
     let http = HttpClient::new(CONNECT_TIMEOUT);
     let request = http.request(Method::POST, &format!("http://{dashboard}/api/proxy"));
     let response =

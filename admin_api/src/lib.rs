@@ -46,7 +46,7 @@ pub mod stats;
 pub mod times;
 mod update_order;
 
-pub use dashboard::{DashboardError, bring_online, request_online};
+pub use dashboard::{OnlineError, bring_online, request_online};
 pub use model::Model;
 pub use slot_set::SlotSet;
 pub use slots::SlotForm;

@@ -10,7 +10,7 @@ use crate::http::{HttpError, Response};
 
 /// A request.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct AdminRequest {
     /// The method, in upper case.
     pub method: String,
     /// The address of the server.
@@ -26,10 +26,10 @@ pub struct Request {
 }
 
 /// A response that has not arrived yet.
-pub type Answer = Pin<Box<dyn Future<Output = Result<Response, HttpError>>>>;
+pub type PendingResponse = Pin<Box<dyn Future<Output = Result<Response, HttpError>>>>;
 
 /// Sends requests.
-pub type Network = Box<dyn Fn(Request) -> Answer>;
+pub type Network = Box<dyn Fn(AdminRequest) -> PendingResponse>;
 
 thread_local! {
     static NETWORK: RefCell<Option<Network>> = const { RefCell::new(None) };
@@ -41,7 +41,7 @@ pub fn set_network(network: Option<Network>) {
 }
 
 /// Sends a request, if this thread runs a simulation.
-pub(crate) fn send(request: &ClientRequest, body: &[u8]) -> Option<Answer> {
+pub(crate) fn send(request: &ClientRequest, body: &[u8]) -> Option<PendingResponse> {
     NETWORK.with(|network| {
         let network = network.borrow();
         let uri = request.get_uri();
@@ -49,7 +49,7 @@ pub(crate) fn send(request: &ClientRequest, body: &[u8]) -> Option<Answer> {
             |(name, value): (&awc::http::header::HeaderName, &awc::http::header::HeaderValue)| {
                 (name.as_str().to_owned(), value.to_str().unwrap_or_default().to_owned())
             };
-        Some(network.as_ref()?(Request {
+        Some(network.as_ref()?(AdminRequest {
             method: request.get_method().to_string(),
             addr: uri.authority().map(ToString::to_string).unwrap_or_default(),
             path: uri.path().to_owned(),

@@ -20,7 +20,7 @@ pub struct Stats {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
     /// The Redis Sentinels.
-    pub sentinels: Sentinels,
+    pub sentinels: SentinelStats,
     /// Requests.
     pub ops: Ops,
     /// Clients.
@@ -37,7 +37,7 @@ pub struct Stats {
 /// The Redis Sentinels that the proxy follows; an empty object without any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Sentinels {
+pub struct SentinelStats {
     /// Their addresses.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,

@@ -10,7 +10,7 @@ use crate::data;
 use crate::keys::KeyRule;
 use crate::keys::KeySpec;
 use crate::policy::Policy;
-use crate::policy::Refusal;
+use crate::policy::RefusalReason;
 
 /// The index of a command in its table. Can be used as an index into arrays of counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -172,7 +172,7 @@ impl Command {
 
     /// Whether a setting (`compat`, `session_scripts`) disables the command.
     pub(crate) fn is_disabled(&self) -> bool {
-        matches!(self.policy, Policy::Refused(Refusal::Dialect | Refusal::Scripts))
+        matches!(self.policy, Policy::Refused(RefusalReason::Dialect | RefusalReason::Scripts))
     }
 
     /// Whether the proxy supports the command.

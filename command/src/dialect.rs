@@ -11,7 +11,7 @@
 use crate::Args;
 use crate::Command;
 use crate::policy::Policy;
-use crate::policy::Refusal;
+use crate::policy::RefusalReason;
 
 /// The proxy whose behavior Keyway imitates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl Dialect {
             };
             for command in commands.iter_mut().filter(is_forbidden) {
                 if command.policy != Policy::Container {
-                    command.policy = Policy::Refused(Refusal::Dialect);
+                    command.policy = Policy::Refused(RefusalReason::Dialect);
                     command.is_supported = false;
                 }
             }

@@ -37,7 +37,7 @@ use crate::data;
 use crate::keys;
 use crate::keys::KeyPosition;
 use crate::keys::KeySpec;
-use crate::policy::Refusal;
+use crate::policy::RefusalReason;
 
 /// The most names that are remembered. If there are more, all are forgotten and asked for again.
 const NAMES_MAX: usize = 1024;
@@ -200,7 +200,7 @@ impl Learned {
         if !called.is_fit {
             return Plan::Reject(Rejection::Refused {
                 command,
-                refusal: Refusal::SharedConnection,
+                refusal: RefusalReason::SharedConnection,
             });
         }
         let keys = self.keys(args);

@@ -70,7 +70,7 @@ pub use policy::Policy;
 pub use policy::Protocol;
 pub use policy::ProxyCommand;
 pub use policy::PubSubCommand;
-pub use policy::Refusal;
+pub use policy::RefusalReason;
 pub use policy::SlowLogCommand;
 pub use policy::TopicKind;
 pub use policy::TrackingCommand;

@@ -27,7 +27,7 @@ use crate::learned::Learned;
 use crate::named_slot::named_slot;
 use crate::policy::LocalCommand;
 use crate::policy::Policy;
-use crate::policy::Refusal;
+use crate::policy::RefusalReason;
 use crate::policy::TopicKind;
 use crate::sort;
 use crate::sort::SortOption;
@@ -247,7 +247,7 @@ fn compares_values(command: &Command, args: &Args<'_>) -> bool {
 
 #[cold]
 fn refused_because_of_compression(command: &str) -> Rejection {
-    Rejection::Refused { command: command.into(), refusal: Refusal::Compression }
+    Rejection::Refused { command: command.into(), refusal: RefusalReason::Compression }
 }
 
 /// Plans a request with keys in several slots that cannot be split. Codis proxies send it to
@@ -324,7 +324,7 @@ fn plan_of(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Pl
         Policy::NamedBackend => Ok(Plan::NamedBackend),
         // A container requires a subcommand, so this is an invalid number of arguments.
         Policy::Container => Err(Rejection::wrong_arity(command)),
-        Policy::Operator(_) => Err(Rejection::refused(command, Refusal::OperatorCommands)),
+        Policy::Operator(_) => Err(Rejection::refused(command, RefusalReason::OperatorCommands)),
         Policy::ClusterSlot if command.is_supported && key_space == KeySpace::Cluster => {
             // Any node returns the error for an invalid slot.
             let number = args.get(2).and_then(|slot| std::str::from_utf8(slot).ok()?.parse().ok());

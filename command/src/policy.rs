@@ -58,7 +58,7 @@ pub enum Policy {
     /// Answered like a Redis server without cluster mode.
     ClusterDisabled,
     /// Never forwarded.
-    Refused(Refusal),
+    Refused(RefusalReason),
 }
 
 impl Policy {
@@ -329,7 +329,7 @@ pub enum TrackingCommand {
 
 /// Why a command is never forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum RefusalReason {
     /// It applies to a single server, and the client cannot specify which one.
     OneServer,
     /// It is only used between servers, for example for replication.
@@ -348,7 +348,7 @@ pub enum Refusal {
     Compression,
 }
 
-impl Refusal {
+impl RefusalReason {
     /// The reason in error texts for clients.
     #[must_use]
     pub const fn reason(self) -> &'static str {

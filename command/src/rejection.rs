@@ -10,7 +10,7 @@ use crate::Args;
 use crate::Command;
 use crate::Dialect;
 use crate::named_slot::SlotFault;
-use crate::policy::Refusal;
+use crate::policy::RefusalReason;
 
 /// Maximum size of a name, and of the list of arguments, in error texts. The same as in Redis.
 const SHOWN_BYTES_MAX: usize = 128;
@@ -86,7 +86,7 @@ pub enum Rejection {
         /// The full name of the command.
         command: Box<str>,
         /// The reason.
-        refusal: Refusal,
+        refusal: RefusalReason,
     },
 }
 
@@ -117,7 +117,7 @@ impl Rejection {
         Self::WrongArity { command: command.name.clone() }
     }
 
-    pub(crate) fn refused(command: &Command, refusal: Refusal) -> Self {
+    pub(crate) fn refused(command: &Command, refusal: RefusalReason) -> Self {
         Self::Refused { command: command.name.clone(), refusal }
     }
 
@@ -245,7 +245,7 @@ impl Rejection {
     fn to_samaritan_client(&self, args: &Args<'_>) -> Vec<u8> {
         let name = c_text(args.get(0).unwrap_or_default(), SHOWN_BYTES_MAX);
         match self {
-            Self::Refused { refusal: Refusal::Compression, .. } => {
+            Self::Refused { refusal: RefusalReason::Compression, .. } => {
                 one_line(&[b"ERR command '", name, b"' is disabled in compress mode"])
             }
             Self::UnknownCommand { .. } | Self::UnknownSubcommand { .. } | Self::Refused { .. } => {

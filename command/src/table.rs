@@ -33,7 +33,7 @@ use crate::policy::LocalCommand;
 use crate::policy::OperatorCommand;
 use crate::policy::OperatorPolicy;
 use crate::policy::Policy;
-use crate::policy::Refusal;
+use crate::policy::RefusalReason;
 use crate::policy::table::POLICIES;
 use crate::small_replies;
 use crate::stored_values::is_incompatible;
@@ -173,11 +173,11 @@ impl CommandTable {
         rules.dialect.restrict(&mut self.commands);
         for command in &mut self.commands {
             if rules.refuses_scripts && SCRIPTS.contains(&&*command.name) {
-                command.policy = Policy::Refused(Refusal::Scripts);
+                command.policy = Policy::Refused(RefusalReason::Scripts);
                 command.is_supported = false;
             }
             if rules.compresses_values && is_incompatible(&command.name) {
-                command.policy = Policy::Refused(Refusal::Compression);
+                command.policy = Policy::Refused(RefusalReason::Compression);
                 command.is_supported = false;
             }
             if rules.allows_operators {

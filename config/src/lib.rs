@@ -49,6 +49,6 @@ pub use show::{default_file, public_json, reference};
 pub use state_path::StatePath;
 pub use table::{Section, Table};
 pub use units::{duration_text, parse_size, size_text};
-pub use users::{Role, User, Users};
+pub use users::{User, UserRole, Users};
 pub use validate::Findings;
 pub use value::has_secrets;

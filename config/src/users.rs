@@ -6,7 +6,7 @@ use crate::secret::Secret;
 
 /// What a user may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum UserRole {
     /// See everything.
     Viewer,
     /// Also change the product.
@@ -19,7 +19,7 @@ pub struct User {
     /// The name, which the event log contains.
     pub name: String,
     /// The role.
-    pub role: Role,
+    pub role: UserRole,
     /// The password. It may contain colons.
     pub password: Secret,
 }
@@ -35,8 +35,8 @@ impl FromStr for User {
         let mut parts = text.splitn(3, ':');
         let (name, role, password) = (parts.next(), parts.next(), parts.next());
         let role = match role {
-            Some("viewer") => Role::Viewer,
-            Some("operator") => Role::Operator,
+            Some("viewer") => UserRole::Viewer,
+            Some("operator") => UserRole::Operator,
             _ => {
                 return Err(
                     "must have the form `name:viewer:password` or `name:operator:password`",
@@ -69,7 +69,7 @@ mod tests {
         let user: User = "alice:operator:a:b".parse().unwrap();
         assert_eq!(
             (&*user.name, user.role, user.password.expose()),
-            ("alice", Role::Operator, "a:b")
+            ("alice", UserRole::Operator, "a:b")
         );
         assert!(!format!("{user:?}").contains("a:b"));
         for wrong in [

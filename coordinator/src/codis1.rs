@@ -30,7 +30,7 @@ mod forms;
 
 pub use crate::codec::Stored;
 pub use action::Action;
-pub use action::Event;
+pub use action::ActionEvent;
 pub use action::SlotRange;
 pub use action::is_receiver;
 pub use action::named_processes;

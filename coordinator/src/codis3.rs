@@ -24,7 +24,6 @@ use crate::NodePath;
 mod forms;
 
 pub use crate::codec::Stored;
-pub use forms::Action;
 pub use forms::ActionState;
 pub use forms::Dashboard;
 pub use forms::Group;
@@ -35,6 +34,7 @@ pub use forms::PromotingState;
 pub use forms::Proxy;
 pub use forms::Sentinels;
 pub use forms::Slot;
+pub use forms::SlotAction;
 pub use forms::SyncAction;
 pub use forms::SyncState;
 

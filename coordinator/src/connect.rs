@@ -44,10 +44,12 @@ pub async fn connect(
     match kind {
         #[cfg(feature = "zookeeper")]
         Kind::ZooKeeper => {
-            Ok(Arc::new(crate::ZooKeeper::connect(addrs, credentials, timeouts).await?))
+            Ok(Arc::new(crate::ZooKeeperSession::connect(addrs, credentials, timeouts).await?))
         }
         #[cfg(feature = "etcd")]
-        Kind::Etcd => Ok(Arc::new(crate::Etcd::connect(addrs, credentials, timeouts).await?)),
+        Kind::Etcd => {
+            Ok(Arc::new(crate::EtcdSession::connect(addrs, credentials, timeouts).await?))
+        }
         #[cfg(not(all(feature = "etcd", feature = "zookeeper")))]
         kind => Err(CoordinatorError::Unreachable {
             at: addrs.to_owned(),

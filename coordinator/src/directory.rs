@@ -38,10 +38,10 @@ use tokio::time::interval;
 use tokio::time::sleep;
 use tokio::time::timeout;
 
-use crate::Answer;
 use crate::Change;
 use crate::CoordinatorError;
 use crate::NodePath;
+use crate::PendingAnswer;
 use crate::Timeouts;
 use crate::local::HasLocal;
 use crate::local::Local;
@@ -384,7 +384,7 @@ impl Store for DirectorySession {
         self.files.id
     }
 
-    fn view(&self) -> Answer<'_, Arc<Tree>> {
+    fn view(&self) -> PendingAnswer<'_, Arc<Tree>> {
         Box::pin(self.with(LockMode::Shared, |files| Ok(files.seen())))
     }
 
@@ -396,7 +396,7 @@ impl Store for DirectorySession {
         self.files.revision.subscribe()
     }
 
-    fn apply<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         let changes: Arc<[Change]> = changes.into();
         Box::pin(async move {
             let work = move |files: &Files| {
@@ -411,11 +411,11 @@ impl Store for DirectorySession {
         })
     }
 
-    fn heartbeat(&self) -> Answer<'_, ()> {
+    fn heartbeat(&self) -> PendingAnswer<'_, ()> {
         Box::pin(self.with(LockMode::Shared, |_| Ok(())))
     }
 
-    fn end(&self) -> Answer<'_, ()> {
+    fn end(&self) -> PendingAnswer<'_, ()> {
         Box::pin(self.with(LockMode::Exclusive, |files| files.delete_sessions(&[files.id])))
     }
 

@@ -30,13 +30,13 @@ use etcd_client::TxnOpResponse;
 use tokio::time::Instant;
 use tokio::time::timeout;
 
-use crate::Answer;
 use crate::Change;
 use crate::Coordinator;
 use crate::CoordinatorError;
 use crate::Lifetime;
 use crate::Node;
 use crate::NodePath;
+use crate::PendingAnswer;
 use crate::SessionEvents;
 use crate::SessionState;
 use crate::Stat;
@@ -51,7 +51,7 @@ mod events;
 
 /// A session with etcd.
 #[derive(Debug)]
-pub struct Etcd {
+pub struct EtcdSession {
     connection: Arc<Connection>,
     _upkeep: OwnedTask,
 }
@@ -71,7 +71,7 @@ impl std::fmt::Debug for Connection {
     }
 }
 
-impl Etcd {
+impl EtcdSession {
     /// Connects to the servers `host:port,host:port`. Credentials are `user:password`. Requires a
     /// tokio runtime.
     ///
@@ -138,7 +138,7 @@ fn refusal(error: &Error) -> bool {
     text.contains("authentication failed") || text.contains("user name is empty")
 }
 
-impl Drop for Etcd {
+impl Drop for EtcdSession {
     fn drop(&mut self) {
         let is_over = self.connection.session.events().state().is_over();
         self.connection.session.end(SessionState::Closed);
@@ -250,23 +250,23 @@ impl Connection {
         action: &'static str,
         path: &'a NodePath,
         call: impl Future<Output = Result<T, CoordinatorError>> + Send + 'a,
-    ) -> Answer<'a, T> {
+    ) -> PendingAnswer<'a, T> {
         Box::pin(self.session.call(action, path, call))
     }
 }
 
-impl Coordinator for Etcd {
-    fn read<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Node>> {
+impl Coordinator for EtcdSession {
+    fn read<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Node>> {
         let read = async move { Ok(self.connection.read(path).await?.1) };
         self.connection.call("read", path, read)
     }
 
-    fn list<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Vec<String>>> {
+    fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>> {
         let list = async move { Ok(self.connection.list(path).await?.1) };
         self.connection.call("list", path, list)
     }
 
-    fn watch<'a>(&'a self, path: &'a NodePath) -> Answer<'a, (Option<Node>, Watch)> {
+    fn watch<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, (Option<Node>, Watch)> {
         let watch = async move {
             let (revision, node) = self.connection.read(path).await?;
             let fired = events::data(self.connection.client.clone(), path.clone(), revision);
@@ -278,7 +278,7 @@ impl Coordinator for Etcd {
     fn watch_children<'a>(
         &'a self,
         path: &'a NodePath,
-    ) -> Answer<'a, (Option<Vec<String>>, Watch)> {
+    ) -> PendingAnswer<'a, (Option<Vec<String>>, Watch)> {
         let watch = async move {
             let (revision, names) = self.connection.list(path).await?;
             let fired = events::children(self.connection.client.clone(), path.clone(), revision);
@@ -287,7 +287,7 @@ impl Coordinator for Etcd {
         self.connection.call("watch the children of", path, watch)
     }
 
-    fn multi<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn multi<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         Box::pin(async move {
             let Some(first) = changes.first() else {
                 return Ok(Vec::new());
@@ -302,7 +302,7 @@ impl Coordinator for Etcd {
         self.connection.session.events()
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> PendingAnswer<'_, ()> {
         Box::pin(async move {
             let connection = &self.connection;
             if connection.session.events().state().is_over() {

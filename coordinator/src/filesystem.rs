@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::local::{HasLocal, Local, Store};
 use crate::tree::{SessionId, Tree};
-use crate::{Answer, Change, CoordinatorError, NodePath, Timeouts};
+use crate::{Change, CoordinatorError, NodePath, PendingAnswer, Timeouts};
 use disk::Disk;
 pub use files::filesystem_file;
 
@@ -210,7 +210,7 @@ impl Store for FilesystemSession {
         self.id
     }
 
-    fn view(&self) -> Answer<'_, Arc<Tree>> {
+    fn view(&self) -> PendingAnswer<'_, Arc<Tree>> {
         Box::pin(self.with(|disk| Ok(Arc::clone(disk.tree()))))
     }
 
@@ -222,16 +222,16 @@ impl Store for FilesystemSession {
         self.shared.revision.subscribe()
     }
 
-    fn apply<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         let (changes, id) = (changes.to_vec(), self.id);
         Box::pin(async move { self.with(move |disk| disk.commit(&changes, id)).await? })
     }
 
-    fn heartbeat(&self) -> Answer<'_, ()> {
+    fn heartbeat(&self) -> PendingAnswer<'_, ()> {
         Box::pin(self.with(|_| Ok(())))
     }
 
-    fn end(&self) -> Answer<'_, ()> {
+    fn end(&self) -> PendingAnswer<'_, ()> {
         Box::pin(async move {
             lock(&self.shared.sessions).open.remove(&self.id);
             self.shared.with(|_| Ok(())).await

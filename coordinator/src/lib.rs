@@ -54,7 +54,7 @@ pub use connect::connect;
 pub use directory::Directory;
 pub use error::CoordinatorError;
 #[cfg(feature = "etcd")]
-pub use etcd::Etcd;
+pub use etcd::EtcdSession;
 pub use filesystem::Filesystem;
 pub use filesystem::filesystem_file;
 pub use memory::Memory;
@@ -69,13 +69,14 @@ pub use watch::Watch;
 pub use watch::follow;
 pub use watch::follow_children;
 #[cfg(feature = "zookeeper")]
-pub use zookeeper::ZooKeeper;
+pub use zookeeper::ZooKeeperSession;
 
 /// The limit for the data of a node in bytes: ZooKeeper's default limit minus its overhead.
 pub const DATA_BYTES_MAX: usize = 1_000_000;
 
 /// A pending answer of a coordinator.
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, CoordinatorError>> + Send + 'a>>;
+pub type PendingAnswer<'a, T> =
+    Pin<Box<dyn Future<Output = Result<T, CoordinatorError>> + Send + 'a>>;
 
 /// The version of a node's data: 0 for a new node, incremented by every change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -227,29 +228,31 @@ impl Change {
 /// without waiting for the result.
 pub trait Coordinator: fmt::Debug + Send + Sync {
     /// Reads a node; `None` if it does not exist.
-    fn read<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Node>>;
+    fn read<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Node>>;
 
     /// Returns the sorted names of a node's children; `None` if the node does not exist.
-    fn list<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Vec<String>>>;
+    fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>>;
 
     /// Reads a node and watches it: its creation, its deletion, and every write of its data, even
     /// with the same contents.
-    fn watch<'a>(&'a self, path: &'a NodePath) -> Answer<'a, (Option<Node>, Watch)>;
+    fn watch<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, (Option<Node>, Watch)>;
 
     /// Lists the children of a node and watches them: created and deleted children, and the
     /// creation and deletion of the node itself.
-    fn watch_children<'a>(&'a self, path: &'a NodePath)
-    -> Answer<'a, (Option<Vec<String>>, Watch)>;
+    fn watch_children<'a>(
+        &'a self,
+        path: &'a NodePath,
+    ) -> PendingAnswer<'a, (Option<Vec<String>>, Watch)>;
 
     /// Makes all changes in one transaction, or none. The error belongs to the first change that is
     /// impossible. Returns the path of each change's node.
-    fn multi<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>>;
+    fn multi<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>>;
 
     /// Returns the events of the session.
     fn session(&self) -> SessionEvents;
 
     /// Closes the session. Afterwards its nodes are deleted.
-    fn close(&self) -> Answer<'_, ()>;
+    fn close(&self) -> PendingAnswer<'_, ()>;
 }
 
 impl dyn Coordinator + '_ {

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::Answer;
 use crate::Change;
 use crate::Coordinator;
 use crate::CoordinatorError;
 use crate::Node;
 use crate::NodePath;
+use crate::PendingAnswer;
 use crate::SessionEvents;
 use crate::SessionState;
 use crate::Timeouts;
@@ -29,7 +29,7 @@ pub(crate) trait Store: fmt::Debug + Send + Sync + 'static {
     fn session_id(&self) -> SessionId;
 
     /// Returns the current tree.
-    fn view(&self) -> Answer<'_, Arc<Tree>>;
+    fn view(&self) -> PendingAnswer<'_, Arc<Tree>>;
 
     /// Returns the last known tree without reading it. Never older than the result of an earlier
     /// [`view`](Self::view).
@@ -39,13 +39,13 @@ pub(crate) trait Store: fmt::Debug + Send + Sync + 'static {
     fn revisions(&self) -> watch::Receiver<i64>;
 
     /// Makes the changes.
-    fn apply<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>>;
+    fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>>;
 
     /// Sends a heartbeat.
-    fn heartbeat(&self) -> Answer<'_, ()>;
+    fn heartbeat(&self) -> PendingAnswer<'_, ()>;
 
     /// Ends the session and deletes its nodes.
-    fn end(&self) -> Answer<'_, ()>;
+    fn end(&self) -> PendingAnswer<'_, ()>;
 
     /// Ends the session without waiting. Its nodes are deleted later.
     fn abandon(&self);
@@ -101,18 +101,18 @@ impl<S: Store> Local<S> {
 }
 
 impl<S: Store> Coordinator for Local<S> {
-    fn read<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Node>> {
+    fn read<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Node>> {
         let id = self.store.session_id();
         let read = async move { Ok(self.store.view().await?.read(path, id)) };
         Box::pin(self.session.call("read", path, read))
     }
 
-    fn list<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Vec<String>>> {
+    fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>> {
         let list = async move { Ok(self.store.view().await?.list(path)) };
         Box::pin(self.session.call("list", path, list))
     }
 
-    fn watch<'a>(&'a self, path: &'a NodePath) -> Answer<'a, (Option<Node>, Watch)> {
+    fn watch<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, (Option<Node>, Watch)> {
         let id = self.store.session_id();
         let look = self.look(path, Aspect::Data, move |tree| tree.read(path, id));
         Box::pin(self.session.call("watch", path, look))
@@ -121,12 +121,12 @@ impl<S: Store> Coordinator for Local<S> {
     fn watch_children<'a>(
         &'a self,
         path: &'a NodePath,
-    ) -> Answer<'a, (Option<Vec<String>>, Watch)> {
+    ) -> PendingAnswer<'a, (Option<Vec<String>>, Watch)> {
         let look = self.look(path, Aspect::Children, move |tree| tree.list(path));
         Box::pin(self.session.call("watch the children of", path, look))
     }
 
-    fn multi<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn multi<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         Box::pin(async move {
             let Some(first) = changes.first() else {
                 return Ok(Vec::new());
@@ -140,7 +140,7 @@ impl<S: Store> Coordinator for Local<S> {
         self.session.events()
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> PendingAnswer<'_, ()> {
         Box::pin(async move {
             if self.session.events().state().is_over() {
                 return Ok(());
@@ -162,26 +162,26 @@ pub(crate) trait HasLocal: fmt::Debug + Send + Sync + 'static {
 }
 
 impl<C: HasLocal> Coordinator for C {
-    fn read<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Node>> {
+    fn read<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Node>> {
         self.local().read(path)
     }
 
-    fn list<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Vec<String>>> {
+    fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>> {
         self.local().list(path)
     }
 
-    fn watch<'a>(&'a self, path: &'a NodePath) -> Answer<'a, (Option<Node>, Watch)> {
+    fn watch<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, (Option<Node>, Watch)> {
         self.local().watch(path)
     }
 
     fn watch_children<'a>(
         &'a self,
         path: &'a NodePath,
-    ) -> Answer<'a, (Option<Vec<String>>, Watch)> {
+    ) -> PendingAnswer<'a, (Option<Vec<String>>, Watch)> {
         self.local().watch_children(path)
     }
 
-    fn multi<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn multi<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         self.local().multi(changes)
     }
 
@@ -189,7 +189,7 @@ impl<C: HasLocal> Coordinator for C {
         self.local().session()
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> PendingAnswer<'_, ()> {
         self.local().close()
     }
 }

@@ -17,10 +17,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::Answer;
 use crate::Change;
 use crate::CoordinatorError;
 use crate::NodePath;
+use crate::PendingAnswer;
 use crate::Timeouts;
 use crate::local::HasLocal;
 use crate::local::Local;
@@ -189,7 +189,7 @@ impl Store for MemorySession {
         self.id
     }
 
-    fn view(&self) -> Answer<'_, Arc<Tree>> {
+    fn view(&self) -> PendingAnswer<'_, Arc<Tree>> {
         Box::pin(async move {
             self.arrive().await?;
             Ok(self.seen())
@@ -204,7 +204,7 @@ impl Store for MemorySession {
         self.server.revision.subscribe()
     }
 
-    fn apply<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         Box::pin(async move {
             self.arrive().await?;
             let mut state = self.server.lock();
@@ -214,11 +214,11 @@ impl Store for MemorySession {
         })
     }
 
-    fn heartbeat(&self) -> Answer<'_, ()> {
+    fn heartbeat(&self) -> PendingAnswer<'_, ()> {
         Box::pin(self.arrive())
     }
 
-    fn end(&self) -> Answer<'_, ()> {
+    fn end(&self) -> PendingAnswer<'_, ()> {
         Box::pin(async move {
             self.arrive().await?;
             self.server.end(self.id);

@@ -20,13 +20,13 @@ use tokio::time::Instant;
 use tokio::time::timeout;
 use zookeeper_client as zk;
 
-use crate::Answer;
 use crate::Change;
 use crate::Coordinator;
 use crate::CoordinatorError;
 use crate::Lifetime;
 use crate::Node;
 use crate::NodePath;
+use crate::PendingAnswer;
 use crate::Permissions;
 use crate::SessionEvents;
 use crate::SessionState;
@@ -42,7 +42,7 @@ const ADDRS_MIN: usize = 40;
 
 /// A session with ZooKeeper.
 #[derive(Debug)]
-pub struct ZooKeeper {
+pub struct ZooKeeperSession {
     connection: Arc<Connection>,
     _upkeep: OwnedTask,
 }
@@ -58,7 +58,7 @@ struct Connection {
     has_credentials: bool,
 }
 
-impl ZooKeeper {
+impl ZooKeeperSession {
     /// Connects to the servers `host:port,host:port`. An optional path after them becomes the root.
     /// Credentials are `user:password` for ZooKeeper's digest scheme. Requires a tokio runtime.
     ///
@@ -102,7 +102,7 @@ impl ZooKeeper {
     }
 }
 
-impl Drop for ZooKeeper {
+impl Drop for ZooKeeperSession {
     fn drop(&mut self) {
         self.connection.session.end(SessionState::Closed);
         self.connection.take();
@@ -416,28 +416,28 @@ fn sorted(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
-impl Coordinator for ZooKeeper {
-    fn read<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Node>> {
+impl Coordinator for ZooKeeperSession {
+    fn read<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Node>> {
         Box::pin(self.connection.session.call("read", path, self.connection.read(path)))
     }
 
-    fn list<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Vec<String>>> {
+    fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>> {
         Box::pin(self.connection.session.call("list", path, self.connection.list(path)))
     }
 
-    fn watch<'a>(&'a self, path: &'a NodePath) -> Answer<'a, (Option<Node>, Watch)> {
+    fn watch<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, (Option<Node>, Watch)> {
         Box::pin(self.connection.session.call("watch", path, self.connection.watch(path)))
     }
 
     fn watch_children<'a>(
         &'a self,
         path: &'a NodePath,
-    ) -> Answer<'a, (Option<Vec<String>>, Watch)> {
+    ) -> PendingAnswer<'a, (Option<Vec<String>>, Watch)> {
         let watch = self.connection.watch_children(path);
         Box::pin(self.connection.session.call("watch the children of", path, watch))
     }
 
-    fn multi<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn multi<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         Box::pin(async move {
             let Some(first) = changes.first() else {
                 return Ok(Vec::new());
@@ -452,7 +452,7 @@ impl Coordinator for ZooKeeper {
         self.connection.session.events()
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> PendingAnswer<'_, ()> {
         Box::pin(async move {
             let Some(client) = self.connection.take() else {
                 return Ok(());

@@ -41,12 +41,12 @@ use crate::failover::Failover;
 use crate::leases::{LeaseSource, Leases};
 use crate::migrations::Migrations;
 use crate::observer::Observer;
-use crate::orders::{self, Answer, Order};
-use crate::overview::{LastTerm, Overview, Role};
+use crate::orders::{self, Order, OrderResult};
+use crate::overview::{DashboardRole, LastTerm, ProductOverview};
 use crate::place::Place;
 use crate::product::{Product, Refusal};
 use crate::proxies::{Proxies, SlotRequests};
-use crate::settings::Settings;
+use crate::settings::DashboardSettings;
 use crate::standby::Standby;
 use crate::store::{Document, Found, Store};
 use crate::{maintenance, min_replicas, replication, sentinels};
@@ -67,7 +67,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Executes an order and returns its result.
 #[derive(Message)]
-#[rtype(result = "Result<Answer, DashboardError>")]
+#[rtype(result = "Result<OrderResult, DashboardError>")]
 pub struct Execute {
     /// The order.
     pub order: Order,
@@ -77,7 +77,7 @@ pub struct Execute {
 
 /// Asks for the state of the product.
 #[derive(Message)]
-#[rtype(result = "Role")]
+#[rtype(result = "DashboardRole")]
 pub struct QueryOverview;
 
 /// Asks for the sum of the requests of each slot, over all proxies. `None`: this dashboard is not the leader.
@@ -105,8 +105,8 @@ struct Leader {
 }
 
 impl Leader {
-    fn overview(&self) -> Overview {
-        Overview {
+    fn overview(&self) -> ProductOverview {
+        ProductOverview {
             product: self.control.read(Product::clone),
             observations: self.observer.observations(&self.control.servers),
             migrations: self.migrations.progress(),
@@ -132,7 +132,7 @@ enum Current {
 }
 
 struct State {
-    settings: Rc<Settings>,
+    settings: Rc<DashboardSettings>,
     place: Place,
     paths: Paths,
     current: RefCell<Current>,
@@ -155,7 +155,11 @@ impl DashboardActor {
     ///
     /// # Errors
     /// The name of the product cannot be part of a path.
-    pub fn new(settings: Settings, place: Place, log: Logger) -> Result<Self, CoordinatorError> {
+    pub fn new(
+        settings: DashboardSettings,
+        place: Place,
+        log: Logger,
+    ) -> Result<Self, CoordinatorError> {
         let paths = Paths::new(&settings.model.product_name)?;
         let current = RefCell::new(Current::Searching(None));
         let settings = Rc::new(settings);
@@ -201,7 +205,7 @@ impl Actor for DashboardActor {
 }
 
 impl Handler<Execute> for DashboardActor {
-    type Result = ResponseFuture<Result<Answer, DashboardError>>;
+    type Result = ResponseFuture<Result<OrderResult, DashboardError>>;
 
     fn handle(&mut self, Execute { order, user }: Execute, _: &mut Self::Context) -> Self::Result {
         let state = Rc::clone(&self.0);
@@ -246,7 +250,7 @@ impl Handler<Execute> for DashboardActor {
 }
 
 impl Handler<QueryOverview> for DashboardActor {
-    type Result = ResponseFuture<Role>;
+    type Result = ResponseFuture<DashboardRole>;
 
     fn handle(&mut self, _: QueryOverview, _: &mut Self::Context) -> Self::Result {
         let state = Rc::clone(&self.0);
@@ -331,13 +335,13 @@ impl State {
         let _ = timeout(patience, elected).await;
     }
 
-    fn role(&self) -> Role {
+    fn role(&self) -> DashboardRole {
         match &*self.current.borrow() {
             Current::Searching(error) => {
-                Role::Searching(error.clone(), self.last_term.borrow().clone())
+                DashboardRole::Searching(error.clone(), self.last_term.borrow().clone())
             }
-            Current::Following(leader) => Role::Following(leader.clone()),
-            Current::Leading(leader) => Role::Leading(Box::new(leader.overview())),
+            Current::Following(leader) => DashboardRole::Following(leader.clone()),
+            Current::Leading(leader) => DashboardRole::Leading(Box::new(leader.overview())),
         }
     }
 

@@ -27,15 +27,15 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::error::DashboardError;
-use crate::events::{Event, Events, RequestCounts};
+use crate::events::{Events, ProductEvent, RequestCounts};
 use crate::leases::Leases;
 use crate::losses::Losses;
 use crate::maintenance::MaintainedServers;
-use crate::product::{Change, KEY_SPACE, Product, Refusal};
+use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 use crate::proxies::{Patience, Proxies, SlotRequests};
 use crate::sentinels::Configuration;
 use crate::servers::Servers;
-use crate::settings::Settings;
+use crate::settings::DashboardSettings;
 use crate::store::{Document, Store};
 
 /// The timeout for locking slots. Clients of the other proxies wait for so long if one proxy hangs.
@@ -49,7 +49,7 @@ const FILL: Patience = Patience { limit: Duration::from_secs(15), cut_off_after:
 
 /// See the module.
 pub(crate) struct Control {
-    pub(crate) settings: Rc<Settings>,
+    pub(crate) settings: Rc<DashboardSettings>,
     pub(crate) proxies: Rc<Proxies>,
     pub(crate) servers: Rc<Servers>,
     pub(crate) log: Logger,
@@ -86,7 +86,7 @@ pub(crate) struct Control {
 
 impl Control {
     pub(crate) fn new(
-        settings: Rc<Settings>,
+        settings: Rc<DashboardSettings>,
         proxies: Rc<Proxies>,
         store: Rc<Store>,
         leases: Leases,
@@ -129,8 +129,8 @@ impl Control {
     /// Makes the changes that `plan` returns for the current product.
     pub(crate) async fn change(
         &self,
-        plan: impl FnOnce(&Product) -> Result<Vec<Change>, Refusal>,
-    ) -> Result<Vec<Change>, DashboardError> {
+        plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
+    ) -> Result<Vec<ProductChange>, DashboardError> {
         let _turn = self.turn.lock().await;
         let changes = self.read(plan)?;
         self.store(&changes).await?;
@@ -144,8 +144,8 @@ impl Control {
     pub(crate) async fn lock(
         &self,
         slots: &[u16],
-        new: &[Change],
-        old: &[Change],
+        new: &[ProductChange],
+        old: &[ProductChange],
         cut_off_after: Option<Duration>,
     ) -> Result<(), DashboardError> {
         self.apply(new);
@@ -357,7 +357,7 @@ impl Control {
     }
 
     /// The last changes, the oldest first.
-    pub(crate) fn events(&self) -> Vec<Event> {
+    pub(crate) fn events(&self) -> Vec<ProductEvent> {
         self.events.all()
     }
 
@@ -392,7 +392,7 @@ impl Control {
         self.write_or_resign(self.store.save_document(name, data)).await
     }
 
-    async fn store(&self, changes: &[Change]) -> Result<(), DashboardError> {
+    async fn store(&self, changes: &[ProductChange]) -> Result<(), DashboardError> {
         self.write_or_resign(self.store.write(changes)).await
     }
 
@@ -413,7 +413,7 @@ impl Control {
         })
     }
 
-    fn apply(&self, changes: &[Change]) {
+    fn apply(&self, changes: &[ProductChange]) {
         self.product.borrow_mut().apply(changes);
         self.changed.notify_waiters();
     }
@@ -431,9 +431,9 @@ pub(crate) fn all_slots() -> Vec<u16> {
 }
 
 /// The slots in some changes.
-pub(crate) fn slots_of(changes: &[Change]) -> Vec<u16> {
-    let slot = |change: &Change| match change {
-        Change::Slot(slot) => Some(slot.id),
+pub(crate) fn slots_of(changes: &[ProductChange]) -> Vec<u16> {
+    let slot = |change: &ProductChange| match change {
+        ProductChange::Slot(slot) => Some(slot.id),
         _ => None,
     };
     changes.iter().filter_map(slot).collect()

@@ -17,7 +17,7 @@ const TEXT_CHARS_MAX: usize = 500;
 
 /// A change that was requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
+pub struct ProductEvent {
     /// When it ended, in seconds since 1970.
     pub time: u64,
     /// Who requested it: the user, or the address of the client.
@@ -41,7 +41,7 @@ pub struct RequestCounts {
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Events {
-    last: RefCell<VecDeque<Event>>,
+    last: RefCell<VecDeque<ProductEvent>>,
     counts: Cell<RequestCounts>,
 }
 
@@ -59,7 +59,7 @@ impl Events {
             Some(_) => RequestCounts { done, failed: failed + 1 },
         });
         let cut = |text: String| text.chars().take(TEXT_CHARS_MAX).collect::<String>();
-        let event = Event {
+        let event = ProductEvent {
             time: now(),
             user: cut(user.to_owned()),
             action: cut(action),
@@ -76,7 +76,7 @@ impl Events {
     }
 
     /// The events, the oldest one first.
-    pub(crate) fn all(&self) -> Vec<Event> {
+    pub(crate) fn all(&self) -> Vec<ProductEvent> {
         self.last.borrow().iter().cloned().collect()
     }
 

@@ -34,7 +34,7 @@ use slog::{Logger, error, info, warn};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-pub use api::OldDashboard;
+pub use api::OldDashboardClient;
 
 use self::api::{Api, ChangeError, Reported};
 use self::followers::Followers;
@@ -57,7 +57,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct HaSettings {
     /// The dashboard.
-    pub dashboard: OldDashboard,
+    pub dashboard: OldDashboardClient,
     /// The product.
     pub product_name: String,
     /// The ZooKeeper that has the fences of the product.
@@ -104,7 +104,7 @@ struct Ha {
 }
 
 /// Asks a dashboard for the name of its product until it answers.
-pub async fn read_product_name(dashboard: &OldDashboard, log: &Logger) -> String {
+pub async fn read_product_name(dashboard: &OldDashboardClient, log: &Logger) -> String {
     let api = Api::new(dashboard, "");
     loop {
         match api.read_product_name().await {
@@ -299,7 +299,7 @@ impl Ha {
         let primary = group.servers.first().map(|server| &server.addr);
         let is_promoting = group.promoting.state != PromotingState::Nothing;
         let is_stored = |replica: &String| {
-            matches!(self.settings.dashboard, OldDashboard::Codis2(_))
+            matches!(self.settings.dashboard, OldDashboardClient::Codis2(_))
                 && primary.is_none_or(|primary| primary == replica)
                 && self.dead_for(id).is_none()
         };

@@ -21,6 +21,7 @@
 //! | `old_product.rs` | reads a product of Codis 1.9, Codis 2.0 or RebornDB             |
 //! | `weights.rs`     | estimates the keys, the memory and the load of slots            |
 //! | `migrations.rs`  | runs slot migrations                                            |
+//! | `source_users.rs` | lets targets refuse the keys of a source that was replaced      |
 //! | `arrivals.rs`    | keys that arrive while their group promotes a replica            |
 //! | `replication.rs` | replicas and promotions                                         |
 //! | `failover.rs`    | watches the primaries, and replaces dead ones                   |
@@ -76,18 +77,18 @@ mod weights;
 pub use actor::{DashboardActor, Execute, QueryLoad, QueryOverview, Reload, Resign};
 pub use coordinator::codis3 as stored;
 pub use error::DashboardError;
-pub use events::{Event, RequestCounts};
+pub use events::{ProductEvent, RequestCounts};
 pub use failover::SilentPrimary;
-pub use ha::{HaSettings, OldDashboard, read_product_name, replace_dead_primaries};
+pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
 pub use losses::FailoverRecord;
-pub use migrations::Progress;
+pub use migrations::BatchProgress;
 pub use new_servers::key_count;
 pub use observer::{Observations, Observed};
 pub use old_product::{ImportError, OldProduct, read_old_product};
-pub use orders::{Answer, Order};
-pub use overview::{LastTerm, Overview, Role};
+pub use orders::{Order, OrderResult};
+pub use overview::{DashboardRole, LastTerm, ProductOverview};
 pub use place::Place;
 pub use proxies::{SlotRequests, Unanswered};
 pub use sentinels::{MonitoredGroup, SentinelState, agreed_primaries};
 pub use servers::ServerInfo;
-pub use settings::{FailoverSettings, SentinelSettings, Settings};
+pub use settings::{DashboardSettings, FailoverSettings, SentinelSettings};

@@ -36,7 +36,7 @@ use crate::events::OWN_NAME;
 use crate::new_servers::key_count;
 use crate::product::{Batch, BatchMethod, KEY_SPACE, batch_with_source_user};
 use crate::source_users;
-pub use running::Progress;
+pub use running::BatchProgress;
 use running::Running;
 
 /// The delay after an error.
@@ -120,7 +120,7 @@ impl Migrations {
     }
 
     /// The running batches.
-    pub(crate) fn progress(&self) -> Vec<Progress> {
+    pub(crate) fn progress(&self) -> Vec<BatchProgress> {
         self.running.borrow().values().map(|running| running.progress.borrow().clone()).collect()
     }
 

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::control::{Control, slots_of};
 use crate::error::DashboardError;
-use crate::product::{Change, Product, Refusal};
+use crate::product::{Product, ProductChange, Refusal};
 use crate::servers::ServerInfo;
 
 /// Checks that a server answers and can belong to a group.
@@ -120,7 +120,7 @@ fn plan(
     product: &Product,
     primaries: &[(String, BTreeSet<String>)],
     with_keys: &[String],
-) -> Result<Vec<Change>, Refusal> {
+) -> Result<Vec<ProductChange>, Refusal> {
     let mut copy = product.clone();
     let (mut groups, mut owner) = (Vec::new(), None);
     for (primary, replicas) in primaries {
@@ -135,8 +135,8 @@ fn plan(
         }
         groups.push(id);
     }
-    let new = groups.iter().filter_map(|id| copy.group(*id).cloned().map(Change::Group));
-    let mut changes: Vec<Change> = new.collect();
+    let new = groups.iter().filter_map(|id| copy.group(*id).cloned().map(ProductChange::Group));
+    let mut changes: Vec<ProductChange> = new.collect();
     if !has_slots(product) {
         let receivers = owner.map_or(groups, |id| vec![id]);
         changes.extend(copy.assign(&spread(&copy, &receivers))?);

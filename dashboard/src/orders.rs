@@ -10,7 +10,7 @@ use slog::warn;
 use crate::control::{Control, all_slots, slots_of};
 use crate::error::DashboardError;
 use crate::migrations::{Migrations, slot_set};
-use crate::product::{Change, Plan, Product, Refusal, Share, plan_import};
+use crate::product::{Product, ProductChange, RebalancePlan, Refusal, Share, plan_import};
 use crate::replication::{self, Promoted, slots_of_group};
 use crate::store::Document;
 use crate::{maintenance, new_servers, sentinels, weights};
@@ -183,11 +183,11 @@ pub(crate) fn describe(order: &Order, product: &Product) -> String {
 
 /// The result of an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum OrderResult {
     /// It was executed.
     Done,
     /// The new groups of slots, planned or requested.
-    Plan(Plan),
+    Plan(RebalancePlan),
     /// A message for the operator.
     Text(String),
 }
@@ -197,7 +197,7 @@ pub(crate) async fn execute(
     control: &Control,
     migrations: &Migrations,
     order: Order,
-) -> Result<Answer, DashboardError> {
+) -> Result<OrderResult, DashboardError> {
     match order {
         Order::CreateGroup { group } => one(control, |product| product.create_group(group)).await?,
         Order::RemoveGroup { group } => one(control, |product| product.remove_group(group)).await?,
@@ -217,13 +217,13 @@ pub(crate) async fn execute(
         }
         Order::Promote { group, addr } => {
             if replication::promote(control, group, &addr).await? == Promoted::WithoutPrimary {
-                return Ok(Answer::Text(format!(
+                return Ok(OrderResult::Text(format!(
                     "{addr} is the new primary. The old one did not answer: writes that it had not sent to {addr} are lost"
                 )));
             }
         }
         Order::Maintain { addr } => {
-            return maintenance::begin(control, &addr).await.map(Answer::Text);
+            return maintenance::begin(control, &addr).await.map(OrderResult::Text);
         }
         Order::SetReplicaReads { group, addr, is_enabled } => {
             set_replica_reads(control, group, addr.as_deref(), is_enabled).await?;
@@ -259,7 +259,7 @@ pub(crate) async fn execute(
         Order::ResyncSentinels => sentinels::configure_all(control).await?,
         order => return execute_for_slots(control, migrations, order).await,
     }
-    Ok(Answer::Done)
+    Ok(OrderResult::Done)
 }
 
 /// Executes an order that concerns slots.
@@ -267,7 +267,7 @@ async fn execute_for_slots(
     control: &Control,
     migrations: &Migrations,
     order: Order,
-) -> Result<Answer, DashboardError> {
+) -> Result<OrderResult, DashboardError> {
     match order {
         Order::Migrate { slots } => migrate(control, &slots).await?,
         Order::MigrateSome { source, target, count } => {
@@ -300,12 +300,12 @@ async fn execute_for_slots(
                 let slots: Vec<_> = plan.iter().map(|(slot, group)| (*slot, *group)).collect();
                 migrate(control, &slots).await?;
             }
-            return Ok(Answer::Plan(plan));
+            return Ok(OrderResult::Plan(plan));
         }
         // All others were executed before.
         _ => {}
     }
-    Ok(Answer::Done)
+    Ok(OrderResult::Done)
 }
 
 /// Adds a server to a group together with the request for its synchronization.
@@ -314,7 +314,7 @@ fn add_replica(
     group: u16,
     addr: &str,
     datacenter: &str,
-) -> Result<Change, Refusal> {
+) -> Result<ProductChange, Refusal> {
     let mut copy = product.clone();
     copy.apply(&[product.add_server(group, addr, datacenter)?]);
     copy.request_sync(addr)
@@ -322,7 +322,7 @@ fn add_replica(
 
 async fn one(
     control: &Control,
-    plan: impl FnOnce(&Product) -> Result<Change, Refusal>,
+    plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
 ) -> Result<(), DashboardError> {
     control.change(|product| Ok(vec![plan(product)?])).await.map(drop)
 }
@@ -422,7 +422,7 @@ pub(crate) async fn remove_proxy(
         warn!(control.log, "a proxy that does not answer was removed; it must not run any more";
             "proxy" => &proxy.admin_addr, "error" => error);
     }
-    control.change(|_| Ok(vec![Change::RemoveProxy(token.to_owned())])).await?;
+    control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
     control.leases.forget(token).await.map_err(DashboardError::Store)
 }
 

@@ -5,48 +5,48 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinator::codis3::Dashboard;
 use tokio::time::Instant;
 
-use crate::events::{Event, RequestCounts};
+use crate::events::{ProductEvent, RequestCounts};
 use crate::failover::SilentPrimary;
 use crate::losses::FailoverRecord;
-use crate::migrations::Progress;
+use crate::migrations::BatchProgress;
 use crate::observer::Observations;
 use crate::product::Product;
 
 /// The role of a dashboard.
 #[derive(Clone, Debug)]
-pub enum Role {
+pub enum DashboardRole {
     /// It looks for the leader, and the reason why it has not found one.
     Searching(Option<String>, Option<LastTerm>),
     /// Another dashboard is the leader.
     Following(Box<Dashboard>),
     /// It is the leader.
-    Leading(Box<Overview>),
+    Leading(Box<ProductOverview>),
 }
 
 /// What a dashboard remembers of the last leader while it looks for a new one.
 #[derive(Clone, Debug)]
 pub enum LastTerm {
     /// It was the leader itself until this time.
-    Own(Box<Overview>, Instant),
+    Own(Box<ProductOverview>, Instant),
     /// It has followed this one.
     Other(Box<Dashboard>),
 }
 
 /// The state of a product.
 #[derive(Clone, Debug)]
-pub struct Overview {
+pub struct ProductOverview {
     /// Groups, slots and proxies.
     pub product: Product,
     /// The last answers of proxies and servers.
     pub observations: Observations,
     /// The running migrations.
-    pub migrations: Vec<Progress>,
+    pub migrations: Vec<BatchProgress>,
     /// Whether migrations are paused.
     pub is_paused: bool,
     /// The limit of each migration in keys per second; 0: none.
     pub keys_per_second: u64,
     /// The last changes.
-    pub events: Vec<Event>,
+    pub events: Vec<ProductEvent>,
     /// The number of requested changes.
     pub requests: RequestCounts,
     /// Why proxies have no lease although they need one, by token.

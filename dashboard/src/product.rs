@@ -1,6 +1,6 @@
 //! The groups, slots, proxies and Sentinels of a product.
 //!
-//! An operation checks a request against the current state and returns the [`Change`]s that it needs. The
+//! An operation checks a request against the current state and returns the [`ProductChange`]s that it needs. The
 //! caller stores them, and then applies them here. So this module needs no I/O, and a refused request changes
 //! nothing.
 //!
@@ -46,7 +46,7 @@ pub use batches::{
 pub use candidates::{Candidate, Loss, Lost, Offsets, choose_replica};
 pub use import::plan_import;
 pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion, switch_primary};
-pub use rebalance::{Plan, plan_rebalance};
+pub use rebalance::{RebalancePlan, plan_rebalance};
 pub use silence::Silence;
 pub use weighted::{Share, plan_by_weight, spread_weights};
 
@@ -67,7 +67,7 @@ impl Refusal {
 
 /// A changed node of the product.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum ProductChange {
     /// A slot has a new group or action.
     Slot(Slot),
     /// A group is new or has changed.
@@ -107,25 +107,25 @@ impl Default for Product {
 
 impl Product {
     /// Applies changes. Slots and groups with invalid numbers are ignored.
-    pub fn apply(&mut self, changes: &[Change]) {
+    pub fn apply(&mut self, changes: &[ProductChange]) {
         for change in changes {
             match change {
-                Change::Slot(slot) => {
+                ProductChange::Slot(slot) => {
                     if let Some(place) = self.slots.get_mut(usize::from(slot.id)) {
                         *place = slot.clone();
                     }
                 }
-                Change::Group(group) => {
+                ProductChange::Group(group) => {
                     if let Some(id) = GroupId::new(group.id) {
                         self.groups.insert(id, group.clone());
                     }
                 }
-                Change::RemoveGroup(id) => drop(self.groups.remove(id)),
-                Change::Proxy(proxy) => {
+                ProductChange::RemoveGroup(id) => drop(self.groups.remove(id)),
+                ProductChange::Proxy(proxy) => {
                     self.proxies.insert(proxy.token.clone(), Proxy::clone(proxy));
                 }
-                Change::RemoveProxy(token) => drop(self.proxies.remove(token)),
-                Change::Sentinels(sentinels) => self.sentinels = sentinels.clone(),
+                ProductChange::RemoveProxy(token) => drop(self.proxies.remove(token)),
+                ProductChange::Sentinels(sentinels) => self.sentinels = sentinels.clone(),
             }
         }
     }
@@ -163,10 +163,10 @@ impl Product {
 
     /// A new or restarted proxy. A known proxy keeps its number.
     #[must_use]
-    pub fn register_proxy(&self, proxy: Proxy) -> Change {
+    pub fn register_proxy(&self, proxy: Proxy) -> ProductChange {
         let last = self.proxies.values().map(|proxy| proxy.id).max().unwrap_or(0);
         let id = self.proxies.get(&proxy.token).map_or(last + 1, |known| known.id);
-        Change::Proxy(Box::new(Proxy { id, ..proxy }))
+        ProductChange::Proxy(Box::new(Proxy { id, ..proxy }))
     }
 }
 

@@ -27,7 +27,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{
-    Cause, Change, Product, Refusal, abort_promotion, begin_promotion, continue_promotion,
+    Cause, Product, ProductChange, Refusal, abort_promotion, begin_promotion, continue_promotion,
 };
 use crate::{losses, sentinels, source_users};
 
@@ -350,7 +350,7 @@ async fn begin(
     let (new, before) = control.read(|product| {
         Ok::<_, Refusal>((
             vec![continue_promotion(product, group)?],
-            product.group(group).cloned().map(Change::Group).into_iter().collect::<Vec<_>>(),
+            product.group(group).cloned().map(ProductChange::Group).into_iter().collect::<Vec<_>>(),
         ))
     })?;
     control.lock(&slots, &new, &before, cause.cut_off_after()).await?;

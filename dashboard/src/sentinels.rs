@@ -33,7 +33,7 @@ use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
 use crate::new_servers::known_as;
 use crate::observer::{Observed, Observer};
-use crate::product::{Change, Product, Refusal, switch_primary};
+use crate::product::{Product, ProductChange, Refusal, switch_primary};
 use crate::replication::slots_of_group;
 
 mod requests;
@@ -314,7 +314,10 @@ async fn configure(control: &Control) -> Result<(), DashboardError> {
     let in_sync = |product: &Product| {
         let known = product.sentinels();
         let is_current = known.out_of_sync && known.servers == sentinels;
-        Ok(is_current.then(|| Change::Sentinels(Sentinels::clone(&form))).into_iter().collect())
+        Ok(is_current
+            .then(|| ProductChange::Sentinels(Sentinels::clone(&form)))
+            .into_iter()
+            .collect())
     };
     control.change(in_sync).await.map(drop)
 }
@@ -344,7 +347,7 @@ pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<(), Dashb
         servers.extend(
             addrs.iter().filter(|addr| !product.sentinels().servers.contains(addr)).cloned(),
         );
-        Ok(vec![Change::Sentinels(Sentinels { servers, out_of_sync: true })])
+        Ok(vec![ProductChange::Sentinels(Sentinels { servers, out_of_sync: true })])
     };
     control.change(added).await.map(drop)
 }
@@ -373,7 +376,7 @@ pub(crate) async fn remove(
     let removed = |product: &Product| {
         let mut servers = product.sentinels().servers.clone();
         servers.retain(|known| known != addr);
-        Ok(vec![Change::Sentinels(Sentinels { servers, out_of_sync: true })])
+        Ok(vec![ProductChange::Sentinels(Sentinels { servers, out_of_sync: true })])
     };
     control.change(removed).await.map(drop)
 }

@@ -9,7 +9,7 @@ use net::Credentials;
 
 /// See the module.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct DashboardSettings {
     /// The model of this dashboard, which names the product.
     pub model: Dashboard,
     /// The password for the admin APIs of the proxies.

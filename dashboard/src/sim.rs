@@ -7,12 +7,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use coordinator::{Answer, Coordinator, Timeouts};
+use coordinator::{Coordinator, PendingAnswer, Timeouts};
 
 /// What dashboards use of their machine.
 pub trait Environment {
     /// Opens a session with the coordinator.
-    fn connect(&self, timeouts: Timeouts) -> Answer<'static, Arc<dyn Coordinator>>;
+    fn connect(&self, timeouts: Timeouts) -> PendingAnswer<'static, Arc<dyn Coordinator>>;
 
     /// Milliseconds since 1970, by the clock of the machine.
     fn unix_time_ms(&self) -> u64;

@@ -21,7 +21,7 @@ use crate::observers::{ALARMED_PAUSE, CALM_PAUSE, Observers, SUSPICION_TIMEOUT, 
 use crate::product::Silence;
 use crate::proxies::Proxies;
 use crate::servers::Servers;
-use crate::settings::Settings;
+use crate::settings::DashboardSettings;
 use crate::store::read_dashboards;
 
 /// How often the groups, proxies and dashboards are read.
@@ -39,7 +39,7 @@ pub(crate) struct Standby {
 struct Watch {
     coordinator: Arc<dyn Coordinator>,
     paths: Paths,
-    settings: Rc<Settings>,
+    settings: Rc<DashboardSettings>,
     proxies: Rc<Proxies>,
     members: RefCell<Members>,
     silences: RefCell<Silences>,
@@ -58,7 +58,7 @@ impl Standby {
     pub(crate) fn start(
         coordinator: &Arc<dyn Coordinator>,
         paths: &Paths,
-        settings: &Rc<Settings>,
+        settings: &Rc<DashboardSettings>,
         proxies: &Rc<Proxies>,
     ) -> Self {
         let watch = Rc::new(Watch {

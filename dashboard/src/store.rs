@@ -20,7 +20,7 @@ use coordinator::{
 
 use tokio::task::JoinSet;
 
-use crate::product::{Change, KEY_SPACE, Product};
+use crate::product::{KEY_SPACE, Product, ProductChange};
 
 mod plan;
 
@@ -125,13 +125,13 @@ impl Store {
         let path = self.paths.sentinels();
         if let Some(bytes) = self.read(&path).await? {
             let sentinels = codis3::Sentinels::decode(&path, &bytes)?;
-            product.apply(&[Change::Sentinels(sentinels)]);
+            product.apply(&[ProductChange::Sentinels(sentinels)]);
         }
         Ok(product)
     }
 
     /// Writes changes, in this order.
-    pub(crate) async fn write(&self, changes: &[Change]) -> Result<(), CoordinatorError> {
+    pub(crate) async fn write(&self, changes: &[ProductChange]) -> Result<(), CoordinatorError> {
         let nodes = changes.iter().map(|change| self.encode(change));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         match nodes.len() > self.changes_max {
@@ -236,7 +236,10 @@ impl Store {
     }
 
     /// The node of a change with its new data; `None`: it is deleted.
-    fn encode(&self, change: &Change) -> Result<(NodePath, Option<Vec<u8>>), CoordinatorError> {
+    fn encode(
+        &self,
+        change: &ProductChange,
+    ) -> Result<(NodePath, Option<Vec<u8>>), CoordinatorError> {
         let paths = &self.paths;
         let group = |id: u16| {
             let id = GroupId::new(id).ok_or_else(|| CoordinatorError::Path {
@@ -246,18 +249,18 @@ impl Store {
             Ok::<_, CoordinatorError>(paths.group(id))
         };
         Ok(match change {
-            Change::Slot(slot) => {
+            ProductChange::Slot(slot) => {
                 let id = KEY_SPACE.slot(slot.id).ok_or_else(|| CoordinatorError::Path {
                     text: slot.id.to_string(),
                     why: "it is not a slot",
                 })?;
                 (paths.slot(id), Some(slot.encode()))
             }
-            Change::Group(one) => (group(one.id)?, Some(one.encode())),
-            Change::RemoveGroup(id) => (paths.group(*id), None),
-            Change::Proxy(proxy) => (paths.proxy(&proxy.token)?, Some(proxy.encode())),
-            Change::RemoveProxy(token) => (paths.proxy(token)?, None),
-            Change::Sentinels(sentinels) => (paths.sentinels(), Some(sentinels.encode())),
+            ProductChange::Group(one) => (group(one.id)?, Some(one.encode())),
+            ProductChange::RemoveGroup(id) => (paths.group(*id), None),
+            ProductChange::Proxy(proxy) => (paths.proxy(&proxy.token)?, Some(proxy.encode())),
+            ProductChange::RemoveProxy(token) => (paths.proxy(token)?, None),
+            ProductChange::Sentinels(sentinels) => (paths.sentinels(), Some(sentinels.encode())),
         })
     }
 }
@@ -280,14 +283,14 @@ pub(crate) async fn read_dashboards(
 }
 
 /// The value of a node; `None` for nodes that do not belong to the product.
-fn decode(path: &NodePath, bytes: &[u8]) -> Result<Option<Change>, CoordinatorError> {
+fn decode(path: &NodePath, bytes: &[u8]) -> Result<Option<ProductChange>, CoordinatorError> {
     let name = path.name();
     Ok(if codis3::slot_of_name(name).is_some() {
-        Some(Change::Slot(codis3::Slot::decode(path, bytes)?))
+        Some(ProductChange::Slot(codis3::Slot::decode(path, bytes)?))
     } else if codis3::group_of_name(name).is_some() {
-        Some(Change::Group(codis3::Group::decode(path, bytes)?))
+        Some(ProductChange::Group(codis3::Group::decode(path, bytes)?))
     } else if codis3::token_of_name(name).is_some() {
-        Some(Change::Proxy(Box::new(codis3::Proxy::decode(path, bytes)?)))
+        Some(ProductChange::Proxy(Box::new(codis3::Proxy::decode(path, bytes)?)))
     } else {
         None
     })

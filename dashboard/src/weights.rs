@@ -20,7 +20,9 @@ use tokio::time::sleep;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::new_servers::key_count;
-use crate::product::{Plan, Refusal, Share, plan_by_weight, plan_rebalance, spread_weights};
+use crate::product::{
+    RebalancePlan, Refusal, Share, plan_by_weight, plan_rebalance, spread_weights,
+};
 use crate::servers::ServerInfo;
 
 /// How long requests are counted.
@@ -30,7 +32,7 @@ const MEASURED: Duration = Duration::from_secs(3);
 const REQUESTS_MIN: u64 = 300;
 
 /// Plans a rebalance.
-pub(crate) async fn plan(control: &Control, share: Share) -> Result<Plan, DashboardError> {
+pub(crate) async fn plan(control: &Control, share: Share) -> Result<RebalancePlan, DashboardError> {
     let weights = match share {
         Share::Slots => return Ok(control.read(plan_rebalance)?),
         Share::Keys => of_groups(control, key_count).await?,

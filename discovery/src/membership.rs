@@ -68,7 +68,7 @@ const KEY_SPACE: KeySpace = KeySpace::Codis;
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(13);
 
 /// What a member needs from the proxy.
-pub struct Dependencies {
+pub struct MemberDependencies {
     /// The settings, the lifecycle and the lease on the slots.
     pub shared: Arc<Shared>,
     /// Fills the slots.
@@ -109,7 +109,7 @@ impl Membership {
     ///
     /// # Errors
     /// The product's name, the proxy's id or its address cannot be part of a path.
-    pub fn start(deps: Dependencies) -> Result<Self, CoordinatorError> {
+    pub fn start(deps: MemberDependencies) -> Result<Self, CoordinatorError> {
         let shared = &deps.shared;
         let (config, lifecycle) = (&shared.settings.config, Arc::clone(&shared.lifecycle));
         let status = Arc::new(MembershipStatus::new(config, lifecycle, deps.log.clone()));

@@ -59,12 +59,12 @@ pub struct RewatchSentinels;
 
 /// Returns the watched Sentinels and the primaries.
 #[derive(Message)]
-#[rtype(result = "SentinelReport")]
+#[rtype(result = "WatchedSentinels")]
 pub struct QuerySentinels;
 
 /// The watched Sentinels and the primaries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SentinelReport {
+pub struct WatchedSentinels {
     /// The Sentinels.
     pub servers: Vec<BackendAddr>,
     /// The primaries in the last answer of a majority.
@@ -151,7 +151,7 @@ impl Handler<RewatchSentinels> for SentinelActor {
 }
 
 impl Handler<QuerySentinels> for SentinelActor {
-    type Result = ResponseFuture<SentinelReport>;
+    type Result = ResponseFuture<WatchedSentinels>;
 
     fn handle(&mut self, _: QuerySentinels, _ctx: &mut Self::Context) -> Self::Result {
         let (servers, primaries) = (self.servers.clone(), self.primaries.clone());
@@ -161,7 +161,7 @@ impl Handler<QuerySentinels> for SentinelActor {
             let is_switched = table.await.is_ok_and(|table| {
                 table.assignments().any(|(_, assignment)| assignment.is_switched)
             });
-            SentinelReport { servers, primaries, is_switched }
+            WatchedSentinels { servers, primaries, is_switched }
         })
     }
 }

@@ -10,7 +10,7 @@ use crate::coordination::Connecting;
 
 thread_local! {
     static PROCESSES: RefCell<Option<Rc<dyn Processes>>> = const { RefCell::new(None) };
-    static COORDINATOR: RefCell<Option<Connector>> = const { RefCell::new(None) };
+    static COORDINATOR: RefCell<Option<LeaseConnector>> = const { RefCell::new(None) };
     static DEFECT: Cell<Option<Defect>> = const { Cell::new(None) };
 }
 
@@ -33,14 +33,14 @@ pub(crate) fn has_defect(defect: Defect) -> bool {
 }
 
 /// Opens the session in which the running proxy gets its lease.
-pub type Connector = Rc<dyn Fn(Timeouts) -> Connecting>;
+pub type LeaseConnector = Rc<dyn Fn(Timeouts) -> Connecting>;
 
 /// Sets the coordinator of this thread; `None` restores the real ones.
-pub fn set_coordinator(connector: Option<Connector>) {
+pub fn set_coordinator(connector: Option<LeaseConnector>) {
     COORDINATOR.with(|current| current.replace(connector));
 }
 
-pub(crate) fn coordinator() -> Option<Connector> {
+pub(crate) fn coordinator() -> Option<LeaseConnector> {
     COORDINATOR.with(|connector| connector.borrow().clone())
 }
 

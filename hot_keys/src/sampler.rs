@@ -101,7 +101,7 @@ impl Sampler {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Access;
+    use crate::KeyUse;
 
     #[test]
     fn requests_with_many_keys_are_counted_less_often() {
@@ -112,7 +112,7 @@ mod tests {
                 if sampler.is_due() {
                     for number in 0..10_u8 {
                         counted += 1;
-                        sampler.record(Key::new(&[number]), Hit { access: Access::Read, slot: 1 });
+                        sampler.record(Key::new(&[number]), Hit { access: KeyUse::Read, slot: 1 });
                     }
                 }
             }
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn counts_are_those_of_all_requests() {
         let mut sampler = Sampler::default();
-        let hit = Hit { access: Access::Read, slot: 1 };
+        let hit = Hit { access: KeyUse::Read, slot: 1 };
         let mut rounds = (0..4).map(|_| {
             let mut counted = 0;
             for number in 0..1_000_000_u32 {

@@ -37,7 +37,7 @@ const SET_LEN: usize = 8;
 
 /// What a request does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum KeyUse {
     /// The command only reads.
     Read,
     /// The command may write.
@@ -48,7 +48,7 @@ pub enum Access {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hit {
     /// Whether it reads or writes.
-    pub access: Access,
+    pub access: KeyUse,
     /// The slot of the key.
     pub slot: u16,
 }
@@ -240,8 +240,8 @@ impl Candidate {
     #[inline]
     fn count(&mut self, hit: Hit) {
         match hit.access {
-            Access::Read => self.reads = self.reads.saturating_add(1),
-            Access::Write => self.writes = self.writes.saturating_add(1),
+            KeyUse::Read => self.reads = self.reads.saturating_add(1),
+            KeyUse::Write => self.writes = self.writes.saturating_add(1),
         }
         self.slot = hit.slot;
     }

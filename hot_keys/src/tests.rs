@@ -13,7 +13,7 @@ const WORKERS: usize = 3;
 /// The requests per window of 10 s.
 const REQUESTS: usize = 100_000;
 
-const HIT: Hit = Hit { access: Access::Read, slot: 7 };
+const HIT: Hit = Hit { access: KeyUse::Read, slot: 7 };
 
 /// Zipf-distributed ranks.
 struct Zipf {

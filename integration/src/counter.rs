@@ -17,7 +17,7 @@ use crate::wait::{DEADLINE, Deadline, wait_until};
 
 /// See the module.
 #[derive(Debug)]
-pub struct Counter {
+pub struct CountingClient {
     proxy: SocketAddr,
     key: String,
     has_ended: AtomicBool,
@@ -25,7 +25,7 @@ pub struct Counter {
     errors: AtomicU64,
 }
 
-impl Counter {
+impl CountingClient {
     /// Creates a client for a proxy and a key.
     #[must_use]
     pub fn new(proxy: &KeywayProxy, key: &str) -> Self {

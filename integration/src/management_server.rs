@@ -38,7 +38,7 @@ type Responses<T> = ReceiverStream<Result<T, Status>>;
 
 /// See the module.
 #[derive(Debug)]
-pub struct ManagementServer {
+pub struct FakeManagementServer {
     addr: SocketAddr,
     services: watch::Sender<Services>,
     runtime: Option<Runtime>,
@@ -55,7 +55,7 @@ fn local(port: u16) -> Address {
     Address { ip: Ipv4Addr::LOCALHOST.to_string(), port: port.into() }
 }
 
-impl ManagementServer {
+impl FakeManagementServer {
     /// Starts a server without services.
     ///
     /// # Panics
@@ -113,7 +113,7 @@ impl ManagementServer {
     }
 }
 
-impl Drop for ManagementServer {
+impl Drop for FakeManagementServer {
     fn drop(&mut self) {
         self.stop();
     }

@@ -25,7 +25,7 @@ pub const MOMENT: Duration = Duration::from_millis(700);
 
 /// See the module.
 #[derive(Debug)]
-pub struct Product {
+pub struct TestProduct {
     /// The dashboard.
     pub dashboard: OldDashboard,
     /// The coordinator.
@@ -36,7 +36,7 @@ pub struct Product {
     pub two: RedisServer,
 }
 
-impl Product {
+impl TestProduct {
     /// Starts the servers and creates the product.
     ///
     /// # Panics

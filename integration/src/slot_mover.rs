@@ -52,12 +52,12 @@ pub enum Step {
 
 /// The progress of the mover, for tests that cause failures.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct MoverProgress {
     /// Number of confirmed requests: three for each migration.
     steps: AtomicUsize,
 }
 
-impl Progress {
+impl MoverProgress {
     /// Number of completed steps: prepare, migrate and finish of each migration.
     #[must_use]
     pub fn steps(&self) -> usize {
@@ -208,7 +208,7 @@ impl SlotMover {
     ///
     /// # Panics
     /// When a step is impossible for a long time.
-    pub fn move_slots(&mut self, progress: &Progress, mut between: impl FnMut(&mut Self)) {
+    pub fn move_slots(&mut self, progress: &MoverProgress, mut between: impl FnMut(&mut Self)) {
         between(self);
         self.prepare();
         progress.steps.fetch_add(1, Ordering::SeqCst);

@@ -47,9 +47,9 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The address of a proxy, which changes when the proxy restarts.
 #[derive(Debug)]
-pub struct Endpoint(Mutex<SocketAddr>);
+pub struct ProxyEndpoint(Mutex<SocketAddr>);
 
-impl Endpoint {
+impl ProxyEndpoint {
     /// Creates an address.
     #[must_use]
     pub fn new(addr: SocketAddr) -> Self {
@@ -71,7 +71,7 @@ impl Endpoint {
 #[derive(Debug)]
 pub struct Workload {
     /// The proxies, over which the clients are distributed.
-    pub endpoints: Vec<Endpoint>,
+    pub endpoints: Vec<ProxyEndpoint>,
     keys: Keys,
     databases: u16,
     is_for_cluster: bool,
@@ -107,7 +107,7 @@ impl Report {
 impl Workload {
     /// Creates a workload for these proxies, with keys that have these hash tags.
     #[must_use]
-    pub fn new(endpoints: Vec<Endpoint>, tags: &[&str], seed: u64) -> Self {
+    pub fn new(endpoints: Vec<ProxyEndpoint>, tags: &[&str], seed: u64) -> Self {
         Self {
             endpoints,
             keys: Keys::new(tags),

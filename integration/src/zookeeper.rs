@@ -24,7 +24,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-pub use client::{Access, Lifetime, ZooKeeperClient};
+pub use client::{Lifetime, NodeAcl, ZooKeeperClient};
 pub use ensemble::Ensemble;
 
 use crate::ports::free_port;

@@ -39,7 +39,7 @@ use crate::adoption;
 use crate::engine;
 use crate::error::MoverError;
 use crate::lease::{Leases, open_locks};
-use crate::moves::{Dependencies, Moves, Run};
+use crate::moves::{MoverDependencies, Moves, Run};
 use crate::record::MoveControl;
 use crate::rejoin;
 use crate::report::report;
@@ -147,7 +147,11 @@ impl MoverActor {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn open(file: PathBuf, deps: Dependencies, table: &SlotTable) -> Result<Self, StateError> {
+    pub fn open(
+        file: PathBuf,
+        deps: MoverDependencies,
+        table: &SlotTable,
+    ) -> Result<Self, StateError> {
         let key_space = table.key_space();
         let leases = Leases::new(Rc::clone(&deps.fleet), key_space, deps.log.clone());
         let moves = Rc::new(Moves::open(file, deps, key_space)?);

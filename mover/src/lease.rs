@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use admin_api::SlotForm;
 use admin_api::moves::LockForm;
-use routing::slot_lock::{Answer, LEASE, LockOrder, LockState, outcome};
+use routing::slot_lock::{ExpireResponse, LEASE, LockOrder, LockState, outcome};
 use routing::{KeySpace, SlotAssignment, SlotId, SlotLock, SlotTable};
 use slog::{Logger, info, warn};
 use tokio::task::JoinSet;
@@ -131,16 +131,20 @@ impl Leases {
     }
 
     /// The answers of all participants in their order, and the errors.
-    async fn ask_others(&self, lock: &LockForm, own: LockState) -> (Vec<Answer>, Vec<String>) {
-        let mut answers = vec![Answer::Missing; lock.participants.len()];
+    async fn ask_others(
+        &self,
+        lock: &LockForm,
+        own: LockState,
+    ) -> (Vec<ExpireResponse>, Vec<String>) {
+        let mut answers = vec![ExpireResponse::Missing; lock.participants.len()];
         let lost = self.watched.borrow().get(&lock.id).map(|watched| watched.lost.clone());
         let lost = lost.unwrap_or_default();
         let mut questions = JoinSet::new();
         for ((index, addr), answer) in lock.participants.iter().enumerate().zip(&mut answers) {
             if index == lock.own_index {
-                *answer = Answer::State(own);
+                *answer = ExpireResponse::State(own);
             } else if lost.contains(addr) {
-                *answer = Answer::Gone;
+                *answer = ExpireResponse::Gone;
             } else {
                 let (proxy, lock) = (self.fleet.proxy(addr), lock.clone());
                 questions.spawn_local(async move {
@@ -158,7 +162,7 @@ impl Leases {
             match answer {
                 Ok((index, Ok(state))) => {
                     if let Some(place) = answers.get_mut(index) {
-                        *place = Answer::State(state);
+                        *place = ExpireResponse::State(state);
                     }
                 }
                 Ok((_, Err(error))) => errors.push(error),

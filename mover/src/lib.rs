@@ -60,7 +60,7 @@ pub use actor::{
 pub use control::{Asked, ControlError, Fleet, MoverState, ProxyControl};
 pub use error::MoverError;
 pub use journal::FILE as JOURNAL_FILE;
-pub use moves::Dependencies;
+pub use moves::MoverDependencies;
 pub use options::{CONCURRENCY_MAX, PROXIES_MAX};
 pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};

@@ -17,7 +17,7 @@
 use std::rc::Rc;
 
 use admin_api::moves::LockForm;
-use routing::slot_lock::{Answer, LockOrder, LockState, RENEW_PAUSE, outcome};
+use routing::slot_lock::{ExpireResponse, LockOrder, LockState, RENEW_PAUSE, outcome};
 use routing::slot_move::MoveEvent;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -38,7 +38,7 @@ struct SharedLock {
 
 /// The answers of the participants in their order, and the errors.
 struct Answers {
-    states: Vec<Answer>,
+    states: Vec<ExpireResponse>,
     errors: Vec<String>,
 }
 
@@ -195,14 +195,14 @@ impl SharedLock {
 
 impl Answers {
     fn none(count: usize) -> Self {
-        Self { states: vec![Answer::Missing; count], errors: Vec::new() }
+        Self { states: vec![ExpireResponse::Missing; count], errors: Vec::new() }
     }
 
     fn add(&mut self, answer: Result<(usize, Result<LockState, String>), tokio::task::JoinError>) {
         match answer {
             Ok((index, Ok(state))) => {
                 if let Some(place) = self.states.get_mut(index) {
-                    *place = Answer::State(state);
+                    *place = ExpireResponse::State(state);
                 }
             }
             Ok((_, Err(error))) => self.errors.push(error),
@@ -211,7 +211,8 @@ impl Answers {
     }
 
     fn are_all(&self, state: LockState, count: usize) -> bool {
-        self.states.len() == count && self.states.iter().all(|one| *one == Answer::State(state))
+        self.states.len() == count
+            && self.states.iter().all(|one| *one == ExpireResponse::State(state))
     }
 
     /// Records why not all participants have reached a state.

@@ -46,7 +46,7 @@ const RATE_STEP: Duration = Duration::from_millis(250);
 
 /// What a mover needs from its proxy.
 #[derive(Clone)]
-pub struct Dependencies {
+pub struct MoverDependencies {
     /// Connects to proxies.
     pub fleet: Rc<dyn Fleet>,
     /// Returns the credentials of a server.
@@ -67,7 +67,7 @@ pub(crate) struct Totals {
 
 /// See the module.
 pub(crate) struct Moves {
-    pub(crate) deps: Dependencies,
+    pub(crate) deps: MoverDependencies,
     /// That of the proxy's slot table.
     pub(crate) key_space: KeySpace,
     path: PathBuf,
@@ -141,7 +141,7 @@ pub(crate) struct Run {
 impl Moves {
     pub(crate) fn open(
         path: PathBuf,
-        deps: Dependencies,
+        deps: MoverDependencies,
         key_space: KeySpace,
     ) -> Result<Self, StateError> {
         let saved = journal::read(&path)?;

@@ -15,10 +15,10 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// An attempt to connect. The connection is refused when the sender is dropped.
-pub type Connecting = oneshot::Receiver<DuplexStream>;
+pub type PendingConnection = oneshot::Receiver<DuplexStream>;
 
 /// Opens connections to servers.
-pub type Connector = Box<dyn Fn(&BackendAddr) -> Connecting>;
+pub type Connector = Box<dyn Fn(&BackendAddr) -> PendingConnection>;
 
 thread_local! {
     static CONNECTOR: RefCell<Option<Connector>> = const { RefCell::new(None) };
@@ -35,7 +35,7 @@ pub fn is_simulated() -> bool {
     CONNECTOR.with(|connector| connector.borrow().is_some())
 }
 
-pub(crate) fn connect(addr: &BackendAddr) -> Option<Connecting> {
+pub(crate) fn connect(addr: &BackendAddr) -> Option<PendingConnection> {
     CONNECTOR.with(|connector| connector.borrow().as_ref().map(|connect| connect(addr)))
 }
 

@@ -159,7 +159,7 @@ impl fmt::Display for LockState {
 
 /// The response of a participant to `Expire`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ExpireResponse {
     /// Its new state.
     State(LockState),
     /// No response.
@@ -171,10 +171,11 @@ pub enum Answer {
 /// Determines the outcome of a lock from the responses of all participants in order:
 /// [`LockOrder::Advance`], [`LockOrder::Revert`], or `None` if it is not known yet.
 #[must_use]
-pub fn outcome(answers: &[Answer]) -> Option<LockOrder> {
-    let has = |state| answers.contains(&Answer::State(state));
-    let is_expired =
-        |answer: &Answer| matches!(answer, Answer::State(LockState::Expired) | Answer::Gone);
+pub fn outcome(answers: &[ExpireResponse]) -> Option<LockOrder> {
+    let has = |state| answers.contains(&ExpireResponse::State(state));
+    let is_expired = |answer: &ExpireResponse| {
+        matches!(answer, ExpireResponse::State(LockState::Expired) | ExpireResponse::Gone)
+    };
     // INVARIANT K-5. The response of participant 0 is not required because of K-3, but at least one
     // other is.
     if has(LockState::Migrating) {

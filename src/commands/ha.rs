@@ -5,7 +5,7 @@ use std::time::Duration;
 use actix_rt::System;
 use anyhow::Context as _;
 use config::{DashboardConfig, Loader, Secret};
-use dashboard::{HaSettings, OldDashboard, read_product_name, replace_dead_primaries};
+use dashboard::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
 use net::Credentials;
 use slog::{info, warn};
 use web::serve_liveness;
@@ -26,8 +26,8 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
         warn!(log, "the flag --interval has no effect: primaries are checked twice per second");
     }
     let dashboard = match &args.dashboard {
-        Some(addr) => OldDashboard::Codis3(addr.to_string()),
-        None => OldDashboard::Codis2(args.codis_config.to_string()),
+        Some(addr) => OldDashboardClient::Codis3(addr.to_string()),
+        None => OldDashboardClient::Codis2(args.codis_config.to_string()),
     };
     let done: anyhow::Result<()> = System::new().block_on(async {
         let mut signals = Signals::new()?;
@@ -80,7 +80,7 @@ fn start_log(args: &HaArgs) -> Result<Log, Failure> {
     Ok(logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?)
 }
 
-fn settings_of(args: &HaArgs, dashboard: OldDashboard, product_name: String) -> HaSettings {
+fn settings_of(args: &HaArgs, dashboard: OldDashboardClient, product_name: String) -> HaSettings {
     let password = Secret::new(&args.product_auth);
     HaSettings {
         dashboard,

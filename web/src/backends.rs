@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use actors::backend_conn::{BackendStatus, ConnState, Role};
+use actors::backend_conn::{BackendRole, BackendStatus, ConnState};
 use actors::latency::Snapshot;
 use routing::SlotTable;
 
@@ -64,9 +64,10 @@ impl Backend {
 pub(crate) fn by_addr(conns: &[BackendStatus], table: &SlotTable) -> Vec<Backend> {
     let mut backends = BTreeMap::new();
     for (_, assignment) in table.assignments() {
-        let primary = assignment.primary.iter().map(|addr| (addr, Role::Primary));
-        let replicas = assignment.replica_groups.iter().flatten().map(|addr| (addr, Role::Replica));
-        let source = assignment.source.iter().map(|source| (&source.addr, Role::Source));
+        let primary = assignment.primary.iter().map(|addr| (addr, BackendRole::Primary));
+        let replicas =
+            assignment.replica_groups.iter().flatten().map(|addr| (addr, BackendRole::Replica));
+        let source = assignment.source.iter().map(|source| (&source.addr, BackendRole::Source));
         for (addr, role) in primary.chain(replicas).chain(source) {
             entry(&mut backends, addr.as_str(), role).slots += 1;
         }
@@ -79,17 +80,17 @@ pub(crate) fn by_addr(conns: &[BackendStatus], table: &SlotTable) -> Vec<Backend
 
 type Backends = BTreeMap<(String, &'static str), Backend>;
 
-fn entry<'a>(backends: &'a mut Backends, addr: &str, role: Role) -> &'a mut Backend {
+fn entry<'a>(backends: &'a mut Backends, addr: &str, role: BackendRole) -> &'a mut Backend {
     let role = role_label(role);
     let new = || Backend { addr: addr.to_owned(), role, ..Backend::default() };
     backends.entry((addr.to_owned(), role)).or_insert_with(new)
 }
 
-fn role_label(role: Role) -> &'static str {
+fn role_label(role: BackendRole) -> &'static str {
     match role {
-        Role::Primary => "primary",
-        Role::Replica => "replica",
-        Role::Source => "source",
+        BackendRole::Primary => "primary",
+        BackendRole::Replica => "replica",
+        BackendRole::Source => "source",
     }
 }
 

@@ -37,7 +37,9 @@ use actix_web::{guard, web};
 use admin_api::liveness::LIVENESS_PATH;
 use config::{Secret, User};
 use dashboard::stored::Dashboard;
-use dashboard::{DashboardActor, DashboardError, LastTerm, Overview, QueryOverview, Role};
+use dashboard::{
+    DashboardActor, DashboardError, DashboardRole, LastTerm, ProductOverview, QueryOverview,
+};
 use slog::Logger;
 use tokio::sync::Notify;
 
@@ -80,22 +82,24 @@ pub struct DashboardAdmin {
 
 impl DashboardAdmin {
     /// The state of the product. Without contact with the coordinator, the last known one, and since when it is outdated.
-    async fn last_overview(&self) -> Result<(Box<Overview>, Option<Outdated>), Refusal> {
+    async fn last_overview(&self) -> Result<(Box<ProductOverview>, Option<Outdated>), Refusal> {
         let role = self.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await;
-        if let Ok(Role::Searching(Some(error), Some(LastTerm::Own(overview, until)))) = role {
+        if let Ok(DashboardRole::Searching(Some(error), Some(LastTerm::Own(overview, until)))) =
+            role
+        {
             return Ok((overview, Some(Outdated { seconds: until.elapsed().as_secs(), error })));
         }
         self.overview().await.map(|overview| (overview, None))
     }
 
     /// The state of the product.
-    async fn overview(&self) -> Result<Box<Overview>, Refusal> {
+    async fn overview(&self) -> Result<Box<ProductOverview>, Refusal> {
         let role = self.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await;
         match role.map_err(|_| Refusal::new("the dashboard did not respond in time"))? {
-            Role::Leading(overview) => Ok(overview),
-            Role::Following(_) => Err(refused(&DashboardError::NoLeader)),
-            Role::Searching(None, _) => Err(refused(&DashboardError::NoLeader)),
-            Role::Searching(Some(error), _) => {
+            DashboardRole::Leading(overview) => Ok(overview),
+            DashboardRole::Following(_) => Err(refused(&DashboardError::NoLeader)),
+            DashboardRole::Searching(None, _) => Err(refused(&DashboardError::NoLeader)),
+            DashboardRole::Searching(Some(error), _) => {
                 Err(Refusal::new(format!("no contact with the coordinator: {error}")))
             }
         }

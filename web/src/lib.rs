@@ -75,7 +75,9 @@ pub use identity::Identity;
 pub use meter::MeterActor;
 pub use metrics::describe as describe_metrics;
 pub use push::Reports;
-pub use samaritan::{RunningServices, Service, ServicesAdmin, ServicesServer, serve_services};
+pub use samaritan::{
+    RunningService, RunningServices, ServicesAdmin, ServicesServer, serve_services,
+};
 pub use server::serve;
 
 /// All routes. Other paths and methods return 404.

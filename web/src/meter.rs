@@ -20,7 +20,8 @@ use actix::{Actor, AsyncContext as _, Context, Handler, Message, MessageResult};
 use actors::counter::Counter;
 use actors::worker::{CommandCounts, Shared, WorkerCounters};
 use admin_api::stats::{
-    BackendPolicy, CommandOps, Ops, RedisErrors, ResourceUsage, Runtime, Sentinels, Sessions, Stats,
+    BackendPolicy, CommandOps, Ops, RedisErrors, ResourceUsage, Runtime, SentinelStats, Sessions,
+    Stats,
 };
 use admin_api::times;
 use tokio::time::Instant;
@@ -143,7 +144,7 @@ impl MeterActor {
             online: lifecycle.is_online(),
             closed: lifecycle.is_closed(),
             draining: lifecycle.is_draining(),
-            sentinels: Sentinels::default(),
+            sentinels: SentinelStats::default(),
             ops: Ops {
                 total: since(counts.requests, self.baseline.requests),
                 fails: since(counts.fails, self.baseline.fails),

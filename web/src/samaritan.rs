@@ -57,7 +57,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 /// A running service.
 #[derive(Clone)]
-pub struct Service {
+pub struct RunningService {
     /// Its name.
     pub name: String,
     /// Its settings and counters.
@@ -84,7 +84,7 @@ pub struct ServicesAdmin {
 #[derive(Clone, Default)]
 pub struct RunningServices {
     /// Those that accept clients.
-    pub services: Vec<Service>,
+    pub services: Vec<RunningService>,
     /// The response of `/config`.
     pub config_page: String,
 }
@@ -112,7 +112,7 @@ struct State {
 }
 
 impl State {
-    fn services(&self) -> Vec<Service> {
+    fn services(&self) -> Vec<RunningService> {
         self.admin.running.borrow().services.clone()
     }
 

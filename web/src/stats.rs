@@ -1,8 +1,8 @@
 //! The response of `/proxy`, and the requested parts of the statistics.
 
-use admin_api::stats::{Sentinels, Stats};
+use admin_api::stats::{SentinelStats, Stats};
 use admin_api::{Model, SlotForm};
-use discovery::sentinel::SentinelReport;
+use discovery::sentinel::WatchedSentinels;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -29,9 +29,9 @@ impl Flags {
 }
 
 /// The JSON form of a report.
-pub(crate) fn sentinels(report: &SentinelReport) -> Sentinels {
+pub(crate) fn sentinels(report: &WatchedSentinels) -> SentinelStats {
     let primaries = report.primaries.iter();
-    Sentinels {
+    SentinelStats {
         servers: report.servers.iter().map(ToString::to_string).collect(),
         primaries: primaries.map(|(group, addr)| (group.to_string(), addr.to_string())).collect(),
         switched: report.is_switched,

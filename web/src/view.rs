@@ -9,7 +9,7 @@ use actors::counter::Counter;
 use actors::latency::{RequestClass, Snapshot};
 use actors::reject_reason::RejectReason;
 use actors::slow_log::LatencyEvent;
-use actors::stats::Overview;
+use actors::stats::ProxyOverview;
 use actors::topology::{QueryFills, QuerySlots};
 use actors::usage::Usage;
 use actors::worker::{CommandCounts, Shared};
@@ -28,7 +28,7 @@ use crate::reply::Refusal;
 
 /// See the module. Totals count from the start of the process.
 pub(crate) struct View {
-    pub(crate) overview: Overview,
+    pub(crate) overview: ProxyOverview,
     pub(crate) is_online: bool,
     pub(crate) uptime_ms: u64,
     pub(crate) buffered_bytes_max: usize,

@@ -6,6 +6,7 @@
 //! | `code`      | restricted APIs: I/O, HTTP, `start`, `unwrap`, sleeps                   |
 //! | `cycles`    | the size of import cycles                                               |
 //! | `methods`   | the number of methods of a type                                         |
+//! | `type_names` | public types with the same name                                        |
 //! | `messages`  | the grammar of log lines and error texts                                |
 //! | `words`     | identifiers: the glossary's forbidden words                             |
 //! | `phrases`   | all texts: the glossary's phrases to avoid                              |
@@ -25,6 +26,7 @@ mod messages;
 mod methods;
 mod phrases;
 mod source;
+mod type_names;
 mod words;
 
 use std::fmt;
@@ -90,6 +92,7 @@ fn check(root: &Path) -> Result<Vec<Finding>> {
     }
     findings.extend(cycles::check(tree.sources()));
     findings.extend(methods::check(tree.sources()));
+    findings.extend(type_names::check(tree.sources()));
     findings.extend(manifests::check(&tree)?);
     findings.extend(documents::check(&tree)?);
     let allowed = tree.text(allow::PATH).context("read the allow list")?;

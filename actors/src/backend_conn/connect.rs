@@ -16,7 +16,7 @@ use net::{ClientError, Credentials, RedisClient, Socket};
 use resp::value::Value;
 
 use super::tracking::{Messages, track};
-use super::{Role, Target};
+use super::{BackendRole, Target};
 use crate::tracking::TrackingOptions;
 
 /// The limit for a reply of the handshake, which is a status or an error.
@@ -93,7 +93,7 @@ pub(super) async fn connect(
     is_cluster: bool,
 ) -> Result<Connected, ClientError> {
     let (mut client, is_converting) = open(target, credentials, keepalive).await?;
-    if target.role == Role::Replica {
+    if target.role == BackendRole::Replica {
         match client.info("replication").await {
             // Not every user may execute INFO.
             Err(ClientError::Refused { .. }) => {}

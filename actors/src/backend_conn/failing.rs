@@ -11,8 +11,8 @@ use super::redirection::{Elsewhere, report_answered};
 use super::tracking::end_tracking;
 use super::waiting::Waiter;
 use super::{
-    BackendConnActor, Before, ConnMode, ConnState, ConnStatus, ForwardBatch, ForwardRequest, Loss,
-    ReplyTo, Role, Run,
+    BackendConnActor, BackendRole, Before, ConnMode, ConnState, ConnStatus, ForwardBatch,
+    ForwardRequest, Loss, ReplyTo, Run,
 };
 use crate::client_error::RequestFailure;
 use crate::reply::{RepliesFailed, Reply};
@@ -119,7 +119,7 @@ impl BackendConnActor {
         let stamps = self.stamps_of(&run);
         let mut requests = SmallVec::from_slice(run.unanswered());
         // A lost connection does not say whether the other nodes of a cluster have the slot now.
-        let source = run.source.filter(|_| self.status.target.role == Role::Replica);
+        let source = run.source.filter(|_| self.status.target.role == BackendRole::Replica);
         let Some((data, parts)) = source else {
             self.fail(&reply_to, &requests, failure, stamps);
             return;
@@ -136,7 +136,7 @@ impl BackendConnActor {
 
     /// Refuses a batch that was not sent, or sends reads of a replica to the primary.
     pub(super) fn refuse(&self, batch: ForwardBatch, failure: RequestFailure) {
-        if self.status.target.role == Role::Replica && batch.may_be_rerouted() {
+        if self.status.target.role == BackendRole::Replica && batch.may_be_rerouted() {
             self.retry(batch, Elsewhere::Primary);
         } else {
             let unsent = Stamps::unsent(self.worker.clock.now_us());

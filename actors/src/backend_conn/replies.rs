@@ -27,7 +27,7 @@ use super::connect::refuses_reads;
 use super::redirection::{Elsewhere, end_redirection, take_error};
 use super::tracking::take_message;
 use super::{
-    BackendConnActor, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Role, Run,
+    BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Run,
 };
 use crate::reply::{Piece, Reply, ReplyBatch, ReplySpan};
 use crate::slow_log::{Stamps, wrapped};
@@ -279,7 +279,7 @@ impl BackendConnActor {
     /// Returns whether an error reply says that this replica cannot serve reads. The connection then
     /// becomes stale: it gets no reads until the replica has recovered.
     pub(super) fn note_replica_refusal(&self, reply: &[u8]) -> bool {
-        let is_refused = self.status.target.role == Role::Replica && is_read_refusal(reply);
+        let is_refused = self.status.target.role == BackendRole::Replica && is_read_refusal(reply);
         if is_refused && self.status.state() == ConnState::Ready {
             info!(self.worker.log, "replica cannot serve reads, using the primary";
                 "backend" => %self.status.target.addr, "worker" => self.worker.index);

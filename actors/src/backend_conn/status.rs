@@ -26,7 +26,7 @@ const UNRESPONSIVE: &str = "connected, but does not answer";
 /// The role of a backend for its slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Role {
+pub enum BackendRole {
     /// Serves everything.
     Primary,
     /// Serves reads.
@@ -41,7 +41,7 @@ pub struct Target {
     /// The backend.
     pub addr: BackendAddr,
     /// Its role.
-    pub role: Role,
+    pub role: BackendRole,
     /// The database and the protocol version.
     pub mode: ConnMode,
 }
@@ -81,7 +81,7 @@ pub struct BackendStatus {
     /// `host:port`.
     pub addr: String,
     /// Primary or replica.
-    pub role: Role,
+    pub role: BackendRole,
     /// The selected database.
     pub database: u16,
     /// The protocol version of the replies: 2 or 3.

@@ -16,8 +16,8 @@ use routing::BackendAddr;
 use super::routes::BackendIndex;
 use crate::backend_conn::fence::FenceToken;
 use crate::backend_conn::{
-    BackendConnActor, CloseConn, ConnMode, ConnStatus, ForwardBatch, PutFence, RetryBatch, Role,
-    Target,
+    BackendConnActor, BackendRole, CloseConn, ConnMode, ConnStatus, ForwardBatch, PutFence,
+    RetryBatch, Target,
 };
 use crate::conn_mode::TrackingId;
 use crate::expected_reply::ReplyClass;
@@ -35,7 +35,7 @@ pub(super) struct Conn {
 /// A backend and its connections.
 struct Backend {
     addr: BackendAddr,
-    role: Role,
+    role: BackendRole,
     /// Two per database and protocol version: the shared one, and the one for large replies.
     conns: Vec<Option<Conn>>,
     /// Those of clients that have enabled tracking.
@@ -74,12 +74,12 @@ impl Backend {
 pub(super) struct Backends {
     /// By index; `None` if the index is free.
     list: Vec<Option<Backend>>,
-    indices: HashMap<(BackendAddr, Role), BackendIndex>,
+    indices: HashMap<(BackendAddr, BackendRole), BackendIndex>,
 }
 
 impl Backends {
     /// The index of a backend. A new backend gets a free one.
-    pub(super) fn index_of(&mut self, addr: &BackendAddr, role: Role) -> BackendIndex {
+    pub(super) fn index_of(&mut self, addr: &BackendAddr, role: BackendRole) -> BackendIndex {
         if let Some(index) = self.indices.get(&(addr.clone(), role)) {
             return *index;
         }
@@ -104,7 +104,9 @@ impl Backends {
     /// Finds a backend by its address. If it has several roles: as a primary, then as a replica.
     pub(super) fn find(&self, addr: &BackendAddr) -> Option<BackendIndex> {
         let in_role = |role| self.indices.get(&(addr.clone(), role)).copied();
-        in_role(Role::Primary).or_else(|| in_role(Role::Replica)).or_else(|| in_role(Role::Source))
+        in_role(BackendRole::Primary)
+            .or_else(|| in_role(BackendRole::Replica))
+            .or_else(|| in_role(BackendRole::Source))
     }
 
     /// All indices are below this number.

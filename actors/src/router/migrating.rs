@@ -19,7 +19,7 @@ use super::batch::BatchContext;
 use super::routes::{RouteIndex, SlotRoute};
 use super::{RouteRequest, RouterActor};
 use crate::backend_conn::fence::FenceToken;
-use crate::backend_conn::{ForwardRequest, Role};
+use crate::backend_conn::{BackendRole, ForwardRequest};
 use crate::client_error::RequestFailure;
 use crate::migrator::{
     DrainSlots, ForwardFor, MigratorActor, MoveKeys, MoveRequest, Side, SlotsDrained,
@@ -36,8 +36,8 @@ impl Handler<ForwardFor> for RouterActor {
             return self.fail(&batch, RequestFailure::CoordinatorLost);
         }
         let backend = match side {
-            Side::Source => self.backends.index_of(&migration.source, Role::Source),
-            Side::Target => self.backends.index_of(&migration.target, Role::Primary),
+            Side::Source => self.backends.index_of(&migration.source, BackendRole::Source),
+            Side::Target => self.backends.index_of(&migration.target, BackendRole::Primary),
         };
         self.send(backend, mode, batch);
     }
@@ -63,7 +63,7 @@ impl RouterActor {
         if request.access == Access::Publish
             && let Some(migration) = self.routes.migration(route)
         {
-            let source = self.backends.index_of(&migration.source, Role::Source);
+            let source = self.backends.index_of(&migration.source, BackendRole::Source);
             return self.add_pending(source, request.to_forward());
         }
         let is_split_by_key = self.routes.is_split_by_key(route);

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use super::RouterActor;
 use super::batch::BatchContext;
 use super::routes::BackendIndex;
-use crate::backend_conn::{ConnMode, ForwardRequest, Redirection, Role};
+use crate::backend_conn::{BackendRole, ConnMode, ForwardRequest, Redirection};
 use crate::client_error::RequestFailure;
 use crate::reply::ReplyTo;
 
@@ -190,7 +190,7 @@ pub(super) fn redirect(
     }
     match addr.filter(|_| is_known && request.redirections < REDIRECTIONS_MAX) {
         Some(addr) => {
-            let backend = router.backends.index_of(addr, Role::Primary);
+            let backend = router.backends.index_of(addr, BackendRole::Primary);
             batch.is_asking = is_asking;
             let redirections = request.redirections + 1;
             router.add_pending(backend, ForwardRequest { redirections, ..request });

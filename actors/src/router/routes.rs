@@ -12,7 +12,7 @@ use std::sync::Arc;
 use config::MigrationMethod;
 use routing::{BackendAddr, SlotAssignment, SlotId, SlotTable};
 
-use crate::backend_conn::Role;
+use crate::backend_conn::BackendRole;
 use crate::migrator::Migration;
 
 /// The index of a backend in the router.
@@ -85,7 +85,7 @@ impl Routes {
     pub(super) fn compile(
         table: &SlotTable,
         policy: RoutePolicy,
-        mut index_of: impl FnMut(&BackendAddr, Role) -> BackendIndex,
+        mut index_of: impl FnMut(&BackendAddr, BackendRole) -> BackendIndex,
     ) -> Self {
         let mut seen: Vec<Backends<'_>> = Vec::new();
         let mut routes = Vec::new();
@@ -216,19 +216,22 @@ impl Routes {
 impl Route {
     fn compile(
         (primary, groups, migration): &Backends<'_>,
-        index_of: &mut impl FnMut(&BackendAddr, Role) -> BackendIndex,
+        index_of: &mut impl FnMut(&BackendAddr, BackendRole) -> BackendIndex,
     ) -> Self {
         let mut reader = |addr: &BackendAddr| {
             // Codis may list the primary among the replicas. Reads then use its connection as a
             // primary.
-            index_of(addr, if addr == *primary { Role::Primary } else { Role::Replica })
+            index_of(
+                addr,
+                if addr == *primary { BackendRole::Primary } else { BackendRole::Replica },
+            )
         };
         let replica_groups =
             groups.iter().map(|group| group.iter().map(&mut reader).collect()).collect();
         let migration = migration.as_ref().map(|migration| {
-            (index_of(&migration.source, Role::Source), Arc::new(migration.clone()))
+            (index_of(&migration.source, BackendRole::Source), Arc::new(migration.clone()))
         });
-        Self { primary: index_of(primary, Role::Primary), replica_groups, migration }
+        Self { primary: index_of(primary, BackendRole::Primary), replica_groups, migration }
     }
 }
 

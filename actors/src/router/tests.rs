@@ -3,7 +3,7 @@ use routing::{BackendAddr, SLOTS, SlotAssignment};
 use routing::SlotId;
 
 use super::*;
-use crate::backend_conn::Role;
+use crate::backend_conn::BackendRole;
 
 fn addr(port: u16) -> BackendAddr {
     format!("127.0.0.1:{port}").parse().unwrap()
@@ -13,7 +13,7 @@ fn slot(number: u16) -> SlotId {
     SlotId::new(number).unwrap()
 }
 
-type Named = Vec<(BackendAddr, Role)>;
+type Named = Vec<(BackendAddr, BackendRole)>;
 
 /// Compiles a table and lists the backends in the order of their indices.
 fn compile(table: &SlotTable, is_primary_only: bool) -> (Routes, Named) {
@@ -41,7 +41,7 @@ fn slots_with_the_same_backends_share_a_route() {
     let mut table = SlotTable::spread(&[addr(1), addr(2)]).unwrap();
     table.fill(2, [(slot(3), SlotAssignment::primary_only(addr(1), 77))]).unwrap();
     let (routes, backends) = compile(&table, false);
-    assert_eq!(backends, vec![(addr(1), Role::Primary), (addr(2), Role::Primary)]);
+    assert_eq!(backends, vec![(addr(1), BackendRole::Primary), (addr(2), BackendRole::Primary)]);
     assert_eq!(route(&routes, 0), route(&routes, 511));
     assert_eq!(route(&routes, 0), route(&routes, 3));
     assert_ne!(route(&routes, 511), route(&routes, 512));
@@ -63,7 +63,7 @@ fn a_locked_slot_is_held_and_keeps_its_backends() {
     let (routes, backends) = compile(&table, false);
     assert_eq!(routes.of_slot(slot(5)), SlotRoute::Held);
     assert_eq!(route(&routes, 4), route(&routes, 6));
-    assert!(backends.contains(&(addr(9), Role::Primary)));
+    assert!(backends.contains(&(addr(9), BackendRole::Primary)));
     assert!(routes.backends().any(|backend| backends[backend.0].0 == addr(9)));
 }
 
@@ -88,9 +88,9 @@ fn replica_groups_keep_their_order_and_the_primary_keeps_its_role() {
     let all = route(&routes, 7);
     let named =
         |group: usize, place: usize| backends[routes.replica(all, group, place).unwrap().0].clone();
-    assert_eq!(named(0, 0), (addr(2), Role::Replica));
-    assert_eq!(named(0, 1), (addr(1), Role::Primary));
-    assert_eq!(named(1, 0), (addr(3), Role::Replica));
+    assert_eq!(named(0, 0), (addr(2), BackendRole::Replica));
+    assert_eq!(named(0, 1), (addr(1), BackendRole::Primary));
+    assert_eq!(named(1, 0), (addr(3), BackendRole::Replica));
     let (primary_only, _) = compile(&table, true);
     assert!(!primary_only.has_replicas(route(&primary_only, 7)));
 }

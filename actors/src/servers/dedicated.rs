@@ -16,7 +16,7 @@ use net::client::within;
 use resp::value::Value;
 use routing::BackendAddr;
 
-use crate::backend_conn::{ConnMode, Role, Target, connect};
+use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
 use crate::client_error::RequestFailure;
 use crate::idle_conns::{ConnKey, OpenConn};
 use crate::router::reservations::{Recall, Reservation};
@@ -127,7 +127,7 @@ pub(super) async fn open_conn(
 ) -> Result<OpenConn, RequestFailure> {
     let config = &worker.settings.config;
     let credentials = worker.settings.credentials_of(addr);
-    let target = Target { addr: addr.clone(), role: Role::Primary, mode };
+    let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode };
     let opened = connect::open(&target, credentials, config.backend_keepalive_period);
     match within(limit, opened).await {
         Ok((client, is_converting)) => {

@@ -61,7 +61,7 @@ pub(super) fn count_only_key(
 
 fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
     let is_read = command.is_some_and(|command| command.access() == Access::Read);
-    let access = if is_read { hot_keys::Access::Read } else { hot_keys::Access::Write };
+    let access = if is_read { hot_keys::KeyUse::Read } else { hot_keys::KeyUse::Write };
     Hit { access, slot: slot.number() }
 }
 

@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Subscribers;
 use super::topic::Topic;
-use crate::backend_conn::{ConnMode, Role, Target, connect};
+use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
 use crate::slow_log::BackendId;
 use crate::worker::Worker;
 
@@ -140,7 +140,7 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
 
 async fn open(worker: &Worker, addr: &BackendAddr) -> Result<RedisClient, ClientError> {
     let config = &worker.settings.config;
-    let target = Target { addr: addr.clone(), role: Role::Primary, mode: ConnMode::own(0) };
+    let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode: ConnMode::own(0) };
     let credentials = worker.settings.credentials_of(addr);
     let opened = connect::open(&target, credentials, config.backend_keepalive_period);
     let (client, _) = within(config.backend_connect_timeout, opened).await?;

@@ -5,7 +5,7 @@ fn stats() -> Stats {
         online: true,
         closed: false,
         draining: false,
-        sentinels: Sentinels::default(),
+        sentinels: SentinelStats::default(),
         ops: Ops { total: 197, fails: 1, redis: RedisErrors { errors: 71 }, qps: 0, cmd: vec![] },
         sessions: Sessions { total: 204, alive: 0 },
         rusage: ResourceUsage {

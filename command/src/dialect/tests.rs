@@ -60,7 +60,7 @@ fn a_dialect_refuses_its_forbidden_commands_and_those_of_the_proxy() {
         for (command, ours) in speaking.commands().zip(table().commands()) {
             assert!(ours.is_supported() || !command.is_supported(), "{}", command.name());
             if ours.policy() != command.policy() {
-                assert_eq!(command.policy(), Policy::Refused(Refusal::Dialect));
+                assert_eq!(command.policy(), Policy::Refused(RefusalReason::Dialect));
             }
         }
         for name in dialect.forbidden() {

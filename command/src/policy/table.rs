@@ -29,7 +29,7 @@ use crate::policy::Policy::Refused;
 use crate::policy::Policy::Sort;
 use crate::policy::ProxyCommand;
 use crate::policy::PubSubCommand;
-use crate::policy::Refusal;
+use crate::policy::RefusalReason;
 use crate::policy::SlowLogCommand;
 use crate::policy::TopicKind;
 use crate::policy::TrackingCommand;
@@ -115,7 +115,7 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     // All servers have the same functions.
     (AnyBackend, "function|dump function|help function|list script|help"),
     // The debugger needs its own connection.
-    (Refused(Refusal::OneServer), "script|debug"),
+    (Refused(RefusalReason::OneServer), "script|debug"),
     (Container, "function script"),
     // Transactions.
     (Local(LocalCommand::Transaction(TransactionCommand::Multi)), "multi"),
@@ -199,7 +199,7 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (operator(OperatorCommand::WhoAmI), "acl|whoami"),
     // All servers should have the same modules.
     (AnyBackend, "module|help module|list"),
-    (Refused(Refusal::OperatorOnly), "module|load module|loadex module|unload"),
+    (Refused(RefusalReason::OperatorOnly), "module|load module|loadex module|unload"),
     (Container, "acl config module"),
     // Monitoring: the proxy reports its own requests, for all servers together.
     (Local(LocalCommand::SlowLog(SlowLogCommand::Get)), "slowlog|get"),
@@ -220,12 +220,12 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (operator(OperatorCommand::Debug), "debug"),
     (Operator(OperatorPolicy::Keyed), "pfdebug"),
     // These apply to a single server, and the client cannot specify which one.
-    (Refused(Refusal::OneServer), "shutdown"),
-    (Refused(Refusal::OneServer), "failover replicaof slaveof"),
+    (Refused(RefusalReason::OneServer), "shutdown"),
+    (Refused(RefusalReason::OneServer), "failover replicaof slaveof"),
     // For operators: it moves a key to a server where the proxy may not find it.
     (Operator(OperatorPolicy::Keyed), "migrate"),
     (operator(OperatorCommand::Replicate), "psync replconf sync"),
-    (Refused(Refusal::ServerLink), "restore-asking"),
+    (Refused(RefusalReason::ServerLink), "restore-asking"),
     // Redis Cluster: the proxy behaves like a single server, or like a cluster with a single node.
     (Policy::Cluster(ClusterCommand::Mode), "asking readonly readwrite"),
     (Policy::Cluster(ClusterCommand::Slots), "cluster|slots"),

@@ -30,10 +30,10 @@ fn error_texts_are_unchanged() {
         Rejection::GetKeysNoKeys,
         Rejection::GetKeysWrongArity,
         Rejection::GetKeysInvalidArguments,
-        refused(Refusal::OneServer),
-        refused(Refusal::ServerLink),
-        refused(Refusal::OperatorOnly),
-        refused(Refusal::OperatorCommands),
+        refused(RefusalReason::OneServer),
+        refused(RefusalReason::ServerLink),
+        refused(RefusalReason::OperatorOnly),
+        refused(RefusalReason::OperatorCommands),
     ]
     .iter()
     .map(|rejection| String::from_utf8_lossy(&rejection.to_client()).into_owned())

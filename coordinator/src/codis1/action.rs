@@ -37,7 +37,7 @@ impl Default for SlotRange {
 
 /// A change. It contains the changed object as of that time; the node contains its current state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum ActionEvent {
     /// A slot has changed.
     SlotChanged(Slot),
     /// A slot will migrate soon.
@@ -56,7 +56,7 @@ pub enum Event {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Action {
     /// The change.
-    pub event: Event,
+    pub event: ActionEvent,
     /// Free text.
     pub desc: String,
     /// The time in seconds.
@@ -82,14 +82,20 @@ struct Wire<T> {
 impl Serialize for Action {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.event {
-            Event::SlotChanged(slot) => self.wire("slot_changed", slot).serialize(serializer),
-            Event::SlotPreMigrate(slot) => self.wire("slot_premigrate", slot).serialize(serializer),
-            Event::SlotMigrate(slot) => self.wire("slot_migrate", slot).serialize(serializer),
-            Event::MultiSlotChanged(slots) => {
+            ActionEvent::SlotChanged(slot) => self.wire("slot_changed", slot).serialize(serializer),
+            ActionEvent::SlotPreMigrate(slot) => {
+                self.wire("slot_premigrate", slot).serialize(serializer)
+            }
+            ActionEvent::SlotMigrate(slot) => self.wire("slot_migrate", slot).serialize(serializer),
+            ActionEvent::MultiSlotChanged(slots) => {
                 self.wire("multi_slot_changed", slots).serialize(serializer)
             }
-            Event::GroupChanged(group) => self.wire("group_changed", group).serialize(serializer),
-            Event::GroupRemove(group) => self.wire("group_remove", group).serialize(serializer),
+            ActionEvent::GroupChanged(group) => {
+                self.wire("group_changed", group).serialize(serializer)
+            }
+            ActionEvent::GroupRemove(group) => {
+                self.wire("group_remove", group).serialize(serializer)
+            }
         }
     }
 }
@@ -111,12 +117,14 @@ impl<'de> Deserialize<'de> for Action {
         let wire = Wire::<Value>::deserialize(deserializer)?;
         let target = wire.target;
         let event = match wire.kind.as_str() {
-            "slot_changed" => Slot::deserialize(target).map(Event::SlotChanged),
-            "slot_premigrate" => Slot::deserialize(target).map(Event::SlotPreMigrate),
-            "slot_migrate" => Slot::deserialize(target).map(Event::SlotMigrate),
-            "multi_slot_changed" => SlotRange::deserialize(target).map(Event::MultiSlotChanged),
-            "group_changed" => Group::deserialize(target).map(Event::GroupChanged),
-            "group_remove" => Group::deserialize(target).map(Event::GroupRemove),
+            "slot_changed" => Slot::deserialize(target).map(ActionEvent::SlotChanged),
+            "slot_premigrate" => Slot::deserialize(target).map(ActionEvent::SlotPreMigrate),
+            "slot_migrate" => Slot::deserialize(target).map(ActionEvent::SlotMigrate),
+            "multi_slot_changed" => {
+                SlotRange::deserialize(target).map(ActionEvent::MultiSlotChanged)
+            }
+            "group_changed" => Group::deserialize(target).map(ActionEvent::GroupChanged),
+            "group_remove" => Group::deserialize(target).map(ActionEvent::GroupRemove),
             kind => return Err(D::Error::custom(format!("unknown type of action `{kind}`"))),
         };
         let event = event.map_err(D::Error::custom)?;

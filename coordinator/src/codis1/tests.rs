@@ -94,7 +94,7 @@ fn actions_have_the_format_of_codis() {
     let target = r#"{"product_name":"test","id":7,"group_id":2,"state":{"status":"migrate","migrate_status":{"from":1,"to":2},"last_op_ts":"0"}}"#;
     let receiver = serde_json::to_string(PROXY).unwrap();
     let action = Action {
-        event: Event::SlotMigrate(slot(7, 2, SlotStatus::Migrate, 1, 2)),
+        event: ActionEvent::SlotMigrate(slot(7, 2, SlotStatus::Migrate, 1, 2)),
         desc: String::new(),
         ts: "1795159677".to_owned(),
         receivers: vec![PROXY.to_owned()],
@@ -108,15 +108,19 @@ fn actions_have_the_format_of_codis() {
     let slots = SlotRange { from: 0, to: 511, status: "online".to_owned(), group_id: 1 };
     check(
         r#"{"type":"multi_slot_changed","desc":"","target":{"from":0,"to":511,"status":"online","group_id":1},"ts":"1795159677","receivers":null}"#,
-        &Action { event: Event::MultiSlotChanged(slots), receivers: vec![], ..action.clone() },
+        &Action {
+            event: ActionEvent::MultiSlotChanged(slots),
+            receivers: vec![],
+            ..action.clone()
+        },
     );
     // A proxy uses only the range.
     let odd = r#"{"type":"multi_slot_changed","target":{"from":-1,"to":-1,"status":""}}"#;
     assert!(Action::decode(&NodePath::root(), odd.as_bytes()).is_ok());
     let group = Group { id: 1, product_name: "test".to_owned(), servers: vec![] };
     for (kind, event) in [
-        ("group_changed", Event::GroupChanged(group.clone())),
-        ("group_remove", Event::GroupRemove(group)),
+        ("group_changed", ActionEvent::GroupChanged(group.clone())),
+        ("group_remove", ActionEvent::GroupRemove(group)),
     ] {
         check(
             &format!(
@@ -126,8 +130,8 @@ fn actions_have_the_format_of_codis() {
         );
     }
     for (kind, event) in [
-        ("slot_changed", Event::SlotChanged as fn(Slot) -> Event),
-        ("slot_premigrate", Event::SlotPreMigrate),
+        ("slot_changed", ActionEvent::SlotChanged as fn(Slot) -> ActionEvent),
+        ("slot_premigrate", ActionEvent::SlotPreMigrate),
     ] {
         let event = event(slot(7, 2, SlotStatus::Migrate, 1, 2));
         check(

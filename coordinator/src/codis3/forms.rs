@@ -29,7 +29,7 @@ pub enum ActionState {
 /// The migration of a slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Action {
+pub struct SlotAction {
     /// The position in the queue.
     #[serde(skip_serializing_if = "is_zero")]
     pub index: u32,
@@ -60,7 +60,7 @@ pub struct Slot {
     /// The group that serves it; 0 for none.
     pub group_id: u16,
     /// The pending operation.
-    pub action: Action,
+    pub action: SlotAction,
 }
 
 /// The state of the synchronization of a replica.

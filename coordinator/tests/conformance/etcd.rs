@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinator::Coordinator;
 use coordinator::CoordinatorError;
-use coordinator::Etcd;
+use coordinator::EtcdSession;
 use coordinator::Lifetime;
 use coordinator::Permissions;
 use coordinator::SessionState;
@@ -61,7 +61,7 @@ impl EtcdWorld {
     async fn wait(&self) {
         let quick = Timeouts { connect: Duration::from_secs(2), ..CALM };
         let addrs = self.addrs();
-        until_ok("etcd starts", async || Etcd::connect(&addrs, None, quick).await).await;
+        until_ok("etcd starts", async || EtcdSession::connect(&addrs, None, quick).await).await;
     }
 
     /// Kills the server and restarts it with the same data.
@@ -81,7 +81,7 @@ impl EtcdWorld {
 
 impl World for EtcdWorld {
     async fn connect(&self, timeouts: Timeouts) -> Box<dyn Coordinator> {
-        Box::new(Etcd::connect(&self.addrs(), None, timeouts).await.unwrap())
+        Box::new(EtcdSession::connect(&self.addrs(), None, timeouts).await.unwrap())
     }
 
     fn freeze(&self) {
@@ -124,7 +124,7 @@ async fn etcd_that_is_not_reachable_is_reported_in_time() {
     let [port] = free_ports();
     let addrs = format!("127.0.0.1:{port}");
     let hasty = Timeouts { connect: Duration::from_secs(2), ..CALM };
-    let error = Etcd::connect(&addrs, None, hasty).await.unwrap_err();
+    let error = EtcdSession::connect(&addrs, None, hasty).await.unwrap_err();
     assert!(matches!(error, CoordinatorError::Unreachable { .. }), "{error}");
     assert!(error.to_string().contains(&addrs), "{error}");
 }
@@ -140,17 +140,18 @@ async fn etcd_accepts_only_correct_credentials() {
     admin.auth_enable().await.unwrap();
 
     let hasty = Timeouts { connect: Duration::from_secs(5), ..CALM };
-    let right = Etcd::connect(&world.addrs(), Some("root:s3cret"), hasty).await.unwrap();
+    let right = EtcdSession::connect(&world.addrs(), Some("root:s3cret"), hasty).await.unwrap();
     let client: &dyn Coordinator = &right;
     let node = path("/private");
     client.create(&node, "1", Lifetime::Session, Permissions::File).await.unwrap();
     assert_eq!(client.read(&node).await.unwrap().unwrap().data, b"1");
     for credentials in ["root:wrong", "nobody:s3cret", "root"] {
-        let error = Etcd::connect(&world.addrs(), Some(credentials), hasty).await.unwrap_err();
+        let error =
+            EtcdSession::connect(&world.addrs(), Some(credentials), hasty).await.unwrap_err();
         assert!(matches!(error, CoordinatorError::Refused { .. }), "{credentials}: {error}");
     }
     // etcd grants leases without authentication, but rejects all other requests.
-    let anonymous = Etcd::connect(&world.addrs(), None, hasty).await.unwrap();
+    let anonymous = EtcdSession::connect(&world.addrs(), None, hasty).await.unwrap();
     let error = anonymous.read(&node).await.unwrap_err();
     assert!(matches!(error, CoordinatorError::Refused { .. }), "{error}");
     assert_eq!(anonymous.session().over().await, SessionState::Refused);

@@ -8,7 +8,7 @@ use coordinator::CoordinatorError;
 use coordinator::Lifetime;
 use coordinator::Permissions;
 use coordinator::Timeouts;
-use coordinator::ZooKeeper;
+use coordinator::ZooKeeperSession;
 use tempfile::TempDir;
 use zookeeper_client as zk;
 
@@ -67,7 +67,8 @@ impl ZooKeeperWorld {
     async fn wait(&self) {
         let quick = Timeouts { connect: Duration::from_secs(2), ..CALM };
         let addrs = self.addrs();
-        until_ok("ZooKeeper starts", async || ZooKeeper::connect(&addrs, None, quick).await).await;
+        until_ok("ZooKeeper starts", async || ZooKeeperSession::connect(&addrs, None, quick).await)
+            .await;
     }
 
     /// Kills the server and restarts it with the same data.
@@ -84,7 +85,7 @@ impl ZooKeeperWorld {
     }
 
     async fn connect_as(&self, credentials: Option<&str>) -> Box<dyn Coordinator> {
-        Box::new(ZooKeeper::connect(&self.addrs(), credentials, CALM).await.unwrap())
+        Box::new(ZooKeeperSession::connect(&self.addrs(), credentials, CALM).await.unwrap())
     }
 
     /// The access list of a node: permissions, scheme, identity.
@@ -100,7 +101,7 @@ impl ZooKeeperWorld {
 
 impl World for ZooKeeperWorld {
     async fn connect(&self, timeouts: Timeouts) -> Box<dyn Coordinator> {
-        Box::new(ZooKeeper::connect(&self.addrs(), None, timeouts).await.unwrap())
+        Box::new(ZooKeeperSession::connect(&self.addrs(), None, timeouts).await.unwrap())
     }
 
     fn freeze(&self) {
@@ -181,7 +182,7 @@ async fn zookeeper_that_is_not_reachable_is_reported_in_time() {
     let [port] = free_ports();
     let addrs = format!("127.0.0.1:{port}");
     let hasty = Timeouts { connect: Duration::from_secs(2), ..CALM };
-    let error = ZooKeeper::connect(&addrs, None, hasty).await.unwrap_err();
+    let error = ZooKeeperSession::connect(&addrs, None, hasty).await.unwrap_err();
     assert!(matches!(error, CoordinatorError::Unreachable { .. }), "{error}");
     assert!(error.to_string().contains(&addrs), "{error}");
 }

@@ -6,7 +6,7 @@ use super::{Failover, NO_SECOND_OBSERVER, recent_info};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::observer::Observer;
-use crate::orders::Answer;
+use crate::orders::OrderResult;
 use crate::product::{Lost, Refusal, choose_replica};
 use crate::sentinels;
 
@@ -20,7 +20,7 @@ impl Failover {
         control: &Control,
         observer: &Observer,
         group: u16,
-    ) -> Result<Answer, DashboardError> {
+    ) -> Result<OrderResult, DashboardError> {
         let known = control.read(|product| product.existing_group(group).cloned())?;
         let Some(primary) = known.servers.first().map(|server| server.addr.clone()) else {
             return Err(Refusal::new(format!("group {group} has no server")).into());
@@ -64,6 +64,6 @@ impl Failover {
             Err(reason) => lines.push(format!("- NO REPLICA WOULD TAKE OVER: {reason}")),
         }
         lines.push("nothing was changed".to_owned());
-        Ok(Answer::Text(lines.join("\n")))
+        Ok(OrderResult::Text(lines.join("\n")))
     }
 }

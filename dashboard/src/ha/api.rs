@@ -43,7 +43,7 @@ pub(super) enum ChangeError {
 
 /// The dashboard of a product.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum OldDashboard {
+pub enum OldDashboardClient {
     /// Of Codis 1.9, Codis 2.0 or RebornDB, at this address.
     Codis2(String),
     /// Of Codis 3, at this address.
@@ -124,24 +124,24 @@ struct SentinelStats {
 
 /// See the module.
 pub(super) struct Api {
-    dashboard: OldDashboard,
+    dashboard: OldDashboardClient,
     pub(super) product_name: String,
     http: HttpClient,
 }
 
 impl Api {
-    pub(super) fn new(dashboard: &OldDashboard, product_name: &str) -> Self {
+    pub(super) fn new(dashboard: &OldDashboardClient, product_name: &str) -> Self {
         let http = HttpClient::new(CONNECT_TIMEOUT);
         Self { dashboard: dashboard.clone(), product_name: product_name.to_owned(), http }
     }
 
     pub(super) async fn read_product_name(&self) -> Result<String, String> {
         match &self.dashboard {
-            OldDashboard::Codis2(_) => {
+            OldDashboardClient::Codis2(_) => {
                 let group = self.list::<OldGroup>("/api/server_groups").await?.pop();
                 Ok(group.ok_or("the product has no group")?.product_name)
             }
-            OldDashboard::Codis3(_) => {
+            OldDashboardClient::Codis3(_) => {
                 Ok(self.get::<Dashboard>("/topom/model").await?.product_name)
             }
         }
@@ -150,7 +150,7 @@ impl Api {
     /// Reads groups and proxies.
     pub(super) async fn read(&self) -> Result<Reported, String> {
         match &self.dashboard {
-            OldDashboard::Codis2(_) => {
+            OldDashboardClient::Codis2(_) => {
                 let groups: Vec<OldGroup> = self.list("/api/server_groups").await?;
                 let proxies: Vec<OldProxy> = self.list("/api/proxy/list").await?;
                 Ok(Reported {
@@ -160,7 +160,7 @@ impl Api {
                     has_sentinels: false,
                 })
             }
-            OldDashboard::Codis3(_) => {
+            OldDashboardClient::Codis3(_) => {
                 let stats: Stats = self.get("/topom/stats").await?;
                 let proxies = stats.proxy.models.into_iter();
                 let sentinels = stats.sentinels.and_then(|stats| stats.model);
@@ -188,11 +188,11 @@ impl Api {
     /// Makes a replica the primary of its group.
     pub(super) async fn promote(&self, group: u16, replica: &str) -> Result<(), ChangeError> {
         match &self.dashboard {
-            OldDashboard::Codis2(addr) => {
+            OldDashboardClient::Codis2(addr) => {
                 let url = format!("http://{addr}/api/server_group/{group}/promote");
                 self.change(Method::POST, &url, replica_form(group, replica)).await
             }
-            OldDashboard::Codis3(_) => {
+            OldDashboardClient::Codis3(_) => {
                 self.change_new(&format!("group/promote/{{x}}/{group}/{replica}")).await
             }
         }
@@ -201,11 +201,11 @@ impl Api {
     /// Makes a server a replica of the primary of its group.
     pub(super) async fn add_replica(&self, group: u16, server: &str) -> Result<(), ChangeError> {
         match &self.dashboard {
-            OldDashboard::Codis2(addr) => {
+            OldDashboardClient::Codis2(addr) => {
                 let url = format!("http://{addr}/api/server_group/{group}/addServer");
                 self.change(Method::PUT, &url, replica_form(group, server)).await
             }
-            OldDashboard::Codis3(_) => {
+            OldDashboardClient::Codis3(_) => {
                 self.change_new(&format!("group/action/create/{{x}}/{server}")).await
             }
         }
@@ -217,7 +217,7 @@ impl Api {
     }
 
     fn url(&self, path: &str) -> String {
-        let (OldDashboard::Codis2(addr) | OldDashboard::Codis3(addr)) = &self.dashboard;
+        let (OldDashboardClient::Codis2(addr) | OldDashboardClient::Codis3(addr)) = &self.dashboard;
         format!("http://{addr}{path}")
     }
 

@@ -19,7 +19,7 @@ const LARGE_KEYS_MAX: usize = 10;
 
 /// The progress of a batch.
 #[derive(Clone, Debug)]
-pub struct Progress {
+pub struct BatchProgress {
     /// The groups.
     pub source: u16,
     /// See `source`.
@@ -40,7 +40,7 @@ pub struct Progress {
 
 /// A batch that is being migrated.
 pub(super) struct Running {
-    pub(super) progress: RefCell<Progress>,
+    pub(super) progress: RefCell<BatchProgress>,
     pub(super) is_paused: Cell<bool>,
     /// The keys have to return to the source.
     pub(super) is_cancelled: Cell<bool>,
@@ -55,7 +55,7 @@ pub(super) struct Running {
 
 impl Running {
     pub(super) fn new(batch: &Batch, is_paused: bool, control: &Rc<Control>) -> Self {
-        let progress = Progress {
+        let progress = BatchProgress {
             source: batch.source,
             target: batch.target,
             slots: batch.slots.clone(),

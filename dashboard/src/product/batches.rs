@@ -27,9 +27,9 @@
 
 use std::collections::BTreeSet;
 
-use coordinator::codis3::{Action, ActionState, PromotingState, Slot, SyncState};
+use coordinator::codis3::{ActionState, PromotingState, Slot, SlotAction, SyncState};
 
-use super::{Change, Product};
+use super::{Product, ProductChange};
 
 /// Slots with the same source, target and state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,14 +44,14 @@ pub struct Batch {
     pub slots: Vec<u16>,
 }
 
-/// How the keys of a batch move. It is stored with each slot: see [`Action`].
+/// How the keys of a batch move. It is stored with each slot: see [`SlotAction`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BatchMethod {
-    /// See [`Action::forward_method`].
+    /// See [`SlotAction::forward_method`].
     pub forward_method: u8,
-    /// See [`Action::keeps_target`].
+    /// See [`SlotAction::keeps_target`].
     pub keeps_target: bool,
-    /// See [`Action::has_source_user`].
+    /// See [`SlotAction::has_source_user`].
     pub has_source_user: bool,
 }
 
@@ -115,9 +115,9 @@ pub fn batch_with_source_user(product: &Product, group: u16) -> Option<(u16, u16
 impl Batch {
     /// The slots of the batch in another state.
     #[must_use]
-    pub fn with_state(&self, product: &Product, state: ActionState) -> Vec<Change> {
+    pub fn with_state(&self, product: &Product, state: ActionState) -> Vec<ProductChange> {
         self.changed_slots(product, |slot| Slot {
-            action: Action { state, ..slot.action.clone() },
+            action: SlotAction { state, ..slot.action.clone() },
             ..slot.clone()
         })
     }
@@ -125,7 +125,7 @@ impl Batch {
     /// The slots of a pending batch when their migration begins, with its method. None if a request was withdrawn or a
     /// group began to promote a replica while the servers were checked.
     #[must_use]
-    pub fn begun(&self, product: &Product, method: BatchMethod) -> Vec<Change> {
+    pub fn begun(&self, product: &Product, method: BatchMethod) -> Vec<ProductChange> {
         let BatchMethod { forward_method, keeps_target, has_source_user } = method;
         let is_pending = |id: &u16| {
             let action = product.slots.get(usize::from(*id)).map(|slot| &slot.action);
@@ -139,7 +139,7 @@ impl Batch {
         }
         let state = ActionState::Preparing;
         self.changed_slots(product, |slot| Slot {
-            action: Action {
+            action: SlotAction {
                 state,
                 forward_method,
                 keeps_target,
@@ -159,25 +159,28 @@ impl Batch {
 
     /// The slots of the batch without their migration, which has not started.
     #[must_use]
-    pub fn cancelled(&self, product: &Product) -> Vec<Change> {
-        self.changed_slots(product, |slot| Slot { action: Action::default(), ..slot.clone() })
+    pub fn cancelled(&self, product: &Product) -> Vec<ProductChange> {
+        self.changed_slots(product, |slot| Slot { action: SlotAction::default(), ..slot.clone() })
     }
 
     /// The slots of the batch after their migration: they belong to the target.
     #[must_use]
-    pub fn arrived(&self, product: &Product) -> Vec<Change> {
-        let arrived =
-            |slot: &Slot| Slot { id: slot.id, group_id: self.target, action: Action::default() };
+    pub fn arrived(&self, product: &Product) -> Vec<ProductChange> {
+        let arrived = |slot: &Slot| Slot {
+            id: slot.id,
+            group_id: self.target,
+            action: SlotAction::default(),
+        };
         self.changed_slots(product, arrived)
     }
 
     /// The slots of a migrating batch on their way back: `Prepared`, from the target to the source.
     #[must_use]
-    pub fn reversed(&self, product: &Product) -> Vec<Change> {
+    pub fn reversed(&self, product: &Product) -> Vec<ProductChange> {
         self.changed_slots(product, |slot| Slot {
             id: slot.id,
             group_id: self.target,
-            action: Action {
+            action: SlotAction {
                 state: ActionState::Prepared,
                 target_id: self.source,
                 keeps_target: false,
@@ -187,8 +190,12 @@ impl Batch {
         })
     }
 
-    fn changed_slots(&self, product: &Product, change: impl Fn(&Slot) -> Slot) -> Vec<Change> {
+    fn changed_slots(
+        &self,
+        product: &Product,
+        change: impl Fn(&Slot) -> Slot,
+    ) -> Vec<ProductChange> {
         let slots = self.slots.iter().filter_map(|id| product.slots.get(usize::from(*id)));
-        slots.map(|slot| Change::Slot(change(slot))).collect()
+        slots.map(|slot| ProductChange::Slot(change(slot))).collect()
     }
 }

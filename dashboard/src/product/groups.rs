@@ -2,7 +2,7 @@
 
 use coordinator::codis3::{Group, GroupId, GroupServer, PromotingState, SyncAction, SyncState};
 
-use super::{Change, Product, Refusal};
+use super::{Product, ProductChange, Refusal};
 
 /// The maximum length of the name of a data center.
 const DATACENTER_CHARS_MAX: usize = 100;
@@ -44,33 +44,40 @@ impl Product {
     ///
     /// # Errors
     /// The number is invalid, or the group exists.
-    pub fn create_group(&self, id: u16) -> Result<Change, Refusal> {
+    pub fn create_group(&self, id: u16) -> Result<ProductChange, Refusal> {
         if GroupId::new(id).is_none() {
             return Err(Refusal::new(format!("`{id}` is not a group id, these are 1 to 9999")));
         }
         if self.group(id).is_some() {
             return Err(Refusal::new(format!("group {id} already exists")));
         }
-        Ok(Change::Group(Group { id, ..Group::default() }))
+        Ok(ProductChange::Group(Group { id, ..Group::default() }))
     }
 
     /// Removes an empty group.
     ///
     /// # Errors
     /// It has servers or slots.
-    pub fn remove_group(&self, id: u16) -> Result<Change, Refusal> {
+    pub fn remove_group(&self, id: u16) -> Result<ProductChange, Refusal> {
         if !self.existing_group(id)?.servers.is_empty() {
             return Err(Refusal::new(format!("group {id} has servers: remove them first")));
         }
         check_unused(self, id)?;
-        GroupId::new(id).map(Change::RemoveGroup).ok_or_else(|| Refusal::new("invalid group id"))
+        GroupId::new(id)
+            .map(ProductChange::RemoveGroup)
+            .ok_or_else(|| Refusal::new("invalid group id"))
     }
 
     /// Adds a server to a group. The first one becomes its primary.
     ///
     /// # Errors
     /// The group does not exist, or a group has the server already.
-    pub fn add_server(&self, id: u16, addr: &str, datacenter: &str) -> Result<Change, Refusal> {
+    pub fn add_server(
+        &self,
+        id: u16,
+        addr: &str,
+        datacenter: &str,
+    ) -> Result<ProductChange, Refusal> {
         config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
         if datacenter.chars().count() > DATACENTER_CHARS_MAX {
             return Err(Refusal::new("the name of the data center is too long"));
@@ -84,14 +91,14 @@ impl Product {
             datacenter: datacenter.to_owned(),
             ..GroupServer::default()
         });
-        Ok(Change::Group(group))
+        Ok(ProductChange::Group(group))
     }
 
     /// Removes a server from a group.
     ///
     /// # Errors
     /// The group does not have it, or it is the primary of slots.
-    pub fn remove_server(&self, id: u16, addr: &str) -> Result<Change, Refusal> {
+    pub fn remove_server(&self, id: u16, addr: &str) -> Result<ProductChange, Refusal> {
         let mut group = self.idle_group(id)?.clone();
         let place = place_of(&group, addr)?;
         if place == 0 {
@@ -103,7 +110,7 @@ impl Product {
         }
         let removed = group.servers.remove(place);
         group.out_of_sync |= removed.replica_group;
-        Ok(Change::Group(group))
+        Ok(ProductChange::Group(group))
     }
 
     /// Sets whether a server may serve reads, for all servers without an address.
@@ -115,7 +122,7 @@ impl Product {
         id: u16,
         addr: Option<&str>,
         is_enabled: bool,
-    ) -> Result<Change, Refusal> {
+    ) -> Result<ProductChange, Refusal> {
         let mut group = self.idle_group(id)?.clone();
         if let Some(addr) = addr {
             place_of(&group, addr)?;
@@ -126,14 +133,14 @@ impl Product {
                 server.replica_group = is_enabled;
             }
         }
-        Ok(Change::Group(group))
+        Ok(ProductChange::Group(group))
     }
 
     /// Requests that a server replicates the primary of its group.
     ///
     /// # Errors
     /// No group has the server, or the request exists.
-    pub fn request_sync(&self, addr: &str) -> Result<Change, Refusal> {
+    pub fn request_sync(&self, addr: &str) -> Result<ProductChange, Refusal> {
         let group = self.group_of_server(addr);
         let group = group.ok_or_else(|| Refusal::new(format!("no group has the server {addr}")))?;
         let mut group = self.idle_group(group.id)?.clone();
@@ -145,25 +152,25 @@ impl Product {
             }
             server.action = SyncAction { index, state: SyncState::Pending };
         }
-        Ok(Change::Group(group))
+        Ok(ProductChange::Group(group))
     }
 
     /// Changes the state of a synchronization; `Nothing` removes the request.
     #[must_use]
-    pub fn set_sync_state(&self, addr: &str, state: SyncState) -> Option<Change> {
+    pub fn set_sync_state(&self, addr: &str, state: SyncState) -> Option<ProductChange> {
         let mut group = self.group_of_server(addr)?.clone();
         for server in group.servers.iter_mut().filter(|server| server.addr == addr) {
             let index = if state == SyncState::Nothing { 0 } else { server.action.index };
             server.action = SyncAction { index, state };
         }
-        Some(Change::Group(group))
+        Some(ProductChange::Group(group))
     }
 
     /// Notes whether proxies may have an older version of a group.
     #[must_use]
-    pub fn set_out_of_sync(&self, id: u16, is_out_of_sync: bool) -> Option<Change> {
+    pub fn set_out_of_sync(&self, id: u16, is_out_of_sync: bool) -> Option<ProductChange> {
         let group = self.group(id).filter(|group| group.out_of_sync != is_out_of_sync)?;
-        Some(Change::Group(Group { out_of_sync: is_out_of_sync, ..group.clone() }))
+        Some(ProductChange::Group(Group { out_of_sync: is_out_of_sync, ..group.clone() }))
     }
 
     /// A group without a promotion.

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use coordinator::codis3::{Action, Group, GroupServer, Slot};
+use coordinator::codis3::{Group, GroupServer, Slot, SlotAction};
 
-use super::{Change, Product, Refusal};
+use super::{Product, ProductChange, Refusal};
 
 /// Creates groups with their servers, the primary first, and assigns slots to them. A repeated import changes
 /// nothing, and an interrupted one can be repeated.
@@ -15,7 +15,7 @@ pub fn plan_import(
     product: &Product,
     groups: &[(u16, Vec<String>)],
     slots: &[(u16, u16)],
-) -> Result<Vec<Change>, Refusal> {
+) -> Result<Vec<ProductChange>, Refusal> {
     let mut new = Product::default();
     for (id, addrs) in groups {
         new.apply(&[new.create_group(*id)?]);
@@ -28,8 +28,8 @@ pub fn plan_import(
     // ORDER: groups first. If only a part is stored, no slot has a group that does not exist.
     let groups = new.groups().filter(|group| product.group(group.id).is_none());
     let slots = new.slots.iter().zip(&product.slots).filter(|(new, old)| new != old);
-    let slots = slots.map(|(new, _)| Change::Slot(new.clone()));
-    Ok(groups.cloned().map(Change::Group).chain(slots).collect())
+    let slots = slots.map(|(new, _)| ProductChange::Slot(new.clone()));
+    Ok(groups.cloned().map(ProductChange::Group).chain(slots).collect())
 }
 
 /// Checks that all groups and slots of a product are also in `new`.
@@ -49,7 +49,7 @@ fn check_part_of(product: &Product, new: &Product) -> Result<(), Refusal> {
         return Err(Refusal::new(text));
     }
     let is_other = |(old, new): &(&Slot, &Slot)| {
-        let is_empty = old.group_id == 0 && old.action == Action::default();
+        let is_empty = old.group_id == 0 && old.action == SlotAction::default();
         !is_empty && old != new
     };
     match product.slots.iter().zip(&new.slots).find(is_other) {

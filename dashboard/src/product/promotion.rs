@@ -14,7 +14,7 @@ use coordinator::codis3::{
 };
 
 use super::groups::place_of;
-use super::{Change, Product, Refusal};
+use super::{Product, ProductChange, Refusal};
 
 /// Why a replica is promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub fn begin_promotion(
     id: u16,
     addr: &str,
     cause: Cause,
-) -> Result<Change, Refusal> {
+) -> Result<ProductChange, Refusal> {
     let mut group = product.idle_group(id)?.clone();
     let place = place_of(&group, addr)?;
     if place == 0 {
@@ -84,7 +84,7 @@ pub fn begin_promotion(
     }
     let index = u32::try_from(place).unwrap_or_default();
     group.promoting = Promoting { index, state: PromotingState::Preparing };
-    Ok(Change::Group(group))
+    Ok(ProductChange::Group(group))
 }
 
 fn refusal(id: u16, cause: Cause) -> String {
@@ -105,7 +105,7 @@ fn refusal(id: u16, cause: Cause) -> String {
 ///
 /// # Errors
 /// The group does not exist.
-pub fn continue_promotion(product: &Product, id: u16) -> Result<Change, Refusal> {
+pub fn continue_promotion(product: &Product, id: u16) -> Result<ProductChange, Refusal> {
     let mut group = product.existing_group(id)?.clone();
     let Promoting { index, state } = group.promoting.clone();
     group.promoting = match state {
@@ -132,21 +132,21 @@ pub fn continue_promotion(product: &Product, id: u16) -> Result<Change, Refusal>
             Promoting { index: 0, state: PromotingState::Finished }
         }
     };
-    Ok(Change::Group(group))
+    Ok(ProductChange::Group(group))
 }
 
 /// Ends a promotion that has not changed a server yet.
 #[must_use]
-pub fn abort_promotion(product: &Product, id: u16) -> Option<Change> {
+pub fn abort_promotion(product: &Product, id: u16) -> Option<ProductChange> {
     let mut group = product.group(id)?.clone();
     group.promoting = Promoting::default();
-    Some(Change::Group(group))
+    Some(ProductChange::Group(group))
 }
 
 /// Makes another server the primary, because Redis Sentinels have done so. The old one has to follow it when it
 /// returns. `None`: the group does not have the server, or it is the primary already.
 #[must_use]
-pub fn switch_primary(product: &Product, id: u16, addr: &str) -> Option<Change> {
+pub fn switch_primary(product: &Product, id: u16, addr: &str) -> Option<ProductChange> {
     let mut group = product.idle_group(id).ok()?.clone();
     let place = place_of(&group, addr).ok().filter(|place| *place > 0)?;
     let new = group.servers.remove(place);
@@ -156,5 +156,5 @@ pub fn switch_primary(product: &Product, id: u16, addr: &str) -> Option<Change> 
     old.action = SyncAction { index, state: SyncState::Pending };
     group.servers.insert(0, GroupServer { action: SyncAction::default(), ..new });
     group.servers.push(old);
-    Some(Change::Group(group))
+    Some(ProductChange::Group(group))
 }

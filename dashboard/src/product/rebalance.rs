@@ -13,7 +13,7 @@ use coordinator::codis3::ActionState;
 use super::{Product, Refusal};
 
 /// The new group of each slot that migrates.
-pub type Plan = BTreeMap<u16, u16>;
+pub type RebalancePlan = BTreeMap<u16, u16>;
 
 /// The slots of a group while a plan is made.
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl Share {
 ///
 /// # Errors
 /// No group has a server.
-pub fn plan_rebalance(product: &Product) -> Result<Plan, Refusal> {
+pub fn plan_rebalance(product: &Product) -> Result<RebalancePlan, Refusal> {
     let with_servers = product.groups().filter(|group| !group.servers.is_empty());
     let mut shares: BTreeMap<u16, Share> =
         with_servers.map(|group| (group.id, Share::default())).collect();
@@ -56,7 +56,7 @@ pub fn plan_rebalance(product: &Product) -> Result<Plan, Refusal> {
             share.fixed += 1;
         }
     }
-    let (mut plan, mut offline) = (Plan::new(), Vec::new());
+    let (mut plan, mut offline) = (RebalancePlan::new(), Vec::new());
     for slot in product.slots.iter().filter(|slot| !migrates(slot.action.state)) {
         match shares.get_mut(&slot.group_id) {
             Some(share) if share.fixed < low => share.fixed += 1,
@@ -98,12 +98,12 @@ fn balance(shares: &mut BTreeMap<u16, Share>) {
 }
 
 /// Chooses the slots. `plan` has those that some groups receive already.
-fn deal(shares: &BTreeMap<u16, Share>, plan: &Plan) -> Plan {
+fn deal(shares: &BTreeMap<u16, Share>, plan: &RebalancePlan) -> RebalancePlan {
     let given = shares.values().flat_map(|share| share.movable.iter().rev().take(share.given));
     let mut given: Vec<u16> = given.copied().collect();
     given.sort_unstable();
     let mut given = given.into_iter();
-    let mut dealt = Plan::new();
+    let mut dealt = RebalancePlan::new();
     for (group, share) in shares {
         let has = plan.values().filter(|receiver| *receiver == group).count();
         dealt.extend(given.by_ref().take(share.received - has).map(|slot| (slot, *group)));

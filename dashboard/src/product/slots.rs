@@ -1,12 +1,12 @@
 //! The assignment of slots to groups, and requests for migrations.
 //!
-//! A migration is an [`Action`] of its slot. `batches.rs` has its states.
+//! A migration is an [`SlotAction`] of its slot. `batches.rs` has its states.
 
 use std::collections::BTreeSet;
 
-use coordinator::codis3::{Action, ActionState, Slot};
+use coordinator::codis3::{ActionState, Slot, SlotAction};
 
-use super::{Change, KEY_SPACE, Product, Refusal};
+use super::{KEY_SPACE, Product, ProductChange, Refusal};
 
 impl Product {
     /// The slot with this number.
@@ -23,14 +23,18 @@ impl Product {
     ///
     /// # Errors
     /// A slot migrates, or a group has no server.
-    pub fn assign(&self, slots: &[(u16, u16)]) -> Result<Vec<Change>, Refusal> {
+    pub fn assign(&self, slots: &[(u16, u16)]) -> Result<Vec<ProductChange>, Refusal> {
         let mut changes = Vec::with_capacity(slots.len());
         for (id, group) in slots {
             self.idle_slot(*id)?;
             if *group != 0 {
                 check_serving(self, *group)?;
             }
-            changes.push(Change::Slot(Slot { id: *id, group_id: *group, ..Slot::default() }));
+            changes.push(ProductChange::Slot(Slot {
+                id: *id,
+                group_id: *group,
+                ..Slot::default()
+            }));
         }
         Ok(changes)
     }
@@ -39,7 +43,7 @@ impl Product {
     ///
     /// # Errors
     /// A slot migrates already or belongs to the group, or the group has no server.
-    pub fn request_migrations(&self, slots: &[(u16, u16)]) -> Result<Vec<Change>, Refusal> {
+    pub fn request_migrations(&self, slots: &[(u16, u16)]) -> Result<Vec<ProductChange>, Refusal> {
         let last = self.slots.iter().map(|slot| slot.action.index).max().unwrap_or(0);
         let (mut changes, mut seen) = (Vec::with_capacity(slots.len()), BTreeSet::new());
         for (index, (id, target)) in (last + 1..).zip(slots) {
@@ -51,13 +55,13 @@ impl Product {
             if slot.group_id == *target {
                 return Err(Refusal::new(format!("slot {id} already belongs to group {target}")));
             }
-            let action = Action {
+            let action = SlotAction {
                 index,
                 state: ActionState::Pending,
                 target_id: *target,
-                ..Action::default()
+                ..SlotAction::default()
             };
-            changes.push(Change::Slot(Slot { action, ..slot.clone() }));
+            changes.push(ProductChange::Slot(Slot { action, ..slot.clone() }));
         }
         Ok(changes)
     }
@@ -85,12 +89,15 @@ impl Product {
     ///
     /// # Errors
     /// A number is too high.
-    pub fn withdraw_migrations(&self, slots: &[u16]) -> Result<Vec<Change>, Refusal> {
+    pub fn withdraw_migrations(&self, slots: &[u16]) -> Result<Vec<ProductChange>, Refusal> {
         let mut changes = Vec::new();
         for id in slots {
             let slot = self.slot(*id)?;
             if slot.action.state == ActionState::Pending {
-                changes.push(Change::Slot(Slot { action: Action::default(), ..slot.clone() }));
+                changes.push(ProductChange::Slot(Slot {
+                    action: SlotAction::default(),
+                    ..slot.clone()
+                }));
             }
         }
         Ok(changes)

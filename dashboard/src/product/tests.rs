@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use coordinator::codis3::{Action, ActionState, PromotingState, SyncState};
+use coordinator::codis3::{ActionState, PromotingState, SlotAction, SyncState};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -42,7 +42,7 @@ fn form(product: &Product, slot: u16) -> String {
 #[test]
 fn impossible_requests_are_refused_with_a_reason() {
     let product = assigned(&[511, 1023]);
-    let check = |result: Result<Change, Refusal>, expected: &str| {
+    let check = |result: Result<ProductChange, Refusal>, expected: &str| {
         assert_eq!(refusal(result), expected);
     };
     check(product.create_group(0), "`0` is not a group id, these are 1 to 9999");
@@ -155,8 +155,8 @@ fn a_promotion_locks_the_slots_of_its_group() {
 fn a_lost_primary_can_be_replaced_while_its_slots_migrate() {
     let check = |group: u16, state: ActionState, keeps_target: bool, allowed: &[Cause]| {
         let mut product = assigned(&[511, 1023]);
-        let action = Action { state, target_id: 2, keeps_target, ..Action::default() };
-        product.apply(&[Change::Slot(Slot { id: 7, group_id: 1, action })]);
+        let action = SlotAction { state, target_id: 2, keeps_target, ..SlotAction::default() };
+        product.apply(&[ProductChange::Slot(Slot { id: 7, group_id: 1, action })]);
         let replica = format!("10.0.0.{group}:6380");
         for cause in [Cause::Planned, Cause::Lost, Cause::Dead] {
             let begun = begin_promotion(&product, group, &replica, cause);
@@ -211,7 +211,7 @@ fn the_nearest_replicas_come_first() {
 fn a_rebalance_is_that_of_codis() {
     let product = assigned(&[1021, 1023]);
     let plan = plan_rebalance(&product).unwrap();
-    let expected: Plan = (512..1022).map(|slot| (slot, 2)).collect();
+    let expected: RebalancePlan = (512..1022).map(|slot| (slot, 2)).collect();
     assert_eq!(plan, expected);
 }
 
@@ -246,7 +246,7 @@ proptest! {
         product.apply(&product.assign(&slots).unwrap());
         let weights: Vec<u64> = of_slots.iter().map(|(_, weight)| *weight).collect();
         let plan = plan_by_weight(&product, &weights).unwrap();
-        let before = group_weights(&product, &weights, &Plan::new());
+        let before = group_weights(&product, &weights, &RebalancePlan::new());
         let after = group_weights(&product, &weights, &plan);
         let mean = before.values().sum::<u64>() / u64::from(groups);
         for (slot, target) in &plan {
@@ -259,7 +259,7 @@ proptest! {
         // The next plan is empty: slots do not migrate back and forth.
         let slots: Vec<_> = plan.into_iter().collect();
         product.apply(&product.assign(&slots).unwrap());
-        prop_assert_eq!(plan_by_weight(&product, &weights).unwrap(), Plan::new());
+        prop_assert_eq!(plan_by_weight(&product, &weights).unwrap(), RebalancePlan::new());
     }
 
     /// With equal slots, only the surplus migrates.
@@ -271,7 +271,7 @@ proptest! {
         let totals = (1..).zip(keys).collect();
         let weights = spread_weights(&product, &totals);
         let plan = plan_by_weight(&product, &weights).unwrap();
-        let before = group_weights(&product, &weights, &Plan::new());
+        let before = group_weights(&product, &weights, &RebalancePlan::new());
         let mean = before.values().sum::<u64>() / u64::from(groups);
         let moved: u64 = plan.keys().map(|slot| weights[usize::from(*slot)]).sum();
         let surplus: u64 = before.values().map(|weight| weight.saturating_sub(mean)).sum();
@@ -281,7 +281,7 @@ proptest! {
 }
 
 /// The weight of each group after a plan.
-fn group_weights(product: &Product, weights: &[u64], plan: &Plan) -> BTreeMap<u16, u64> {
+fn group_weights(product: &Product, weights: &[u64], plan: &RebalancePlan) -> BTreeMap<u16, u64> {
     let mut sums: BTreeMap<u16, u64> = product.groups().map(|group| (group.id, 0)).collect();
     for (slot, weight) in product.slots().iter().zip(weights) {
         *sums.get_mut(plan.get(&slot.id).unwrap_or(&slot.group_id)).unwrap() += weight;
@@ -294,7 +294,7 @@ fn small_differences_and_hot_slots_stay() {
     let product = assigned(&[511, 1023]);
     let mut weights = vec![100; 1024];
     weights[..20].fill(150);
-    assert_eq!(plan_by_weight(&product, &weights).unwrap(), Plan::new());
+    assert_eq!(plan_by_weight(&product, &weights).unwrap(), RebalancePlan::new());
     // One slot has most of the load: its group keeps it and gives the others.
     weights[7] = 1_000_000;
     let plan = plan_by_weight(&product, &weights).unwrap();

@@ -15,7 +15,7 @@ use std::fmt;
 use coordinator::codis3::ActionState;
 use serde::{Deserialize, Serialize};
 
-use super::{Plan, Product, Refusal};
+use super::{Product, RebalancePlan, Refusal};
 
 /// The accepted difference between a group and the mean.
 const TOLERANCE_PERCENT: u64 = 4;
@@ -59,7 +59,7 @@ struct Load {
 ///
 /// # Errors
 /// No group has a server.
-pub fn plan_by_weight(product: &Product, weights: &[u64]) -> Result<Plan, Refusal> {
+pub fn plan_by_weight(product: &Product, weights: &[u64]) -> Result<RebalancePlan, Refusal> {
     let with_servers = product.groups().filter(|group| !group.servers.is_empty());
     let mut groups: BTreeMap<u16, Load> =
         with_servers.map(|group| (group.id, Load::default())).collect();
@@ -76,7 +76,7 @@ pub fn plan_by_weight(product: &Product, weights: &[u64]) -> Result<Plan, Refusa
         }
     }
     let mean = groups.values().map(|group| group.weight).sum::<u64>() / groups.len() as u64;
-    let mut plan = Plan::new();
+    let mut plan = RebalancePlan::new();
     while let Some((source, target, slot)) = next_step(&groups, mean) {
         if let Some(group) = groups.get_mut(&source) {
             group.weight -= slot.0;

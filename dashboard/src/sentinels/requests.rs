@@ -16,7 +16,7 @@ use tokio::net::lookup_host;
 
 use crate::proxies::Unanswered;
 use crate::servers::{ServerInfo, fields, invalid_addr};
-use crate::settings::Settings;
+use crate::settings::DashboardSettings;
 
 /// The timeout for the state of a Sentinel.
 const STATE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ pub(crate) async fn resolve(addr: &str) -> Option<SocketAddr> {
 
 /// Reads what a Sentinel monitors.
 pub(crate) async fn state(
-    settings: &Settings,
+    settings: &DashboardSettings,
     sentinel: &str,
 ) -> Result<SentinelState, Unanswered> {
     let read = async {
@@ -96,7 +96,7 @@ pub(crate) async fn state(
 }
 
 /// Checks that a server is a Sentinel and can save its configuration.
-pub(crate) async fn check(settings: &Settings, sentinel: &str) -> Result<(), String> {
+pub(crate) async fn check(settings: &DashboardSettings, sentinel: &str) -> Result<(), String> {
     let checked = async {
         let mut client = connect(sentinel).await?;
         client.execute(&[b"SENTINEL", b"FLUSHCONFIG"]).await.map(drop)
@@ -106,7 +106,7 @@ pub(crate) async fn check(settings: &Settings, sentinel: &str) -> Result<(), Str
 
 /// Lets a Sentinel monitor these primaries, with the settings of the product, and no others of the product.
 pub(crate) async fn configure(
-    settings: &Settings,
+    settings: &DashboardSettings,
     sentinel: &str,
     wanted: &Wanted,
 ) -> Result<(), String> {
@@ -145,7 +145,7 @@ pub(crate) async fn configure(
 }
 
 /// The settings of a group that a Sentinel monitors. `known`: what it has already.
-fn options(settings: &Settings, known: Option<&Fields>) -> Vec<(&'static str, String)> {
+fn options(settings: &DashboardSettings, known: Option<&Fields>) -> Vec<(&'static str, String)> {
     let own = &settings.sentinels;
     let mut options = vec![
         ("quorum", own.quorum.to_string()),
@@ -172,7 +172,7 @@ fn options(settings: &Settings, known: Option<&Fields>) -> Vec<(&'static str, St
 
 /// Ends the monitoring of a group; without one, of all groups of the product.
 pub(crate) async fn forget(
-    settings: &Settings,
+    settings: &DashboardSettings,
     sentinel: &str,
     group: Option<u16>,
 ) -> Result<(), String> {
@@ -191,7 +191,7 @@ pub(crate) async fn forget(
 /// The groups of the product that a Sentinel monitors, without their replicas.
 async fn monitored(
     client: &mut RedisClient,
-    settings: &Settings,
+    settings: &DashboardSettings,
 ) -> Result<BTreeMap<String, MonitoredGroup>, ClientError> {
     let reply = client.execute(&[b"SENTINEL", b"MASTERS"]).await?;
     let mut monitored = BTreeMap::new();
@@ -207,7 +207,7 @@ async fn monitored(
 }
 
 async fn converse(
-    settings: &Settings,
+    settings: &DashboardSettings,
     conversation: impl Future<Output = Result<(), ClientError>>,
 ) -> Result<(), String> {
     within(settings.sentinels.client_timeout, conversation).await.map_err(|error| text(&error))

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
-use coordinator::codis1::{Action, Event, Sequence};
+use coordinator::codis1::{Action, ActionEvent, Sequence};
 use routing::SlotId;
 use tokio::time::Instant;
 
@@ -33,14 +33,14 @@ pub(super) enum Scope {
 
 impl Scope {
     /// The scope of an action.
-    pub(super) fn of(event: &Event) -> Self {
+    pub(super) fn of(event: &ActionEvent) -> Self {
         match event {
-            Event::SlotChanged(slot) | Event::SlotPreMigrate(slot) | Event::SlotMigrate(slot) => {
-                Self::range(slot.id, slot.id)
-            }
-            Event::MultiSlotChanged(slots) => Self::range(slots.from, slots.to),
-            Event::GroupChanged(group) => Self::Group(group.id),
-            Event::GroupRemove(_) => Self::Nothing,
+            ActionEvent::SlotChanged(slot)
+            | ActionEvent::SlotPreMigrate(slot)
+            | ActionEvent::SlotMigrate(slot) => Self::range(slot.id, slot.id),
+            ActionEvent::MultiSlotChanged(slots) => Self::range(slots.from, slots.to),
+            ActionEvent::GroupChanged(group) => Self::Group(group.id),
+            ActionEvent::GroupRemove(_) => Self::Nothing,
         }
     }
 
@@ -68,14 +68,14 @@ impl Scope {
 }
 
 /// The name of an action's type.
-pub(super) fn kind_of(event: &Event) -> &'static str {
+pub(super) fn kind_of(event: &ActionEvent) -> &'static str {
     match event {
-        Event::SlotChanged(_) => "slot_changed",
-        Event::SlotPreMigrate(_) => "slot_premigrate",
-        Event::SlotMigrate(_) => "slot_migrate",
-        Event::MultiSlotChanged(_) => "multi_slot_changed",
-        Event::GroupChanged(_) => "group_changed",
-        Event::GroupRemove(_) => "group_remove",
+        ActionEvent::SlotChanged(_) => "slot_changed",
+        ActionEvent::SlotPreMigrate(_) => "slot_premigrate",
+        ActionEvent::SlotMigrate(_) => "slot_migrate",
+        ActionEvent::MultiSlotChanged(_) => "multi_slot_changed",
+        ActionEvent::GroupChanged(_) => "group_changed",
+        ActionEvent::GroupRemove(_) => "group_remove",
     }
 }
 

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinator::codis1::{Event, SlotStatus};
+use coordinator::codis1::{ActionEvent, SlotStatus};
 use routing::{SlotAssignment, SlotId};
 use slog::warn;
 
@@ -89,16 +89,16 @@ impl MemberSlots {
 }
 
 /// The status of a slot in an action.
-fn status_in(event: &Event, slot: SlotId) -> Option<SlotStatus> {
+fn status_in(event: &ActionEvent, slot: SlotId) -> Option<SlotStatus> {
     let number = i32::from(slot.number());
     match event {
-        Event::SlotChanged(slot) | Event::SlotPreMigrate(slot) | Event::SlotMigrate(slot) => {
-            (slot.id == number).then_some(slot.state.status)
-        }
-        Event::MultiSlotChanged(slots) => {
+        ActionEvent::SlotChanged(slot)
+        | ActionEvent::SlotPreMigrate(slot)
+        | ActionEvent::SlotMigrate(slot) => (slot.id == number).then_some(slot.state.status),
+        ActionEvent::MultiSlotChanged(slots) => {
             // Ranges never migrate. Whether their slots are served is in the slots' nodes.
             (slots.from..=slots.to).contains(&number).then_some(SlotStatus::Online)
         }
-        Event::GroupChanged(_) | Event::GroupRemove(_) => None,
+        ActionEvent::GroupChanged(_) | ActionEvent::GroupRemove(_) => None,
     }
 }

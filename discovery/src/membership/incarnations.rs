@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use coordinator::codis1::{Proxy, ProxyState, named_processes};
 
-use super::Dependencies;
+use super::MemberDependencies;
 use super::process::{has_ended, own_id};
 
 /// The number of start times that are kept. Dashboards do not know older incarnations.
@@ -28,14 +28,14 @@ pub(super) enum Addressee {
 
 /// The incarnations of this process.
 pub(super) struct Incarnations {
-    deps: Rc<Dependencies>,
+    deps: Rc<MemberDependencies>,
     /// The start times of the last [`STARTS_MAX`] incarnations.
     starts: VecDeque<String>,
 }
 
 impl Incarnations {
     /// No incarnation has begun.
-    pub(super) fn new(deps: Rc<Dependencies>) -> Self {
+    pub(super) fn new(deps: Rc<MemberDependencies>) -> Self {
         Self { deps, starts: VecDeque::new() }
     }
 

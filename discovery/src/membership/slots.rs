@@ -17,7 +17,7 @@ use coordinator::codis1::Paths;
 use routing::{SlotId, SlotTable};
 use tokio::time::Instant;
 
-use super::Dependencies;
+use super::MemberDependencies;
 use super::actions::WaitingAction;
 use super::comparing::Comparisons;
 use super::routes::Groups;
@@ -38,7 +38,7 @@ pub(super) struct SlotNotes {
 
 /// See the module.
 pub(super) struct MemberSlots {
-    pub(super) deps: Rc<Dependencies>,
+    pub(super) deps: Rc<MemberDependencies>,
     pub(super) paths: Paths,
     pub(super) status: Arc<MembershipStatus>,
     pub(super) notes: BTreeMap<SlotId, SlotNotes>,
@@ -49,7 +49,11 @@ pub(super) struct MemberSlots {
 
 impl MemberSlots {
     /// No slot has been read.
-    pub(super) fn new(deps: Rc<Dependencies>, paths: Paths, status: Arc<MembershipStatus>) -> Self {
+    pub(super) fn new(
+        deps: Rc<MemberDependencies>,
+        paths: Paths,
+        status: Arc<MembershipStatus>,
+    ) -> Self {
         let (notes, held_until) = (BTreeMap::new(), BTreeMap::new());
         Self { deps, paths, status, notes, held_until, comparisons: Comparisons::begin() }
     }

@@ -42,8 +42,8 @@ use slog::{error, info, warn};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::Dependencies;
 use super::KEY_SPACE;
+use super::MemberDependencies;
 use super::actions::Actions;
 use super::comparing::Comparisons;
 use super::incarnations::Incarnations;
@@ -89,7 +89,7 @@ pub(super) enum End {
 
 /// See the module.
 pub(super) struct MembershipTask {
-    pub(super) deps: Rc<Dependencies>,
+    pub(super) deps: Rc<MemberDependencies>,
     pub(super) paths: Paths,
     /// The node of this proxy.
     pub(super) node_path: NodePath,
@@ -122,7 +122,7 @@ impl MembershipTask {
     /// # Errors
     /// The product's name or the proxy's id cannot be part of a path.
     pub(super) fn new(
-        deps: Dependencies,
+        deps: MemberDependencies,
         status: Arc<MembershipStatus>,
         leave: watch::Receiver<bool>,
     ) -> Result<Self, CoordinatorError> {

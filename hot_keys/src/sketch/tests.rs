@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::KEPT_BYTES_MAX;
 
-const READ: Hit = Hit { access: Access::Read, slot: 7 };
-const WRITE: Hit = Hit { access: Access::Write, slot: 7 };
+const READ: Hit = Hit { access: KeyUse::Read, slot: 7 };
+const WRITE: Hit = Hit { access: KeyUse::Write, slot: 7 };
 
 #[test]
 fn counts_reads_writes_bytes_and_time() {

@@ -9,11 +9,11 @@ use std::time::SystemTime;
 use super::forms::{ProxyForm, action_json};
 use super::{Failure, Flavour, OldDashboard};
 use crate::wait::DEADLINE;
-use crate::zookeeper::{Access, Lifetime};
+use crate::zookeeper::{Lifetime, NodeAcl};
 
 /// A published action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Action {
+pub struct PublishedAction {
     /// The name of its node.
     pub sequence: String,
     /// The online proxies.
@@ -29,7 +29,7 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn confirmed(&self, kind: &str, target: &str) -> Result<Action, Failure> {
+    pub fn confirmed(&self, kind: &str, target: &str) -> Result<PublishedAction, Failure> {
         self.check_fences()?;
         let action = self.publish(kind, target);
         self.wait_answers(&action)?;
@@ -51,10 +51,10 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn publish(&self, kind: &str, target: &str) -> Action {
+    pub fn publish(&self, kind: &str, target: &str) -> PublishedAction {
         let receivers = self.online_proxies();
         let texts: Vec<String> = receivers.iter().map(ProxyForm::json).collect();
-        Action { sequence: self.publish_to(kind, target, &texts), receivers }
+        PublishedAction { sequence: self.publish_to(kind, target, &texts), receivers }
     }
 
     /// Publishes an action for these receivers and returns its name.
@@ -64,12 +64,12 @@ impl OldDashboard {
     pub fn publish_to(&self, kind: &str, target: &str, receivers: &[String]) -> String {
         let action = action_json(kind, target, receivers, now_seconds());
         let responses = self.path("ActionResponse/");
-        let numbered = self.client.create(&responses, &action, Lifetime::Sequential, Access::File);
+        let numbered = self.client.create(&responses, &action, Lifetime::Sequential, NodeAcl::File);
         self.client.delete(&numbered);
-        self.client.create(&numbered, &action, Lifetime::Persistent, Access::Directory);
+        self.client.create(&numbered, &action, Lifetime::Persistent, NodeAcl::Directory);
         let sequence = numbered.rsplit('/').next().unwrap_or_default().to_owned();
         let path = self.path(&format!("actions/{sequence}"));
-        self.client.create(&path, &action, Lifetime::Persistent, Access::File);
+        self.client.create(&path, &action, Lifetime::Persistent, NodeAcl::File);
         sequence
     }
 
@@ -99,7 +99,7 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn wait_answers(&self, action: &Action) -> Result<(), Failure> {
+    pub fn wait_answers(&self, action: &PublishedAction) -> Result<(), Failure> {
         let mut wanted: Vec<String> =
             action.receivers.iter().map(|proxy| proxy.id.clone()).collect();
         wanted.sort_unstable();

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use routing::SLOTS;
 
-use super::actions::Action;
+use super::actions::PublishedAction;
 use super::forms::{ServerForm, SlotForm, group_json, range_json};
 use super::{Failure, OldDashboard};
 use crate::raw_client::RawClient;
@@ -44,7 +44,12 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn set_range(&self, first: usize, last: usize, group: i32) -> Result<Action, Failure> {
+    pub fn set_range(
+        &self,
+        first: usize,
+        last: usize,
+        group: i32,
+    ) -> Result<PublishedAction, Failure> {
         for slot in first..=last {
             self.write_slot(&SlotForm::online(slot, group));
         }
@@ -60,7 +65,7 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn drop_range(&self, first: usize, last: usize) -> Result<Action, Failure> {
+    pub fn drop_range(&self, first: usize, last: usize) -> Result<PublishedAction, Failure> {
         for slot in first..=last {
             self.write_slot(&SlotForm::offline(slot));
         }
@@ -73,7 +78,7 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn create_group(&self, group: i32) -> Action {
+    pub fn create_group(&self, group: i32) -> PublishedAction {
         self.client.create_directory(&self.group_path(group));
         self.publish("group_changed", &group_json(group, &[]))
     }
@@ -85,7 +90,7 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn remove_group(&self, group: i32) -> Result<Action, Failure> {
+    pub fn remove_group(&self, group: i32) -> Result<PublishedAction, Failure> {
         let used = self.slots().into_iter().find(|slot| slot.group_id == group);
         if let Some(slot) = used {
             let text = format!("group {group} is using by slot {} already exists", slot.id);
@@ -113,7 +118,7 @@ impl OldDashboard {
     ///
     /// # Errors
     /// The action fails.
-    pub fn publish_group(&self, group: i32) -> Result<Action, Failure> {
+    pub fn publish_group(&self, group: i32) -> Result<PublishedAction, Failure> {
         self.confirmed("group_changed", &group_json(group, &self.servers(group)))
     }
 
@@ -154,7 +159,7 @@ impl OldDashboard {
     ///
     /// # Panics
     /// When ZooKeeper refuses.
-    pub fn remove_server(&self, group: i32, addr: SocketAddr) -> Result<Action, Failure> {
+    pub fn remove_server(&self, group: i32, addr: SocketAddr) -> Result<PublishedAction, Failure> {
         let addr = addr.to_string();
         let servers = self.servers(group);
         if servers.iter().any(|server| server.addr == addr && server.kind == "master") {

@@ -9,7 +9,7 @@ use super::forms::{ProxyForm, action_json, group_json, range_json};
 use super::migration::key_of;
 use super::*;
 use crate::value::Value;
-use crate::zookeeper::{Access, Lifetime, ZooKeeper};
+use crate::zookeeper::{Lifetime, NodeAcl, ZooKeeper};
 
 /// Captured from RebornDB.
 const PROXY: &str = r#"{"id":"proxy_1","addr":"vm:41900","last_event":"","last_event_ts":0,"state":"online","description":"","debug_var_addr":"vm:41901","pid":2433,"start_at":"2026-11-20 07:27:29.35879875 +0000 UTC m=+0.006170499"}"#;
@@ -61,7 +61,7 @@ fn with_proxy(zookeeper: &ZooKeeper, flavour: Flavour, id: &str) -> OldDashboard
     let form = ProxyForm::parse(PROXY).expect("the captured one");
     let form = ProxyForm { id: id.to_owned(), addr: format!("vm:{id}"), ..form };
     let path = dashboard.proxy_path(id);
-    client.create(&path, &form.json(), Lifetime::Session, Access::File);
+    client.create(&path, &form.json(), Lifetime::Session, NodeAcl::File);
     client.put(&dashboard.path(&format!("fence/{}", form.addr)), "");
     dashboard
 }

@@ -32,7 +32,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The access list of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum NodeAcl {
     /// All permissions for everyone: 31.
     Directory,
     /// Read, write and administer, but not create or delete children: 19.
@@ -249,7 +249,7 @@ impl ZooKeeperClient {
         path: &str,
         data: &str,
         lifetime: Lifetime,
-        access: Access,
+        access: NodeAcl,
     ) -> Result<String, zk::Error> {
         let acls = [acl_of(access)];
         let mode = match lifetime {
@@ -269,7 +269,7 @@ impl ZooKeeperClient {
     ///
     /// # Panics
     /// When that fails.
-    pub fn create(&self, path: &str, data: &str, lifetime: Lifetime, access: Access) -> String {
+    pub fn create(&self, path: &str, data: &str, lifetime: Lifetime, access: NodeAcl) -> String {
         self.try_create(path, data, lifetime, access)
             .unwrap_or_else(|error| panic!("create {path}: {error}"))
     }
@@ -282,7 +282,7 @@ impl ZooKeeperClient {
         let ends = path.char_indices().skip(1).filter(|(_, symbol)| *symbol == '/');
         let above = ends.filter_map(|(end, _)| path.get(..end));
         for directory in above.chain([path]) {
-            match self.try_create(directory, "", Lifetime::Persistent, Access::Directory) {
+            match self.try_create(directory, "", Lifetime::Persistent, NodeAcl::Directory) {
                 Ok(_) | Err(zk::Error::NodeExists) => {}
                 Err(error) => panic!("create {directory}: {error}"),
             }
@@ -315,7 +315,7 @@ impl ZooKeeperClient {
     pub fn put(&self, path: &str, data: &str) {
         match self.try_set(path, data) {
             Err(zk::Error::NoNode) => {
-                self.create(path, data, Lifetime::Persistent, Access::File);
+                self.create(path, data, Lifetime::Persistent, NodeAcl::File);
             }
             outcome => outcome.unwrap_or_else(|error| panic!("write {path}: {error}")),
         }
@@ -450,12 +450,12 @@ impl ZooKeeperClient {
     }
 }
 
-fn acl_of(access: Access) -> zk::Acl {
+fn acl_of(access: NodeAcl) -> zk::Acl {
     let file = zk::Permission::READ | zk::Permission::WRITE | zk::Permission::ADMIN;
     match access {
-        Access::Directory => zk::Acl::new(zk::Permission::ALL, zk::AuthId::anyone()),
-        Access::File => zk::Acl::new(file, zk::AuthId::anyone()),
-        Access::Private => zk::Acl::new(file, zk::AuthId::authed()),
+        NodeAcl::Directory => zk::Acl::new(zk::Permission::ALL, zk::AuthId::anyone()),
+        NodeAcl::File => zk::Acl::new(file, zk::AuthId::anyone()),
+        NodeAcl::Private => zk::Acl::new(file, zk::AuthId::authed()),
     }
 }
 

@@ -10,7 +10,7 @@ fn a_killed_server_restarts_with_its_data_and_its_sessions() {
     let mut server = ZooKeeper::start();
     let client = server.client();
     client.create_directory("/zk/test");
-    client.create("/zk/test/owned", "1", Lifetime::Session, Access::File);
+    client.create("/zk/test/owned", "1", Lifetime::Session, NodeAcl::File);
     server.restart();
     assert_eq!(server.mode().as_deref(), Some("standalone"));
     let node = client.get("/zk/test/owned").expect("the session continues");
@@ -34,9 +34,9 @@ fn nodes_are_written_read_and_deleted() {
     let server = ZooKeeper::start();
     let client = server.client();
     client.create_directory("/a/b");
-    let first = client.create("/a/b/", "one", Lifetime::Sequential, Access::File);
+    let first = client.create("/a/b/", "one", Lifetime::Sequential, NodeAcl::File);
     client.delete(&first);
-    let second = client.create("/a/b/", "two", Lifetime::Sequential, Access::Directory);
+    let second = client.create("/a/b/", "two", Lifetime::Sequential, NodeAcl::Directory);
     assert_eq!((first.as_str(), second.as_str()), ("/a/b/0000000000", "/a/b/0000000001"));
     assert_eq!(client.access("/a/b"), "31 world:anyone");
     client.put("/a/file", "x");
@@ -45,7 +45,7 @@ fn nodes_are_written_read_and_deleted() {
     assert_eq!((client.data("/a/file").as_str(), client.data(&second).as_str()), ("y", "two"));
     assert_eq!(client.stat("/a/file").map(|stat| (stat.owner, stat.version)), Some((None, 1)));
     assert_eq!(client.children("/a"), ["b", "file"]);
-    let twice = client.try_create("/a", "", Lifetime::Persistent, Access::File);
+    let twice = client.try_create("/a", "", Lifetime::Persistent, NodeAcl::File);
     assert_eq!(twice, Err(zookeeper_client::Error::NodeExists));
     client.delete_directory("/a/b");
     assert!(!client.exists("/a/b") && client.get("/a/b").is_none());

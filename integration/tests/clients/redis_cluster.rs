@@ -12,7 +12,7 @@ use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::redis_cluster::RedisCluster;
 use integration::wait::{DEADLINE, wait_until};
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{AdminClient, KeywayProxy, RawClient, RedisServer};
 use routing::KeySpace;
 
@@ -26,7 +26,7 @@ fn proxy(cluster: &RedisCluster) -> ProxyOptions {
 
 /// Requests of many clients with a consistent history, while `happening` runs.
 fn under_load(proxy: &KeywayProxy, tags: &[&str], happening: impl FnOnce(&Workload)) {
-    let workload = Workload::new(vec![Endpoint::new(proxy.addr())], tags, 7).for_cluster();
+    let workload = Workload::new(vec![ProxyEndpoint::new(proxy.addr())], tags, 7).for_cluster();
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         workload.wait_requests(200);
         happening(&workload);

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use integration::log::{Log, LogLine};
 use integration::management_server::wire::{Compression, Config, RedisOption};
-use integration::management_server::{ManagementServer, redis};
+use integration::management_server::{FakeManagementServer, redis};
 use integration::ports::free_port;
 use integration::process::Process;
 use integration::proxy::command;
@@ -33,7 +33,7 @@ fn port(server: &RedisServer) -> u16 {
 }
 
 impl Proxies {
-    fn start(management: &ManagementServer, server: &RedisServer) -> Self {
+    fn start(management: &FakeManagementServer, server: &RedisServer) -> Self {
         let (fixed, source) = (free_port(), management.addr());
         let file = format!(
             "admin: {{bind: {{ip: 127.0.0.1, port: 0}}}}\ninstance: {{belong: shop}}\n\
@@ -108,7 +108,8 @@ fn compressed(port: u16) -> Config {
 
 #[test]
 fn clients_stay_connected_while_a_service_changes() {
-    let (management, servers) = (ManagementServer::start(), [(); 3].map(|()| RedisServer::start()));
+    let (management, servers) =
+        (FakeManagementServer::start(), [(); 3].map(|()| RedisServer::start()));
     let proxies = Proxies::start(&management, &servers[0]);
     let (service, moved) = (free_port(), free_port());
     for (index, server) in servers.iter().enumerate() {
@@ -141,7 +142,7 @@ fn clients_stay_connected_while_a_service_changes() {
 
 #[test]
 fn new_nodes_of_a_cluster_do_not_affect_clients() {
-    let (management, cluster) = (ManagementServer::start(), RedisCluster::start());
+    let (management, cluster) = (FakeManagementServer::start(), RedisCluster::start());
     let server = RedisServer::start();
     let proxies = Proxies::start(&management, &server);
     let service = free_port();
@@ -164,7 +165,7 @@ fn new_nodes_of_a_cluster_do_not_affect_clients() {
 
 #[test]
 fn a_restarted_management_server_can_have_other_services() {
-    let (mut management, server) = (ManagementServer::start(), RedisServer::start());
+    let (mut management, server) = (FakeManagementServer::start(), RedisServer::start());
     let proxies = Proxies::start(&management, &server);
     let ports = [free_port(), free_port(), free_port()];
     for (name, service) in ["a", "b"].into_iter().zip(ports) {
@@ -189,7 +190,7 @@ fn a_restarted_management_server_can_have_other_services() {
 
 #[test]
 fn an_invalid_service_does_not_affect_others() {
-    let (management, server) = (ManagementServer::start(), RedisServer::start());
+    let (management, server) = (FakeManagementServer::start(), RedisServer::start());
     let proxies = Proxies::start(&management, &server);
     let taken = std::net::TcpListener::bind(local(0)).expect("bind a socket");
     let taken_port = taken.local_addr().expect("an address").port();
@@ -222,7 +223,7 @@ fn an_invalid_service_does_not_affect_others() {
 
 #[test]
 fn a_single_server_may_start_after_its_service() {
-    let (management, server) = (ManagementServer::start(), RedisServer::start());
+    let (management, server) = (FakeManagementServer::start(), RedisServer::start());
     let proxies = Proxies::start(&management, &server);
     let (service, mut late) = (free_port(), RedisServer::start());
     late.kill();
@@ -237,7 +238,7 @@ fn a_single_server_may_start_after_its_service() {
 
 #[test]
 fn a_removed_service_leaves_no_threads_and_files() {
-    let (management, server) = (ManagementServer::start(), RedisServer::start());
+    let (management, server) = (FakeManagementServer::start(), RedisServer::start());
     let proxies = Proxies::start(&management, &server);
     let process = proxies.process.id();
     let count = |folder: &str| {

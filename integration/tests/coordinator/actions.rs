@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use integration::counter::Counter;
-use integration::old_dashboard::actions::Action;
+use integration::counter::CountingClient;
+use integration::old_dashboard::actions::PublishedAction;
 use integration::old_dashboard::forms::{
     ProxyForm, ServerForm, SlotForm, action_json, group_json, range_json,
 };
@@ -12,8 +12,10 @@ use integration::old_dashboard::proxies::wait_serves;
 use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, key_in, send_surely};
 use integration::raw_client::encode;
-use integration::zookeeper::{Access, Lifetime};
-use integration::{DEADLINE, Deadline, KeywayProxy, Product, RawClient, RedisServer, wait_until};
+use integration::zookeeper::{Lifetime, NodeAcl};
+use integration::{
+    DEADLINE, Deadline, KeywayProxy, RawClient, RedisServer, TestProduct, wait_until,
+};
 
 /// Waits for the answer to an action and checks its content.
 fn check_answered(dashboard: &OldDashboard, sequence: &str) {
@@ -32,14 +34,14 @@ fn check_answered(dashboard: &OldDashboard, sequence: &str) {
 }
 
 /// Checks that an action is not answered for some time.
-fn check_unanswered(dashboard: &OldDashboard, action: &Action) {
+fn check_unanswered(dashboard: &OldDashboard, action: &PublishedAction) {
     let path = dashboard.path(&format!("ActionResponse/{}", action.sequence));
     let answered = dashboard.client().wait_children(&path, MOMENT, |names| !names.is_empty());
     assert_eq!(answered, Err(Vec::new()), "answered before the action took effect");
 }
 
 /// Returns the group that serves a slot, from the view of a client.
-fn serving(product: &Product, proxy: &KeywayProxy, slot: usize) -> Option<i32> {
+fn serving(product: &TestProduct, proxy: &KeywayProxy, slot: usize) -> Option<i32> {
     let key = key_in(slot, "who");
     if proxy.client().text(&["SET", &key, "1"]) != "+OK\r\n" {
         return None;
@@ -52,7 +54,7 @@ fn serving(product: &Product, proxy: &KeywayProxy, slot: usize) -> Option<i32> {
 
 #[test]
 fn initialized_slots_go_offline_until_their_range_is_assigned() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let proxy = product.start_online("proxy_1");
     let dashboard = &product.dashboard;
     dashboard.init_slots().expect("every action is answered");
@@ -72,7 +74,7 @@ fn initialized_slots_go_offline_until_their_range_is_assigned() {
 #[test]
 fn actions_of_every_type_are_answered() {
     for flavour in [Flavour::Codis192, Flavour::Codis20, Flavour::Reborn] {
-        let product = Product::start(flavour);
+        let product = TestProduct::start(flavour);
         let _proxy = product.start_online("proxy_1");
         let dashboard = &product.dashboard;
         let slot = dashboard.slot(7).json();
@@ -96,7 +98,7 @@ fn actions_of_every_type_are_answered() {
 /// Dashboards wait for answers to all actions.
 #[test]
 fn actions_without_changes_are_answered() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let proxy = product.start_online("proxy_1");
     let dashboard = &product.dashboard;
     for (kind, target) in [
@@ -125,7 +127,7 @@ fn actions_without_changes_are_answered() {
 
 #[test]
 fn only_receivers_answer() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let _proxy = product.start_online("proxy_1");
     let dashboard = &product.dashboard;
     let me = dashboard.proxy("proxy_1").expect("the proxy is registered");
@@ -159,7 +161,7 @@ fn only_receivers_answer() {
 
 /// Freezes the primary of group 1 while it has a request in flight. Returns the client of the
 /// request and its key.
-fn with_request_in_flight(product: &mut Product, proxy: &KeywayProxy) -> (RawClient, String) {
+fn with_request_in_flight(product: &mut TestProduct, proxy: &KeywayProxy) -> (RawClient, String) {
     let key = key_in(SLOTS_OF_GROUPS[0], "pending");
     let mut client = proxy.client().with_deadline(Duration::from_secs(15));
     // The connection must exist before the server is frozen.
@@ -170,7 +172,11 @@ fn with_request_in_flight(product: &mut Product, proxy: &KeywayProxy) -> (RawCli
 }
 
 /// Replaces the primary of group 1 without contacting the old one, and notifies the proxies.
-fn replace_primary(dashboard: &OldDashboard, old: &RedisServer, new: &RedisServer) -> Action {
+fn replace_primary(
+    dashboard: &OldDashboard,
+    old: &RedisServer,
+    new: &RedisServer,
+) -> PublishedAction {
     let server = |kind, server: &RedisServer| ServerForm::new(kind, 1, &server.addr().to_string());
     dashboard.write_server(&server("offline", old));
     dashboard.write_server(&server("master", new));
@@ -179,7 +185,7 @@ fn replace_primary(dashboard: &OldDashboard, old: &RedisServer, new: &RedisServe
 
 #[test]
 fn an_answer_waits_for_requests_to_the_old_primary() {
-    let (mut product, spare) = (Product::start(Flavour::Codis198), RedisServer::start());
+    let (mut product, spare) = (TestProduct::start(Flavour::Codis198), RedisServer::start());
     let proxy = product.start_online("proxy_1");
     let (mut client, key) = with_request_in_flight(&mut product, &proxy);
     let action = replace_primary(&product.dashboard, &product.one, &spare);
@@ -206,7 +212,7 @@ fn an_answer_waits_for_requests_to_the_old_primary() {
 /// Dashboards mark a proxy offline if it does not answer within ten seconds.
 #[test]
 fn an_answer_does_not_wait_indefinitely_for_a_frozen_primary() {
-    let (mut product, spare) = (Product::start(Flavour::Codis198), RedisServer::start());
+    let (mut product, spare) = (TestProduct::start(Flavour::Codis198), RedisServer::start());
     let proxy = product
         .options("proxy_1")
         .allow_log("fill")
@@ -227,7 +233,7 @@ fn an_answer_does_not_wait_indefinitely_for_a_frozen_primary() {
 
 #[test]
 fn ten_thousand_old_actions_are_skipped() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let dashboard = &product.dashboard;
     dashboard.create_history(10_000, &["proxy_1".to_owned()]);
     let clock = Deadline::after(DEADLINE);
@@ -247,7 +253,7 @@ fn ten_thousand_old_actions_are_skipped() {
 /// Dashboards delete old actions while proxies read or answer them.
 #[test]
 fn deleting_actions_during_their_processing_is_harmless() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let proxy = product.start_online("proxy_1");
     let dashboard = &product.dashboard;
     let collector = OldDashboard::new(product.zookeeper.client(), Flavour::Codis20);
@@ -274,7 +280,7 @@ fn deleting_actions_during_their_processing_is_harmless() {
 /// to answer then must not log a warning, which would fail the test.
 #[test]
 fn deleting_the_answers_of_an_action_raises_no_alarm() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let proxy = product.start_online("proxy_1");
     let dashboard = &product.dashboard;
     let client = dashboard.client();
@@ -283,7 +289,7 @@ fn deleting_the_answers_of_an_action_raises_no_alarm() {
     let action = action_json("slot_changed", &slot, &[receiver], 1);
     let (name, responses) = ("actions/0000000007", "ActionResponse/0000000007");
     let responses = dashboard.path(responses);
-    client.create(&responses, &action, Lifetime::Persistent, Access::Directory);
+    client.create(&responses, &action, Lifetime::Persistent, NodeAcl::Directory);
     client.put(&format!("{responses}/proxy_0"), "");
     client.close(&responses);
     client.put(&dashboard.path(name), &action);
@@ -297,7 +303,7 @@ fn deleting_the_answers_of_an_action_raises_no_alarm() {
 
 #[test]
 fn invalid_actions_are_ignored() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let options = product.options("proxy_1").allow_log("\"alarm\"");
     let proxy = product.dashboard.start_online("proxy_1", options);
     let dashboard = &product.dashboard;
@@ -311,7 +317,7 @@ fn invalid_actions_are_ignored() {
     for (number, text) in ["", "no JSON", "{}", "[]", "\u{0}"].iter().enumerate() {
         let name = format!("{:010}", 1_000 + number);
         let path = dashboard.path(&format!("ActionResponse/{name}"));
-        client.create(&path, text, Lifetime::Persistent, Access::Directory);
+        client.create(&path, text, Lifetime::Persistent, NodeAcl::Directory);
         client.put(&dashboard.path(&format!("actions/{name}")), text);
         action.push(name);
     }
@@ -330,7 +336,7 @@ fn invalid_actions_are_ignored() {
 /// With two dashboards, or a slow one, a lower number can appear after a higher one.
 #[test]
 fn actions_that_appear_out_of_order_are_answered() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let proxy = product.start_online("proxy_1");
     let dashboard = &product.dashboard;
     let receiver = dashboard.proxy("proxy_1").expect("the proxy is registered").json();
@@ -344,9 +350,9 @@ fn actions_that_appear_out_of_order_are_answered() {
     let action = action_json("multi_slot_changed", &range, &[receiver], 1);
     let client = dashboard.client();
     let responses = dashboard.path(&format!("ActionResponse/{between}"));
-    client.create(&responses, &action, Lifetime::Persistent, Access::Directory);
+    client.create(&responses, &action, Lifetime::Persistent, NodeAcl::Directory);
     let path = dashboard.path(&format!("actions/{between}"));
-    client.create(&path, &action, Lifetime::Persistent, Access::File);
+    client.create(&path, &action, Lifetime::Persistent, NodeAcl::File);
     check_answered(dashboard, &between);
     assert_eq!(serving(&product, &proxy, 7), Some(2));
 }
@@ -355,7 +361,7 @@ fn actions_that_appear_out_of_order_are_answered() {
 /// publishes one immediately.
 #[test]
 fn an_action_immediately_after_going_online_is_answered() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let dashboard = &product.dashboard;
     for id in ["proxy_1", "proxy_2", "proxy_3"] {
         let proxy = product.options(id).start();
@@ -378,15 +384,15 @@ fn an_action_immediately_after_going_online_is_answered() {
 /// proxies have answered, the previous group must not receive further writes.
 #[test]
 fn the_old_group_receives_no_writes_after_the_answers() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let proxies = ["proxy_1", "proxy_2"].map(|id| product.start_online(id));
     let key = |name: &str| key_in(SLOTS_OF_GROUPS[0], name);
     let [a, b] = [0, 1].map(|proxy| [key(&format!("a{proxy}")), key(&format!("b{proxy}"))]);
     let counters = [
-        Counter::new(&proxies[0], &a[0]),
-        Counter::new(&proxies[0], &a[1]),
-        Counter::new(&proxies[1], &b[0]),
-        Counter::new(&proxies[1], &b[1]),
+        CountingClient::new(&proxies[0], &a[0]),
+        CountingClient::new(&proxies[0], &a[1]),
+        CountingClient::new(&proxies[1], &b[0]),
+        CountingClient::new(&proxies[1], &b[1]),
     ];
     let values = |server: &RedisServer| -> Vec<String> {
         counters.iter().map(|counter| counter.value(server)).collect()
@@ -413,7 +419,7 @@ fn the_old_group_receives_no_writes_after_the_answers() {
 /// than this limit, but shorter than its session timeout.
 #[test]
 fn a_proxy_that_does_not_answer_in_time_deregisters_completely() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let limit = Duration::from_secs(1);
     let client = product.zookeeper.client();
     let dashboard = OldDashboard::new(client, Flavour::Codis198).with_confirm_limit(limit);

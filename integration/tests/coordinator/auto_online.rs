@@ -12,7 +12,7 @@ use integration::http_receiver::{HttpReceiver, HttpRequest};
 use integration::ports::free_port;
 use integration::proxy::program;
 use integration::wait::DEADLINE;
-use integration::zookeeper::client::{Access, Lifetime};
+use integration::zookeeper::client::{Lifetime, NodeAcl};
 use integration::{AdminClient, Etcd, Gate, KeywayProxy, RedisServer, ZooKeeper, ZooKeeperClient};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -130,7 +130,7 @@ fn a_dashboard_is_found_in_zookeeper_when_it_appears() {
     assert!(proxy.log().text().contains("has no `/codis3/codis-demo/topom`: is the dashboard"));
     let client = zookeeper.client();
     client.create_directory("/codis3/codis-demo");
-    client.create(STORED, &stored(dashboard.addr()), Lifetime::Persistent, Access::File);
+    client.create(STORED, &stored(dashboard.addr()), Lifetime::Persistent, NodeAcl::File);
     proxy.wait_logged(ONLINE);
     assert_eq!(proxy.client().text(&["SET", "key", "value"]), "+OK\r\n");
 }
@@ -142,7 +142,7 @@ fn a_protected_zookeeper_node_requires_credentials() {
     let dashboard = HttpReceiver::start(0, dashboard_of("codis-demo", all_slots_on(&server)));
     let alice = ZooKeeperClient::connect_as(&addrs, Some("alice:right"));
     alice.create_directory("/codis3/codis-demo");
-    alice.create(STORED, &stored(dashboard.addr()), Lifetime::Persistent, Access::Private);
+    alice.create(STORED, &stored(dashboard.addr()), Lifetime::Persistent, NodeAcl::Private);
     let refused = KeywayProxy::options()
         .argument(&format!("--zookeeper={addrs}"))
         .argument("--zookeeper-auth=alice:wrong")

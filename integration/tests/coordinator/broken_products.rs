@@ -2,11 +2,11 @@
 //! them, and raises an alarm. When the nodes are valid again, it continues automatically.
 
 use integration::old_dashboard::Flavour;
-use integration::old_dashboard::actions::Action;
+use integration::old_dashboard::actions::PublishedAction;
 use integration::old_dashboard::forms::{ServerForm, SlotForm, group_json};
 use integration::old_dashboard::proxies::{wait_open, wait_serves};
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, alarms, key_in, wait_alarm};
-use integration::{DEADLINE, KeywayProxy, OldDashboard, Product, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayProxy, OldDashboard, RedisServer, TestProduct, wait_until};
 
 /// The proxy logs this for invalid nodes.
 const ALARM: &str = "\"alarm\"";
@@ -15,14 +15,14 @@ const ALARM: &str = "\"alarm\"";
 struct Broken {
     // Dropped before the servers that it uses.
     proxy: KeywayProxy,
-    product: Product,
+    product: TestProduct,
     /// A server that belongs to no group yet.
     spare: RedisServer,
 }
 
 impl Broken {
     fn start(flavour: Flavour) -> Self {
-        let (product, spare) = (Product::start(flavour), RedisServer::start());
+        let (product, spare) = (TestProduct::start(flavour), RedisServer::start());
         let options = product.options("proxy_1").allow_log(ALARM);
         let proxy = product.dashboard.start_online("proxy_1", options);
         Self { proxy, product, spare }
@@ -37,14 +37,14 @@ impl Broken {
         self.dashboard().write_server(&form);
     }
 
-    fn publish_group(&self, group: i32) -> Action {
+    fn publish_group(&self, group: i32) -> PublishedAction {
         let servers = self.dashboard().servers(group);
         self.dashboard().publish("group_changed", &group_json(group, &servers))
     }
 
     /// Checks that an action that refers to invalid nodes raises an alarm and is not answered, and
     /// that the proxy keeps working.
-    fn check_broken(&self, action: &Action, alarm: &[&str]) {
+    fn check_broken(&self, action: &PublishedAction, alarm: &[&str]) {
         let path = self.dashboard().path(&format!("ActionResponse/{}", action.sequence));
         let client = self.dashboard().client();
         let answered = client.wait_children(&path, MOMENT, |names| !names.is_empty());
@@ -59,7 +59,7 @@ impl Broken {
     }
 
     /// Checks that the action is answered automatically.
-    fn check_recovered(&self, action: &Action) {
+    fn check_recovered(&self, action: &PublishedAction) {
         let answered = self.dashboard().wait_answers(action);
         assert_eq!(answered, Ok(()), "no answer although the nodes are valid again");
     }
@@ -191,7 +191,7 @@ fn an_invalid_server_changes_no_route() {
 /// immediately and the others as soon as possible.
 #[test]
 fn a_proxy_that_starts_with_invalid_nodes_serves_the_valid_slots() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let dashboard = &product.dashboard;
     let two = ServerForm::new("master", 2, &product.two.addr().to_string());
     dashboard.write_server(&ServerForm { kind: "offline".to_owned(), ..two.clone() });
@@ -225,7 +225,7 @@ fn a_proxy_that_starts_with_invalid_nodes_serves_the_valid_slots() {
 /// while it had no primary.
 #[test]
 fn a_promotion_is_answered_when_the_new_primary_is_in_use() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let replica = RedisServer::options().replica_of(&product.one).start();
     let dashboard = &product.dashboard;
     dashboard.add_server(1, replica.addr(), "slave").expect("no action");
@@ -250,7 +250,7 @@ fn a_promotion_is_answered_when_the_new_primary_is_in_use() {
 /// action for the group updates the proxy.
 #[test]
 fn the_next_action_applies_the_nodes_of_a_failed_promotion() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let replica = RedisServer::options().replica_of(&product.one).start();
     let dashboard = &product.dashboard;
     dashboard.add_server(1, replica.addr(), "slave").expect("no action");

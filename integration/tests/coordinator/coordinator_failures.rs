@@ -5,7 +5,7 @@
 use std::thread;
 use std::time::Duration;
 
-use integration::counter::Counter;
+use integration::counter::CountingClient;
 use integration::old_dashboard::forms::SlotForm;
 use integration::old_dashboard::proxies::{check_closed, wait_serves};
 use integration::old_dashboard::{Flavour, OldDashboard};
@@ -13,8 +13,8 @@ use integration::ports::free_port;
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, key_in};
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
-use integration::workload::{Endpoint, Report, Workload};
-use integration::{DEADLINE, Ensemble, Gate, KeywayProxy, Product, RedisServer};
+use integration::workload::{ProxyEndpoint, Report, Workload};
+use integration::{DEADLINE, Ensemble, Gate, KeywayProxy, RedisServer, TestProduct};
 
 const CLIENTS: usize = 4;
 
@@ -33,7 +33,7 @@ fn tolerant(options: ProxyOptions) -> ProxyOptions {
 
 /// Runs clients during `happening` and checks their history.
 fn under_load(proxies: &[&KeywayProxy], happening: impl FnOnce(&Workload)) -> Report {
-    let endpoints = proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c"], u64::from(std::process::id()));
     let workload = workload.in_one_database();
     let (mut report, ()) = workload.run_while(CLIENTS, || {
@@ -65,11 +65,11 @@ fn check_unnoticed(dashboard: &OldDashboard, proxy: &KeywayProxy, outage: impl F
 
 #[test]
 fn clients_do_not_notice_a_restart_of_zookeeper() {
-    let mut product = Product::start(Flavour::Codis198);
+    let mut product = TestProduct::start(Flavour::Codis198);
     let addr = product.zookeeper.addr().to_string();
     let options = tolerant(product.dashboard.options_with_session("proxy_1", &addr, LONG));
     let proxy = product.dashboard.start_online("proxy_1", options);
-    let Product { dashboard, zookeeper, .. } = &mut product;
+    let TestProduct { dashboard, zookeeper, .. } = &mut product;
     check_unnoticed(dashboard, &proxy, |workload| {
         for _ in 0..2 {
             zookeeper.kill();
@@ -83,11 +83,11 @@ fn clients_do_not_notice_a_restart_of_zookeeper() {
 
 #[test]
 fn clients_do_not_notice_a_frozen_zookeeper() {
-    let mut product = Product::start(Flavour::Reborn);
+    let mut product = TestProduct::start(Flavour::Reborn);
     let addr = product.zookeeper.addr().to_string();
     let options = tolerant(product.dashboard.options_with_session("proxy_1", &addr, LONG));
     let proxy = product.dashboard.start_online("proxy_1", options);
-    let Product { dashboard, zookeeper, .. } = &mut product;
+    let TestProduct { dashboard, zookeeper, .. } = &mut product;
     check_unnoticed(dashboard, &proxy, |workload| {
         zookeeper.freeze();
         workload.wait_requests(10 * REQUESTS_DURING_OUTAGE_MIN);
@@ -98,7 +98,7 @@ fn clients_do_not_notice_a_frozen_zookeeper() {
 
 #[test]
 fn clients_do_not_notice_a_lost_connection_to_zookeeper() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let mut gate = Gate::before(product.zookeeper.addr());
     let addr = gate.addr().to_string();
     let options = tolerant(product.dashboard.options_with_session("proxy_1", &addr, LONG));
@@ -139,13 +139,13 @@ fn clients_do_not_notice_a_leader_election() {
 /// A proxy must not answer an action before it has applied it.
 #[test]
 fn an_action_during_an_outage_is_answered_when_it_takes_effect() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let mut gate = Gate::before(product.zookeeper.addr());
     let dashboard = &product.dashboard;
     let addr = gate.addr().to_string();
     let options = tolerant(dashboard.options_with_session("proxy_1", &addr, LONG));
     let proxy = dashboard.start_online("proxy_1", options);
-    let counter = Counter::new(&proxy, &key_in(SLOT, "counted"));
+    let counter = CountingClient::new(&proxy, &key_in(SLOT, "counted"));
     counter.run(|| {
         for (group, is_cut) in [(2, true), (1, false)] {
             counter.wait_more(50);
@@ -174,7 +174,7 @@ fn an_action_during_an_outage_is_answered_when_it_takes_effect() {
 
 #[test]
 fn a_briefly_suspended_proxy_continues() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let dashboard = &product.dashboard;
     let addr = product.zookeeper.addr().to_string();
     let options = tolerant(dashboard.options_with_session("proxy_1", &addr, LONG));
@@ -199,12 +199,12 @@ fn a_briefly_suspended_proxy_continues() {
 /// after the next one has the slot.
 #[test]
 fn routes_never_revert_while_zookeeper_restarts() {
-    let mut product = Product::start(Flavour::Codis20);
+    let mut product = TestProduct::start(Flavour::Codis20);
     let addr = product.zookeeper.addr().to_string();
     let options = tolerant(product.dashboard.options_with_session("proxy_1", &addr, LONG));
     let proxy = product.dashboard.start_online("proxy_1", options);
-    let Product { dashboard, zookeeper, one, two } = &mut product;
-    let (dashboard, counter) = (&*dashboard, Counter::new(&proxy, &key_in(SLOT, "counted")));
+    let TestProduct { dashboard, zookeeper, one, two } = &mut product;
+    let (dashboard, counter) = (&*dashboard, CountingClient::new(&proxy, &key_in(SLOT, "counted")));
     counter.run(|| {
         for target in [2, 1] {
             thread::scope(|scope| {
@@ -231,13 +231,13 @@ fn routes_never_revert_while_zookeeper_restarts() {
 
 #[test]
 fn no_write_is_lost_when_a_proxy_is_killed_under_load() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let dashboard = &product.dashboard;
     let options = product.options("proxy_1").ports(free_port(), free_port());
     let options = options.allow_log("the node of an earlier run is deleted");
     let mut first = dashboard.start_online("proxy_1", options.clone());
     let second = product.start_online("proxy_2");
-    let endpoints = [&first, &second].map(|proxy| Endpoint::new(proxy.addr()));
+    let endpoints = [&first, &second].map(|proxy| ProxyEndpoint::new(proxy.addr()));
     let workload = Workload::new(endpoints.into(), &["a", "b"], u64::from(std::process::id()));
     let workload = workload.in_one_database();
     let (mut report, ()) = workload.run_while(CLIENTS, || {
@@ -259,7 +259,7 @@ fn no_write_is_lost_when_a_proxy_is_killed_under_load() {
 
 #[test]
 fn a_proxy_can_start_before_its_coordinator() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let mut gate = Gate::before(product.zookeeper.addr());
     gate.cut();
     let options = product.dashboard.proxy_options("proxy_1", &gate.addr().to_string());
@@ -277,7 +277,7 @@ fn a_proxy_can_start_before_its_coordinator() {
 /// starts again.
 #[test]
 fn a_proxy_exits_during_an_outage_and_leaves_its_fence() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let mut gate = Gate::before(product.zookeeper.addr());
     let dashboard = &product.dashboard;
     let options = dashboard.proxy_options("proxy_1", &gate.addr().to_string());

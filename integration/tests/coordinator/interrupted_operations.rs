@@ -7,7 +7,7 @@ use std::time::Duration;
 use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::product::{SLOTS_OF_GROUPS, key_in};
-use integration::{DEADLINE, Product};
+use integration::{DEADLINE, TestProduct};
 use routing::SlotId;
 
 const SLOT: usize = SLOTS_OF_GROUPS[0];
@@ -21,7 +21,7 @@ fn slot() -> SlotId {
 #[test]
 fn a_proxy_that_restarts_during_a_migration_is_not_marked_offline() {
     for flavour in Flavour::ALL {
-        let product = Product::start(flavour);
+        let product = TestProduct::start(flavour);
         let dashboard = &product.dashboard;
         let options = product.options("proxy_1").ports(free_port(), free_port());
         let options = options.allow_log("the node of an earlier run is deleted");
@@ -53,7 +53,7 @@ fn a_proxy_that_restarts_during_a_migration_is_not_marked_offline() {
 /// online yet makes the dashboard fail between these two steps.
 #[test]
 fn a_slot_with_a_failed_migration_is_served_by_its_source() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let dashboard = &product.dashboard;
     let proxy = product.start_online("proxy_1");
     let key = key_in(SLOT, "key");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use integration::etcd::EtcdNode;
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
-use integration::zookeeper::client::{Access, Lifetime, Node};
+use integration::zookeeper::client::{Lifetime, Node, NodeAcl};
 use integration::{
     AdminClient, DEADLINE, Deadline, Ensemble, Etcd, Gate, KeywayProxy, RedisServer, ZooKeeper,
     ZooKeeperClient, wait_until,
@@ -271,7 +271,7 @@ fn a_deleted_or_overwritten_node_is_restored_immediately() {
     wait_registered(&client, &proxy, SOON);
     client.delete(&path);
     // Fails if the proxy has registered again already.
-    let _ = client.try_create(&path, "mine", Lifetime::Persistent, Access::File);
+    let _ = client.try_create(&path, "mine", Lifetime::Persistent, NodeAcl::File);
     let node = wait_registered(&client, &proxy, DEADLINE);
     assert!(node.stat.owner.is_some());
     // Delete the whole directory.

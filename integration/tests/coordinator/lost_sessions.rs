@@ -4,14 +4,14 @@
 
 use std::time::Duration;
 
-use integration::counter::Counter;
+use integration::counter::CountingClient;
 use integration::old_dashboard::forms::{ServerForm, SlotForm};
 use integration::old_dashboard::proxies::{check_closed, wait_serves};
 use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::product::{SLOTS_OF_GROUPS, key_in};
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
-use integration::{DEADLINE, Gate, KeywayProxy, Product, RawClient, ZooKeeper, wait_until};
+use integration::{DEADLINE, Gate, KeywayProxy, RawClient, TestProduct, ZooKeeper, wait_until};
 
 /// The session timeout of the proxies.
 const SESSION: &str = "2s";
@@ -33,15 +33,15 @@ struct Disconnectable {
     behind: KeywayProxy,
     beside: KeywayProxy,
     gate: Gate,
-    product: Product,
+    product: TestProduct,
 }
 
 impl Disconnectable {
     fn start() -> Self {
-        Self::of(Product::start(Flavour::Reborn), SESSION)
+        Self::of(TestProduct::start(Flavour::Reborn), SESSION)
     }
 
-    fn of(product: Product, session: &str) -> Self {
+    fn of(product: TestProduct, session: &str) -> Self {
         let gate = Gate::before(product.zookeeper.addr());
         let dashboard = &product.dashboard;
         let options = |id: &str, addr: String| {
@@ -79,7 +79,7 @@ fn check_cut_off(mut disconnectable: Disconnectable, close: impl FnOnce(&mut Gat
     let before = dashboard.proxy("behind").expect("the proxy is registered");
     // Use more than one worker.
     let [first, second, third] = ["first", "second", "third"]
-        .map(|name| Counter::new(&disconnectable.behind, &key_in(SLOT, name)));
+        .map(|name| CountingClient::new(&disconnectable.behind, &key_in(SLOT, name)));
     let counters = [&first, &second, &third];
     let values = |disconnectable: &Disconnectable| {
         counters.map(|counter| counter.value(&disconnectable.product.one))
@@ -126,7 +126,7 @@ fn a_proxy_with_a_silent_coordinator_serves_nothing_until_it_registers_again() {
 #[test]
 fn the_session_timeout_granted_by_zookeeper_is_used() {
     let zookeeper = ZooKeeper::start_with("maxSessionTimeout=2000\n");
-    let product = Product::start_on(zookeeper, Flavour::Reborn);
+    let product = TestProduct::start_on(zookeeper, Flavour::Reborn);
     check_cut_off(Disconnectable::of(product, "60s"), Gate::freeze);
 }
 
@@ -163,13 +163,13 @@ fn a_resumed_proxy_does_not_use_outdated_routes() {
 
 #[test]
 fn a_proxy_registers_again_when_zookeeper_was_frozen_for_too_long() {
-    let mut product = Product::start(Flavour::Codis198);
+    let mut product = TestProduct::start(Flavour::Codis198);
     let addr = product.zookeeper.addr().to_string();
     let options = tolerant(product.dashboard.options_with_session("proxy_1", &addr, SESSION));
     let options = options.config("pre_migrate_timeout = \"1s\"");
     let proxy = product.dashboard.start_online("proxy_1", options);
     let before = product.dashboard.proxy("proxy_1").expect("the proxy is registered");
-    let counter = Counter::new(&proxy, &key_in(SLOT, "counted"));
+    let counter = CountingClient::new(&proxy, &key_in(SLOT, "counted"));
     counter.run(|| {
         counter.wait_more(50);
         product.zookeeper.freeze();
@@ -230,7 +230,7 @@ fn an_invalid_slot_does_not_keep_a_route_from_an_expired_session() {
 /// Only a proxy that was online before goes online automatically.
 #[test]
 fn an_offline_proxy_stays_offline_after_its_session_expired() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let mut gate = Gate::before(product.zookeeper.addr());
     let dashboard = &product.dashboard;
     let addr = gate.addr().to_string();
@@ -254,7 +254,7 @@ fn an_offline_proxy_stays_offline_after_its_session_expired() {
 /// outage.
 #[test]
 fn waiting_requests_use_the_routes_after_the_outage() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let mut gate = Gate::before(product.zookeeper.addr());
     let dashboard = &product.dashboard;
     let addr = gate.addr().to_string();
@@ -279,13 +279,13 @@ fn waiting_requests_use_the_routes_after_the_outage() {
 /// Sessions may expire repeatedly.
 #[test]
 fn a_proxy_registers_again_each_time_its_session_expires() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let mut gate = Gate::before(product.zookeeper.addr());
     let dashboard = &product.dashboard;
     let addr = gate.addr().to_string();
     let options = tolerant(dashboard.options_with_session("proxy_1", &addr, "1s"));
     let proxy = dashboard.start_online("proxy_1", options);
-    let counter = Counter::new(&proxy, &key_in(SLOT, "counted"));
+    let counter = CountingClient::new(&proxy, &key_in(SLOT, "counted"));
     counter.run(|| {
         for round in 0..3 {
             let before = dashboard.proxy("proxy_1").expect("the proxy is registered");

@@ -12,7 +12,7 @@ use integration::ports::free_port;
 use integration::product::{SLOTS_OF_GROUPS, key_in, send_surely};
 use integration::proxy::{KeywayProxy, ProxyOptions};
 use integration::{
-    DEADLINE, Deadline, OldDashboard, Product, RawClient, RedisServer, ZooKeeper, wait_until,
+    DEADLINE, Deadline, OldDashboard, RawClient, RedisServer, TestProduct, ZooKeeper, wait_until,
 };
 
 /// The maximum time until the node of a dead proxy disappears.
@@ -69,7 +69,7 @@ fn a_proxy_registers_with_an_ephemeral_node_and_a_persistent_fence() {
 
 #[test]
 fn a_proxy_accepts_connections_when_it_goes_online() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let proxy = product.options("proxy_1").start();
     let registered = product.dashboard.wait_registered("proxy_1");
     check_closed(&proxy);
@@ -121,7 +121,7 @@ fn a_proxy_can_start_before_its_product_exists() {
 /// `reborn-agent` sends SIGTERM and SIGINT together.
 #[test]
 fn two_signals_at_once_do_not_prevent_deregistration() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     for is_online in [false, true] {
         let (mut proxy, form) = come(&product, is_online);
         proxy.request_stop();
@@ -144,7 +144,7 @@ fn check_deregistered(dashboard: &OldDashboard, form: &ProxyForm) {
 }
 
 /// Starts a proxy and optionally switches it online.
-fn come(product: &Product, is_online: bool) -> (KeywayProxy, ProxyForm) {
+fn come(product: &TestProduct, is_online: bool) -> (KeywayProxy, ProxyForm) {
     let proxy = product.options("proxy_1").start();
     let form = product.dashboard.wait_registered("proxy_1");
     if is_online {
@@ -156,7 +156,7 @@ fn come(product: &Product, is_online: bool) -> (KeywayProxy, ProxyForm) {
 
 #[test]
 fn a_proxy_that_is_marked_offline_deregisters_and_exits() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     for is_online in [false, true] {
         let (mut proxy, form) = come(&product, is_online);
         product.dashboard.mark_offline("proxy_1").expect("the proxy is registered");
@@ -168,7 +168,7 @@ fn a_proxy_that_is_marked_offline_deregisters_and_exits() {
 
 #[test]
 fn a_proxy_deregisters_on_shutdown() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     for is_online in [false, true] {
         let (mut proxy, form) = come(&product, is_online);
         proxy.terminate();
@@ -181,7 +181,7 @@ fn a_proxy_deregisters_on_shutdown() {
 /// starts again.
 #[test]
 fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let dashboard = &product.dashboard;
     let options = product.options("proxy_1").ports(free_port(), free_port());
     let mut proxy = dashboard.start_online("proxy_1", options.clone());
@@ -205,7 +205,7 @@ fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
 
 #[test]
 fn a_proxy_can_restart_before_its_previous_session_expires() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let dashboard = &product.dashboard;
     let options = product.options("proxy_1").ports(free_port(), free_port()).allow_log(PREDECESSOR);
     let mut proxy = dashboard.start_online("proxy_1", options.clone());
@@ -225,7 +225,7 @@ fn a_proxy_can_restart_before_its_previous_session_expires() {
 
 /// Starts a second proxy with the same id or address as a running one. It must not disturb the
 /// first one, must log why it does not register, and must register when the first one has stopped.
-fn check_second(product: &Product, first: ProxyOptions, id: &str, second: ProxyOptions) {
+fn check_second(product: &TestProduct, first: ProxyOptions, id: &str, second: ProxyOptions) {
     let dashboard = &product.dashboard;
     let client = dashboard.client();
     let mut proxy = dashboard.start_online("proxy_1", first);
@@ -253,13 +253,13 @@ fn check_second(product: &Product, first: ProxyOptions, id: &str, second: ProxyO
 
 #[test]
 fn a_second_proxy_with_the_same_id_does_not_register() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     check_second(&product, product.options("proxy_1"), "proxy_1", product.options("proxy_1"));
 }
 
 #[test]
 fn a_second_proxy_with_the_same_address_does_not_register() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let here = "host_proxy = \"127.0.0.1:19000\"";
     for id in ["proxy_1", "proxy_2"] {
         let first = product.options("proxy_1").config(here);
@@ -269,7 +269,7 @@ fn a_second_proxy_with_the_same_address_does_not_register() {
 
 #[test]
 fn a_rejected_second_proxy_exits_without_affecting_the_first() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let here = "host_proxy = \"127.0.0.1:19000\"";
     let dashboard = &product.dashboard;
     let first = dashboard.start_online("proxy_1", product.options("proxy_1").config(here));
@@ -295,7 +295,7 @@ fn a_rejected_second_proxy_exits_without_affecting_the_first() {
 
 #[test]
 fn an_offline_proxy_serves_no_requests() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let dashboard = &product.dashboard;
     let proxy = product.start_online("proxy_1");
     let online = dashboard.proxy("proxy_1").expect("the proxy is registered");
@@ -321,7 +321,7 @@ fn an_offline_proxy_serves_no_requests() {
 /// online again, it must not use the previous route.
 #[test]
 fn an_invalid_slot_does_not_keep_a_route_from_before_going_offline() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let dashboard = &product.dashboard;
     let options = product.options("proxy_1").config("pre_migrate_timeout = \"1s\"");
     let proxy = dashboard.start_online("proxy_1", options.allow_log("\"alarm\""));
@@ -353,7 +353,7 @@ fn an_invalid_slot_does_not_keep_a_route_from_before_going_offline() {
 /// request, and accepts the second one.
 #[test]
 fn a_proxy_of_codis_2_requests_to_go_online() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let dashboard = OldDashboard::new(product.zookeeper.client(), Flavour::Codis20);
     let (action, asked) = sync_channel(1);
     let receiver = HttpReceiver::start(0, move |request: &HttpRequest| {
@@ -387,7 +387,7 @@ fn a_proxy_of_codis_2_requests_to_go_online() {
 /// next incarnation has another address, so it cannot be recognized as the same proxy.
 #[test]
 fn a_proxy_with_a_new_address_waits_until_its_previous_session_expires() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let dashboard = &product.dashboard;
     let mut proxy = product.start_online("proxy_1");
     let before = dashboard.proxy("proxy_1").expect("the proxy is registered");
@@ -406,7 +406,7 @@ fn a_proxy_with_a_new_address_waits_until_its_previous_session_expires() {
 
 #[test]
 fn a_proxy_whose_node_is_deleted_serves_no_requests() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let dashboard = &product.dashboard;
     let options = product.options("proxy_1").config("pre_migrate_timeout = \"1s\"");
     let options = options.allow_log("another client has deleted the node");
@@ -429,7 +429,7 @@ fn a_proxy_whose_node_is_deleted_serves_no_requests() {
 /// not online yet; this proxy goes online afterwards.
 #[test]
 fn a_deleted_fence_is_restored_when_the_proxy_goes_online() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let dashboard = &product.dashboard;
     let proxy = product.options("proxy_1").start();
     let form = dashboard.wait_registered("proxy_1");
@@ -448,7 +448,7 @@ fn a_deleted_fence_is_restored_when_the_proxy_goes_online() {
 /// delays the shutdown.
 #[test]
 fn a_proxy_answers_actions_until_it_has_deregistered() {
-    let mut product = Product::start(Flavour::Codis198);
+    let mut product = TestProduct::start(Flavour::Codis198);
     let mut proxy = product.start_online("proxy_1");
     let form = product.dashboard.proxy("proxy_1").expect("it is registered");
     let key = key_in(SLOTS_OF_GROUPS[0], "last");

@@ -5,10 +5,10 @@ use integration::http_receiver::{HttpReceiver, HttpRequest};
 use integration::old_dashboard::Flavour;
 use integration::old_dashboard::proxies::{wait_open, wait_serves};
 use integration::proxy::{KeywayProxy, ProxyOptions};
-use integration::{DEADLINE, OldDashboard, Product, RedisServer, wait_until};
+use integration::{DEADLINE, OldDashboard, RedisServer, TestProduct, wait_until};
 
 /// Starts a proxy, switches it online, and checks its routes.
-fn serve(product: &Product, id: &str, options: ProxyOptions) -> KeywayProxy {
+fn serve(product: &TestProduct, id: &str, options: ProxyOptions) -> KeywayProxy {
     let proxy = options.start();
     product.dashboard.wait_registered(id);
     product.dashboard.put_online(id).expect("all slots are online");
@@ -18,7 +18,7 @@ fn serve(product: &Product, id: &str, options: ProxyOptions) -> KeywayProxy {
 
 #[test]
 fn a_codis_1_9_proxy_can_be_replaced() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let zk = product.zookeeper.addr();
     let ini = format!("zk={zk}\nproduct=test\nproxy_id=proxy_1\nnet_timeout=5\nproto=tcp\n");
     let options = ProxyOptions::default().ini(&ini).argument("--topology=codis1");
@@ -32,7 +32,7 @@ fn a_codis_1_9_proxy_can_be_replaced() {
 
 #[test]
 fn a_codis_2_proxy_can_be_replaced() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let asked = OldDashboard::new(product.zookeeper.client(), Flavour::Codis20);
     let rest = HttpReceiver::start(0, move |_: &HttpRequest| match asked.put_online("proxy_1") {
         Ok(()) => (200, "{\"msg\":\"OK\",\"ret\":0}".to_owned()),
@@ -56,7 +56,7 @@ fn a_codis_2_proxy_can_be_replaced() {
 
 #[test]
 fn a_reborndb_proxy_can_be_replaced() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let zk = product.zookeeper.addr();
     let ini = format!("coordinator=zookeeper\ncoordinator_addr={zk}\nproduct=test\nstore_auth=\n");
     let options = ["--topology=reborn", "--id=proxy_7", "--proxy-auth=secret", "--net-timeout=5"]

@@ -10,8 +10,8 @@ use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, key_in};
 use integration::raw_client::encode;
 use integration::value::Value;
-use integration::workload::{Endpoint, Workload};
-use integration::{DEADLINE, KeywayProxy, Product, RawClient, RedisServer, wait_until};
+use integration::workload::{ProxyEndpoint, Workload};
+use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, TestProduct, wait_until};
 use routing::{SlotId, slot_of};
 
 /// Hash tags of slots that migrate, and of a slot that does not.
@@ -50,9 +50,9 @@ fn check_moves(flavour: Flavour) {
     let seed = std::env::var("KEYWAY_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
     eprintln!("KEYWAY_CHAOS_SEED={seed}");
-    let product = Product::start(flavour);
+    let product = TestProduct::start(flavour);
     let proxies = ["proxy_1", "proxy_2"].map(|id| product.start_online(id));
-    let endpoints = proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let tags: Vec<&str> = MOVING.into_iter().chain([SETTLED]).collect();
     let workload = Workload::new(endpoints, &tags, seed).in_one_database();
     let (mut report, moved) =
@@ -100,7 +100,7 @@ fn waiting_client(proxy: &KeywayProxy, arguments: &[&str]) -> RawClient {
 #[test]
 fn requests_wait_for_an_announced_migration() {
     for flavour in Flavour::ALL {
-        let product = Product::start(flavour);
+        let product = TestProduct::start(flavour);
         let proxy = product.start_online("proxy_1");
         let dashboard = &product.dashboard;
         let key = key_in(SLOTS_OF_GROUPS[0], "key");
@@ -124,7 +124,7 @@ fn requests_wait_for_an_announced_migration() {
 /// action.
 #[test]
 fn requests_continue_when_an_announced_migration_is_withdrawn() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let proxy = product.start_online("proxy_1");
     let dashboard = &product.dashboard;
     let key = key_in(SLOTS_OF_GROUPS[0], "key");
@@ -138,7 +138,7 @@ fn requests_continue_when_an_announced_migration_is_withdrawn() {
 
 #[test]
 fn requests_do_not_wait_indefinitely_for_an_announced_migration() {
-    let product = Product::start(Flavour::Codis198);
+    let product = TestProduct::start(Flavour::Codis198);
     let options = product.options("proxy_1").config("pre_migrate_timeout = \"1s\"");
     let proxy = product.dashboard.start_online("proxy_1", options);
     let dashboard = &product.dashboard;
@@ -161,7 +161,7 @@ fn requests_do_not_wait_indefinitely_for_an_announced_migration() {
 /// it, clients must not wait indefinitely.
 #[test]
 fn requests_continue_if_an_announced_migration_never_starts() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let proxy = product.start_online("proxy_1");
     let key = key_in(SLOTS_OF_GROUPS[0], "key");
     product.dashboard.prepare_move(moving_slot()).expect("the proxy answers");
@@ -175,7 +175,7 @@ fn requests_continue_if_an_announced_migration_never_starts() {
 #[test]
 fn a_promotion_in_the_source_group_is_applied_to_migrating_slots() {
     for flavour in [Flavour::Codis198, Flavour::Reborn] {
-        let product = Product::start(flavour);
+        let product = TestProduct::start(flavour);
         let replica = RedisServer::options().replica_of(&product.one).start();
         let dashboard = &product.dashboard;
         dashboard.add_server(1, replica.addr(), "slave").expect("no action");
@@ -210,7 +210,7 @@ fn a_promotion_in_the_source_group_is_applied_to_migrating_slots() {
 /// A promotion in the target group affects the slots that migrate to it.
 #[test]
 fn a_promotion_in_the_target_group_is_applied_to_migrating_slots() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let spare = RedisServer::start();
     let dashboard = &product.dashboard;
     let proxy = product.start_online("proxy_1");
@@ -230,7 +230,7 @@ fn a_promotion_in_the_target_group_is_applied_to_migrating_slots() {
 /// A proxy can start during a migration. Only Codis 2.0 allows this.
 #[test]
 fn a_proxy_that_starts_during_a_migration_contacts_the_source_first() {
-    let product = Product::start(Flavour::Codis20);
+    let product = TestProduct::start(Flavour::Codis20);
     let dashboard = &product.dashboard;
     let key = key_in(SLOTS_OF_GROUPS[0], "key");
     product.one.client().text(&["SET", &key, "1"]);

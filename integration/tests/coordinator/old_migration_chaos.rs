@@ -13,8 +13,8 @@ use std::time::Duration;
 use integration::old_dashboard::{Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
-use integration::workload::{Endpoint, Report, Workload};
-use integration::{Gate, KeywayProxy, Product, ZooKeeper, wait_until};
+use integration::workload::{ProxyEndpoint, Report, Workload};
+use integration::{Gate, KeywayProxy, TestProduct, ZooKeeper, wait_until};
 use routing::slot_of;
 
 /// Hash tags of slots that migrate, and of a slot that does not.
@@ -34,7 +34,7 @@ struct Scene {
     // Dropped before the servers that they use.
     proxies: Vec<KeywayProxy>,
     gate: Gate,
-    product: Product,
+    product: TestProduct,
     /// The options of the first proxy.
     options: ProxyOptions,
     /// A second dashboard client for the test, while the first one is busy.
@@ -44,7 +44,7 @@ struct Scene {
 impl Scene {
     /// Starts two proxies. The first one connects to ZooKeeper through a gate.
     fn start(flavour: Flavour, session: &str) -> Self {
-        let product = Product::start(flavour);
+        let product = TestProduct::start(flavour);
         let gate = Gate::before(product.zookeeper.addr());
         let eyes = OldDashboard::new(product.zookeeper.client(), flavour);
         let options = |id: &str, addr: String| {
@@ -63,7 +63,7 @@ impl Scene {
         let seed = std::env::var("KEYWAY_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
         let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
         eprintln!("KEYWAY_CHAOS_SEED={seed}");
-        let endpoints = self.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+        let endpoints = self.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
         let tags: Vec<&str> = MOVING.into_iter().chain([SETTLED]).collect();
         let workload = Workload::new(endpoints, &tags, seed).in_one_database();
         let (mut report, ()) = workload.run_while(CLIENTS, || {

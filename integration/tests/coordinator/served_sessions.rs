@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use integration::counter::Counter;
+use integration::counter::CountingClient;
 use integration::old_dashboard::forms::ServerForm;
 use integration::old_dashboard::{Failure, Flavour};
 use integration::product::{SLOTS_OF_GROUPS, alarms, key_in, wait_alarm};
-use integration::{Gate, KeywayProxy, Product, RedisServer, wait_until};
+use integration::{Gate, KeywayProxy, RedisServer, TestProduct, wait_until};
 
 const SLOT: usize = SLOTS_OF_GROUPS[0];
 
@@ -19,17 +19,17 @@ const EXPIRY_DEADLINE: Duration = Duration::from_secs(10);
 const COMPARISON_DEADLINE: Duration = Duration::from_secs(50);
 
 /// Starts a proxy with a short session timeout and switches it online.
-fn start(product: &Product, id: &str, zookeeper: &str) -> KeywayProxy {
+fn start(product: &TestProduct, id: &str, zookeeper: &str) -> KeywayProxy {
     let options = product.dashboard.options_with_session(id, zookeeper, "2s");
     product.dashboard.start_online(id, options.allow_log("\"alarm\""))
 }
 
 #[test]
 fn clients_are_served_when_the_session_has_expired() {
-    let mut product = Product::start(Flavour::Codis198);
+    let mut product = TestProduct::start(Flavour::Codis198);
     let proxy = start(&product, "proxy_1", &product.zookeeper.addr().to_string());
     let before = product.dashboard.proxy("proxy_1").expect("it is registered");
-    let counter = Counter::new(&proxy, &key_in(SLOT, "counted"));
+    let counter = CountingClient::new(&proxy, &key_in(SLOT, "counted"));
     counter.run(|| {
         product.zookeeper.freeze();
         wait_alarm(
@@ -58,7 +58,7 @@ fn clients_are_served_when_the_session_has_expired() {
 /// assigned to another server. Until the proxy connects again, its clients write to the old server.
 #[test]
 fn deleting_the_fence_of_a_disconnected_proxy_splits_writes() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let dashboard = &product.dashboard;
     let mut gate = Gate::before(product.zookeeper.addr());
     let behind = start(&product, "behind", &gate.addr().to_string());
@@ -88,7 +88,7 @@ fn deleting_the_fence_of_a_disconnected_proxy_splits_writes() {
 /// while one of two proxies is disconnected.
 #[test]
 fn a_failed_promotion_during_an_outage_raises_an_alarm() {
-    let product = Product::start(Flavour::Reborn);
+    let product = TestProduct::start(Flavour::Reborn);
     let dashboard = &product.dashboard;
     let spare = RedisServer::start();
     let mut gate = Gate::before(product.zookeeper.addr());

@@ -1,6 +1,6 @@
 //! Rebalancing by keys and by load.
 
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use serde_json::json;
 
 use crate::scene::{PATIENCE, Scene, is_idle, sizes};
@@ -37,7 +37,8 @@ fn a_rebalance_by_load_needs_requests_and_migrates_few_slots() {
     let preview = json!({"order": "rebalance", "by": "load", "is_confirmed": false});
     let refused = scene.dashboard.order(&preview).expect_err("there are no requests");
     assert!(refused.contains("too few to compare"), "{refused}");
-    let workload = Workload::new(vec![Endpoint::new(scene.proxies[0].addr())], &["a", "b", "c"], 3);
+    let workload =
+        Workload::new(vec![ProxyEndpoint::new(scene.proxies[0].addr())], &["a", "b", "c"], 3);
     let (_, plan) = workload.run_while(4, || {
         workload.wait_requests(100);
         scene.dashboard.expect(&preview)

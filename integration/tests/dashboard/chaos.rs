@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{Ensemble, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
@@ -90,7 +90,7 @@ fn every_migration_completes_whatever_fails() {
     let seed = std::env::var("KEYWAY_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
     let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
     eprintln!("KEYWAY_CHAOS_SEED={seed}");
-    let endpoints = scene.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c", "d", "e", "f"], seed);
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         scene.migrate(&workload, 1, |scene| {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use integration::gate::Gate;
 use integration::random::Random;
 use integration::wait::poll;
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{
     Deadline, Ensemble, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until,
 };
@@ -148,7 +148,7 @@ impl Scene {
     }
 
     fn workload(&self, round: usize) -> Workload {
-        let endpoints = self.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+        let endpoints = self.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
         let tags: Vec<String> = (0..6).map(|tag| format!("{round}-{tag}")).collect();
         let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
         Workload::new(endpoints, &tags, round as u64)

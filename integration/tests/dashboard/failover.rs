@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{
     AdminClient, Deadline, KeywayDashboard, KeywayProxy, RedisServer, Sentinel, ZooKeeper,
     wait_until,
@@ -67,7 +67,7 @@ impl Scene {
 
     /// Clients with keys of their own.
     fn workload_of(&self, part: usize) -> Workload {
-        let endpoints = self.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+        let endpoints = self.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
         Workload::new(endpoints, &[&format!("a{part}"), &format!("b{part}")], 3)
     }
 

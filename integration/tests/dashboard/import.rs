@@ -2,16 +2,16 @@
 
 use integration::old_dashboard::forms::SlotForm;
 use integration::old_dashboard::{Flavour, PRODUCT};
-use integration::product::{Product, SLOTS_OF_GROUPS, key_in};
+use integration::product::{SLOTS_OF_GROUPS, TestProduct, key_in};
 use integration::proxy::command;
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{KeywayDashboard, KeywayProxy};
 use tempfile::TempDir;
 
 use crate::scene::{proxy_with, sizes};
 
 /// Runs the import and returns its exit status and output.
-fn import(product: &Product, dashboard: &KeywayDashboard, name: &str) -> (Option<i32>, String) {
+fn import(product: &TestProduct, dashboard: &KeywayDashboard, name: &str) -> (Option<i32>, String) {
     let dir = TempDir::new().expect("make a folder");
     let output = command(dir.path())
         .args(["dashboard", "import", "--zookeeper", &product.zookeeper.addr().to_string()])
@@ -23,7 +23,7 @@ fn import(product: &Product, dashboard: &KeywayDashboard, name: &str) -> (Option
 }
 
 fn check(flavour: Flavour) {
-    let product = Product::start(flavour);
+    let product = TestProduct::start(flavour);
     let old = product.start_online("old");
     let dir = TempDir::new().expect("make a folder");
     let dashboard = KeywayDashboard::in_directory(dir.path());
@@ -41,7 +41,7 @@ fn check(flavour: Flavour) {
         assert_eq!(old.client().text(&["GET", &key]), "$3\r\nnew\r\n");
     }
     // The clients use both, as during a change-over.
-    let endpoints = vec![Endpoint::new(old.addr()), Endpoint::new(new.addr())];
+    let endpoints = vec![ProxyEndpoint::new(old.addr()), ProxyEndpoint::new(new.addr())];
     let workload = Workload::new(endpoints, &["a", "b", "c"], 5).in_one_database();
     let (mut report, ()) = workload.run_while(4, || workload.wait_requests(1000));
     report.history.merge(workload.read_all());
@@ -60,7 +60,7 @@ fn old_and_new_proxies_serve_the_same_keys_of_reborn() {
 
 #[test]
 fn a_product_is_not_imported_while_it_changes_or_into_another_one() {
-    let product = Product::start(Flavour::Codis192);
+    let product = TestProduct::start(Flavour::Codis192);
     let dir = TempDir::new().expect("make a folder");
     let dashboard = KeywayDashboard::in_directory(dir.path());
     let refused = |name: &str, cause: &str| {

@@ -1,6 +1,6 @@
 //! Several dashboards for one product: one leads, and another continues its work when it disappears.
 
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{KeywayDashboard, RedisServer, ZooKeeper, wait_until};
 use serde_json::json;
 
@@ -28,7 +28,7 @@ fn every_dashboard_accepts_requests_and_a_new_leader_continues() {
     let proxies = [proxy_of(follower), proxy_of(&dashboards[first])];
     follower.add_servers(&[servers[0].addr(), servers[1].addr()]);
     follower.add_servers(&[servers[2].addr()]);
-    let endpoints = proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c", "d"], 11);
     let (mut report, ()) = workload.run_while(4, || {
         let slow =

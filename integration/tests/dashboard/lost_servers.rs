@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{KeywayDashboard, RedisServer};
 use serde_json::{Value, json};
 
@@ -56,7 +56,7 @@ fn a_failed_promotion_gives_the_group_back_to_its_primary() {
 #[test]
 fn a_primary_that_hangs_is_replaced_while_clients_use_it() {
     let mut scene = group(2);
-    let endpoints = scene.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b"], 3);
     let (_, ()) = workload.run_while(4, || {
         workload.wait_requests(300);

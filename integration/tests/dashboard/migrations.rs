@@ -1,6 +1,6 @@
 //! Slots migrate between groups while clients read and write.
 
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use serde_json::json;
 
 use crate::scene::{PATIENCE, Scene, is_idle, sizes};
@@ -11,7 +11,7 @@ const CLIENTS: usize = 4;
 fn a_rebalance_loses_no_write() {
     let scene = Scene::start(3, 2, 2);
     scene.dashboard.add_servers(&[scene.servers[2].addr()]);
-    let endpoints = scene.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c", "d"], 7);
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         workload.wait_requests(500);

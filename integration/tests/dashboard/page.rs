@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{Browser, DEADLINE, KeywayDashboard, RedisServer};
 use serde_json::json;
 
@@ -101,7 +101,7 @@ fn the_page_controls_a_rebalance_while_clients_write() {
     let limit = |keys: u64| json!({"order": "limit_migrations", "keys_per_second": keys, "bytes_per_second": 0});
     scene.dashboard.expect(&limit(SLOW_RATE));
     let mut browser = open(&scene.dashboard);
-    let endpoints = scene.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c", "d"], 5);
     let (mut report, ()) = workload.run_while(2, || {
         browser.click("[data-action=rebalance]");

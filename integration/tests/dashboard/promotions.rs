@@ -1,7 +1,7 @@
 //! A replica becomes the primary while clients write.
 
 use integration::RedisServer;
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use serde_json::json;
 
 use crate::scene::{PATIENCE, Scene};
@@ -12,7 +12,7 @@ fn a_promotion_loses_no_write() {
     let replica = RedisServer::options().replica_of(&scene.servers[0]).start();
     scene.servers.push(replica);
     scene.dashboard.add_servers(&[scene.servers[0].addr()]);
-    let endpoints = scene.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b"], 3);
     let (mut report, ()) = workload.run_while(4, || {
         for server in [1, 0, 1] {

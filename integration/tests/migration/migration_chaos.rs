@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use integration::proxy::ProxyOptions;
 use integration::random::Random;
-use integration::slot_mover::{Progress, SlotMover};
+use integration::slot_mover::{MoverProgress, SlotMover};
 use integration::value::Value;
-use integration::workload::{Endpoint, Report, Workload};
+use integration::workload::{ProxyEndpoint, Report, Workload};
 use integration::{KeywayProxy, RedisServer};
 use routing::{SlotId, slot_of};
 
@@ -105,10 +105,10 @@ fn run(fault: Fault) {
     fill_fillers(&servers[0]);
     let addrs = [servers[0].addr(), servers[1].addr()];
     let mut mover = SlotMover::start(options(fault), addrs, &slots);
-    let endpoints = mover.proxies.iter().map(|proxy| Endpoint::new(proxy.addr())).collect();
+    let endpoints = mover.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let tags: Vec<&str> = MOVING.into_iter().chain(SETTLED).collect();
     let workload = Workload::new(endpoints, &tags, seed);
-    let progress = Progress::default();
+    let progress = MoverProgress::default();
     let (report, ()) = workload.run_while(CLIENTS, || {
         thread::scope(|scope| {
             let faults = scope.spawn(|| disturb(fault, &mut servers, &progress, &workload));
@@ -126,7 +126,7 @@ fn run(fault: Fault) {
 fn move_once(
     fault: Fault,
     mover: &mut SlotMover,
-    progress: &Progress,
+    progress: &MoverProgress,
     workload: &Workload,
     random: &mut Random,
 ) {
@@ -160,7 +160,12 @@ fn move_once(
 }
 
 /// Causes server failures during the migrations.
-fn disturb(fault: Fault, servers: &mut [RedisServer; 2], progress: &Progress, workload: &Workload) {
+fn disturb(
+    fault: Fault,
+    servers: &mut [RedisServer; 2],
+    progress: &MoverProgress,
+    workload: &Workload,
+) {
     if matches!(fault, Fault::None | Fault::KillProxy | Fault::FreezeProxy) {
         return;
     }
@@ -248,7 +253,7 @@ fn slots_migrate_without_client_requests() {
         assert_eq!(client.text(&["SET", &key, "value"]), "+OK\r\n");
     }
     for moves in 1..=4 {
-        mover.move_slots(&Progress::default(), |_| {});
+        mover.move_slots(&MoverProgress::default(), |_| {});
         let [here, there] = [moves % 2, 1 - moves % 2].map(|server| &servers[server]);
         assert_eq!(here.client().text(&["DBSIZE"]), ":300\r\n");
         assert_eq!(there.client().text(&["DBSIZE"]), ":0\r\n");

@@ -12,7 +12,7 @@ use integration::moves::{
 };
 use integration::proxy::ProxyOptions;
 use integration::wait::{Deadline, wait_until};
-use integration::workload::{Endpoint, Workload};
+use integration::workload::{ProxyEndpoint, Workload};
 use integration::{KeywayProxy, RawClient, RedisServer};
 use routing::slot_of;
 use serde_json::{Value, json};
@@ -137,7 +137,7 @@ fn no_write_is_lost_when_the_coordinating_proxy_hangs() {
     let mut caught = Caught::new(2);
     caught.owner.running_mut().freeze();
     let proxies = caught.others.iter().chain([&caught.owner]);
-    let endpoints = proxies.map(|proxy| Endpoint::new(proxy.running().addr())).collect();
+    let endpoints = proxies.map(|proxy| ProxyEndpoint::new(proxy.running().addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c"], 7);
     let (mut report, ()) = workload.run_while(6, || {
         workload.wait_requests(500);

@@ -14,10 +14,11 @@ fn names_are_parsed_back() {
 
 #[test]
 fn the_outcome_requires_all_participants_except_the_owner() {
-    use Answer::{Gone, Missing, State};
+    use ExpireResponse::{Gone, Missing, State};
     use LockState::{Expired, Locked, Migrating, Reverted, Unknown};
-    let check =
-        |answers: &[Answer], expected| assert_eq!(outcome(answers), expected, "{answers:?}");
+    let check = |answers: &[ExpireResponse], expected| {
+        assert_eq!(outcome(answers), expected, "{answers:?}");
+    };
     check(&[Missing, State(Expired), State(Expired)], Some(LockOrder::Revert));
     check(&[Missing, State(Expired), Missing], None);
     check(&[State(Expired), State(Expired), Missing], None);
@@ -41,11 +42,11 @@ struct Received {
 
 impl Received {
     fn receive(&mut self, from: usize, state: LockState, count: usize) {
-        let mut answers = [Answer::Missing; MANY];
+        let mut answers = [ExpireResponse::Missing; MANY];
         for (answer, _) in answers.iter_mut().zip(self.expired).filter(|(_, expired)| *expired) {
-            *answer = Answer::State(LockState::Expired);
+            *answer = ExpireResponse::State(LockState::Expired);
         }
-        answers[from] = Answer::State(state);
+        answers[from] = ExpireResponse::State(state);
         self.expired[from] |= state == LockState::Expired;
         if let Some(outcome) = self.outcome.or_else(|| outcome(&answers[..count])) {
             *self = Self { outcome: Some(outcome), ..Self::default() };
@@ -136,10 +137,10 @@ impl Moment {
             if !states[from].holds_requests() {
                 continue;
             }
-            let mut answers = vec![Answer::Missing; count];
+            let mut answers = vec![ExpireResponse::Missing; count];
             for to in live {
                 states[*to] = states[*to].after(LockOrder::Expire);
-                answers[*to] = Answer::State(states[*to]);
+                answers[*to] = ExpireResponse::State(states[*to]);
             }
             if let Some(outcome) = outcome(&answers) {
                 states[from] = states[from].after(outcome);

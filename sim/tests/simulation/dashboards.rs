@@ -22,7 +22,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{Answer, Coordinator, Memory, MemoryStore, NodePath, Timeouts};
+use coordinator::{Coordinator, Memory, MemoryStore, NodePath, PendingAnswer, Timeouts};
 use dashboard::Order;
 use routing::SlotId;
 use tokio::time::Instant;
@@ -114,7 +114,7 @@ struct Site {
 struct Machines(Rc<World>);
 
 impl dashboard::sim::Environment for Machines {
-    fn connect(&self, timeouts: Timeouts) -> Answer<'static, Arc<dyn Coordinator>> {
+    fn connect(&self, timeouts: Timeouts) -> PendingAnswer<'static, Arc<dyn Coordinator>> {
         let link = site().and_then(|site| site.connect(timeouts));
         Box::pin(async move {
             let Some(link) = link else { return Err(link::unreachable().await) };

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mover::sim::Defect;
-use mover::{Dependencies, QueryMoves};
+use mover::{MoverDependencies, QueryMoves};
 use net::Credentials;
 use routing::{SlotId, SlotTable};
 use tokio::sync::Notify;
@@ -183,7 +183,7 @@ impl Site {
             }
             let disk = Arc::clone(&self.disks[index]);
             let table = disk.slots().unwrap_or_else(|| self.first_table.clone());
-            let deps = Dependencies {
+            let deps = MoverDependencies {
                 fleet: Rc::new(SimFleet { own: index, site: Rc::clone(self) }),
                 credentials_of: Rc::new(|_| Credentials::default()),
                 name: format!("p{index}"),

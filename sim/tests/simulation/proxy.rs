@@ -20,7 +20,7 @@ use config::Config;
 use discovery::cluster::{ClusterWatch, first_slots};
 use discovery::lease::{LeaseTerms, ProxyLease};
 use mover::{
-    AwaitSlots, Dependencies, EndLock, IncludeProxy, JOURNAL_FILE, MoverActor, PrepareLock,
+    AwaitSlots, EndLock, IncludeProxy, JOURNAL_FILE, MoverActor, MoverDependencies, PrepareLock,
 };
 use net::Credentials;
 use routing::slot_lock::LockState;
@@ -65,7 +65,7 @@ pub(crate) struct StateParts {
     /// The disk, which survives crashes.
     pub(crate) disk: Arc<Disk>,
     /// The environment of its mover.
-    pub(crate) deps: Dependencies,
+    pub(crate) deps: MoverDependencies,
 }
 
 /// See the module.

@@ -192,9 +192,9 @@ impl Running {
     }
 
     /// The service for the admin server.
-    pub(super) fn for_admin(&self) -> web::Service {
+    pub(super) fn for_admin(&self) -> web::RunningService {
         let StartedProxy { shared, workers, .. } = &self.proxy;
         let name = self.service.name.clone();
-        web::Service { name, shared: Arc::clone(shared), workers: workers.clone() }
+        web::RunningService { name, shared: Arc::clone(shared), workers: workers.clone() }
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 pub(crate) fn conn(addr: &str, state: ConnState) -> BackendStatus {
     BackendStatus {
         addr: addr.to_owned(),
-        role: Role::Primary,
+        role: BackendRole::Primary,
         database: 0,
         protocol: 2,
         is_converting: false,

@@ -23,7 +23,7 @@ use admin_api::auth::{PROOF_HEADER, fleet_proof};
 use admin_api::liveness::LIVENESS_PATH;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use config::{Role, User};
+use config::{User, UserRole};
 
 use super::DashboardAdmin;
 use crate::reply::Refusal;
@@ -82,7 +82,7 @@ fn permission(
         return Err(Box::new(response));
     };
     let is_reading = matches!(*request.method(), Method::GET | Method::HEAD);
-    if user.role == Role::Viewer && !is_reading {
+    if user.role == UserRole::Viewer && !is_reading {
         let text = format!("the user `{}` may only read", user.name);
         return Err(Box::new(actix_web::ResponseError::error_response(&Refusal::new(text))));
     }

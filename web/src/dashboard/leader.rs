@@ -9,7 +9,7 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse, web};
 use admin_api::auth::PROOF_HEADER;
 use admin_api::http::{HttpClient, send};
-use dashboard::{LastTerm, QueryOverview, Role};
+use dashboard::{DashboardRole, LastTerm, QueryOverview};
 use slog::debug;
 
 use super::access::SignedIn;
@@ -37,8 +37,8 @@ pub(super) async fn pass_on(
     body: Vec<u8>,
 ) -> Result<Option<HttpResponse>, Refusal> {
     let leader = match admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await {
-        Ok(Role::Following(leader)) => leader,
-        Ok(Role::Searching(Some(_), Some(LastTerm::Other(leader))))
+        Ok(DashboardRole::Following(leader)) => leader,
+        Ok(DashboardRole::Searching(Some(_), Some(LastTerm::Other(leader))))
             if request.method() == Method::GET && !request.headers().contains_key(PASSED_ON) =>
         {
             leader
@@ -90,8 +90,10 @@ pub(super) async fn healthz() -> HttpResponse {
 /// `GET /readyz`: this dashboard can answer requests.
 pub(super) async fn readyz(admin: web::Data<DashboardAdmin>) -> HttpResponse {
     match admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await {
-        Ok(Role::Leading(_) | Role::Following(_)) => reply::text(StatusCode::OK, "ok\n"),
-        Ok(Role::Searching(..)) | Err(_) => {
+        Ok(DashboardRole::Leading(_) | DashboardRole::Following(_)) => {
+            reply::text(StatusCode::OK, "ok\n")
+        }
+        Ok(DashboardRole::Searching(..)) | Err(_) => {
             reply::text(StatusCode::SERVICE_UNAVAILABLE, "no leader was found yet\n")
         }
     }

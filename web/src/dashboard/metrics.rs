@@ -6,7 +6,7 @@
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use actix_web::web::Data;
-use dashboard::{QueryOverview, Role};
+use dashboard::{DashboardRole, QueryOverview};
 
 use super::report::report;
 use super::{ACTOR_TIMEOUT, DashboardAdmin};
@@ -18,13 +18,13 @@ use crate::reply::{Refusal, Response};
 pub(super) async fn page(admin: Data<DashboardAdmin>) -> Response {
     let role = admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await;
     let text = match role.map_err(|_| Refusal::new("the dashboard did not respond in time"))? {
-        Role::Leading(overview) => {
+        DashboardRole::Leading(overview) => {
             let model = &admin.model;
             let report = report(&overview, &model.product_name, &model.admin_addr);
             let leadership = Leadership { epoch: overview.epoch, requests: overview.requests };
             render(Some((&report, leadership)))
         }
-        Role::Following(_) | Role::Searching(..) => render(None),
+        DashboardRole::Following(_) | DashboardRole::Searching(..) => render(None),
     };
     Ok(HttpResponse::build(StatusCode::OK).content_type(CONTENT_TYPE).body(text))
 }

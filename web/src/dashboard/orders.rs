@@ -2,7 +2,7 @@
 
 use actix_web::web::{self, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use dashboard::{Answer, Execute, Order};
+use dashboard::{Execute, Order, OrderResult};
 use serde_json::json;
 
 use super::leader::{pass_on, user};
@@ -33,11 +33,11 @@ pub(super) async fn run(request: &HttpRequest, admin: &DashboardAdmin, order: Or
     Ok(response(answer.map_err(late)?.map_err(|error| refused(&error))?))
 }
 
-fn response(answer: Answer) -> HttpResponse {
+fn response(answer: OrderResult) -> HttpResponse {
     match answer {
-        Answer::Done => reply::ok(),
-        Answer::Text(text) => reply::json(&text),
-        Answer::Plan(plan) => {
+        OrderResult::Done => reply::ok(),
+        OrderResult::Text(text) => reply::json(&text),
+        OrderResult::Plan(plan) => {
             let plan = plan.into_iter().map(|(slot, group)| (slot.to_string(), json!(group)));
             reply::json(&plan.collect::<serde_json::Map<_, _>>())
         }

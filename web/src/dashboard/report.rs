@@ -12,8 +12,8 @@ use admin_api::product::{
 };
 use dashboard::stored::{ActionState, Group, GroupServer, PromotingState, Proxy, Slot, SyncState};
 use dashboard::{
-    DashboardError, Event, FailoverRecord, MonitoredGroup, Overview, Progress, QueryLoad,
-    ServerInfo, SilentPrimary, Unanswered, key_count,
+    BatchProgress, DashboardError, FailoverRecord, MonitoredGroup, ProductEvent, ProductOverview,
+    QueryLoad, ServerInfo, SilentPrimary, Unanswered, key_count,
 };
 use routing::KeySpace;
 use serde::Deserialize;
@@ -63,13 +63,14 @@ pub(super) async fn events(
         return Ok(response);
     }
     let (overview, _) = admin.last_overview().await?;
-    let is_wanted = |event: &&Event| selection.user.as_ref().is_none_or(|user| event.user == *user);
+    let is_wanted =
+        |event: &&ProductEvent| selection.user.as_ref().is_none_or(|user| event.user == *user);
     let events = overview.events.iter().rev().filter(is_wanted);
     let events: Vec<_> = events.take(selection.limit.unwrap_or(usize::MAX)).map(event).collect();
     Ok(reply::compact_json(&events))
 }
 
-fn event(event: &Event) -> EventReport {
+fn event(event: &ProductEvent) -> EventReport {
     EventReport {
         time: event.time,
         user: event.user.clone(),
@@ -88,7 +89,11 @@ pub(super) async fn load(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
     Ok(reply::compact_json(&load))
 }
 
-pub(super) fn report(overview: &Overview, product_name: &str, leader: &str) -> ProductReport {
+pub(super) fn report(
+    overview: &ProductOverview,
+    product_name: &str,
+    leader: &str,
+) -> ProductReport {
     let product = &overview.product;
     let slots = |filter: &dyn Fn(&Slot) -> bool| {
         let slots = product.slots().iter().filter(|slot| filter(slot));
@@ -122,7 +127,7 @@ pub(super) fn report(overview: &Overview, product_name: &str, leader: &str) -> P
     report
 }
 
-fn sentinel(addr: &str, overview: &Overview) -> SentinelReport {
+fn sentinel(addr: &str, overview: &ProductOverview) -> SentinelReport {
     let observed = overview.observations.sentinels.get(addr).map(|observed| &observed.answer);
     let (groups, down, error) = match observed {
         Some(Ok(state)) => {
@@ -256,7 +261,7 @@ fn problems(report: &ProductReport) -> Vec<String> {
     problems
 }
 
-fn server(server: &GroupServer, group: &Group, overview: &Overview) -> ServerReport {
+fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> ServerReport {
     let observed = overview.observations.servers.get(&server.addr);
     let empty = ServerInfo::new();
     let (info, error) = match observed.map(|observed| &observed.answer) {
@@ -301,7 +306,7 @@ fn cause(error: &Unanswered) -> String {
 }
 
 /// The bytes that a replica has not received.
-fn lag(info: &ServerInfo, group: &Group, overview: &Overview) -> Option<u64> {
+fn lag(info: &ServerInfo, group: &Group, overview: &ProductOverview) -> Option<u64> {
     let primary = group.servers.first()?;
     let observed = overview.observations.servers.get(&primary.addr)?;
     let sent = observed.answer.as_ref().ok()?.get("master_repl_offset")?.parse::<u64>().ok()?;
@@ -310,7 +315,7 @@ fn lag(info: &ServerInfo, group: &Group, overview: &Overview) -> Option<u64> {
     is_linked.then(|| sent.saturating_sub(received))
 }
 
-fn proxy(proxy: &Proxy, overview: &Overview) -> ProxyReport {
+fn proxy(proxy: &Proxy, overview: &ProductOverview) -> ProxyReport {
     let observed = overview.observations.proxies.get(&proxy.token);
     let (stats, error) = match observed.map(|observed| &observed.answer) {
         Some(Ok(stats)) => (stats.clone(), None),
@@ -334,7 +339,7 @@ fn proxy(proxy: &Proxy, overview: &Overview) -> ProxyReport {
     }
 }
 
-fn migration(running: &Progress) -> MigrationReport {
+fn migration(running: &BatchProgress) -> MigrationReport {
     let seconds = running.begun.elapsed().as_secs();
     let left = running.keys_total.saturating_sub(running.keys);
     MigrationReport {

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use admin_api::stats::Stats;
 use dashboard::stored::{Group, Proxy, Sentinels, Slot};
 use dashboard::{
-    MonitoredGroup, Observed, Overview, SentinelState, ServerInfo, Unanswered, agreed_primaries,
+    MonitoredGroup, Observed, ProductOverview, SentinelState, ServerInfo, Unanswered,
+    agreed_primaries,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -92,8 +93,8 @@ struct SentinelGroup<'o> {
 }
 
 /// The statistics of a product.
-pub(super) fn stats(overview: &Overview) -> ProductStats<'_> {
-    let Overview { product, observations, .. } = overview;
+pub(super) fn stats(overview: &ProductOverview) -> ProductStats<'_> {
+    let ProductOverview { product, observations, .. } = overview;
     let running = overview.migrations.first();
     let status = running.map_or_else(String::new, |running| {
         let slot = running.slots.first().copied().unwrap_or_default();
@@ -160,7 +161,7 @@ fn monitored(state: &SentinelState) -> BTreeMap<&str, SentinelGroup<'_>> {
 }
 
 /// The primaries that most Sentinels name, by group.
-fn sentinel_primaries(overview: &Overview) -> BTreeMap<String, String> {
+fn sentinel_primaries(overview: &ProductOverview) -> BTreeMap<String, String> {
     let observed = overview.observations.sentinels.values();
     let states = observed.filter_map(|observed| observed.answer.as_ref().ok());
     let agreed = agreed_primaries(states, overview.product.sentinels().servers.len());

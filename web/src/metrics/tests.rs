@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use actors::backend_conn::ConnState;
 use actors::latency::{Histogram, RequestClass, Snapshot};
-use actors::stats::Overview;
+use actors::stats::ProxyOverview;
 use actors::worker::CommandCounts;
 use admin_api::product::{GroupReport, ProductReport, ServerReport};
 
@@ -42,7 +42,7 @@ fn view() -> View {
         }],
         backends: backends::by_addr(&conns, &table),
         latency: RequestClass::ALL.map(|class| (class, latency())).into(),
-        overview: Overview {
+        overview: ProxyOverview {
             version: "1.2.3",
             run_id: String::new(),
             uptime_seconds: 1,

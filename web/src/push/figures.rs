@@ -50,8 +50,8 @@ pub(super) fn figures(stats: &Stats) -> [(&'static str, Figure); 14] {
 pub(super) mod samples {
     use admin_api::Model;
     use admin_api::stats::{
-        BackendPolicy, Ops, ProcessUsage, RedisErrors, ResourceUsage, Runtime, Sentinels, Sessions,
-        Stats,
+        BackendPolicy, Ops, ProcessUsage, RedisErrors, ResourceUsage, Runtime, SentinelStats,
+        Sessions, Stats,
     };
 
     pub(in crate::push) fn stats() -> Stats {
@@ -60,7 +60,7 @@ pub(super) mod samples {
             online: true,
             closed: false,
             draining: false,
-            sentinels: Sentinels::default(),
+            sentinels: SentinelStats::default(),
             ops: Ops {
                 total: 197,
                 fails: 1,

@@ -11,7 +11,7 @@ use actors::latency::{Histogram, RequestClass, Snapshot};
 use actors::slow_log::LatencyEvent;
 use actors::worker::{CommandCounts, Shared};
 
-use super::Service;
+use super::RunningService;
 use crate::view;
 
 /// The value of a metric.
@@ -99,7 +99,7 @@ impl LastFlush {
 }
 
 /// Reads the current metrics. Those of the servers are missing while a worker does not respond.
-pub(super) async fn metrics(services: &[Service]) -> Vec<Metric> {
+pub(super) async fn metrics(services: &[RunningService]) -> Vec<Metric> {
     // All queries are sent before the first answer is awaited.
     let overviews: Vec<_> = services.iter().map(|service| service.workers.overview()).collect();
     let live = Value::Gauge(1);

@@ -13,11 +13,11 @@ fn flags_are_a_bit_set() {
 #[test]
 fn empty_fields_of_sentinels_are_omitted() {
     let addr = |text: &str| text.parse().unwrap();
-    let check = |report: &SentinelReport, expected: &str| {
+    let check = |report: &WatchedSentinels, expected: &str| {
         let text = serde_json::to_string(&sentinels(report)).unwrap();
         assert_eq!(text, expected);
     };
-    let mut report = SentinelReport::default();
+    let mut report = WatchedSentinels::default();
     check(&report, "{}");
     report.servers.push(addr("127.0.0.1:26479"));
     check(&report, r#"{"servers":["127.0.0.1:26479"]}"#);

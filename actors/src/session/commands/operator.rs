@@ -19,7 +19,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use command::{OperatorCommand, Refusal, Rejection};
+use command::{OperatorCommand, RefusalReason, Rejection};
 use tokio::time::Instant;
 
 use super::{Call, OnDisconnect, parse_integer};
@@ -91,7 +91,8 @@ fn replicate(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.worker.is_cluster {
         // The nodes exchange slots without notifying the proxy.
         let command = call.command.name().into();
-        return Rejection::Refused { command, refusal: Refusal::OneServer }.encode(reply.buffer());
+        return Rejection::Refused { command, refusal: RefusalReason::OneServer }
+            .encode(reply.buffer());
     }
     let (servers, format, request) = (call.servers(), call.format, request(call));
     let new_link = Rc::clone(call.client.new_link.get_or_insert_default());

@@ -4,7 +4,7 @@ use coordinator::codis3::{Group, Paths};
 use coordinator::{Coordinator, Lifetime, MemoryStore, Permissions, Timeouts};
 
 use super::*;
-use crate::product::{Change, Product};
+use crate::product::{Product, ProductChange};
 use crate::store::Epoch;
 
 /// The number of nodes in a transaction of these tests.
@@ -27,8 +27,8 @@ async fn store(server: &MemoryStore) -> Store {
     Store::new(coordinator, paths, Epoch { path, version, number: 1 }, PART)
 }
 
-fn groups() -> Vec<Change> {
-    (1..=5).map(|id| Change::Group(Group { id, ..Group::default() })).collect()
+fn groups() -> Vec<ProductChange> {
+    (1..=5).map(|id| ProductChange::Group(Group { id, ..Group::default() })).collect()
 }
 
 fn ids(product: &Product) -> Vec<u16> {
@@ -62,7 +62,7 @@ async fn a_complete_change_leaves_no_plan() {
     first.load().await.unwrap();
     first.write(&groups()).await.unwrap();
     first
-        .write(&[Change::RemoveGroup(coordinator::codis3::GroupId::new(1).unwrap())])
+        .write(&[ProductChange::RemoveGroup(coordinator::codis3::GroupId::new(1).unwrap())])
         .await
         .unwrap();
 
@@ -78,7 +78,7 @@ async fn a_plan_is_dropped_if_another_program_has_changed_a_node() {
     first.load().await.unwrap();
     interrupt(&first).await;
     let other = Group { id: 4, out_of_sync: true, ..Group::default() };
-    first.write(&[Change::Group(other)]).await.unwrap();
+    first.write(&[ProductChange::Group(other)]).await.unwrap();
 
     let next = store(&server).await;
     assert_eq!(next.complete_plan().await.unwrap(), Found::Outdated);

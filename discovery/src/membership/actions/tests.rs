@@ -12,7 +12,7 @@ fn numbers(new: &[(Sequence, String)]) -> Vec<u64> {
 }
 
 fn waiting(name: &str) -> WaitingAction {
-    let event = Event::GroupRemove(Group::default());
+    let event = ActionEvent::GroupRemove(Group::default());
     let action = Action { event, desc: String::new(), ts: "1".to_owned(), receivers: Vec::new() };
     WaitingAction::new(name.to_owned(), &action)
 }
@@ -43,7 +43,7 @@ fn a_deleted_action_does_not_wait() {
     assert_eq!(actions.waiting_count(), 0);
 }
 
-fn slots_of(event: &Event) -> Vec<u16> {
+fn slots_of(event: &ActionEvent) -> Vec<u16> {
     // Slot 3 migrates from group 1 to group 2; the others are of group 1.
     let groups_of = |slot: SlotId| match slot.number() {
         3 => Groups { target: Some(2), source: Some(1) },
@@ -56,20 +56,21 @@ fn slots_of(event: &Event) -> Vec<u16> {
 #[test]
 fn the_scope_of_an_action_contains_the_slots_that_it_may_have_changed() {
     let slot = |id| Slot { id, ..Slot::default() };
-    let range = |from, to| Event::MultiSlotChanged(SlotRange { from, to, ..SlotRange::default() });
+    let range =
+        |from, to| ActionEvent::MultiSlotChanged(SlotRange { from, to, ..SlotRange::default() });
     let group = |id| Group { id, ..Group::default() };
-    assert_eq!(slots_of(&Event::SlotChanged(slot(7))), [7]);
-    assert_eq!(slots_of(&Event::SlotMigrate(slot(1023))), [1023]);
+    assert_eq!(slots_of(&ActionEvent::SlotChanged(slot(7))), [7]);
+    assert_eq!(slots_of(&ActionEvent::SlotMigrate(slot(1023))), [1023]);
     for id in [-1, 1024, i32::MAX, i32::MIN] {
-        assert_eq!(slots_of(&Event::SlotPreMigrate(slot(id))), [0_u16; 0], "{id}");
+        assert_eq!(slots_of(&ActionEvent::SlotPreMigrate(slot(id))), [0_u16; 0], "{id}");
     }
     assert_eq!(slots_of(&range(1022, 4000)), [1022, 1023]);
     assert_eq!(slots_of(&range(-1, -1)), [0_u16; 0]);
     assert_eq!(slots_of(&range(5, 4)), [0_u16; 0]);
     assert_eq!(slots_of(&range(-3, 1)), [0, 1]);
-    assert_eq!(slots_of(&Event::GroupChanged(group(1))), [0, 1, 2, 3, 4]);
-    assert_eq!(slots_of(&Event::GroupChanged(group(2))), [3]);
-    assert_eq!(slots_of(&Event::GroupRemove(group(1))), [0_u16; 0]);
+    assert_eq!(slots_of(&ActionEvent::GroupChanged(group(1))), [0, 1, 2, 3, 4]);
+    assert_eq!(slots_of(&ActionEvent::GroupChanged(group(2))), [3]);
+    assert_eq!(slots_of(&ActionEvent::GroupRemove(group(1))), [0_u16; 0]);
 }
 
 proptest! {
@@ -91,7 +92,7 @@ proptest! {
 
     #[test]
     fn a_range_contains_only_valid_slots(from in any::<i32>(), to in any::<i32>()) {
-        let event = Event::MultiSlotChanged(SlotRange { from, to, ..SlotRange::default() });
+        let event = ActionEvent::MultiSlotChanged(SlotRange { from, to, ..SlotRange::default() });
         for slot in slots_of(&event) {
             prop_assert!(from <= i32::from(slot) && i32::from(slot) <= to);
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use config::Topology;
-use coordinator::codis1::{Event, ProxyState, ServerType, SlotStatus};
+use coordinator::codis1::{ActionEvent, ProxyState, ServerType, SlotStatus};
 
 use super::world::{SESSION_TIMEOUT, World, group, run, run_serving, slot_node};
 use crate::coordination::MembershipState;
@@ -35,7 +35,7 @@ fn requests_are_served_during_a_long_outage_of_the_coordinator() {
         let is_back = async || world.own().await.is_some_and(|own| own.start_at != "start 0");
         world.until("registered again", is_back).await;
         assert_eq!(world.own().await.unwrap().state, ProxyState::Online);
-        world.order(Event::GroupChanged(group(1))).await;
+        world.order(ActionEvent::GroupChanged(group(1))).await;
         assert_eq!(world.report().alarm_count, 0);
         assert!(has_lease(&world));
     });
@@ -51,13 +51,13 @@ fn after_an_outage_only_slots_with_actions_change() {
         // One change was published to other proxies. The other one failed because of this proxy's fence.
         world.set_slot(7, SlotStatus::Online, 2, -1).await;
         world.set_slot(8, SlotStatus::Online, 2, -1).await;
-        let event = Event::SlotChanged(slot_node(7, SlotStatus::Online, 2, -1));
+        let event = ActionEvent::SlotChanged(slot_node(7, SlotStatus::Online, 2, -1));
         world.publish(event, vec!["p2".to_owned()]).await;
         world.until("followed", async || world.primary(7).await == "b:1").await;
         let differs = async || has_alarm(&world, &["slots 8:", "`a:1`", "`b:1`"]).await;
         world.until("alarm", differs).await;
         assert_eq!(world.primary(8).await, "a:1", "the same as the other proxies");
-        world.order(Event::SlotChanged(slot_node(8, SlotStatus::Online, 2, -1))).await;
+        world.order(ActionEvent::SlotChanged(slot_node(8, SlotStatus::Online, 2, -1))).await;
         assert_eq!(world.primary(8).await, "b:1");
         world.until("no alarm", async || !differs().await).await;
     });
@@ -85,7 +85,7 @@ fn nodes_that_changed_without_an_action_raise_an_alarm_with_both_addresses() {
         let parts = ["slots 0-1023:", "requests go to `a:1`", "the nodes say `c:1`"];
         assert!(has_alarm(&world, &parts).await, "{:?}", world.report());
         assert_eq!(world.primary(0).await, "a:1");
-        world.order(Event::GroupChanged(group(1))).await;
+        world.order(ActionEvent::GroupChanged(group(1))).await;
         assert_eq!(world.primary(0).await, "c:1");
         world.pass(COMPARED).await;
         assert_eq!(world.report().alarm_count, 0);
@@ -101,7 +101,9 @@ fn nodes_that_change_shortly_before_their_action_raise_no_alarm() {
             world.set_slot(7, SlotStatus::Online, group, -1).await;
             world.pass(Duration::from_secs(5)).await;
             assert_eq!(world.report().alarm_count, 0);
-            world.order(Event::SlotChanged(slot_node(7, SlotStatus::Online, group, -1))).await;
+            world
+                .order(ActionEvent::SlotChanged(slot_node(7, SlotStatus::Online, group, -1)))
+                .await;
         }
     });
 }

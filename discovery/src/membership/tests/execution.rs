@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use config::Topology;
-use coordinator::codis1::{Event, Proxy, ServerType, SlotRange, SlotStatus, Stored as _};
+use coordinator::codis1::{ActionEvent, Proxy, ServerType, SlotRange, SlotStatus, Stored as _};
 
 use super::world::{DEAD, World, group, run, slot_node};
 
@@ -15,16 +15,16 @@ fn an_action_is_answered_after_its_slots_are_filled() {
         world.go_online().await;
         world.set_slot(7, SlotStatus::Online, 2, -1).await;
         // The state of the slot is in its node, not in the action.
-        world.order(Event::SlotChanged(slot_node(7, SlotStatus::Offline, -1, -1))).await;
+        world.order(ActionEvent::SlotChanged(slot_node(7, SlotStatus::Offline, -1, -1))).await;
         assert_eq!(world.primary(7).await, "b:1");
         world.set_slot(7, SlotStatus::Migrate, 1, 2).await;
-        world.order(Event::SlotMigrate(slot_node(7, SlotStatus::Migrate, 1, 2))).await;
+        world.order(ActionEvent::SlotMigrate(slot_node(7, SlotStatus::Migrate, 1, 2))).await;
         assert_eq!(world.slot(7).await.source.unwrap().addr.to_string(), "b:1");
         for slot in 100..=110 {
             world.set_slot(slot, SlotStatus::Offline, -1, -1).await;
         }
         let range = SlotRange { from: 100, to: 110, ..SlotRange::default() };
-        world.order(Event::MultiSlotChanged(range)).await;
+        world.order(ActionEvent::MultiSlotChanged(range)).await;
         assert_eq!(world.primary(110).await, "");
         let report = world.report();
         assert_eq!((report.actions_answered, report.actions_waiting), (3, 0));
@@ -38,11 +38,11 @@ fn an_action_is_answered_after_its_slots_are_filled() {
 fn an_action_that_changes_nothing_is_answered() {
     run(Topology::Codis1, async |world: World| {
         world.go_online().await;
-        world.order(Event::GroupRemove(group(9))).await;
-        world.order(Event::GroupChanged(group(9))).await;
-        world.order(Event::MultiSlotChanged(SlotRange::default())).await;
+        world.order(ActionEvent::GroupRemove(group(9))).await;
+        world.order(ActionEvent::GroupChanged(group(9))).await;
+        world.order(ActionEvent::MultiSlotChanged(SlotRange::default())).await;
         let beyond = SlotRange { from: 2000, to: 3000, ..SlotRange::default() };
-        world.order(Event::MultiSlotChanged(beyond)).await;
+        world.order(ActionEvent::MultiSlotChanged(beyond)).await;
     });
 }
 
@@ -67,10 +67,10 @@ fn an_action_for_another_proxy_is_not_answered() {
         ];
         let mut foreign = Vec::new();
         for receivers in others {
-            foreign.push(world.publish(Event::GroupRemove(group(1)), receivers).await);
+            foreign.push(world.publish(ActionEvent::GroupRemove(group(1)), receivers).await);
         }
         let legacy = vec!["p2".to_owned(), "p1".to_owned()];
-        let legacy = world.publish(Event::GroupRemove(group(1)), legacy).await;
+        let legacy = world.publish(ActionEvent::GroupRemove(group(1)), legacy).await;
         world.until("answer", async || world.is_answered(&legacy).await).await;
         world.pass(RETRIES).await;
         for action in foreign {
@@ -84,8 +84,8 @@ fn a_late_action_with_a_lower_number_is_answered() {
     run(Topology::Codis1, async |world: World| {
         world.go_online().await;
         let me = world.me().await;
-        world.order(Event::GroupRemove(group(1))).await;
-        world.publish_as("0000000050", Event::GroupRemove(group(1)), me).await;
+        world.order(ActionEvent::GroupRemove(group(1))).await;
+        world.publish_as("0000000050", ActionEvent::GroupRemove(group(1)), me).await;
         world.until("answer", async || world.is_answered("0000000050").await).await;
     });
 }
@@ -96,7 +96,7 @@ fn a_promotion_is_answered_when_the_group_has_a_primary() {
         world.set_slot(3, SlotStatus::Migrate, 2, 1).await;
         world.go_online().await;
         world.set_server(1, "a:1", ServerType::Offline).await;
-        let action = world.publish(Event::GroupChanged(group(1)), world.me().await).await;
+        let action = world.publish(ActionEvent::GroupChanged(group(1)), world.me().await).await;
         let has_alarm = async || world.report().alarm_count > 0;
         world.until("alarm", has_alarm).await;
         world.pass(RETRIES).await;
@@ -105,7 +105,7 @@ fn a_promotion_is_answered_when_the_group_has_a_primary() {
         assert_eq!(world.report().actions_waiting, 1);
         // Other groups are not affected.
         world.set_slot(20, SlotStatus::Online, 2, -1).await;
-        world.order(Event::SlotChanged(slot_node(20, SlotStatus::Online, 2, -1))).await;
+        world.order(ActionEvent::SlotChanged(slot_node(20, SlotStatus::Online, 2, -1))).await;
         world.set_server(1, "c:1", ServerType::Primary).await;
         world.until("answer", async || world.is_answered(&action).await).await;
         assert_eq!(world.primary(0).await, "c:1");
@@ -139,7 +139,7 @@ fn a_deleted_action_is_forgotten() {
     run(Topology::Codis1, async |world: World| {
         world.go_online().await;
         world.set_server(1, "a:1", ServerType::Offline).await;
-        let action = world.publish(Event::GroupChanged(group(1)), world.me().await).await;
+        let action = world.publish(ActionEvent::GroupChanged(group(1)), world.me().await).await;
         world.until("seen", async || world.report().actions_waiting == 1).await;
         world.dashboard.delete(&world.paths.action(&action).unwrap(), None).await.unwrap();
         world.until("forgotten", async || world.report().actions_waiting == 0).await;
@@ -162,7 +162,7 @@ fn an_unknown_action_gets_no_answer_and_raises_an_alarm() {
             alarms.iter().any(|alarm| alarm.text.contains("slot_dance"))
         };
         world.until("alarm", has_alarm).await;
-        world.order(Event::GroupRemove(group(1))).await;
+        world.order(ActionEvent::GroupRemove(group(1))).await;
     });
 }
 
@@ -171,7 +171,7 @@ fn requests_wait_as_long_as_the_node_says_pre_migrate() {
     run(Topology::Codis2, async |world: World| {
         world.go_online().await;
         world.set_slot(7, SlotStatus::PreMigrate, 1, -1).await;
-        world.order(Event::SlotPreMigrate(slot_node(7, SlotStatus::PreMigrate, 1, -1))).await;
+        world.order(ActionEvent::SlotPreMigrate(slot_node(7, SlotStatus::PreMigrate, 1, -1))).await;
         assert!(world.slot(7).await.is_locked);
         world.pass(RETRIES * 3).await;
         assert!(world.slot(7).await.is_locked, "as long as the node is in `pre_migrate`");
@@ -185,24 +185,24 @@ fn an_announced_migration_makes_requests_wait_for_a_limited_time() {
     for topology in [Topology::Codis1, Topology::Reborn] {
         run(topology, async |world: World| {
             world.go_online().await;
-            let announced = Event::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1));
+            let announced = ActionEvent::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1));
             world.order(announced.clone()).await;
             assert!(world.slot(7).await.is_locked);
             // The next action about the slot ends the wait.
             world.set_slot(7, SlotStatus::Migrate, 2, 1).await;
-            world.order(Event::SlotMigrate(slot_node(7, SlotStatus::Migrate, 2, 1))).await;
+            world.order(ActionEvent::SlotMigrate(slot_node(7, SlotStatus::Migrate, 2, 1))).await;
             let slot = world.slot(7).await;
             assert!(slot.is_migrating() && !slot.is_locked);
             // So does the deadline.
             world.set_slot(8, SlotStatus::Online, 1, -1).await;
-            world.order(Event::SlotPreMigrate(slot_node(8, SlotStatus::Online, 1, -1))).await;
+            world.order(ActionEvent::SlotPreMigrate(slot_node(8, SlotStatus::Online, 1, -1))).await;
             assert!(world.slot(8).await.is_locked);
             world.until("unlocked", async || !world.slot(8).await.is_locked).await;
         });
     }
     run(Topology::Codis2, async |world: World| {
         world.go_online().await;
-        world.order(Event::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1))).await;
+        world.order(ActionEvent::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1))).await;
         assert!(!world.slot(7).await.is_locked, "Codis 2.0 writes the state into the node");
     });
 }
@@ -215,7 +215,7 @@ fn many_concurrent_actions_are_answered() {
         let mut actions = Vec::new();
         for slot in 0..300 {
             world.set_slot(slot, SlotStatus::Online, 2, -1).await;
-            let event = Event::SlotChanged(slot_node(slot, SlotStatus::Online, 2, -1));
+            let event = ActionEvent::SlotChanged(slot_node(slot, SlotStatus::Online, 2, -1));
             actions.push(world.publish(event, me.clone()).await);
         }
         for action in actions {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use config::Topology;
-use coordinator::codis1::{Action, Event, Paths, Proxy, ProxyState, SlotStatus, Stored as _};
+use coordinator::codis1::{Action, ActionEvent, Paths, Proxy, ProxyState, SlotStatus, Stored as _};
 use coordinator::{Coordinator, Lifetime, Permissions};
 
 use super::world::{DEAD, World, run, run_after, slot_node};
@@ -28,7 +28,12 @@ fn dead_process() -> Proxy {
 }
 
 /// Publishes an action for the predecessor, before the member starts.
-async fn publish_before(dashboard: &Arc<dyn Coordinator>, paths: &Paths, name: &str, event: Event) {
+async fn publish_before(
+    dashboard: &Arc<dyn Coordinator>,
+    paths: &Paths,
+    name: &str,
+    event: ActionEvent,
+) {
     dashboard.create_directory(&paths.response(name).unwrap()).await.unwrap();
     let receivers = vec![String::from_utf8(dead_process().encode()).unwrap()];
     let action = Action { event, desc: String::new(), ts: "1".to_owned(), receivers };
@@ -41,7 +46,7 @@ async fn publish_before(dashboard: &Arc<dyn Coordinator>, paths: &Paths, name: &
 
 #[test]
 fn a_process_answers_actions_for_its_dead_predecessor() {
-    let moved = || Event::SlotChanged(slot_node(7, SlotStatus::Online, 2, -1));
+    let moved = || ActionEvent::SlotChanged(slot_node(7, SlotStatus::Online, 2, -1));
     let before = async |dashboard: &Arc<dyn Coordinator>, paths: &Paths| {
         dashboard.create_directory(&paths.proxies()).await.unwrap();
         let node = paths.proxy("p1").unwrap();
@@ -66,7 +71,7 @@ fn a_process_answers_actions_for_its_dead_predecessor() {
 #[test]
 fn an_offline_process_answers_for_a_predecessor_without_a_node() {
     let before = async |dashboard: &Arc<dyn Coordinator>, paths: &Paths| {
-        let announced = Event::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1));
+        let announced = ActionEvent::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1));
         publish_before(dashboard, paths, "0000000040", announced).await;
     };
     run_after(before, async |world: World| {
@@ -84,14 +89,14 @@ fn a_migration_without_an_action_is_not_followed() {
     for topology in [Topology::Codis1, Topology::Codis2, Topology::Reborn] {
         run(topology, async |world: World| {
             world.go_online().await;
-            world.order(Event::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1))).await;
+            world.order(ActionEvent::SlotPreMigrate(slot_node(7, SlotStatus::Online, 1, -1))).await;
             // The dashboard writes the node, but a fence prevents the action.
             world.set_slot(7, SlotStatus::Migrate, 2, 1).await;
             world.pass(LONG).await;
             let slot = world.slot(7).await;
             assert_eq!(slot.primary.unwrap().to_string(), "a:1", "the same as all other proxies");
             assert!(slot.source.is_none() && !slot.is_locked);
-            world.order(Event::SlotMigrate(slot_node(7, SlotStatus::Migrate, 2, 1))).await;
+            world.order(ActionEvent::SlotMigrate(slot_node(7, SlotStatus::Migrate, 2, 1))).await;
             let slot = world.slot(7).await;
             assert_eq!(slot.source.unwrap().addr.to_string(), "a:1");
         });
@@ -103,12 +108,12 @@ fn requests_keep_waiting_until_the_migration_is_announced() {
     run(Topology::Codis2, async |world: World| {
         world.go_online().await;
         world.set_slot(7, SlotStatus::PreMigrate, 1, -1).await;
-        world.order(Event::SlotPreMigrate(slot_node(7, SlotStatus::PreMigrate, 1, -1))).await;
+        world.order(ActionEvent::SlotPreMigrate(slot_node(7, SlotStatus::PreMigrate, 1, -1))).await;
         world.set_slot(7, SlotStatus::Migrate, 2, 1).await;
         world.pass(LONG).await;
         let slot = world.slot(7).await;
         assert!(slot.is_locked && slot.source.is_none(), "proxies of Codis 2.0 wait as well");
-        world.order(Event::SlotMigrate(slot_node(7, SlotStatus::Migrate, 2, 1))).await;
+        world.order(ActionEvent::SlotMigrate(slot_node(7, SlotStatus::Migrate, 2, 1))).await;
         assert!(!world.slot(7).await.is_locked);
     });
 }
@@ -118,10 +123,10 @@ fn a_proxy_that_goes_online_follows_the_last_actions() {
     let others = || vec!["p2".to_owned()];
     run(Topology::Codis2, async move |world: World| {
         let (online, migrating) = (SlotStatus::Online, SlotStatus::Migrate);
-        let announced = |slot| Event::SlotPreMigrate(slot_node(slot, online, 1, -1));
+        let announced = |slot| ActionEvent::SlotPreMigrate(slot_node(slot, online, 1, -1));
         world.publish(announced(7), others()).await;
         world.publish(announced(8), others()).await;
-        world.publish(Event::SlotMigrate(slot_node(8, migrating, 2, 1)), others()).await;
+        world.publish(ActionEvent::SlotMigrate(slot_node(8, migrating, 2, 1)), others()).await;
         for slot in [7, 8, 9] {
             world.set_slot(slot, migrating, 2, 1).await;
         }
@@ -131,7 +136,7 @@ fn a_proxy_that_goes_online_follows_the_last_actions() {
         for slot in [8, 9] {
             assert!(world.slot(slot).await.is_migrating(), "{slot}");
         }
-        world.order(Event::SlotMigrate(slot_node(7, migrating, 2, 1))).await;
+        world.order(ActionEvent::SlotMigrate(slot_node(7, migrating, 2, 1))).await;
         assert!(world.slot(7).await.is_migrating());
     });
 }
@@ -142,7 +147,7 @@ fn a_node_that_contains_another_slot_changes_no_route() {
         world.go_online().await;
         let path = world.paths.slot(routing::SlotId::new(579).unwrap());
         world.put(&path, slot_node(1, SlotStatus::Online, 2, -1).encode()).await;
-        let event = Event::SlotChanged(slot_node(579, SlotStatus::Online, 2, -1));
+        let event = ActionEvent::SlotChanged(slot_node(579, SlotStatus::Online, 2, -1));
         let action = world.publish(event, world.me().await).await;
         let has_alarm = async || {
             let alarms = world.report().alarms;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use config::Topology;
-use coordinator::codis1::{Event, Proxy, ProxyState, ServerType, SlotStatus, Stored as _};
+use coordinator::codis1::{ActionEvent, Proxy, ProxyState, ServerType, SlotStatus, Stored as _};
 use coordinator::{Coordinator, Lifetime, Permissions, Timeouts};
 
 use super::super::LEAVE_TIMEOUT;
@@ -49,7 +49,7 @@ fn a_member_waits_until_the_product_is_initialised() {
     run_after(before, async |world: World| {
         world.go_online().await;
         world.dashboard.create_directory(&world.paths.actions()).await.unwrap();
-        world.order(Event::GroupRemove(group(1))).await;
+        world.order(ActionEvent::GroupRemove(group(1))).await;
     });
 }
 
@@ -73,7 +73,7 @@ fn slots_are_locked_from_the_end_of_a_session_until_the_next_fill() {
         let slot = world.slot(0).await;
         assert_eq!((slot.primary.unwrap().to_string(), slot.is_locked), ("c:1".to_owned(), false));
         assert!(world.has_fence().await);
-        world.order(Event::GroupChanged(group(1))).await;
+        world.order(ActionEvent::GroupChanged(group(1))).await;
         assert_eq!(world.report().sessions, 2);
     });
 }
@@ -243,7 +243,7 @@ fn actions_from_before_the_registration_are_not_answered() {
         for number in 0..50 {
             let name = format!("{number:010}");
             dashboard.create_directory(&paths.response(&name).unwrap()).await.unwrap();
-            let event = Event::SlotChanged(slot_node(1, SlotStatus::Online, 1, -1));
+            let event = ActionEvent::SlotChanged(slot_node(1, SlotStatus::Online, 1, -1));
             // Very old dashboards name proxies only by their id.
             let action = coordinator::codis1::Action {
                 event,
@@ -258,7 +258,7 @@ fn actions_from_before_the_registration_are_not_answered() {
     };
     run_after(before, async |world: World| {
         world.go_online().await;
-        world.order(Event::GroupRemove(group(1))).await;
+        world.order(ActionEvent::GroupRemove(group(1))).await;
         for number in 0..50 {
             assert!(!world.is_answered(&format!("{number:010}")).await, "{number}");
         }
@@ -341,7 +341,7 @@ fn an_action_for_the_last_incarnation_is_answered_by_the_next_one() {
         world.until_is(MembershipState::Unregistered).await;
         world.store.thaw();
         // The dashboard listed the proxies before the session ended.
-        let action = world.publish(Event::GroupChanged(group(1)), before).await;
+        let action = world.publish(ActionEvent::GroupChanged(group(1)), before).await;
         world.until("answer", async || world.is_answered(&action).await).await;
         assert_eq!(world.own().await.unwrap().start_at, "start 1");
     });

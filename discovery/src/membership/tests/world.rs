@@ -10,8 +10,8 @@ use actors::worker::Settings;
 use command::CommandTable;
 use config::{Config, CoordinatorLoss, Topology};
 use coordinator::codis1::{
-    Action, Event, Family, Group, MigrateStatus, Paths, Proxy, ProxyState, Server, ServerType,
-    Slot, SlotState, SlotStatus, Stored as _,
+    Action, ActionEvent, Family, Group, MigrateStatus, Paths, Proxy, ProxyState, Server,
+    ServerType, Slot, SlotState, SlotStatus, Stored as _,
 };
 use coordinator::{Coordinator, Lifetime, Memory, MemoryStore, NodePath, Permissions};
 use routing::{SlotAssignment, SlotId, SlotTable};
@@ -119,7 +119,7 @@ impl World {
         let limit = Duration::from_secs(40);
         let slots = TopologyActor::new(SlotTable::offline(), limit, log.clone()).start();
         let failure = Rc::new(RefCell::new(None));
-        let deps = Dependencies {
+        let deps = MemberDependencies {
             shared: Arc::clone(&shared),
             topology: slots.clone(),
             connect: connect(store.clone()),
@@ -229,14 +229,14 @@ impl World {
     }
 
     /// Publishes an action as a dashboard does and returns its name.
-    pub(super) async fn publish(&self, event: Event, receivers: Vec<String>) -> String {
+    pub(super) async fn publish(&self, event: ActionEvent, receivers: Vec<String>) -> String {
         // Dashboards increase the numbers in steps of two.
         let name = format!("{:010}", self.next.replace(self.next.get() + 2));
         self.publish_as(&name, event, receivers).await;
         name
     }
 
-    pub(super) async fn publish_as(&self, name: &str, event: Event, receivers: Vec<String>) {
+    pub(super) async fn publish_as(&self, name: &str, event: ActionEvent, receivers: Vec<String>) {
         let response = self.paths.response(name).unwrap();
         self.dashboard.create_directory(&response).await.unwrap();
         let action = Action { event, desc: String::new(), ts: "1".to_owned(), receivers };
@@ -254,7 +254,7 @@ impl World {
     }
 
     /// Publishes an action for the member and waits for its answer.
-    pub(super) async fn order(&self, event: Event) {
+    pub(super) async fn order(&self, event: ActionEvent) {
         let action = self.publish(event, self.me().await).await;
         self.until("answer", async || self.is_answered(&action).await).await;
     }

@@ -4,7 +4,7 @@
 
 use zookeeper_client as zk;
 
-use super::{Access, ZooKeeperClient, acl_of};
+use super::{NodeAcl, ZooKeeperClient, acl_of};
 
 /// Maximum number of concurrent calls.
 const CALLS_AT_ONCE: usize = 1000;
@@ -15,7 +15,7 @@ impl ZooKeeperClient {
     /// # Panics
     /// When one of them cannot be created.
     pub fn create_many(&self, nodes: impl Iterator<Item = (String, String)>) {
-        let acls = [acl_of(Access::File)];
+        let acls = [acl_of(NodeAcl::File)];
         let options = zk::CreateMode::Persistent.with_acls(zk::Acls::new(&acls));
         let nodes: Vec<(String, String)> = nodes.collect();
         for nodes in nodes.chunks(CALLS_AT_ONCE) {

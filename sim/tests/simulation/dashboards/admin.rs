@@ -13,7 +13,7 @@ use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
 use admin_api::http::{HttpError, Response};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LivenessReport};
-use admin_api::sim::{Answer, Request};
+use admin_api::sim::{AdminRequest, PendingResponse};
 use admin_api::stats::Stats;
 use admin_api::{Model, SlotForm, UpdateOrder, slots};
 use config::Secret;
@@ -55,7 +55,7 @@ pub(super) fn token(index: usize) -> String {
 }
 
 /// Sends a request of the running dashboard.
-pub(super) fn send(site: &Rc<Site>, request: Request) -> Answer {
+pub(super) fn send(site: &Rc<Site>, request: AdminRequest) -> PendingResponse {
     let (answer, answered) = oneshot::channel();
     if request.method == "PUT" {
         site.note_step(running() - FIRST);
@@ -72,7 +72,7 @@ impl Site {
     async fn carry(
         self: Rc<Self>,
         from: usize,
-        request: Request,
+        request: AdminRequest,
         answer: oneshot::Sender<Response>,
     ) {
         let (world, proxies) = (&self.stage.world, &self.stage.proxies);
@@ -120,7 +120,7 @@ impl Site {
         let _ = answer.send(response);
     }
 
-    async fn respond(&self, index: usize, request: &Request) -> Response {
+    async fn respond(&self, index: usize, request: &AdminRequest) -> Response {
         let proxy = &self.stage.proxies[index];
         let path = request.path.trim_start_matches("/api/proxy/");
         let (name, xauth) = path.split_once('/').unwrap_or((path, ""));
@@ -176,7 +176,7 @@ impl Site {
     }
 
     /// The response of another dashboard; `None`: the request is not for one that runs.
-    async fn respond_as_dashboard(&self, request: &Request) -> Option<Response> {
+    async fn respond_as_dashboard(&self, request: &AdminRequest) -> Option<Response> {
         let is_addressed = |dashboard: &&Rc<Dashboard>| {
             request.addr == dashboard_addr(dashboard.index) && request.path == LIVENESS_PATH
         };
@@ -188,7 +188,7 @@ impl Site {
     }
 
     /// The servers that do not answer a process.
-    async fn liveness(&self, process: usize, request: &Request) -> LivenessReport {
+    async fn liveness(&self, process: usize, request: &AdminRequest) -> LivenessReport {
         // Addresses need no escapes except for the separators.
         let servers = request.query.replace("%3A", ":").replace("%2C", ",");
         let servers = servers.strip_prefix("servers=").expect("the query has one field");
@@ -211,7 +211,7 @@ impl Site {
     }
 
     /// Updates slots like the real admin server.
-    async fn fill(&self, index: usize, request: &Request) -> Result<(), String> {
+    async fn fill(&self, index: usize, request: &AdminRequest) -> Result<(), String> {
         let (front, proxy) = (&self.fronts[index], &self.stage.proxies[index]);
         if front.lives.replace(proxy.lives()) != proxy.lives() {
             front.order.take();

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use coordinator::{
-    Answer, Change, Coordinator, CoordinatorError, Memory, Node, NodePath, Permissions,
+    Change, Coordinator, CoordinatorError, Memory, Node, NodePath, PendingAnswer, Permissions,
     SessionEvents, Watch,
 };
 
@@ -143,29 +143,29 @@ fn is_directory(changes: &[Change]) -> bool {
 }
 
 impl Coordinator for Link {
-    fn read<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Node>> {
+    fn read<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Node>> {
         Box::pin(async move {
             self.travel().await;
             self.memory.read(path).await
         })
     }
 
-    fn list<'a>(&'a self, path: &'a NodePath) -> Answer<'a, Option<Vec<String>>> {
+    fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>> {
         self.memory.list(path)
     }
 
-    fn watch<'a>(&'a self, path: &'a NodePath) -> Answer<'a, (Option<Node>, Watch)> {
+    fn watch<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, (Option<Node>, Watch)> {
         self.memory.watch(path)
     }
 
     fn watch_children<'a>(
         &'a self,
         path: &'a NodePath,
-    ) -> Answer<'a, (Option<Vec<String>>, Watch)> {
+    ) -> PendingAnswer<'a, (Option<Vec<String>>, Watch)> {
         self.memory.watch_children(path)
     }
 
-    fn multi<'a>(&'a self, changes: &'a [Change]) -> Answer<'a, Vec<NodePath>> {
+    fn multi<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         Box::pin(async move {
             let path = changes.first().map_or_else(NodePath::root, |change| change.path().clone());
             let late = CoordinatorError::Deadline { action: "change", path, after: TIMEOUTS.call };
@@ -197,7 +197,7 @@ impl Coordinator for Link {
         self.memory.session()
     }
 
-    fn close(&self) -> Answer<'_, ()> {
+    fn close(&self) -> PendingAnswer<'_, ()> {
         self.memory.close()
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix::Addr;
 use dashboard::product::{Product, Share};
 use dashboard::stored::{Group, PromotingState, SyncState};
-use dashboard::{DashboardActor, Execute, Order, Overview, QueryOverview, Role};
+use dashboard::{DashboardActor, DashboardRole, Execute, Order, ProductOverview, QueryOverview};
 use tokio::time::timeout;
 
 use super::admin::{admin_addr, token};
@@ -69,18 +69,18 @@ async fn ask(site: &Site, leader: &Addr<DashboardActor>, order: Order) -> bool {
 }
 
 /// The dashboard that leads, with the product.
-pub(super) async fn leader(site: &Site) -> Option<(Addr<DashboardActor>, Box<Overview>)> {
+pub(super) async fn leader(site: &Site) -> Option<(Addr<DashboardActor>, Box<ProductOverview>)> {
     for dashboard in &site.dashboards {
         let Some(actor) = dashboard.actor() else { continue };
         let asked = timeout(Duration::from_secs(2), actor.send(QueryOverview)).await;
-        if let Ok(Ok(Role::Leading(overview))) = asked {
+        if let Ok(Ok(DashboardRole::Leading(overview))) = asked {
             return Some((actor, overview));
         }
     }
     None
 }
 
-fn random_order(site: &Site, overview: &Overview) -> Option<Order> {
+fn random_order(site: &Site, overview: &ProductOverview) -> Option<Order> {
     let random = &site.stage.world.random;
     let product = &overview.product;
     let groups = product.groups().filter(|group| !group.servers.is_empty());
@@ -166,7 +166,7 @@ fn order_for_servers(site: &Site, product: &Product, group: &Group) -> Option<Or
 }
 
 /// Why a product is not at rest; `None`: every operation has ended.
-pub(super) fn unrest(overview: &Overview) -> Option<String> {
+pub(super) fn unrest(overview: &ProductOverview) -> Option<String> {
     let product = &overview.product;
     if let Some(slot) = product.slots().iter().find(|slot| slot.action.index != 0) {
         let errors: Vec<_> =

@@ -11,7 +11,7 @@ use actix::{Actor, Addr};
 use config::Secret;
 use coordinator::{Kind, Memory, MemoryStore, Timeouts};
 use dashboard::stored::Dashboard as Model;
-use dashboard::{DashboardActor, FailoverSettings, Place, SentinelSettings, Settings};
+use dashboard::{DashboardActor, DashboardSettings, FailoverSettings, Place, SentinelSettings};
 use net::Credentials;
 use tokio::task::{JoinHandle, LocalSet};
 
@@ -111,7 +111,7 @@ impl Dashboard {
             product_name: PRODUCT.to_owned(),
             ..Model::default()
         };
-        let settings = Settings {
+        let settings = DashboardSettings {
             model,
             proxy_password: Secret::new(PASSWORD),
             credentials: Credentials::default(),

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::codis1::{
-    Action, Event, MigrateStatus, Paths, Proxy, ProxyState, Slot, SlotState, SlotStatus, Stored,
+    Action, ActionEvent, MigrateStatus, Paths, Proxy, ProxyState, Slot, SlotState, SlotStatus,
+    Stored,
 };
 use coordinator::{Coordinator, Lifetime, NodePath, Permissions};
 use routing::SlotId;
@@ -118,20 +119,20 @@ impl Dashboard {
         };
         let migrating = slot_node(slot, SlotStatus::Migrate, to, from);
         self.write_slot(slot, &migrating).await;
-        self.confirm(Event::SlotMigrate(migrating)).await?;
+        self.confirm(ActionEvent::SlotMigrate(migrating)).await?;
         pause(bulk_ms).await;
         let online = slot_node(slot, SlotStatus::Online, to, -1);
         self.write_slot(slot, &online).await;
-        self.confirm(Event::SlotChanged(online)).await
+        self.confirm(ActionEvent::SlotChanged(online)).await
     }
 
     async fn announce(&self, slot: SlotId, before: &Slot) -> Result<(), Failure> {
         if self.flavour == Flavour::Codis192 {
-            return self.confirm(Event::SlotPreMigrate(before.clone())).await;
+            return self.confirm(ActionEvent::SlotPreMigrate(before.clone())).await;
         }
         let prepared = slot_node(slot, SlotStatus::PreMigrate, before.group_id, -1);
         self.write_slot(slot, &prepared).await;
-        let confirmed = self.confirm(Event::SlotPreMigrate(prepared)).await;
+        let confirmed = self.confirm(ActionEvent::SlotPreMigrate(prepared)).await;
         if confirmed.is_err() {
             self.write_slot(slot, before).await;
         }
@@ -139,7 +140,7 @@ impl Dashboard {
     }
 
     /// Publishes an action and waits until all online proxies have acknowledged it.
-    async fn confirm(&self, event: Event) -> Result<(), Failure> {
+    async fn confirm(&self, event: ActionEvent) -> Result<(), Failure> {
         let proxies = self.proxies().await;
         let online: Vec<_> =
             proxies.into_iter().filter(|proxy| proxy.state == ProxyState::Online).collect();

@@ -12,7 +12,7 @@ use command::CommandTable;
 use config::{Config, Topology};
 use coordinator::{Coordinator, Memory, MemoryStore, NodePath, Timeouts};
 use discovery::coordination::{Connect, MembershipState};
-use discovery::membership::{Dependencies, Membership};
+use discovery::membership::{MemberDependencies, Membership};
 use routing::{SlotId, SlotTable};
 use tokio::task::{JoinHandle, LocalSet, yield_now};
 
@@ -126,7 +126,7 @@ impl Member {
         let topology = TopologyActor::new(SlotTable::offline(), fill_timeout, log()).start();
         let (starts, pid) = (Cell::new(0), self.pid.get());
         let (world, index) = (Rc::clone(&self.world), self.index);
-        let deps = Dependencies {
+        let deps = MemberDependencies {
             shared: Arc::clone(&shared),
             topology: topology.clone(),
             connect: connect(self.store.clone(), Rc::clone(&self.session)),

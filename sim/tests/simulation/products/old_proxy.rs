@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use coordinator::codis1::{Action, Event, Proxy, ProxyState, SlotStatus, Stored, is_receiver};
+use coordinator::codis1::{
+    Action, ActionEvent, Proxy, ProxyState, SlotStatus, Stored, is_receiver,
+};
 use coordinator::{Coordinator, Lifetime, Permissions};
 use routing::SlotId;
 
@@ -76,9 +78,9 @@ impl OldProxy {
                 if !is_receiver(&action.receivers, &self.me) {
                     continue;
                 }
-                let (Event::SlotChanged(slot)
-                | Event::SlotPreMigrate(slot)
-                | Event::SlotMigrate(slot)) = &action.event
+                let (ActionEvent::SlotChanged(slot)
+                | ActionEvent::SlotPreMigrate(slot)
+                | ActionEvent::SlotMigrate(slot)) = &action.event
                 else {
                     continue;
                 };
