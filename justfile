@@ -26,11 +26,11 @@ compat *units:
 
 # Run the simulations with this number of seeds. KEYWAY_SEED=7 repeats one seed, KEYWAY_TRACE=1 prints every event.
 sim seeds="1000":
-    KEYWAY_SEEDS={{seeds}} cargo test --package sim --test simulation -- --nocapture rules_hold
+    KEYWAY_SEEDS={{seeds}} cargo test --profile sim --package sim --test simulation -- --nocapture rules_hold
 
 # Simulate one day of disturbances: no primary may be replaced.
 sim-day:
-    KEYWAY_DISTURBANCE=1440 cargo test --package sim --test simulation -- --nocapture primaries_are_disturbed
+    KEYWAY_DISTURBANCE=1440 cargo test --profile sim --package sim --test simulation -- --nocapture primaries_are_disturbed
 
 # Let this many primaries fail, alone and together with others, with four promotions each, and print the time until clients are served, also with Redis Sentinels.
 failovers count="50":

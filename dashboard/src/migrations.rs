@@ -318,7 +318,7 @@ impl Migrations {
                     return Ok(Some(batch.clone()));
                 }
                 // Also during a pause: a target loses the user when it restarts.
-                source_users::permit(control, batch.target).await.map_err(of_server)?;
+                source_users::admit(control, batch.target).await.map_err(of_server)?;
                 if running.has_new_rates.replace(false)
                     && let Some(changed) = self.transfer(control, batch, running)?
                 {

@@ -404,7 +404,7 @@ async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
         control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
     }
-    source_users::permit_new_primary(control, group).await;
+    source_users::admit_new_primary(control, group).await;
     // ORDER: requests do not wait for the report, and a proxy that does not answer does not prevent it.
     let slots = slots_of_group(control, group);
     let (filled, reported) = tokio::join!(control.fill(&slots), losses::report(control, group));

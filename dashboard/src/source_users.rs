@@ -37,17 +37,17 @@ pub(crate) async fn create(control: &Control, ends: (u16, u16)) -> Result<bool, 
 /// Lets the target of a group's batch accept only the keys of the current source.
 ///
 /// INVARIANT D-7.
-pub(crate) async fn permit(control: &Control, group: u16) -> Result<(), TransferError> {
+pub(crate) async fn admit(control: &Control, group: u16) -> Result<(), TransferError> {
     let ends = control.read(|product| batch_with_source_user(product, group));
     match ends.and_then(|ends| user_of(control, ends)) {
-        Some(user) => user.permit().await,
+        Some(user) => user.admit().await,
         None => Ok(()),
     }
 }
 
 /// The same before proxies use the new primary of a group. If it fails, the batch repeats it.
-pub(crate) async fn permit_new_primary(control: &Control, group: u16) {
-    if !matches!(timeout(PROMOTION_DELAY_MAX, permit(control, group)).await, Ok(Ok(()))) {
+pub(crate) async fn admit_new_primary(control: &Control, group: u16) {
+    if !matches!(timeout(PROMOTION_DELAY_MAX, admit(control, group)).await, Ok(Ok(()))) {
         warn!(control.log, "the target of a migration has no user for its source yet"; "group" => group);
     }
 }

@@ -24,7 +24,7 @@ pub struct SourceUser {
 }
 
 impl SourceUser {
-    /// Like [`Self::permit`], for servers that may not support it.
+    /// Like [`Self::admit`], for servers that may not support it.
     ///
     /// # Errors
     /// [`TransferError::Unfit`] if a server is too old or does not permit `ACL`. Otherwise, a server does not answer.
@@ -46,7 +46,7 @@ impl SourceUser {
     ///
     /// # Errors
     /// The target does not answer or refuses a request.
-    pub async fn permit(&self) -> Result<(), TransferError> {
+    pub async fn admit(&self) -> Result<(), TransferError> {
         Ok(self.set_permissions().await?)
     }
 

@@ -168,7 +168,7 @@ impl Server {
 
     /// Receives the copy of a key.
     pub(super) fn restore(&self, place: Place, value: Value, options: &CopyOptions) -> Restored {
-        let is_permitted = self.permits(options.user.as_deref());
+        let is_permitted = self.admits(options.user.as_deref());
         let restored = if is_permitted == Some(false) {
             Restored::Forbidden
         } else if self.is_replica() {

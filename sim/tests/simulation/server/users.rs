@@ -21,7 +21,7 @@ impl Server {
     }
 
     /// Whether a user may send keys. `None`: it does not exist, so its keys arrive as the default user.
-    pub(super) fn permits(&self, user: Option<&str>) -> Option<bool> {
+    pub(super) fn admits(&self, user: Option<&str>) -> Option<bool> {
         user.map_or(Some(true), |user| self.state.borrow().users.get(user).copied())
     }
 }
