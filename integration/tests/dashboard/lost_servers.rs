@@ -120,3 +120,36 @@ fn a_returned_server_gets_its_role_and_pauses_survive_a_restart() {
     });
     scene.proxies[0].crash();
 }
+
+#[test]
+fn a_new_leader_undoes_a_planned_promotion_if_it_cannot_compare_the_offsets() {
+    let mut scene = group(1);
+    // The replica stays connected, but applies no more writes.
+    let mut replica = scene.servers[1].client();
+    assert_eq!(replica.text(&["CLIENT", "PAUSE", "600000", "WRITE"]), "+OK\r\n");
+    assert_eq!(scene.proxies[0].client().text(&["SET", "key", "last"]), "+OK\r\n");
+    let (addr, xauth) = (scene.servers[1].addr(), crate::codis_api::xauth());
+    let mut operator = integration::RawClient::connect(scene.dashboard.addr());
+    operator.send(format!(
+        "PUT /api/topom/group/promote/{xauth}/1/{addr} HTTP/1.1\r\nHost: localhost\r\n\r\n"
+    ));
+    integration::wait_until("the promotion waits for the replica", PATIENCE, || {
+        let overview = scene.dashboard.client().get("/topom").json();
+        let state = &overview["stats"]["group"]["models"][0]["promoting"]["state"];
+        if state == "prepared" { Ok(()) } else { Err(state.clone()) }
+    });
+    scene.dashboard.kill();
+    scene.servers[0].freeze();
+    scene.dashboard = KeywayDashboard::in_directory(scene.dir.path());
+    let primary = scene.servers[0].addr().to_string();
+    scene.dashboard.wait_product("the old primary stays", PATIENCE, |product| {
+        let group = &product["groups"][0];
+        group["is_promoting"] == false && group["servers"][0]["addr"] == primary
+    });
+    scene.servers[0].thaw();
+    integration::wait_until("the last write is readable", PATIENCE, || {
+        let reply = scene.proxies[0].client().text(&["GET", "key"]);
+        if reply == "$4\r\nlast\r\n" { Ok(()) } else { Err(reply) }
+    });
+    scene.proxies[0].crash();
+}

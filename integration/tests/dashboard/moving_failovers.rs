@@ -28,7 +28,7 @@ struct Migrating {
 }
 
 impl Migrating {
-    fn start() -> Self {
+    fn start(keys_per_second: u64) -> Self {
         let dir = TempDir::new().expect("make a folder");
         let primaries = [RedisServer::start(), RedisServer::start()];
         let replicas = [0, 1].map(|one| RedisServer::options().replica_of(&primaries[one]).start());
@@ -44,11 +44,13 @@ impl Migrating {
             replica.wait_for_writes_of(primary);
         }
         dashboard.expect(&json!({
-            "order": "limit_migrations", "keys_per_second": KEYS_PER_SECOND, "bytes_per_second": 0
+            "order": "limit_migrations", "keys_per_second": keys_per_second, "bytes_per_second": 0
         }));
         dashboard.expect(&json!({"order": "migrate_some", "source": 1, "target": 2, "count": 500}));
         dashboard.wait_product("keys migrate", PATIENCE, |product| {
-            product["migrations"][0]["keys"].as_u64().is_some_and(|keys| keys > 100)
+            product["migrations"][0]["keys"]
+                .as_u64()
+                .is_some_and(|keys| keys > keys_per_second * 2 / 3)
         });
 
         Self { proxies, dashboard, primaries, replicas, _dir: dir }
@@ -79,6 +81,21 @@ impl Migrating {
         assert!(wrong.is_empty(), "{} wrong replies to {command}: {wrong:?}", wrong.len());
     }
 
+    /// Keys of the source whose slots migrate: other keys of these slots have arrived.
+    fn unmoved_keys(&self) -> Vec<String> {
+        let [source, target] =
+            self.primaries.each_ref().map(|one| one.client().text(&["KEYS", "*"]));
+        let (is_key, slot_of) =
+            (|line: &&str| line.starts_with("key"), |key: &str| routing::slot_of(key.as_bytes()));
+        let slots: Vec<_> = target.lines().filter(is_key).map(slot_of).collect();
+        source
+            .lines()
+            .filter(is_key)
+            .filter(|key| slots.contains(&slot_of(key)))
+            .map(str::to_owned)
+            .collect()
+    }
+
     fn source_user(&self) -> String {
         format!("keyway-source-{}", self.primaries[0].addr())
     }
@@ -91,7 +108,7 @@ impl Drop for Migrating {
 }
 
 fn kill_during_a_migration(killed: usize) {
-    let mut scene = Migrating::start();
+    let mut scene = Migrating::start(KEYS_PER_SECOND);
     scene.primaries[killed].kill();
     scene.wait_replaced(killed);
     scene.finish();
@@ -110,13 +127,13 @@ fn a_dead_target_is_replaced_during_a_migration() {
 
 #[test]
 fn a_replaced_source_cannot_restore_deleted_keys() {
-    let mut scene = Migrating::start();
-    // A request of a client leaves a MIGRATE in the socket of the source. The first ones open the connection.
+    let mut scene = Migrating::start(1);
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));
-    let mut client = scene.proxies[0].client();
-    (0..200).for_each(|key| drop(client.command(&["GET", &format!("key{key}")])));
+    // The first request opens the connection. The second one leaves a MIGRATE in the socket of the source.
+    let (mut client, keys) = (scene.proxies[0].client(), scene.unmoved_keys());
+    client.command(&["GET", &keys[0]]);
     scene.primaries[0].freeze();
-    (200..600).for_each(|key| client.send(format!("GET key{key}\r\n")));
+    client.send(format!("GET {}\r\n", keys[1]));
     scene.wait_replaced(0);
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": false}));
     scene.finish();
@@ -131,12 +148,9 @@ fn a_replaced_source_cannot_restore_deleted_keys() {
 
 #[test]
 fn requests_succeed_if_the_target_loses_the_user_of_its_source() {
-    let scene = Migrating::start();
+    let scene = Migrating::start(1);
     let mut target = scene.primaries[1].client();
-    wait_until("the user is deleted", PATIENCE, || {
-        let deleted = target.text(&["ACL", "DELUSER", &scene.source_user()]);
-        if deleted == ":1\r\n" { Ok(()) } else { Err(deleted) }
-    });
+    assert_eq!(target.text(&["ACL", "DELUSER", &scene.source_user()]), ":1\r\n");
     scene.expect_all("GET", "$5\r\nvalue\r\n");
     scene.finish();
     assert_eq!(target.text(&["ACL", "USERS"]), "*1\r\n$7\r\ndefault\r\n");

@@ -148,7 +148,7 @@ fn the_page_controls_a_rebalance_while_clients_write() {
 fn slots_migrate_by_the_dialog_and_by_drag_and_drop() {
     let scene = Scene::start(2, 2, 1);
     let mut browser = open(&scene.dashboard);
-    browser.click(&button_of(&scene.servers[0], "migrate"));
+    browser.click(".group[data-group=\"1\"] [data-action=migrate]");
     set_field(&mut browser, "count", "100");
     browser.wait_for(
         "the effect",
