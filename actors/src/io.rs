@@ -2,6 +2,7 @@
 
 pub(crate) mod out_buffer;
 pub(crate) mod read_arena;
+mod write_timer;
 
 use std::ops::Range;
 
@@ -9,6 +10,7 @@ use bytes::Bytes;
 
 pub(crate) use out_buffer::{COPY_BYTES_MAX, OutBuffer, WAITING_COPY_BYTES_MAX};
 pub(crate) use read_arena::ReadArena;
+pub(crate) use write_timer::{DelayId, WriteTimer};
 
 /// A range of `data` that is kept for later. A small one is copied, because a slice would keep the
 /// memory of the whole read.

@@ -39,7 +39,7 @@ use crate::expected_reply::FirstReplies;
 use crate::forwarded_commands::ForwardedCommands;
 use crate::hot_keys::HotKeys;
 use crate::idle_conns::IdleConns;
-use crate::io::ReadArena;
+use crate::io::{ReadArena, WriteTimer};
 use crate::local_queue::LocalQueue;
 use crate::migrator::MoveTurns;
 use crate::monitors::Monitors;
@@ -292,6 +292,8 @@ pub(crate) struct Worker {
     pub(crate) arena: RefCell<ReadArena>,
     pub(crate) pipes: Pipes,
     pub(crate) out_pool: RefCell<OutPool>,
+    /// Ends the delays of writes to clients.
+    pub(crate) write_timer: WriteTimer,
     /// The buffer for the positions of the arguments of a request.
     pub(crate) spans: RefCell<Vec<resp::request::Span>>,
     pub(crate) forwarded: ForwardedCommands,
@@ -340,6 +342,7 @@ impl Worker {
             arena: RefCell::default(),
             pipes: Pipes::default(),
             out_pool: RefCell::default(),
+            write_timer: WriteTimer::default(),
             spans: RefCell::default(),
             forwarded: ForwardedCommands::default(),
             batches: LocalQueue::default(),

@@ -29,11 +29,14 @@ use routing::SlotId;
 use smallvec::SmallVec;
 
 use crate::Args;
-use crate::Merge;
+use crate::merge::{Merge, Owners};
 use crate::policy::FanOutKind;
 
 /// The size of a part without its keys.
 const BEGINNING_BYTES_MAX: usize = 24;
+
+/// The number of destinations whose parts are found without a search.
+const RECENT_DESTINATIONS: usize = 16;
 
 /// A request with keys in any slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,19 +159,24 @@ impl FanOutRequest {
         let kind = self.kind?;
         let mut parts: SmallVec<[Part; 4]> = SmallVec::new();
         let mut sizes: SmallVec<[PartSize; 4]> = SmallVec::new();
-        let mut owners = Vec::with_capacity(self.items.len());
-        for (place, item) in self.items.iter().enumerate() {
+        let mut owners: Owners = smallvec::smallvec![0; self.items.len()];
+        // The part that a destination had last time. A search would end at a random place, which the processor cannot predict.
+        let mut recent = [0; RECENT_DESTINATIONS];
+        for (place, (item, stored)) in self.items.iter().zip(&mut owners).enumerate() {
             let destination = destination_of(place, item.slot);
-            let known = parts.iter().position(|part| part.destination == destination);
-            let owner = known.unwrap_or_else(|| {
-                parts.push(Part { destination, slot: item.slot, range: 0..0 });
-                sizes.push(PartSize::default());
-                parts.len() - 1
-            });
-            let size = sizes.get_mut(owner)?;
+            let is_wanted = |part: &Part| part.destination == destination;
+            let owner = recent.get_mut(destination % RECENT_DESTINATIONS)?;
+            if !parts.get(*owner).is_some_and(is_wanted) {
+                *owner = parts.iter().position(is_wanted).unwrap_or_else(|| {
+                    parts.push(Part { destination, slot: item.slot, range: 0..0 });
+                    sizes.push(PartSize::default());
+                    parts.len() - 1
+                });
+            }
+            let size = sizes.get_mut(*owner)?;
             size.keys += 1;
             size.bytes += item.encoded.of(frame).len();
-            owners.push(owner);
+            *stored = u16::try_from(*owner).ok()?;
         }
         out.reserve(frame.len() + parts.len() * BEGINNING_BYTES_MAX);
         for (part, size) in parts.iter_mut().zip(&sizes) {
@@ -180,7 +188,8 @@ impl FanOutRequest {
         // ORDER: each key is appended to its part, so the keys of a part stay in order.
         let growing = parts.as_mut_slice();
         for (item, owner) in self.items.iter().zip(&owners) {
-            let (encoded, end) = (item.encoded.of(frame), &mut growing.get_mut(*owner)?.range.end);
+            let (encoded, end) =
+                (item.encoded.of(frame), &mut growing.get_mut(usize::from(*owner))?.range.end);
             out.get_mut(*end..*end + encoded.len())?.copy_from_slice(encoded);
             *end += encoded.len();
         }

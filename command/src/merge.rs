@@ -24,6 +24,9 @@ use crate::policy::FanOutKind;
 use crate::rejection::OTHER_PARTS;
 use crate::rejection::UNEXPECTED_PART_REPLY;
 
+/// The part of each key.
+pub(crate) type Owners = SmallVec<[u16; 16]>;
+
 /// Collects and merges the replies of a fan-out.
 #[derive(Debug)]
 pub struct Merge {
@@ -38,7 +41,7 @@ pub struct Merge {
 #[derive(Debug)]
 enum Join {
     /// Return the values in the order of the keys. Contains the part of each key.
-    Values { owners: Vec<usize> },
+    Values { owners: Owners },
     /// Return the sum of the integers.
     Sum,
     /// Return `OK` if all parts do.
@@ -60,7 +63,7 @@ enum Failure {
 impl Merge {
     /// Creates a merge of `parts` replies. `owners` contains the part of each key, in the order of
     /// the keys.
-    pub(crate) fn new(kind: FanOutKind, parts: usize, owners: Vec<usize>) -> Self {
+    pub(crate) fn new(kind: FanOutKind, parts: usize, owners: Owners) -> Self {
         let join = match kind {
             FanOutKind::Mget => Join::Values { owners },
             FanOutKind::Mset => Join::AllOk,
@@ -89,6 +92,12 @@ impl Merge {
     #[must_use]
     pub fn parts(&self) -> usize {
         self.replies.len()
+    }
+
+    /// The number of parts without a reply.
+    #[must_use]
+    pub fn missing(&self) -> usize {
+        self.missing
     }
 
     /// Stores the reply of a part. Returns whether all replies have arrived. Further replies of the
@@ -164,7 +173,7 @@ impl Merge {
         Ok(())
     }
 
-    fn join_values(&self, owners: &[usize], out: &mut Vec<u8>) -> Result<(), Failure> {
+    fn join_values(&self, owners: &[u16], out: &mut Vec<u8>) -> Result<(), Failure> {
         let mut cursors: SmallVec<[Elements<'_>; 4]> = SmallVec::new();
         for reply in self.checked_replies() {
             cursors.push(reply::elements(reply?).map_err(|_| Failure::WrongForm)?);
@@ -173,7 +182,7 @@ impl Merge {
         encode::array_header(out, owners.len());
         let cursors = cursors.as_mut_slice();
         for owner in owners {
-            let value = cursors.get_mut(*owner).and_then(Iterator::next);
+            let value = cursors.get_mut(usize::from(*owner)).and_then(Iterator::next);
             match value {
                 Some(Ok(value)) => out.extend_from_slice(value),
                 Some(Err(_)) | None => return Err(Failure::WrongForm),

@@ -203,6 +203,18 @@ pub fn short_len(buf: &[u8]) -> Option<usize> {
     }
 }
 
+/// The same for an array of less than 20 elements that all have a short form.
+#[must_use]
+#[inline(never)]
+pub fn short_array_len(buf: &[u8]) -> Option<usize> {
+    let (count, start) = match buf {
+        [b'*', ones @ b'0'..=b'9', b'\r', b'\n', ..] => (ones - b'0', 4),
+        [b'*', b'1', ones @ b'0'..=b'9', b'\r', b'\n', ..] => (10 + (ones - b'0'), 5),
+        _ => return None,
+    };
+    (0..count).try_fold(start, |len, _| Some(len + short_len(buf.get(len..)?)?))
+}
+
 /// Parses the header at the start of `buf`.
 ///
 /// # Errors

@@ -344,9 +344,9 @@ fn take_short(
     let (mut rest, mut count) = (data.get(start..).unwrap_or_default(), 0);
     for request in requests {
         let is_simple = request.more_replies == 0 && request.redirections == 0;
-        let Some(len) = resp::reply::short_len(rest).filter(|_| is_simple) else { break };
+        let len = resp::reply::short_len(rest).or_else(|| resp::reply::short_array_len(rest));
+        let Some(len) = len.filter(|_| is_simple) else { break };
         let (ticket, part, piece) = (request.ticket, request.part, Piece::Whole);
-        // A short reply has at most three digits of length.
         let short = u32::try_from(len).unwrap_or(u32::MAX);
         collected.replies.push(ReplySpan { ticket, part, piece, len: short });
         rest = rest.get(len..).unwrap_or_default();

@@ -45,6 +45,7 @@ impl RouterActor {
             // The other requests of a pipeline are probably split, too.
             let rest = batch.data.len().saturating_sub(request.start as usize);
             batch.new_parts.reserve((rest + rest / 4).min(RESERVED_BYTES_MAX));
+            batch.merges.reserve_exact(rest.min(RESERVED_BYTES_MAX) / request.len.max(1) as usize);
         }
         let made = keys.split(request.frame(&batch.data), destination_of, &mut batch.new_parts);
         let Some((parts, merge)) = made else {

@@ -4,15 +4,9 @@
 //! For small requests, a write to a socket costs more than all other work of the proxy. A single Redis server
 //! also writes the replies to such requests together. See `docs/adr/0010-replies-are-written-together.md`.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::task::Context;
-use std::time::Duration;
 
-use tokio::time::{Sleep, sleep};
-
-/// Replies wait at most this long for the others.
-const DELAY_MAX: Duration = Duration::from_millis(1);
+use crate::io::{DelayId, WriteTimer};
 
 /// With more bytes, another write is not worth waiting for.
 const WAITING_BYTES_MAX: usize = 16 * 1024;
@@ -20,7 +14,7 @@ const WAITING_BYTES_MAX: usize = 16 * 1024;
 /// The replies in the output of a session that wait for others.
 #[derive(Debug, Default)]
 pub(super) struct JoinedReplies {
-    timer: Option<Pin<Box<Sleep>>>,
+    delay: Option<DelayId>,
 }
 
 impl JoinedReplies {
@@ -30,15 +24,18 @@ impl JoinedReplies {
         &mut self,
         are_others_missing: bool,
         len: usize,
-        cx: &mut Context<'_>,
+        timer: &WriteTimer,
+        cx: &Context<'_>,
     ) -> bool {
         if are_others_missing && len < WAITING_BYTES_MAX {
-            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(DELAY_MAX)));
-            if timer.as_mut().poll(cx).is_pending() {
+            let delay = *self.delay.get_or_insert_with(|| timer.begin(cx.waker()));
+            if !timer.is_over(delay) {
                 return true;
             }
         }
-        self.timer = None;
+        if let Some(delay) = self.delay.take() {
+            timer.cancel(delay);
+        }
         false
     }
 }

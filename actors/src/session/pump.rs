@@ -137,7 +137,8 @@ impl SessionActor {
     }
 
     fn flush(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
-        if self.joined.waits(is_within_read(&self.window), self.out.len(), cx) {
+        let timer = &self.worker.write_timer;
+        if self.joined.waits(is_within_read(&self.window), self.out.len(), timer, cx) {
             return Ok(());
         }
         if self.window.has_answered() {

@@ -356,7 +356,10 @@ impl ReplyWindow {
             }
             EntryState::Merging(merging) => {
                 merging.stamps = stamps;
-                merging.settle(part, piece, detached(data, range));
+                // The last part of the first request leaves at once, so it needs no copy.
+                let leaves = is_head && merging.merge.missing() == 1 && range.end <= data.len();
+                let bytes = if leaves { data.slice(range) } else { detached(data, range) };
+                merging.settle(part, piece, bytes);
                 let is_done = merging.is_whole;
                 self.segment_bytes += len;
                 if is_done && is_head {

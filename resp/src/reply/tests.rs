@@ -273,3 +273,26 @@ proptest! {
         let _ = (integer(&bytes), is_error(&bytes));
     }
 }
+
+#[test]
+fn short_arrays_end_where_the_framer_ends_them() {
+    let elements = ["$3\r\n*1\r\r\n", "$-1\r\n", ":7\r\n"];
+    for count in 0..25 {
+        let body: String = elements.into_iter().cycle().take(count).collect();
+        let array = format!("*{count}\r\n{body}").into_bytes();
+        assert_eq!(short_array_len(&array), (count < 20).then_some(array.len()));
+        for place in 0..array.len() {
+            assert_eq!(short_array_len(&array[..place]), None);
+            for byte in *b"*$-09\r\n" {
+                let mut changed = array.clone();
+                changed[place] = byte;
+                if let Some(len) = short_array_len(&changed) {
+                    assert_eq!(
+                        ReplyFramer::default().scan(&changed),
+                        Ok(ReplyScan::Complete { len })
+                    );
+                }
+            }
+        }
+    }
+}

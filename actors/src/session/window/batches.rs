@@ -3,12 +3,17 @@
 //! Most replies are small, whole and no errors, and their requests have equal tags. For a series of those, the sums, the
 //! statistics and the slow log are updated once. All others are settled one by one, with the same result.
 
+use bytes::Bytes;
+
 use super::entry::EntryState;
 use super::held::HeldReply;
 use super::leaving::{add_answered, compact_held};
 use super::{Answered, HELD_BYTES_MAX, ReplyWindow};
 use crate::io::OutBuffer;
 use crate::reply::{Piece, ReplyBatch, ReplySpan};
+
+/// Replies to parts share a copy of about this size. It is freed with the last of them.
+const SHARED_BYTES_MAX: usize = 8 * 1024;
 
 /// The first replies of a batch, which have been settled.
 #[derive(Default)]
@@ -29,6 +34,9 @@ impl ReplyWindow {
             } else {
                 hold(self, replies, data)
             };
+            if taken.replies == 0 {
+                taken = hold_parts(self, replies, data);
+            }
             if taken.replies == 0 {
                 taken = Taken { replies: 1, bytes: first.len as usize };
                 let range = start..start + taken.bytes;
@@ -126,5 +134,39 @@ fn hold(window: &mut ReplyWindow, replies: &[ReplySpan], data: &[u8]) -> Taken {
     }
     window.held.bytes.extend_from_slice(data.get(..taken.bytes).unwrap_or_default());
     window.held.used += taken.bytes;
+    taken
+}
+
+/// Keeps the first replies, as far as they are small and have to wait for the other parts of their requests.
+#[inline(never)]
+fn hold_parts(window: &mut ReplyWindow, replies: &[ReplySpan], data: &[u8]) -> Taken {
+    let mut taken = Taken::default();
+    let (stamps, mut last) = (window.stamps, None);
+    for reply in replies {
+        let state = window.entry(reply.ticket).map(|entry| &entry.state);
+        let waits =
+            matches!(state, Some(EntryState::Merging(merging)) if merging.merge.missing() > 1);
+        // A second part of the same request could complete it.
+        let index = Some(reply.ticket.number().wrapping_sub(window.head));
+        if !waits || !is_small(reply) || index <= last || taken.bytes >= SHARED_BYTES_MAX {
+            break;
+        }
+        last = index;
+        taken.replies += 1;
+        taken.bytes += reply.len as usize;
+    }
+    let Some(data) = data.get(..taken.bytes).filter(|_| taken.replies > 1) else {
+        return Taken::default();
+    };
+    let mut copy = Bytes::copy_from_slice(data);
+    for reply in replies.iter().take(taken.replies) {
+        if let Some(EntryState::Merging(merging)) =
+            window.entry(reply.ticket).map(|entry| &mut entry.state)
+        {
+            merging.stamps = stamps;
+            merging.settle(reply.part, Piece::Whole, copy.split_to(reply.len as usize));
+        }
+    }
+    window.segment_bytes += taken.bytes;
     taken
 }

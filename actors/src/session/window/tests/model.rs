@@ -109,7 +109,7 @@ fn cut(part: u16, reply: &[u8], pieces: usize) -> Vec<Arrival> {
 }
 
 /// A merge of an MGET with two keys per part. The keys alternate between the parts.
-fn merge_of(parts: usize) -> Merge {
+pub(super) fn merge_of(parts: usize) -> Merge {
     let keys: Vec<_> = (0..parts * 2).map(|key| format!("key:{key}")).collect();
     let slots: Vec<_> = keys.iter().map(|key| routing::slot_of(key.as_bytes())).collect();
     let mut request = vec![&b"MGET"[..]];
