@@ -97,6 +97,11 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
         return Ok(ended);
     }
     let method = work.transfer().method().await.map_err(|error| error.to_string())?;
+    let target = work.target.as_str();
+    let is_new = tables
+        .iter()
+        .flatten()
+        .all(|form| form.backend_addr != target && form.migrate_from != target);
     let is_wanted = |form: &SlotForm| work.slot_of_batch(form).is_some();
     let before = proxies
         .iter()
@@ -104,7 +109,11 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
         .map(|((name, _), table)| (name.clone(), table.into_iter().filter(is_wanted).collect()));
     let before: BTreeMap<_, Vec<SlotForm>> = before.collect();
     let keeps_target = target_counts(work, &before).await? && method == Method::Migrate;
-    work.transfer().copy_functions(method).await.map_err(|error| error.to_string())?;
+    work.transfer()
+        .with_new_target(is_new)
+        .copy_functions(method)
+        .await
+        .map_err(|error| error.to_string())?;
     with_batch(work, |batch| {
         batch.before = before;
         batch.forward_method = method.forward_method();

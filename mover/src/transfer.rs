@@ -198,6 +198,8 @@ pub struct KeyTransfer {
     is_rollback: bool,
     /// The source logs in as its [`SourceUser`].
     has_source_user: bool,
+    /// The target has no slots yet.
+    is_target_new: bool,
 }
 
 impl KeyTransfer {
@@ -209,7 +211,15 @@ impl KeyTransfer {
         observer: Rc<dyn TransferObserver>,
     ) -> Self {
         let limits = Rc::new(TransferLimits::new(&request.options));
-        Self { request, context, observer, limits, is_rollback: false, has_source_user: false }
+        Self {
+            request,
+            context,
+            observer,
+            limits,
+            is_rollback: false,
+            has_source_user: false,
+            is_target_new: false,
+        }
     }
 
     /// Which keys move, and how.
@@ -228,6 +238,12 @@ impl KeyTransfer {
     #[must_use]
     pub fn with_source_user(self, has_source_user: bool) -> Self {
         Self { has_source_user, ..self }
+    }
+
+    /// Sets whether the target has no slots yet. Then it keeps no function libraries that the source does not have.
+    #[must_use]
+    pub fn with_new_target(self, is_target_new: bool) -> Self {
+        Self { is_target_new, ..self }
     }
 
     /// Marks the transfer as a rollback, with source and target exchanged. If the configured method is not
@@ -260,7 +276,7 @@ impl KeyTransfer {
         if method == Method::Migrate {
             let mut source = self.connect(&self.request.source).await?;
             let mut target = self.connect(&self.request.target).await?;
-            functions::copy(&mut source, &mut target, &self.context.log).await?;
+            functions::copy(&mut source, &mut target, self).await?;
         }
         Ok(())
     }

@@ -203,4 +203,8 @@ async fn the_target_gets_the_functions_of_the_source() {
     load(&servers.source, "late", 4);
     transfer.move_keys().await.unwrap();
     assert_eq!(call("late"), ":4\r\n");
+    // A target without slots has missed that a library was deleted.
+    servers.target.client().command(&["FLUSHALL"]);
+    transfer.with_new_target(true).prepare().await.unwrap();
+    assert_eq!(["own", "late"].map(call), ["-ERR Function not found\r\n", ":4\r\n"]);
 }

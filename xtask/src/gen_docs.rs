@@ -198,7 +198,7 @@ reply is that of the server. With several, the replies are merged:
 * `CONFIG RESETSTAT` also resets the statistics of commands and errors in the INFO of the proxy.
 * `CLIENT PAUSE` pauses the clients of this proxy, not those of the servers. CLIENT PAUSE and CLIENT UNPAUSE are never paused.
 * `ACL` changes the users of the servers. Clients log in to the proxy, with `session_auth`, and all use the user of the proxy there
-  (`product_user`). `ACL WHOAMI` returns the user of the client.
+  (`product_user`). If you change its password, the proxy cannot connect any more. `ACL WHOAMI` returns the user of the client.
 * `DEBUG` only has subcommands that neither stop a server nor disturb other clients.
 * `SYNC`, `PSYNC` and `REPLCONF` are for replicas and for `redis-cli --rdb`, which get the keys of all servers. The client can then only send the
   commands of a replica. See [replication.md](replication.md).

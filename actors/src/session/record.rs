@@ -55,6 +55,7 @@ impl ClientFilter {
             wanted.as_ref().is_none_or(|wanted| wanted == text)
         };
         (self.ids.is_empty() || self.ids.contains(&client.id))
+            && !client.is_killed.get()
             && self.spared_id != Some(client.id)
             && self.client_type.is_none_or(|wanted| wanted == client.client_type())
             && self.connected_until_ms.is_none_or(|until_ms| {
@@ -114,6 +115,8 @@ pub(crate) struct ClientRecord {
     pub(crate) topics: Cell<TopicCounts>,
     /// Whether the client receives the requests of all clients.
     pub(crate) is_monitor: Cell<bool>,
+    /// CLIENT KILL has chosen the client. Its session may not have ended yet.
+    pub(crate) is_killed: Cell<bool>,
     /// Set if the client has enabled tracking.
     pub(crate) tracking: Cell<Option<TrackingId>>,
     /// The client that receives the messages about changed keys; 0: this one, -1: there are none.
@@ -167,6 +170,7 @@ impl ClientRecord {
             last_command: Cell::default(),
             topics: Cell::default(),
             is_monitor: Cell::default(),
+            is_killed: Cell::default(),
             tracking: Cell::default(),
             redirected_to: Cell::new(-1),
             is_redirect_broken: Cell::default(),
