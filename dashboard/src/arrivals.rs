@@ -5,13 +5,21 @@
 //! everything.
 
 use std::rc::Rc;
+use std::time::Duration;
 
-use mover::TransferContext;
+use mover::{TransferContext, TransferError};
 use routing::BackendAddr;
+use tokio::time::{Instant, sleep};
 
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::product::{KEY_SPACE, sources_of};
+
+/// How long a source that fails is asked again. Its replica may take over meanwhile.
+const SOURCE_PATIENCE: Duration = Duration::from_secs(3);
+
+/// The pause between two attempts, and between two checks for a new primary.
+const SOURCE_PAUSE: Duration = Duration::from_millis(100);
 
 /// What every transfer between two groups needs.
 pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferContext {
@@ -34,12 +42,32 @@ pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferCo
 pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<(), DashboardError> {
     let sources = control.read(|product| sources_of(product, target));
     for source in sources {
-        let primary = control.read(|product| product.primary(source).map(str::to_owned));
-        let Some(Ok(primary)) = primary.map(|addr| addr.parse::<BackendAddr>()) else { continue };
-        mover::fence(&primary, &context(control, source, target)).await.map_err(|error| {
+        fence_source(control, source, target).await.map_err(|error| {
             let text = format!("group {source} may still send keys to group {target}: {error}");
             DashboardError::Server(text)
         })?;
+    }
+    Ok(())
+}
+
+/// Waits for the current primary of a source. What its old primary deletes does not matter.
+async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(), TransferError> {
+    let (context, deadline) = (context(control, source, target), Instant::now() + SOURCE_PATIENCE);
+    let current = || control.read(|product| product.primary(source)?.parse::<BackendAddr>().ok());
+    while let Some(primary) = current() {
+        let replaced = async {
+            while current().as_ref() == Some(&primary) {
+                sleep(SOURCE_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = replaced => {}
+            fenced = mover::fence(&primary, &context) => match fenced {
+                Err(_) if Instant::now() < deadline => sleep(SOURCE_PAUSE).await,
+                fenced => return fenced,
+            },
+        }
     }
     Ok(())
 }

@@ -79,7 +79,7 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     let known = control.maintained.borrow().get(addr).map(|known| known.serves_reads);
     let serves_reads = serves_reads || known.unwrap_or_default();
     control.maintained.borrow_mut().insert(addr.to_owned(), Maintained { run_id, serves_reads });
-    save(control).await;
+    control.store_document(Document::Maintenance, encoded(control)).await?;
     Ok(format!(
         "{addr} can be stopped now: no proxy uses it. When it has restarted, it follows its primary again"
     ))
@@ -114,9 +114,8 @@ async fn wait_for_role(control: &Control, addr: &str) -> Result<(), DashboardErr
     Ok(())
 }
 
-async fn save(control: &Control) {
-    let encoded = serde_json::to_vec(&*control.maintained.borrow()).unwrap_or_default();
-    control.save_document(Document::Maintenance, encoded).await;
+fn encoded(control: &Control) -> Vec<u8> {
+    serde_json::to_vec(&*control.maintained.borrow()).unwrap_or_default()
 }
 
 /// Uses servers again after their restart.
@@ -136,7 +135,7 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
             info!(control.log, "a server has restarted after its maintenance"; "server" => &addr,
                 "error" => &error);
             control.maintained.borrow_mut().remove(&addr);
-            save(&control).await;
+            control.save_document(Document::Maintenance, encoded(&control)).await;
             control.note(OWN_NAME, format!("use {addr} again after its maintenance"), error).await;
         }
         sleep(PERIOD).await;

@@ -11,6 +11,7 @@
 //! | migrating | all other keys move; then the source is searched again      |
 //! | finished  | all proxies forget the source                               |
 
+mod checks;
 mod running;
 
 use std::cell::{Cell, RefCell};
@@ -33,9 +34,9 @@ use crate::arrivals::context;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::new_servers::key_count;
-use crate::product::{Batch, BatchMethod, KEY_SPACE, batch_with_source_user};
+use crate::product::{Batch, KEY_SPACE, batch_with_source_user};
 use crate::source_users;
+use checks::{estimate_keys, is_current, prepare};
 pub use running::BatchProgress;
 use running::Running;
 
@@ -318,7 +319,7 @@ impl Migrations {
                     return Ok(Some(batch.clone()));
                 }
                 // Also during a pause: a target loses the user when it restarts.
-                source_users::admit(control, batch.target).await.map_err(of_server)?;
+                let admitted = source_users::admit(control, batch.target).await;
                 if running.has_new_rates.replace(false)
                     && let Some(changed) = self.transfer(control, batch, running)?
                 {
@@ -330,6 +331,12 @@ impl Migrations {
                 if running.is_paused.get() {
                     let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
                     continue;
+                }
+                if let Err(TransferError::Unfit { text }) = admitted {
+                    warn!(control.log, "keys migrate without a user for their source"; "error" => text);
+                    transfer = transfer.with_source_user(false);
+                } else {
+                    admitted.map_err(of_server)?;
                 }
                 if transfer.move_keys().await.map_err(of_server)? == Transferred::Interrupted {
                     continue;
@@ -355,6 +362,7 @@ impl Migrations {
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Batch, DashboardError> {
+        self.check_servers(control, &[batch.source, batch.target]).await?;
         let (new, old) = control.read(|product| {
             (batch.reversed(product), batch.with_state(product, ActionState::Migrating))
         });
@@ -406,27 +414,6 @@ impl Migrations {
     }
 }
 
-/// Checks the servers of a pending batch, and chooses how its keys move.
-async fn prepare(
-    control: &Control,
-    batch: &Batch,
-    transfer: Option<KeyTransfer>,
-) -> Result<BatchMethod, TransferError> {
-    let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
-    let mover::Prepared { forward_method, keeps_target } = transfer.prepare().await?;
-    // Other sources are not replaced during a migration.
-    let has_source_user =
-        keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
-    Ok(BatchMethod { forward_method, keeps_target, has_source_user })
-}
-
-/// Whether a transfer still connects the primaries of its batch.
-fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
-    let TransferRequest { source, target, .. } = transfer.request();
-    let primary = |group| control.read(|product| product.primary(group)?.parse().ok());
-    primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
-}
-
 /// Called after the state of a batch has changed. An error must not repeat the earlier step: some proxies use the new state
 /// already, and keys have moved. A proxy that does not accept the update gets it as soon as it answers.
 async fn update_proxies(control: &Control, batch: &Batch) {
@@ -434,18 +421,6 @@ async fn update_proxies(control: &Control, batch: &Batch) {
         warn!(control.log, "a proxy does not know the state of a migration yet";
             "slots" => %slot_set(&batch.slots), "error" => %error);
     }
-}
-
-/// The share of the source's keys that belongs to a batch. 0 if the source does not answer.
-async fn estimate_keys(control: &Control, batch: &Batch) -> u64 {
-    let addr = control.read(|product| product.primary(batch.source).map(str::to_owned));
-    let slots = control.read(|product| {
-        product.slots().iter().filter(|slot| slot.group_id == batch.source).count()
-    });
-    let Some(addr) = addr else { return 0 };
-    let keys = control.servers.info(&addr).await.map_or(0, |info| key_count(&info));
-    let (part, all) = (batch.slots.len() as u64, slots.max(1) as u64);
-    keys.saturating_mul(part) / all
 }
 
 fn of_server(error: impl std::fmt::Display) -> DashboardError {

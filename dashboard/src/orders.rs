@@ -284,11 +284,11 @@ async fn execute_for_slots(
         }
         Order::PauseMigrations { is_paused } => {
             migrations.set_paused(is_paused);
-            control.save_document(Document::Migrations, migrations.encode()).await;
+            control.store_document(Document::Migrations, migrations.encode()).await?;
         }
         Order::LimitMigrations { keys_per_second, bytes_per_second } => {
             migrations.set_rates(keys_per_second, bytes_per_second);
-            control.save_document(Document::Migrations, migrations.encode()).await;
+            control.store_document(Document::Migrations, migrations.encode()).await?;
         }
         Order::Assign { slots } => {
             let changes = control.change(|product| product.assign(&slots)).await?;

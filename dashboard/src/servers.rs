@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use net::client::{check_replica, info_field, within};
 use net::liveness::silent_servers;
+use net::migrate::SOURCE_USER_PREFIX;
 use net::{ClientError, Credentials, RedisClient};
 use resp::value::Value;
 use routing::{BackendAddr, RoutingError};
@@ -134,6 +135,9 @@ impl Servers {
                 let (command, reply) = ("SLAVEOF".to_owned(), refusal.to_owned());
                 return Err(ClientError::Refused { command, reply });
             }
+            if primary.is_some() {
+                revoke_source_users(&mut client).await?;
+            }
             // Fails without a configuration file. The role is then lost when the server restarts.
             client.request(&[b"CONFIG", b"REWRITE"]).await.map(drop)
         };
@@ -209,6 +213,16 @@ impl Servers {
         let addr: BackendAddr = addr.parse().map_err(|error| invalid_addr(&error))?;
         RedisClient::connect(&addr, &self.credentials, Duration::ZERO, REPLY_BYTES_MAX).await
     }
+}
+
+/// Revokes the permissions of the sources that have sent keys to an old primary. Servers without `ACL` have none.
+async fn revoke_source_users(client: &mut RedisClient) -> Result<(), ClientError> {
+    let users = client.request(&[b"ACL", b"USERS"]).await?;
+    let users = users.as_array().unwrap_or_default().iter().filter_map(Value::as_str);
+    for user in users.filter(|user| user.starts_with(SOURCE_USER_PREFIX)) {
+        client.request(&[b"ACL", b"SETUSER", user.as_bytes(), b"-@all"]).await?;
+    }
+    Ok(())
 }
 
 pub(crate) fn invalid_addr(error: &RoutingError) -> ClientError {

@@ -2,13 +2,13 @@
 //!
 //! | when                                       | on the primary of the target                               |
 //! |--------------------------------------------|------------------------------------------------------------|
-//! | a batch begins, with `failover = "on"`     | the user of the source is created                          |
+//! | a batch begins whose source has a replica  | the user of the source is created                          |
 //! | a group has a new primary; a step repeats  | it is created again; earlier sources lose all permissions  |
 //! | the batch has ended                        | it is deleted                                              |
+//! | this primary becomes a replica             | all sources lose their permissions (`servers.rs`)          |
 
 use std::time::Duration;
 
-use config::FailoverMode;
 use mover::{SourceUser, TransferError};
 use slog::warn;
 use tokio::time::timeout;
@@ -22,7 +22,8 @@ const PROMOTION_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Creates the user for a new batch. False if the batch has none.
 pub(crate) async fn create(control: &Control, ends: (u16, u16)) -> Result<bool, TransferError> {
-    let is_needed = control.settings.failover.mode == FailoverMode::On;
+    let is_needed = control
+        .read(|product| product.group(ends.0).is_some_and(|source| source.servers.len() > 1));
     let Some(user) = user_of(control, ends).filter(|_| is_needed) else { return Ok(false) };
     match user.create().await {
         Err(TransferError::Unfit { text }) => {

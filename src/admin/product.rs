@@ -45,7 +45,7 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
         let heads = ["FROM", "TO", "SLOTS", "STATE"].map(head);
         let numbers = ["KEYS", "OF ABOUT", "LEFT"].map(number_head);
         let top: Vec<Cell> = heads.into_iter().chain(numbers).collect();
-        let rows = report.migrations.iter().map(migration);
+        let rows = report.migrations.iter().map(|one| migration(one, report.is_paused));
         parts.push(lay_out(&std::iter::once(top).chain(rows).collect::<Vec<_>>(), has_colours));
     }
     let mut text = parts.join("\n");
@@ -155,9 +155,10 @@ fn sentinel(sentinel: &SentinelReport) -> Vec<Cell> {
     vec![Cell::text(&sentinel.addr), state, groups, down]
 }
 
-fn migration(migration: &MigrationReport) -> Vec<Cell> {
+fn migration(migration: &MigrationReport, is_paused: bool) -> Vec<Cell> {
     let state = match &migration.error {
         Some(error) => Cell::text(error).mark(Mark::Bad),
+        None if is_paused => Cell::text("paused"),
         None => Cell::text("running").mark(Mark::Good),
     };
     let left = migration.seconds_left.map_or_else(|| "-".to_owned(), |left| format!("{left} s"));

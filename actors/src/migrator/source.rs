@@ -287,10 +287,18 @@ impl MigratorActor {
         lane.end_command();
         let had_user =
             lane_id.migration.has_source_user && !std::mem::take(&mut lane.lacks_source_user);
+        // After a failed login, the target closes the connection if a key is large.
+        let is_early = u128::from(now_ms.saturating_sub(sent_ms))
+            < self.worker.settings.config.migration_timeout.as_millis();
+        let is_login = |text: &str| {
+            text.contains("WRONGPASS") || (is_early && text.contains("writing to target"))
+        };
         match reply {
             MoveReply::Released => self.release_keys(&keys),
             // The target has restarted, or the dashboard has another password than this proxy.
-            MoveReply::Failed(text) if had_user && text.contains("WRONGPASS") => {
+            MoveReply::Failed(text) | MoveReply::Unreachable(text)
+                if had_user && is_login(&text) =>
+            {
                 lane.lacks_source_user = true;
                 lane.add_single(keys);
             }

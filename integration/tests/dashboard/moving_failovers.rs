@@ -155,3 +155,25 @@ fn requests_succeed_if_the_target_loses_the_user_of_its_source() {
     scene.finish();
     assert_eq!(target.text(&["ACL", "USERS"]), "*1\r\n$7\r\ndefault\r\n");
 }
+
+#[test]
+fn source_and_target_that_hang_together_are_replaced_at_the_first_attempt() {
+    let mut scene = Migrating::start(1);
+    scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));
+    // The migration has to continue without a user on the new target.
+    scene.replicas[1].client().command(&["ACL", "SETUSER", "default", "-acl"]);
+    scene.primaries.iter_mut().for_each(RedisServer::freeze);
+    scene.dashboard.wait_product("both are replaced", PATIENCE, |product| {
+        assert!(!product["events"].to_string().contains("may still send keys"), "{product}");
+        product["failovers"].as_array().is_some_and(|all| all.len() == 2)
+    });
+    scene.primaries[1].thaw();
+    wait_until("the old target has no user that can write", PATIENCE, || {
+        let users = scene.primaries[1].client().try_command(&["ACL", "LIST"]).unwrap_or_default();
+        let users = String::from_utf8_lossy(&users).into_owned();
+        if users.contains("default") && !users.contains("+restore") { Ok(()) } else { Err(users) }
+    });
+    scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": false}));
+    scene.finish();
+    scene.expect_all("GET", "$5\r\nvalue\r\n");
+}

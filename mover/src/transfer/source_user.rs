@@ -34,20 +34,20 @@ impl SourceUser {
         if let Some(text) = migrate_command::refusal(&mut source, &self.target, &user).await? {
             return Err(TransferError::Unfit { text });
         }
+        self.admit().await
+    }
+
+    /// Afterwards the target accepts the keys of this source, and refuses those of all earlier ones.
+    ///
+    /// # Errors
+    /// [`TransferError::Unfit`] if the target does not permit `ACL`. Otherwise, it does not answer.
+    pub async fn admit(&self) -> Result<(), TransferError> {
         self.set_permissions().await.map_err(|error| match &error {
             ServerError::Refused { reply, .. } if !reply.starts_with("BUSY") => {
                 TransferError::Unfit { text: error.to_string() }
             }
             _ => error.into(),
         })
-    }
-
-    /// Afterwards the target accepts the keys of this source, and refuses those of all earlier ones.
-    ///
-    /// # Errors
-    /// The target does not answer or refuses a request.
-    pub async fn admit(&self) -> Result<(), TransferError> {
-        Ok(self.set_permissions().await?)
     }
 
     /// Deletes the user, when the source has no more keys to send.

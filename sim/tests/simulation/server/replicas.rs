@@ -130,6 +130,10 @@ impl Server {
         let network = self.network.upgrade().expect("the network exists during a run");
         let primary = network.server(&format!("{host}:{port}")).cloned();
         self.replaced_ms.set(None);
+        // As a replica, it can be promoted again, also in another group.
+        for server in network.servers.iter().filter(|_| primary.is_some()) {
+            server.state.borrow_mut().replication.replaces.take_if(|old| *old == self.addr);
+        }
         let mut state = self.state.borrow_mut();
         let offset = state.store.changes();
         let replication = &mut state.replication;

@@ -1,0 +1,44 @@
+//! Checks the servers of a batch, before and while its keys move.
+
+use mover::{KeyTransfer, TransferError, TransferRequest};
+
+use crate::control::Control;
+use crate::new_servers::key_count;
+use crate::product::{Batch, BatchMethod};
+use crate::source_users;
+
+/// Checks the servers of a pending batch, and chooses how its keys move.
+pub(super) async fn prepare(
+    control: &Control,
+    batch: &Batch,
+    transfer: Option<KeyTransfer>,
+) -> Result<BatchMethod, TransferError> {
+    let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
+    let is_new =
+        control.read(|product| product.slots().iter().all(|slot| slot.group_id != batch.target));
+    let mover::Prepared { forward_method, keeps_target } =
+        transfer.with_new_target(is_new).prepare().await?;
+    // Other sources are not replaced during a migration.
+    let has_source_user =
+        keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
+    Ok(BatchMethod { forward_method, keeps_target, has_source_user })
+}
+
+/// Whether a transfer still connects the primaries of its batch.
+pub(super) fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
+    let TransferRequest { source, target, .. } = transfer.request();
+    let primary = |group| control.read(|product| product.primary(group)?.parse().ok());
+    primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
+}
+
+/// The share of the source's keys that belongs to a batch. 0 if the source does not answer.
+pub(super) async fn estimate_keys(control: &Control, batch: &Batch) -> u64 {
+    let addr = control.read(|product| product.primary(batch.source).map(str::to_owned));
+    let slots = control.read(|product| {
+        product.slots().iter().filter(|slot| slot.group_id == batch.source).count()
+    });
+    let Some(addr) = addr else { return 0 };
+    let keys = control.servers.info(&addr).await.map_or(0, |info| key_count(&info));
+    let (part, all) = (batch.slots.len() as u64, slots.max(1) as u64);
+    keys.saturating_mul(part) / all
+}
