@@ -415,7 +415,6 @@ impl SupervisorActor {
     pub(crate) fn close_clients(&self, filter: &ClientFilter, except: u64) -> u64 {
         let mut closed = 0;
         for client in self.matching(filter).filter(|client| client.record.id != except) {
-            client.record.is_killed.set(true);
             self.close(client, CloseReason::Killed);
             closed += 1;
         }

@@ -55,7 +55,7 @@ impl ClientFilter {
             wanted.as_ref().is_none_or(|wanted| wanted == text)
         };
         (self.ids.is_empty() || self.ids.contains(&client.id))
-            && !client.is_killed.get()
+            && !client.is_closing.get()
             && self.spared_id != Some(client.id)
             && self.client_type.is_none_or(|wanted| wanted == client.client_type())
             && self.connected_until_ms.is_none_or(|until_ms| {
@@ -115,8 +115,6 @@ pub(crate) struct ClientRecord {
     pub(crate) topics: Cell<TopicCounts>,
     /// Whether the client receives the requests of all clients.
     pub(crate) is_monitor: Cell<bool>,
-    /// CLIENT KILL has chosen the client. Its session may not have ended yet.
-    pub(crate) is_killed: Cell<bool>,
     /// Set if the client has enabled tracking.
     pub(crate) tracking: Cell<Option<TrackingId>>,
     /// The client that receives the messages about changed keys; 0: this one, -1: there are none.
@@ -170,7 +168,6 @@ impl ClientRecord {
             last_command: Cell::default(),
             topics: Cell::default(),
             is_monitor: Cell::default(),
-            is_killed: Cell::default(),
             tracking: Cell::default(),
             redirected_to: Cell::new(-1),
             is_redirect_broken: Cell::default(),
