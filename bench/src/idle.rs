@@ -24,11 +24,12 @@ pub(crate) const IDLE_CONNECTIONS: u32 = 5_000;
 const FIRST_CONNECTIONS: u32 = 500;
 
 /// The pause between two looks at the memory. It is constant if it has changed by less than 1 % for so many looks.
+/// Keyway begins to release memory after up to 18 seconds.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-const CONSTANT_LOOKS: u32 = 12;
+const CONSTANT_LOOKS: u32 = 25;
 
 /// The most looks until then.
-const LOOKS_MAX: u32 = 90;
+const LOOKS_MAX: u32 = 150;
 
 /// Required number of open files. haproxy uses two per connection.
 const OPEN_FILES: u64 = 2 * IDLE_CONNECTIONS as u64 + 2_500;
