@@ -33,7 +33,7 @@ use crate::workloads::{WORKLOADS, Workload};
 /// The maximum number of instructions per request, by workload: about 15 % more than measured. Raise a budget only with a
 /// reason in the commit message.
 const BUDGETS: [(&str, u64); 4] =
-    [("get64-p1", 6_900), ("get64-p16", 1_700), ("set64-p128", 1_600), ("mget10-p16", 17_000)];
+    [("get64-p1", 6_900), ("get64-p16", 1_620), ("set64-p128", 1_500), ("mget10-p16", 14_200)];
 
 /// callgrind answers within this time.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
