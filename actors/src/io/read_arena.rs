@@ -18,9 +18,6 @@ const CHUNK_BYTES: usize = 192 * 1024;
 /// need no copy.
 pub(crate) const SPARE_BYTES_MIN: usize = 72 * 1024;
 
-/// Reads start at the beginning of the chunk again after this number of bytes, if possible.
-const REUSED_BYTES: usize = 2 * 1024;
-
 /// The chunk for the next read.
 #[derive(Debug, Default)]
 pub(crate) struct ReadArena {
@@ -33,10 +30,7 @@ impl ReadArena {
     #[inline]
     pub(crate) fn begin(&mut self, carried: &[u8]) -> &mut BytesMut {
         let needed = carried.len() + SPARE_BYTES_MIN;
-        // Reuses a chunk from the beginning if no `Bytes` refer to it. Doing so early keeps it in the cache of the processor.
-        if self.chunk.capacity() < CHUNK_BYTES - REUSED_BYTES {
-            let _ = self.chunk.try_reclaim(CHUNK_BYTES);
-        }
+        // Reuses a chunk from the beginning if no `Bytes` refer to it.
         if self.chunk.capacity() < needed && !self.chunk.try_reclaim(needed) {
             self.chunk = BytesMut::with_capacity(CHUNK_BYTES.max(needed));
         }
