@@ -21,6 +21,11 @@ const SOURCE_PATIENCE: Duration = Duration::from_secs(3);
 /// The pause between two attempts, and between two checks for a new primary.
 const SOURCE_PAUSE: Duration = Duration::from_millis(100);
 
+/// The current primary of a group.
+pub(crate) fn primary_of(control: &Control, group: u16) -> Option<BackendAddr> {
+    control.read(|product| product.primary(group)?.parse().ok())
+}
+
 /// What every transfer between two groups needs.
 pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferContext {
     let product_name = &control.settings.model.product_name;
@@ -53,7 +58,7 @@ pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<(), D
 /// Waits for the current primary of a source. What its old primary deletes does not matter.
 async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(), TransferError> {
     let (context, deadline) = (context(control, source, target), Instant::now() + SOURCE_PATIENCE);
-    let current = || control.read(|product| product.primary(source)?.parse::<BackendAddr>().ok());
+    let current = || primary_of(control, source);
     while let Some(primary) = current() {
         let replaced = async {
             while current().as_ref() == Some(&primary) {

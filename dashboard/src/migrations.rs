@@ -215,7 +215,10 @@ impl Migrations {
             ActionState::Pending => {
                 let method = prepare(control, batch, transfer).await.map_err(of_server)?;
                 let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
-                // Otherwise, the slots that still wait are chosen again.
+                if begun.is_empty() && method.has_source_user {
+                    source_users::delete(control, (batch.source, batch.target)).await;
+                }
+                // If it has not begun, the slots that still wait are chosen again.
                 Ok(next(ActionState::Preparing).filter(|_| !begun.is_empty()))
             }
             ActionState::Preparing => {
@@ -314,18 +317,23 @@ impl Migrations {
         if let Some(mut transfer) = transfer {
             running.progress.borrow_mut().keys_total = estimate_keys(control, batch).await;
             loop {
+                // Also during a pause: a target loses the user when it restarts.
+                let admitted = source_users::admit(control, batch.target).await;
+                let is_cancelled = running.is_cancelled.get();
+                if is_cancelled {
+                    self.check_servers(control, &[batch.source, batch.target]).await?;
+                }
+                // ORDER: after these requests, because a promotion can begin during them.
                 if running.waits_for_promotion() || !is_current(control, batch, &transfer) {
                     // The transfer needs the new primary.
                     return Ok(Some(batch.clone()));
                 }
-                // Also during a pause: a target loses the user when it restarts.
-                let admitted = source_users::admit(control, batch.target).await;
                 if running.has_new_rates.replace(false)
                     && let Some(changed) = self.transfer(control, batch, running)?
                 {
                     transfer = changed;
                 }
-                if running.is_cancelled.get() {
+                if is_cancelled {
                     return self.turn_back(control, batch, running).await.map(Some);
                 }
                 if running.is_paused.get() {
@@ -362,7 +370,6 @@ impl Migrations {
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Batch, DashboardError> {
-        self.check_servers(control, &[batch.source, batch.target]).await?;
         let (new, old) = control.read(|product| {
             (batch.reversed(product), batch.with_state(product, ActionState::Migrating))
         });

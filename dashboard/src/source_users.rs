@@ -13,7 +13,7 @@ use mover::{SourceUser, TransferError};
 use slog::warn;
 use tokio::time::timeout;
 
-use crate::arrivals::context;
+use crate::arrivals::{context, primary_of};
 use crate::control::Control;
 use crate::product::batch_with_source_user;
 
@@ -63,7 +63,7 @@ pub(crate) async fn delete(control: &Control, ends: (u16, u16)) {
 }
 
 fn user_of(control: &Control, (source, target): (u16, u16)) -> Option<SourceUser> {
-    let primary = |group| control.read(|product| product.primary(group)?.parse().ok());
+    let primary = |group| primary_of(control, group);
     let credentials_of = context(control, source, target).credentials_of;
     Some(SourceUser { source: primary(source)?, target: primary(target)?, credentials_of })
 }

@@ -2,6 +2,7 @@
 
 use mover::{KeyTransfer, TransferError, TransferRequest};
 
+use crate::arrivals::primary_of;
 use crate::control::Control;
 use crate::new_servers::key_count;
 use crate::product::{Batch, BatchMethod};
@@ -27,7 +28,7 @@ pub(super) async fn prepare(
 /// Whether a transfer still connects the primaries of its batch.
 pub(super) fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
     let TransferRequest { source, target, .. } = transfer.request();
-    let primary = |group| control.read(|product| product.primary(group)?.parse().ok());
+    let primary = |group| primary_of(control, group);
     primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
 }
 
