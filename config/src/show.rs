@@ -77,7 +77,7 @@ pub fn public_json<C: Table>(config: &C) -> serde_json::Map<String, serde_json::
                     Some((public, _)) => format!("{public}?***").into(),
                     None => url.into(),
                 },
-                Shown::Secret => return None,
+                Shown::Secret | Shown::Secrets => return None,
             };
             Some((key.name.to_owned(), value))
         })
@@ -96,6 +96,7 @@ fn toml_value(shown: &Shown) -> String {
         Shown::Integer(number) => number.to_string(),
         Shown::Switch(switch) => switch.to_string(),
         Shown::Texts(texts) => toml::Value::from(texts.clone()).to_string(),
+        Shown::Secrets => "[]".to_owned(),
         Shown::Secret => "\"\"".to_owned(),
     }
 }

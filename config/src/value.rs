@@ -47,6 +47,8 @@ pub(crate) enum Shown {
     Url(String),
     /// A string that must not be displayed.
     Secret,
+    /// A list that contains secrets.
+    Secrets,
 }
 
 impl<C> Field<C> {
@@ -104,7 +106,7 @@ impl<C> Field<C> {
             Self::Servers(field) => {
                 Shown::Texts(field(config).iter().map(|server| server.addr.clone()).collect())
             }
-            Self::Users(_) => Shown::Secret,
+            Self::Users(_) => Shown::Secrets,
             Self::ProtoType(field) => Shown::Text(field(config).to_string()),
             Self::LogLevel(field) => Shown::Text(field(config).to_string()),
             Self::LogFormat(field) => Shown::Text(field(config).to_string()),

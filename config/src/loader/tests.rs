@@ -311,7 +311,7 @@ fn every_setting_can_be_set_in_the_environment() {
             Shown::Integer(number) => number.to_string(),
             Shown::Switch(switch) => switch.to_string(),
             Shown::Texts(texts) => texts.join(","),
-            Shown::Secret => "secret".to_owned(),
+            Shown::Secret | Shown::Secrets => "secret".to_owned(),
         };
         let mut loader = Loader::<Config>::new();
         // A read token requires a password.

@@ -33,6 +33,9 @@ fn the_default_files_document_every_setting() {
 
 fn check_default_file<C: Table>() {
     let file = default_file::<C>();
+    let mut loader = crate::Loader::<C>::new();
+    loader.file("default.toml", &file);
+    assert!(loader.finish().unwrap().warnings.is_empty());
     for key in keys::<C>() {
         assert!(file.contains(&format!("\n{} = ", key.name)), "{}", key.name);
         assert!(!meaning(key).is_empty(), "{}", key.name);

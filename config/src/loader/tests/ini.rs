@@ -64,7 +64,7 @@ fn an_ini_file_supports_all_settings_and_ignores_empty_values() {
             Shown::Integer(number) => number.to_string(),
             Shown::Switch(switch) => switch.to_string(),
             Shown::Texts(texts) => texts.join(","),
-            Shown::Secret => String::new(),
+            Shown::Secret | Shown::Secrets => String::new(),
         };
         for text in [format!("{}={value}", key.name), format!("{} =", key.name)] {
             assert_eq!(from_ini(&text).expect(&text).config, defaults(), "{text}");
