@@ -333,9 +333,18 @@ fn requests_to_a_removed_backend_fail_when_its_connection_closes() {
             held => Err(held),
         }
     });
+    // The table is saved before the router puts its fence. From then on, it parks requests.
+    let mut probes = Vec::new();
+    wait_until("a request is parked", DEADLINE, || {
+        let mut probe = proxy.client();
+        probe.send(encode(&["DEL", "key"]));
+        probes.push(probe);
+        let parked = other.get("/keyway/live").json()["requests_parked"].as_u64();
+        if parked > Some(0) { Ok(()) } else { Err(parked) }
+    });
     pinger.send(encode(&["PING", &old.addr().to_string(), "lost"]));
     wait_until("the request has arrived", DEADLINE, || match &other.stats()["ops"]["total"] {
-        total if *total == 2 => Ok(()),
+        total if *total == 2 + probes.len() => Ok(()),
         total => Err(total.clone()),
     });
     drop(closed);
