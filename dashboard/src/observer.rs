@@ -111,18 +111,26 @@ impl Observer {
                 if self.asked.borrow_mut().insert(addr.clone()) {
                     let (observer, task) = (Rc::clone(&self), Rc::clone(&control));
                     control.spawn(async move {
-                        let seen = Instant::now();
-                        let answer = task.servers.info(&addr).await;
-                        if let Ok(info) = &answer {
-                            task.losses.observe(&addr, seen, info);
-                        }
-                        let observed = Observed { answer, at: now(), seen };
+                        observer.ask_server(&task, &addr).await;
                         observer.asked.borrow_mut().remove(&addr);
-                        observer.last.borrow_mut().servers.insert(addr, observed);
                     });
                 }
             }
         }
+    }
+
+    /// Updates the state of a server.
+    pub(crate) async fn ask_server(&self, control: &Control, addr: &str) {
+        let seen = Instant::now();
+        let answer = control.servers.info(addr).await;
+        let servers = &mut self.last.borrow_mut().servers;
+        if servers.get(addr).is_some_and(|later| later.seen > seen) {
+            return;
+        }
+        if let Ok(info) = &answer {
+            control.losses.observe(addr, seen, info);
+        }
+        servers.insert(addr.to_owned(), Observed { answer, at: now(), seen });
     }
 
     /// Removes the answers of proxies and servers that do not belong to the product any more.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use tokio::time::timeout;
+
 use super::{Failover, NO_SECOND_OBSERVER, recent_info};
 use crate::control::Control;
 use crate::error::DashboardError;
@@ -12,6 +14,9 @@ use crate::sentinels;
 
 /// The time from the last check until the new primary serves requests: that for a primary that hangs.
 const SWITCH_TIME: Duration = Duration::from_secs(4);
+
+/// The time limit for the current state of a server.
+const STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Failover {
     /// Describes the failover of a group.
@@ -38,6 +43,10 @@ impl Failover {
         ));
         if let Some(silent) = answers.silent.get(&primary) {
             lines.push(format!("- it does not answer {} even now", silent.join(", ")));
+        }
+        // Roles may just have changed. For a server that hangs, its last known state counts.
+        for server in &known.servers {
+            let _ = timeout(STATE_TIMEOUT, observer.ask_server(control, &server.addr)).await;
         }
         // The primary still answers, so only the state of the replicas counts.
         match choose_replica(&known, &recent_info(control, observer), Lost::NOT_YET) {

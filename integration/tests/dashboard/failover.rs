@@ -354,6 +354,8 @@ fn a_server_is_restarted_for_maintenance_without_a_lost_write() {
         let answer = scene.dashboards[0].expect(&json!({"order": "maintain", "addr": old}));
         assert!(answer.to_string().contains("can be stopped now"), "{answer}");
         assert_ne!(scene.primary(), old);
+        let drill = scene.dashboards[0].expect(&json!({"order": "drill", "group": 1}));
+        assert!(!drill.to_string().contains("is not a replica"), "{drill}");
         scene.server(&old).kill();
         workload.wait_requests(300);
         scene.server(&old).restart();
