@@ -12,6 +12,8 @@ thread_local! {
 pub enum Defect {
     /// Several requests of a client are redirected at the same time.
     RedirectedTogether,
+    /// Requests do not wait for earlier ones with the same key.
+    NoKeyOrder,
 }
 
 /// Adds a defect to the proxies of this thread; `None` removes it.

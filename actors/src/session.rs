@@ -44,6 +44,7 @@ pub(crate) mod handover;
 mod holding;
 mod hot_keys;
 mod joined_replies;
+mod key_order;
 mod named_backend;
 mod planning;
 mod pump;
@@ -135,6 +136,8 @@ pub struct SessionActor {
     is_half_closed: bool,
     /// Whether the next request waits for the replies to all earlier ones.
     waits_for_replies: bool,
+    /// Only with a Redis Cluster.
+    keys_in_flight: Option<Box<key_order::KeysInFlight>>,
     framer: RequestFramer,
     /// The beginning of an incomplete request.
     input: BytesMut,
@@ -206,6 +209,7 @@ impl SessionActor {
             phase: Phase::Open,
             is_half_closed: false,
             waits_for_replies: false,
+            keys_in_flight: None,
             input: BytesMut::new(),
             input_missing: 0,
             stalled: Bytes::new(),

@@ -245,6 +245,10 @@ settings! {
     cluster_datacenters: Text = String::new();
     /// Also accept clients that expect a Redis Cluster: the proxy appears as its only node.
     cluster_clients: Switch = false;
+    /// Send a request to the cluster only after the replies to the client's earlier requests with the
+    /// same key. They then also keep their order if a node begins to serve their slot in the middle of
+    /// a pipeline. Pipelines that repeat a key become slower.
+    cluster_strict_order: Switch = false;
     /// Store large values of strings and hashes compressed: `snappy` (as Samaritan) or `zstd`
     /// (smaller, but more CPU time). `read` only expands values that are compressed already. All
     /// proxies need the same setting. Scripts and commands for parts of a value are refused.

@@ -140,15 +140,24 @@ impl RedisCluster {
         }
     }
 
+    /// Marks a slot as migrating, without moving keys.
+    ///
+    /// # Panics
+    /// When a node refuses it.
+    pub fn begin_move(slot: u16, source: &RedisServer, target: &RedisServer) {
+        let slot = slot.to_string();
+        expect_ok(target, &["CLUSTER", "SETSLOT", &slot, "IMPORTING", &id(source)]);
+        expect_ok(source, &["CLUSTER", "SETSLOT", &slot, "MIGRATING", &id(target)]);
+    }
+
     /// Moves a slot with all its keys to another node, as redis-cli does.
     ///
     /// # Panics
     /// When a node refuses a step.
     pub fn move_slot(&self, slot: u16, source: &RedisServer, target: &RedisServer) {
+        Self::begin_move(slot, source, target);
         let slot = slot.to_string();
         let port = target.addr().port().to_string();
-        expect_ok(target, &["CLUSTER", "SETSLOT", &slot, "IMPORTING", &id(source)]);
-        expect_ok(source, &["CLUSTER", "SETSLOT", &slot, "MIGRATING", &id(target)]);
         let mut client = source.client();
         loop {
             let reply = client.command(&["CLUSTER", "GETKEYSINSLOT", &slot, "10"]);

@@ -74,7 +74,6 @@ pub struct Workload {
     pub endpoints: Vec<ProxyEndpoint>,
     keys: Keys,
     databases: u16,
-    is_for_cluster: bool,
     seed: u64,
     clock: Deadline,
     connections: AtomicU32,
@@ -112,7 +111,6 @@ impl Workload {
             endpoints,
             keys: Keys::new(tags),
             databases: DATABASES,
-            is_for_cluster: false,
             seed,
             clock: Deadline::after(Duration::from_secs(3600)),
             connections: AtomicU32::new(0),
@@ -128,13 +126,6 @@ impl Workload {
     pub fn in_one_database(mut self) -> Self {
         self.databases = 1;
         self
-    }
-
-    /// The same for a Redis Cluster. There is only one database. A script ends its pipeline, because it
-    /// can be executed after later requests if its slot migrates.
-    #[must_use]
-    pub fn for_cluster(self) -> Self {
-        Self { is_for_cluster: true, ..self.in_one_database() }
     }
 
     /// Returns the number of completed requests, including errors.
@@ -262,15 +253,8 @@ impl Workload {
         report: &mut Report,
     ) -> Option<Connection> {
         let count = 1 + random.below(PIPELINE_MAX);
-        let mut requests = Vec::new();
-        for _ in 0..count {
-            let request = self.keys.request(connection.database, random);
-            let is_last = self.is_for_cluster && request.is_script();
-            requests.push(request);
-            if is_last {
-                break;
-            }
-        }
+        let requests: Vec<_> =
+            (0..count).map(|_| self.keys.request(connection.database, random)).collect();
         let errors = report.errors.len();
         let before: u64 = report.errors.values().sum();
         let busy = self.busy.read().unwrap_or_else(PoisonError::into_inner);

@@ -12,7 +12,8 @@
 //! again with the next tick.
 //!
 //! ORDER: a node refuses the requests for a slot in their order, so the queue has this order, too. New requests of
-//! the client are parked until its queue has been removed.
+//! the client are parked until its queue has been removed. The session holds back requests that a node could execute
+//! after it has refused an earlier one (`session/key_order.rs`).
 //!
 //! Bounds: the requests in the queues hold credit of their session.
 

@@ -14,7 +14,7 @@ use resp::request::Span;
 
 use super::requests::{Batch, as_u32};
 use super::window::Tag;
-use super::{SessionActor, hot_keys};
+use super::{SessionActor, hot_keys, key_order};
 use crate::route_batch::RouteRequest;
 use crate::slow_log::wrapped;
 use crate::worker::Worker;
@@ -101,6 +101,7 @@ fn enter_series(
 pub(super) fn is_possible(session: &SessionActor) -> bool {
     let worker = &session.worker;
     session.client.only_sends_requests()
+        && key_order::allows_single_keys(session)
         && worker.value_codec.is_none()
         && !worker.pause.is_active()
         && !worker.shared.monitors.is_any()

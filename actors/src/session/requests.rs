@@ -26,8 +26,8 @@ use super::pushes::refusal_for_subscriber;
 use super::reply_writer::ReplyWriter;
 use super::window::{LocalReply, Tag};
 use super::{
-    Phase, SessionActor, authentication, evalsha, forwarding, hot_keys, named_backend, queueing,
-    tracking,
+    Phase, SessionActor, authentication, evalsha, forwarding, hot_keys, key_order, named_backend,
+    queueing, tracking,
 };
 use crate::client_error::{CloseReason, text};
 use crate::reject_reason::RejectReason;
@@ -122,8 +122,7 @@ impl SessionActor {
             return false;
         }
         let is_queued = self.client.transaction.queues(&planned);
-        let runs_alone = matches!(planned.plan, Plan::Local(local) if local.runs_alone());
-        if runs_alone && !is_queued && !self.window.is_empty() {
+        if !is_queued && must_wait(self, commands, &planned, &args) {
             self.waits_for_replies = true;
             return false;
         }
@@ -366,6 +365,20 @@ impl SessionActor {
     pub(super) fn drain(&mut self, reason: CloseReason) {
         self.close_reason = reason;
         self.phase = Phase::Draining;
+    }
+}
+
+/// Whether a request must wait for the replies to all earlier ones.
+#[inline]
+fn must_wait(
+    session: &mut SessionActor,
+    commands: &CommandTable,
+    planned: &Planned<'_>,
+    args: &Args<'_>,
+) -> bool {
+    match planned.plan {
+        Plan::Local(local) => local.runs_alone() && !session.window.is_empty(),
+        _ => session.worker.is_cluster && key_order::must_wait(session, commands, planned, args),
     }
 }
 

@@ -44,14 +44,6 @@ pub struct Request {
     pub is_split: bool,
 }
 
-impl Request {
-    /// Whether the request is a script, which has several keys of one slot.
-    #[must_use]
-    pub fn is_script(&self) -> bool {
-        self.shape == Shape::Each && !self.is_split
-    }
-}
-
 /// The keys that the clients use.
 #[derive(Debug)]
 pub struct Keys {

@@ -26,7 +26,7 @@ fn proxy(cluster: &RedisCluster) -> ProxyOptions {
 
 /// Requests of many clients with a consistent history, while `happening` runs.
 fn under_load(proxy: &KeywayProxy, tags: &[&str], happening: impl FnOnce(&Workload)) {
-    let workload = Workload::new(vec![ProxyEndpoint::new(proxy.addr())], tags, 7).for_cluster();
+    let workload = Workload::new(vec![ProxyEndpoint::new(proxy.addr())], tags, 7).in_one_database();
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         workload.wait_requests(200);
         happening(&workload);
@@ -100,6 +100,27 @@ fn slots_migrate_under_load() {
             }
         }
     });
+}
+
+#[test]
+fn a_request_whose_keys_are_on_two_nodes_is_not_overtaken() {
+    let cluster = RedisCluster::with_replicas(0);
+    let proxy = proxy(&cluster).start();
+    let slot = KeySpace::Cluster.slot_of(b"a").number();
+    let first = usize::from(slot) * 3 / 16384;
+    let [source, target] = [0, 1].map(|step| &cluster.primaries[(first + step) % 3]);
+    let mut client = proxy.client();
+    assert_eq!(client.text(&["SET", "{a}1", "old"]), "+OK\r\n");
+    RedisCluster::begin_move(slot, source, target);
+    let both = encode(&["MSET", "{a}1", "first", "{a}2", "first"]);
+    client.send([both, encode(&["SET", "{a}1", "second"])].concat());
+    wait_until("a node refuses the request", DEADLINE, || {
+        let refusals = |node: &RedisServer| node.info("errorstats", "errorstat_TRYAGAIN");
+        refusals(source).or_else(|| refusals(target)).ok_or("no refusal")
+    });
+    cluster.move_slot(slot, source, target);
+    assert_eq!(client.read_replies(2), b"+OK\r\n+OK\r\n");
+    assert_eq!(client.text(&["GET", "{a}1"]), "$6\r\nsecond\r\n");
 }
 
 #[test]

@@ -167,9 +167,6 @@ impl Client {
         while !self.stage.is_over.get() {
             for _ in 0..=world.random.below(PIPELINE_MAX) {
                 bytes.extend(self.random_request(database));
-                if self.must_end_pipeline() {
-                    break;
-                }
             }
             // Requests may arrive in several pieces.
             if world.random.percent(10) {
@@ -188,13 +185,6 @@ impl Client {
             pause(world.random.below(self.stage.client_pause_ms)).await;
         }
         Ok(())
-    }
-
-    /// Whether later requests could be executed before the last one: a Redis Cluster delays requests with
-    /// several keys of a slot that migrates.
-    fn must_end_pipeline(&self) -> bool {
-        let last = self.expected.back();
-        self.stage.is_cluster && last.is_some_and(|last| last.operations.len() > 1)
     }
 
     /// Waits for all replies.

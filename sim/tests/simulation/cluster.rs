@@ -10,8 +10,8 @@
 //! The operator does the same as `redis-cli --cluster reshard`. The nodes receive the new owner of a slot one
 //! after the other, in any order, so they redirect requests to each other for a moment.
 //!
-//! Two documented limits (`docs/redis-cluster.md`) are excluded: a request with several keys ends its pipeline,
-//! and a slot returns to a node only after the proxies have noticed that it was on another one.
+//! Every third seed has `cluster_strict_order`. In the others, a slot returns to a node only after the proxies have noticed
+//! that it was on another one (`docs/redis-cluster.md`).
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -48,7 +48,9 @@ const MIGRATE_TIMEOUT_MS: &str = "60000";
 /// Runs a seed. Without faults, no request may fail.
 pub(crate) fn run(seed: u64, has_faults: bool, defect: Option<Defect>) -> Report {
     set_defect(defect);
-    let report = report_of(seed, async |world| Run::start(world, has_faults).run().await);
+    let is_strict = seed.is_multiple_of(3);
+    let report =
+        report_of(seed, async |world| Run::start(world, has_faults, is_strict).run().await);
     set_defect(None);
     report
 }
@@ -59,6 +61,7 @@ struct Run {
     /// The owner of each slot with keys.
     owners: Vec<(SlotId, usize)>,
     epoch: u64,
+    is_strict: bool,
 }
 
 /// Slots that migrate together.
@@ -69,10 +72,10 @@ struct Migration {
 }
 
 impl Run {
-    fn start(world: Rc<World>, has_faults: bool) -> Self {
+    fn start(world: Rc<World>, has_faults: bool, is_strict: bool) -> Self {
         let network = Network::start(&world, NODES, Kind::Cluster);
         join(&network);
-        let config = config(&network);
+        let config = Config { cluster_strict_order: is_strict, ..config(&network) };
         let proxies =
             (0..PROXIES).map(|index| Proxy::with_config(index, Rc::clone(&world), config.clone()));
         let key = |tag, kind| Key {
@@ -101,7 +104,7 @@ impl Run {
                 server.set_slot(*slot, SlotOrder::Node(*owner, 1));
             }
         }
-        Self { stage, network, owners, epoch: 1 }
+        Self { stage, network, owners, epoch: 1, is_strict }
     }
 
     /// Runs the seed and returns a summary.
@@ -152,7 +155,9 @@ impl Run {
     async fn migrate(&mut self, migration: &Migration) {
         let Migration { slots, source, target } = migration;
         let world = Rc::clone(&self.stage.world);
-        self.wait_noticed(migration).await;
+        if !self.is_strict {
+            self.wait_noticed(migration).await;
+        }
         for slot in slots {
             target.set_slot(*slot, SlotOrder::Importing);
             world.delay().await;

@@ -341,6 +341,14 @@ fn redirecting_several_requests_of_a_client_at_once_is_detected() {
 }
 
 #[test]
+fn overtaking_a_refused_request_with_the_same_key_is_detected() {
+    let run = |seed, is_broken: bool| {
+        cluster::run(seed, false, is_broken.then_some(actors::defect::Defect::NoKeyOrder))
+    };
+    expect_found("history", run);
+}
+
+#[test]
 fn proxies_that_continue_without_their_lease_are_detected() {
     let run = |seed, is_broken: bool| {
         let defect = is_broken.then_some(dashboards::Defect::IgnoredLease);
