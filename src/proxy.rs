@@ -59,7 +59,6 @@ pub(crate) fn run(
     log_panics(log.clone());
     System::new().block_on(async {
         start_process_tasks(log_file, &log)?;
-        actix_rt::spawn(spawn::on_signal(spawn::requests()?, log.clone()));
         let old = match replaces {
             true => OldProcess::find(&config, &log).await?,
             false => None,
@@ -72,6 +71,7 @@ pub(crate) fn run(
 pub(crate) fn start_process_tasks(log_file: Option<LogFile>, log: &Logger) -> std::io::Result<()> {
     let hangup = signal(SignalKind::hangup())?;
     actix_rt::spawn(reopen_on_hangup(hangup, log_file, log.clone()));
+    actix_rt::spawn(spawn::on_signal(spawn::requests()?, log.clone()));
     #[cfg(feature = "mimalloc")]
     actix_rt::spawn(crate::memory::return_free_memory());
     Ok(())
@@ -103,7 +103,7 @@ pub(crate) async fn serve(
         Handed::duplicate(&client_listener, is_open, &admin_listener, state, old, &log)
     });
     let handed = handed.transpose()?;
-    let client_socket = client_socket(client_listener, client_addr, &config)?;
+    let client_socket = client_socket(client_listener, client_addr, &config, host.as_ref())?;
     if old.is_none() {
         start.save(&log)?;
     }
@@ -165,7 +165,7 @@ async fn run_to_end(
         }
     };
     // A process with several proxies may continue without this one.
-    let is_shared = matches!(replacement, Some(Replacement::Proxy(_)));
+    let is_shared = matches!(replacement, Some(Replacement::Host(_)));
     let request = if is_shared { "stopped by the process" } else { "admin request" };
     let replaced = async {
         match replacement {
@@ -236,7 +236,7 @@ fn create_pidfile(config: &Config, old: Option<&OldProcess>) -> anyhow::Result<O
 }
 
 /// The proxy already serves clients, so an error does not end it.
-fn replace_pidfile(path: &Path, log: &Logger) -> Option<PidFile> {
+pub(crate) fn replace_pidfile(path: &Path, log: &Logger) -> Option<PidFile> {
     PidFile::replace(path)
         .inspect_err(|error| {
             warn!(log, "the pidfile has the id of the old process"; "error" => format!("{error:#}"));

@@ -21,11 +21,13 @@
 //! * [`old`]: the side of the process that is replaced;
 //! * [`new`]: the other one;
 //! * [`link`]: the messages;
+//! * [`services`]: the same for a process with several services;
 //! * [`spawn`]: starts a new process on SIGUSR2.
 
 mod link;
 pub(crate) mod new;
 pub(crate) mod old;
+pub(crate) mod services;
 pub(crate) mod spawn;
 
 use std::io;
@@ -38,6 +40,7 @@ use actors::handed_client::HandedState;
 use admin_api::lease::LeaseForm;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::link::Link;
 use crate::state::SavedState;
 
 /// What the new process sends.

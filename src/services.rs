@@ -10,8 +10,7 @@
 //! The services of the file run as long as the process: if one cannot start, the process exits with its error. A
 //! management server can add, change and remove other services at any time.
 //!
-//! A signal stops all services. Another process cannot take over the clients: `--replace` is refused, and
-//! SIGUSR2 is ignored.
+//! A signal stops all services. A new process can take over their clients: see [`crate::replacement::services`].
 //!
 //! * [`settings`]: the settings of each service.
 //! * [`supervisor`]: starts, replaces and stops the services.
@@ -36,13 +35,14 @@ use tokio::sync::watch;
 pub(crate) use self::settings::{Loaded, is_services_file, load, read};
 use self::supervisor::{Process, Supervisor};
 use crate::logging::Log;
-use crate::pidfile::PidFile;
 use crate::proxy::{self, Signals};
+use crate::replacement::services::new::OldServices;
+use crate::replacement::services::old::ProcessSockets;
 use crate::sockets::bind;
 use crate::{limits, logging};
 
 /// Runs all services until they are shut down.
-pub(crate) fn run(loaded: Loaded, pidfile: Option<&Path>) -> anyhow::Result<()> {
+pub(crate) fn run(loaded: Loaded, pidfile: Option<&Path>, replaces: bool) -> anyhow::Result<()> {
     let Loaded { bootstrap, common, process: config, warnings } = loaded;
     // The guard must be dropped last, so that all lines are written.
     let Log { logger: log, level, file, _guard } =
@@ -56,17 +56,30 @@ pub(crate) fn run(loaded: Loaded, pidfile: Option<&Path>) -> anyhow::Result<()> 
         proxy::start_process_tasks(file, &log)?;
         actix_rt::spawn(ignore_signals(log.clone())?);
         let signals = Signals::new()?;
-        let admin = bind("the admin API", &settings::text(bootstrap.admin)).await?.into_std()?;
+        let (old, sockets) = open_sockets(&bootstrap, replaces, &log).await?;
         warn_about_open_admin_api(&bootstrap, &config, &log);
-        let _pidfile = pidfile.map(PidFile::create).transpose()?;
         let (found, services) = watch::channel(Services::new());
         if let Some(discovery) = &bootstrap.discovery {
-            let server = management_server(discovery, admin.local_addr()?.port()).await;
+            let server = management_server(discovery, sockets.admin.local_addr()?.port()).await;
             actix_rt::spawn(follow(server, found, log.clone()));
         }
-        let process = Process { common, config, level, open_files, log };
-        Supervisor::new(process, bootstrap, admin).run(services, signals).await
+        let pidfile = pidfile.map(Path::to_owned);
+        let process = Process { common, config, level, open_files, pidfile, log };
+        Supervisor::new(process, bootstrap, sockets, old)?.run(services, signals).await
     })
+}
+
+/// Opens the sockets of the process, or gets them from the process that this one replaces.
+async fn open_sockets(
+    bootstrap: &Bootstrap,
+    replaces: bool,
+    log: &Logger,
+) -> anyhow::Result<(Option<OldServices>, ProcessSockets)> {
+    if replaces && let Some((old, sockets)) = OldServices::find(bootstrap.admin, log).await? {
+        return Ok((Some(old), sockets));
+    }
+    let admin = bind("the admin API", &settings::text(bootstrap.admin)).await?.into_std()?;
+    Ok((None, ProcessSockets::bind(admin, log)?))
 }
 
 /// The management server, with the identity of this process.
@@ -96,19 +109,13 @@ async fn local_ip(server: &str) -> std::io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip().to_canonical())
 }
 
-/// Returns a task that logs the signals with which other processes replace or rotate this one. Without it,
-/// they would end the process.
+/// Returns a task that logs SIGUSR1, which scripts for Samaritan may send. Without it, the signal would end the
+/// process.
 fn ignore_signals(log: Logger) -> std::io::Result<impl Future<Output = ()>> {
-    let mut first = signal(SignalKind::user_defined1())?;
-    let mut second = signal(SignalKind::user_defined2())?;
+    let mut ignored = signal(SignalKind::user_defined1())?;
     Ok(async move {
-        loop {
-            let name = tokio::select! {
-                _ = first.recv() => "SIGUSR1",
-                _ = second.recv() => "SIGUSR2",
-            };
-            warn!(log, "signal ignored: a process with several services cannot be replaced, restart it";
-                "signal" => name);
+        while ignored.recv().await.is_some() {
+            warn!(log, "signal ignored: send SIGUSR2 to replace the process"; "signal" => "SIGUSR1");
         }
     })
 }

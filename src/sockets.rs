@@ -8,6 +8,8 @@ use anyhow::Context as _;
 use config::Config;
 use tokio::net::{TcpListener, TcpSocket};
 
+use crate::proxy::SharedHost;
+
 /// Listens on an address. `purpose` appears in errors.
 pub(crate) async fn bind(purpose: &str, addr: &str) -> anyhow::Result<TcpListener> {
     TcpListener::bind(addr).await.map_err(|error| {
@@ -27,7 +29,11 @@ pub(crate) fn client_socket(
     listener: TcpListener,
     addr: SocketAddr,
     config: &Config,
+    host: Option<&SharedHost>,
 ) -> anyhow::Result<ClientSocket> {
+    if let Some(is_serving) = host.and_then(|host| host.is_serving.clone()) {
+        return Ok(ClientSocket::Paused(listener, is_serving));
+    }
     if !config.topology.is_in_coordinator() {
         return Ok(listener.into());
     }

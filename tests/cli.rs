@@ -463,7 +463,7 @@ static_services:
     );
     check_refused(&["check", path], 1, &expected);
     check_usage(
-        &["proxy", "--config", path, "--replace"],
-        &format!("error: --replace cannot be used with {path}, which contains several services"),
+        &["proxy", "--config", path, "--fillslots", "slots.json"],
+        &format!("error: --fillslots cannot be used with {path}, which contains several services"),
     );
 }

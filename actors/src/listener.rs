@@ -28,6 +28,7 @@ use net::socket;
 use slog::{Logger, debug, error, info, warn};
 use smallvec::SmallVec;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::client_error::text;
@@ -54,6 +55,9 @@ pub enum ClientSocket {
     /// The port is reserved and accepts connections when the proxy is online. The system refuses them
     /// until then.
     Bound(TcpSocket, SocketAddr),
+    /// The port is open, but this proxy only accepts connections when the value becomes true. Until then,
+    /// the process that this one replaces accepts them.
+    Paused(TcpListener, watch::Receiver<bool>),
 }
 
 impl From<TcpListener> for ClientSocket {
@@ -122,6 +126,14 @@ impl Actor for ListenerActor {
             None => {}
             Some(ClientSocket::Listening(listener)) => {
                 ctx.spawn(Accept(listener));
+            }
+            Some(ClientSocket::Paused(listener, mut is_serving)) => {
+                let resumed = async move { is_serving.wait_for(|it| *it).await.is_ok() };
+                ctx.spawn(resumed.into_actor(self).map(|is_resumed, _, ctx| {
+                    if is_resumed {
+                        ctx.spawn(Accept(listener));
+                    }
+                }));
             }
             Some(ClientSocket::Bound(socket, addr)) => {
                 let opened = open(socket, addr, Arc::clone(&self.shared), self.log.clone());

@@ -17,7 +17,7 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     if let Some(path) = args.config.as_deref().filter(|path| services::is_services_file(path)) {
         let loaded = services::load(args, path)?;
         let pidfile = args.settings.pidfile.as_deref().map(Path::new);
-        return Ok(services::run(loaded, pidfile)?);
+        return Ok(services::run(loaded, pidfile, args.replace)?);
     }
     let Loaded { mut config, warnings } = settings::load(args)?;
     let slots = slots::load(args, &config)?;

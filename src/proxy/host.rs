@@ -10,7 +10,7 @@ use actix::Addr;
 use actors::listener::ListenerActor;
 use actors::stats::Workers;
 use actors::worker::Shared;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::auto_online::Source;
 use crate::replacement::new::{CLIENT_ID_GAP, OldProcess};
@@ -53,9 +53,11 @@ pub(crate) struct SharedHost {
     /// Receives the proxy when it accepts clients.
     pub(crate) on_start: Box<dyn FnOnce(StartedProxy) + Send>,
     /// Receives the proxy that replaces this one.
-    pub(crate) successor: oneshot::Receiver<Addr<ListenerActor>>,
+    pub(crate) successor: oneshot::Receiver<Successor>,
     /// The id of the next client of the proxy that this one replaces.
     pub(crate) next_client_id: Option<u64>,
+    /// Set while the process replaces another one. The proxy accepts no clients before it becomes true.
+    pub(crate) is_serving: Option<watch::Receiver<bool>>,
 }
 
 /// A proxy that accepts clients.
@@ -81,7 +83,7 @@ impl SharedHost {
             workers: proxy.workers(),
             listener: proxy.client_listener(),
         });
-        Replacement::Proxy(self.successor)
+        Replacement::Host(self.successor)
     }
 }
 
@@ -89,8 +91,8 @@ impl SharedHost {
 pub(super) enum Replacement {
     /// By a new process.
     Process(Replaceable),
-    /// By a proxy in the same process.
-    Proxy(oneshot::Receiver<Addr<ListenerActor>>),
+    /// By the successor that its host chooses: in the same process, or in a new one.
+    Host(oneshot::Receiver<Successor>),
 }
 
 impl Replacement {
@@ -111,8 +113,8 @@ impl Replacement {
     pub(super) async fn successor(self) -> Successor {
         match self {
             Self::Process(replaceable) => replaceable.replaced().await,
-            Self::Proxy(successor) => match successor.await {
-                Ok(listener) => Successor::Proxy(listener),
+            Self::Host(successor) => match successor.await {
+                Ok(successor) => successor,
                 // The process does not replace it any more.
                 Err(_) => std::future::pending().await,
             },

@@ -44,6 +44,16 @@ pub(super) struct Received<M> {
 pub(crate) struct Link(pub(super) UnixStream);
 
 impl Link {
+    pub(super) fn from_std(stream: std::os::unix::net::UnixStream) -> io::Result<Self> {
+        stream.set_nonblocking(true)?;
+        UnixStream::from_std(stream).map(Self)
+    }
+
+    /// The id of the process that has connected.
+    pub(super) fn peer_pid(&self) -> io::Result<i32> {
+        Ok(sockopt::socket_peercred(&self.0)?.pid.as_raw_nonzero().get())
+    }
+
     /// Fails if another user runs the other process. Root may do that.
     pub(super) fn check_peer(&self) -> anyhow::Result<()> {
         let peer = sockopt::socket_peercred(&self.0).context("identify the other process")?;

@@ -14,6 +14,7 @@ use actors::worker::Shared;
 use anyhow::{Context as _, bail, ensure};
 use config::Config;
 use routing::{KeySpace, SlotTable};
+use serde::de::DeserializeOwned;
 use slog::{Logger, info, warn};
 use tokio::net::{UnixStream, lookup_host};
 use tokio::sync::{oneshot, watch};
@@ -142,7 +143,7 @@ impl OldProcess {
         let asking = link.duplicate();
         let clients = {
             // It must not be interrupted within a message.
-            let mut receiving = std::pin::pin!(receive_clients(&mut link, &listener));
+            let mut receiving = std::pin::pin!(receive_clients(&mut link, || listener.clone()));
             tokio::select! {
                 received = &mut receiving => received,
                 Ok(()) = must_end => {
@@ -228,13 +229,16 @@ fn check_slots(source: Source, own: &SlotTable, taken: &SlotTable) -> anyhow::Re
 }
 
 /// Starts a session for each client, until the other process has ended. Returns their number.
-async fn receive_clients(link: &mut Link, listener: &Addr<ListenerActor>) -> anyhow::Result<usize> {
+pub(super) async fn receive_clients(
+    link: &mut Link,
+    listener: impl Fn() -> Addr<ListenerActor>,
+) -> anyhow::Result<usize> {
     let mut clients = 0;
     while let Some(received) = link.receive::<Answer>().await? {
         let Answer::Client(state) = received.message else { bail!("unexpected message") };
         let socket =
             received.descriptors.into_iter().next().context("a client without a socket")?;
-        listener.send(HandedClient { socket, state, unread: received.data }).await?;
+        listener().send(HandedClient { socket, state, unread: received.data }).await?;
         clients += 1;
     }
     Ok(clients)
@@ -262,10 +266,15 @@ async fn check_admin_addr(configured: &str, used: SocketAddr) -> anyhow::Result<
     Ok(())
 }
 
-async fn answer(link: &mut Link) -> anyhow::Result<Received<Answer>> {
-    let received = timeout(ANSWER_TIMEOUT, link.receive::<Answer>()).await;
+/// The next message of the old process.
+pub(super) async fn next<M: DeserializeOwned>(link: &mut Link) -> anyhow::Result<Received<M>> {
+    let received = timeout(ANSWER_TIMEOUT, link.receive()).await;
     let received = received.context("the running proxy does not answer")??;
-    let received = received.context("the running proxy has closed the connection: see its log")?;
+    received.context("the running proxy has closed the connection: see its log")
+}
+
+async fn answer(link: &mut Link) -> anyhow::Result<Received<Answer>> {
+    let received = next(link).await?;
     if let Answer::Refused(reason) = received.message {
         bail!("the running proxy cannot be replaced: {reason}");
     }

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 use std::os::fd::AsFd;
-use std::os::unix::net::UnixListener as StdUnixListener;
+use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener as StdUnixListener};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use discovery::lease::ProxyLease;
 use discovery::sentinel::{QuerySentinels, SentinelActor};
 use mover::{MoverActor, ResumeMoves, SuspendMoves};
 use routing::KeySpace;
+use serde::de::DeserializeOwned;
 use slog::{Logger, info, warn};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -29,7 +30,7 @@ use crate::notify::notify;
 use crate::state::{SavedState, State};
 
 /// How long the old process waits for the next message while the new one prepares.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long an update of slots may delay the replacement.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -80,12 +81,7 @@ impl Handed {
     ) -> anyhow::Result<Self> {
         let requests = match old {
             Some(old) => Some(old.requests.try_clone()?),
-            None => StdUnixListener::bind_addr(&socket_addr(clients.local_addr()?)?)
-                .inspect_err(|error| {
-                    warn!(log, "clients will be disconnected when a new process replaces this one: another \
-                        process uses the socket for that"; "error" => %error);
-                })
-                .ok(),
+            None => bind_requests(&socket_addr(clients.local_addr()?)?, log),
         };
         if let Some(requests) = &requests {
             requests.set_nonblocking(true)?;
@@ -114,9 +110,7 @@ impl Replaceable {
             let mut link = Link(stream);
             match self.offer(&mut link).await {
                 Ok(Some(pid)) => {
-                    // systemd only accepts this from the process that it knows.
-                    notify(&format!("MAINPID={pid}"), &self.log);
-                    info!(self.log, "a new process replaces this one"; "pid" => pid);
+                    announce_successor(pid, &self.log);
                     return Successor::Process(link);
                 }
                 Ok(None) => {}
@@ -131,7 +125,7 @@ impl Replaceable {
     /// Talks to a new process until it serves clients. Returns its id; `None` if it was refused.
     async fn offer(&self, link: &mut Link) -> anyhow::Result<Option<i32>> {
         link.check_peer()?;
-        let pid = rustix::net::sockopt::socket_peercred(&link.0)?.pid.as_raw_nonzero().get();
+        let pid = link.peer_pid()?;
         let Received { message: Request::Begin { version }, .. } = next(link).await? else {
             bail!("unexpected message");
         };
@@ -171,19 +165,7 @@ impl Replaceable {
                     .to_owned(),
             );
         }
-        if std::process::id() == 1 {
-            return Err("it is the first process of a container, which ends with it: start a new container \
-                        instead"
-                .to_owned());
-        }
-        let mut is_alone = self.is_alone.clone();
-        let ended = timeout(PREDECESSOR_TIMEOUT, is_alone.wait_for(|is_alone| *is_alone)).await;
-        if ended.is_err() {
-            return Err("it is still taking over clients of an earlier process: try again when that process \
-                        has ended, within `shutdown_timeout`"
-                .to_owned());
-        }
-        Ok(())
+        check_process(&self.is_alone).await
     }
 
     /// Ends the updates of slots and sends the table. Returns true when the new process serves clients, and
@@ -237,7 +219,46 @@ impl Replaceable {
     }
 }
 
-async fn next(link: &mut Link) -> anyhow::Result<Received<Request>> {
+/// Opens the socket for new processes. `None` if its address is taken.
+pub(super) fn bind_requests(addr: &UnixAddr, log: &Logger) -> Option<StdUnixListener> {
+    StdUnixListener::bind_addr(addr)
+        .inspect_err(|error| {
+            warn!(log, "clients will be disconnected when a new process replaces this one: another \
+                process uses the socket for that"; "error" => %error);
+        })
+        .ok()
+}
+
+/// Returns the reason why the process cannot be replaced now, whatever its settings are.
+pub(super) async fn check_process(is_alone: &watch::Receiver<bool>) -> Result<(), String> {
+    if std::process::id() == 1 {
+        return Err(
+            "it is the first process of a container, which ends with it: start a new container \
+                    instead"
+                .to_owned(),
+        );
+    }
+    let mut is_alone = is_alone.clone();
+    let ended = timeout(PREDECESSOR_TIMEOUT, is_alone.wait_for(|is_alone| *is_alone)).await;
+    if ended.is_err() {
+        return Err(
+            "it is still taking over clients of an earlier process: try again when that process \
+                    has ended, within `shutdown_timeout`"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// Reports the new process to the service manager and in the log.
+pub(super) fn announce_successor(pid: i32, log: &Logger) {
+    // systemd only accepts this from the process that it knows.
+    notify(&format!("MAINPID={pid}"), log);
+    info!(log, "a new process replaces this one"; "pid" => pid);
+}
+
+/// The next message of the new process.
+pub(super) async fn next<M: DeserializeOwned>(link: &mut Link) -> anyhow::Result<Received<M>> {
     let received = timeout(PREPARE_TIMEOUT, link.receive()).await;
     let received = received.context("the new process does not continue")??;
     received.context("the new process has ended")

@@ -100,7 +100,6 @@ pub(crate) fn is_services_file(path: &Path) -> bool {
 /// Loads the services and their settings.
 pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
     let refused_argument = match args.slots_argument() {
-        None if args.replace => Some("--replace"),
         None => args.earlier.given().next().map(|(flag, ..)| flag),
         argument => argument,
     };

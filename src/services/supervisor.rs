@@ -11,15 +11,16 @@
 //! cannot start, the old one continues. New nodes of the same cluster need no new proxy.
 //!
 //! The process ends when the last thread has ended after a signal, a request of the admin API, or the end of a
-//! service.
+//! service. It also ends when a new process has replaced it: see [`handover`].
 //!
 //! Bounds: one starting proxy per service, and one thread per service that has not ended yet.
 
 mod change;
 mod entry;
+mod handover;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -38,7 +39,10 @@ use super::thread::{Event, From, Reporter};
 use crate::limits;
 use crate::logging::LevelHandle;
 use crate::notify::{READY, STOPPING, notify};
+use crate::pidfile::PidFile;
 use crate::proxy::Signals;
+use crate::replacement::services::new::OldServices;
+use crate::replacement::services::old::ProcessSockets;
 
 /// Events that wait for the main thread: more than all threads send while it starts one.
 const EVENTS_WAITING_MAX: usize = 16 * SERVICES_MAX;
@@ -49,6 +53,7 @@ pub(super) struct Process {
     pub(super) config: Config,
     pub(super) level: LevelHandle,
     pub(super) open_files: u64,
+    pub(super) pidfile: Option<PathBuf>,
     pub(super) log: Logger,
 }
 
@@ -56,8 +61,16 @@ pub(super) struct Process {
 pub(super) struct Supervisor {
     process: Process,
     bootstrap: Bootstrap,
-    /// The socket of the admin server; `None` when it has started.
-    admin: Option<TcpListener>,
+    /// `None` when the process stops.
+    sockets: Option<ProcessSockets>,
+    admin_server: Option<ServicesServer>,
+    pidfile: Option<PidFile>,
+    /// The process that this one replaces, until this one serves clients.
+    old: Option<OldServices>,
+    /// Whether all clients of that process have arrived.
+    is_alone: watch::Receiver<bool>,
+    /// Whether this is the main process for the service manager: it is ready, and has not been replaced.
+    is_main: bool,
     entries: BTreeMap<String, Entry>,
     /// Names of the management server that the file uses for other services.
     shadowed: BTreeSet<String>,
@@ -73,12 +86,24 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    pub(super) fn new(process: Process, bootstrap: Bootstrap, admin: TcpListener) -> Self {
+    pub(super) fn new(
+        process: Process,
+        bootstrap: Bootstrap,
+        sockets: ProcessSockets,
+        old: Option<OldServices>,
+    ) -> anyhow::Result<Self> {
+        let pidfile = process.pidfile.as_deref().filter(|_| old.is_none());
+        let pidfile = pidfile.map(PidFile::create).transpose()?;
         let (sender, events) = channel(EVENTS_WAITING_MAX);
-        Self {
+        Ok(Self {
             process,
             bootstrap,
-            admin: Some(admin),
+            sockets: Some(sockets),
+            admin_server: None,
+            pidfile,
+            old,
+            is_alone: watch::channel(true).1,
+            is_main: false,
             entries: BTreeMap::new(),
             shadowed: BTreeSet::new(),
             running: watch::Sender::default(),
@@ -89,7 +114,7 @@ impl Supervisor {
             threads_total: 0,
             is_stopping: false,
             result: Ok(()),
-        }
+        })
     }
 
     /// Runs the services until all of them are stopped. Returns the first error. `found`: the services of the
@@ -104,22 +129,22 @@ impl Supervisor {
             self.entries.insert(name.clone(), Entry::new(service, true));
             self.advance(&name).await;
         }
-        let mut server = None;
         while !self.is_stopping || self.threads > 0 {
-            if self.has_started() {
-                match self.start_admin_server() {
-                    Ok(running) => server = running.or(server),
-                    Err(error) => self.stop_all(Err(error)),
-                }
+            if let Err(error) = self.finish_start().await {
+                self.stop_all(Err(error));
+                continue;
             }
-            let retry = self.entries.values().filter_map(|entry| entry.retry_at).min();
+            let retry = self.entries.values().filter_map(|entry| entry.retry_at);
+            let retry = retry.chain(self.old.as_ref().map(|old| old.deadline)).min();
             let retry = async {
                 match retry {
                     Some(at) => sleep_until(at).await,
                     None => std::future::pending().await,
                 }
             };
+            let sockets = self.sockets.as_ref().filter(|_| self.is_replaceable());
             tokio::select! {
+                Some(link) = async { sockets?.accept().await } => self.offer(link, &mut signals).await,
                 Some((from, event)) = self.events.recv() => self.handle(from, event).await,
                 Ok(()) = found.changed(), if !self.is_stopping => {
                     let services = found.borrow_and_update().clone();
@@ -134,16 +159,27 @@ impl Supervisor {
                 }
             }
         }
-        if let Some(server) = server {
+        if let Some(server) = self.admin_server.take() {
             server.stop().await;
         }
         self.result
     }
 
-    /// Whether all services of the file accept clients.
-    fn has_started(&self) -> bool {
-        let has_started = |entry: &Entry| !entry.is_static || entry.running.is_some();
-        !self.is_stopping && self.entries.values().all(has_started)
+    /// Makes the process ready, once, when all required services have started.
+    async fn finish_start(&mut self) -> anyhow::Result<()> {
+        self.check_deadline()?;
+        let Some(sockets) = &self.sockets else { return Ok(()) };
+        if self.is_main || self.awaited().next().is_some() {
+            return Ok(());
+        }
+        let addr = sockets.admin.local_addr()?;
+        self.admin_server = Some(self.start_admin_server(sockets)?);
+        self.take_over().await?;
+        self.is_main = true;
+        let log = &self.process.log;
+        info!(log, "all services are running"; "services" => self.entries.len(), "admin" => %addr);
+        notify(READY, log);
+        Ok(())
     }
 
     /// Adds, changes and removes the services of the management server.
@@ -280,7 +316,7 @@ impl Supervisor {
         let others = self.entries.values().filter_map(|entry| entry.running.as_ref());
         let workers = others.map(Running::workers).sum();
         let Some(entry) = self.entries.get_mut(name) else { return };
-        match entry.start(&self.process, reporter, services, workers).await {
+        match entry.start(&self.process, self.old.as_mut(), reporter, services, workers).await {
             Ok(()) => self.threads += 1,
             Err(error) => self.not_started(name, error),
         }
@@ -299,7 +335,8 @@ impl Supervisor {
     }
 
     fn begin_stop(&mut self) {
-        if !std::mem::replace(&mut self.is_stopping, true) {
+        (self.sockets, self.old) = (None, None);
+        if !std::mem::replace(&mut self.is_stopping, true) && self.is_main {
             notify(STOPPING, &self.process.log);
         }
     }
@@ -314,23 +351,16 @@ impl Supervisor {
         });
     }
 
-    /// Starts the admin server, once.
-    fn start_admin_server(&mut self) -> anyhow::Result<Option<ServicesServer>> {
-        let Some(socket) = self.admin.take() else { return Ok(None) };
-        let addr = socket.local_addr()?;
-        let log = self.process.log.clone();
+    fn start_admin_server(&self, sockets: &ProcessSockets) -> anyhow::Result<ServicesServer> {
         self.publish();
         let admin = ServicesAdmin {
             running: self.running.subscribe(),
             config: self.process.config.clone(),
             stop: Arc::clone(&self.stop),
             statsd: self.bootstrap.statsd.clone(),
-            log: log.clone(),
+            log: self.process.log.clone(),
         };
-        let server = serve_services(socket, admin, limits::admin_connections_max()?);
-        let server = server.context("start the admin server")?;
-        info!(log, "all services are running"; "services" => self.entries.len(), "admin" => %addr);
-        notify(READY, &log);
-        Ok(Some(server))
+        serve_services(sockets.admin.try_clone()?, admin, limits::admin_connections_max()?)
+            .context("start the admin server")
     }
 }

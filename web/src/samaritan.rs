@@ -33,7 +33,7 @@ use config::{Config, Secret};
 use slog::{Logger, info, o};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use self::metrics::{LastFlush, Metric, metrics};
 use crate::ServerHandle;
@@ -51,6 +51,9 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The timeout for running requests when the server stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time in which accepted connections can send their request when another process takes over the socket.
+const HANDOVER_DELAY: Duration = Duration::from_millis(200);
 
 const JSON: &str = "application/json; charset=UTF-8";
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -96,6 +99,14 @@ pub struct ServicesServer {
 }
 
 impl ServicesServer {
+    /// Leaves new connections to another process with the same socket, and stops the server.
+    pub async fn hand_over(self) {
+        let _ = timeout(STOP_TIMEOUT, self.server.pause()).await;
+        // Stopping closes all connections whose request has not been read yet.
+        sleep(HANDOVER_DELAY).await;
+        self.stop().await;
+    }
+
     /// Finishes running requests within a timeout, and stops the server and the reports.
     pub async fn stop(self) {
         self.flushes.abort();

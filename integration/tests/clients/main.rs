@@ -43,6 +43,7 @@ mod samaritan;
 mod scripts;
 mod sentinels;
 mod service_discovery;
+mod service_replacement;
 mod smoke;
 mod strange_servers;
 mod transactions;

@@ -52,7 +52,7 @@ fn options_without_state(server: &RedisServer) -> ProxyOptions {
 }
 
 /// Counts up with its own key until the end. Each reply must be the next number.
-fn count(client: &mut RawClient, index: usize, stop: &AtomicBool, replies: &AtomicU64) {
+pub(crate) fn count(client: &mut RawClient, index: usize, stop: &AtomicBool, replies: &AtomicU64) {
     let request = encode(&["INCR", &format!("counter:{index}")]);
     let pipeline = request.repeat(PIPELINE.try_into().expect("a small number"));
     let mut expected = 0;

@@ -24,7 +24,7 @@ struct Proxies {
     _dir: TempDir,
 }
 
-fn local(port: u16) -> SocketAddr {
+pub(crate) fn local(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
@@ -79,7 +79,7 @@ impl Proxies {
 }
 
 /// Connects as soon as a service accepts clients.
-fn connect(service: u16) -> RawClient {
+pub(crate) fn connect(service: u16) -> RawClient {
     wait_until("the service accepts clients", DEADLINE, || {
         let mut client = RawClient::try_connect(local(service))?;
         client.try_command(&["PING"]).map(|_| client)
@@ -87,14 +87,14 @@ fn connect(service: u16) -> RawClient {
 }
 
 /// Waits until a client gets this reply, on the same connection.
-fn wait_reply(client: &mut RawClient, request: &[&str], expected: &str) {
+pub(crate) fn wait_reply(client: &mut RawClient, request: &[&str], expected: &str) {
     wait_until("another reply", DEADLINE, || {
         let reply = client.text(request);
         if reply == expected { Ok(()) } else { Err(reply) }
     });
 }
 
-fn wait_closed(service: u16) {
+pub(crate) fn wait_closed(service: u16) {
     wait_until("the port is closed", DEADLINE, || {
         RawClient::try_connect(local(service)).map_or(Ok(()), |_| Err("open"))
     });

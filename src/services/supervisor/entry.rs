@@ -6,16 +6,20 @@ use std::time::Duration;
 
 use actix::Addr;
 use actors::listener::ListenerActor;
+use anyhow::ensure;
 use net::Backoff;
 use samaritan::{Address, Service};
 use slog::o;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::Process;
 use super::change::{Change, change};
 use crate::limits;
 use crate::proxy::{self, SharedHost, Sockets, StartedProxy};
+use crate::replacement::old::Successor;
+use crate::replacement::services::new::OldServices;
+use crate::replacement::services::{OfferedService, ServiceState};
 use crate::services::settings;
 use crate::services::thread::{Event, Reporter, Start, spawn};
 use crate::sockets::bind;
@@ -32,6 +36,8 @@ pub(super) struct Entry {
     pub(super) starting: Option<Starting>,
     /// The time of the next attempt after a failure.
     pub(super) retry_at: Option<Instant>,
+    /// The listener of the running proxy. It can change while clients of an old process still arrive.
+    listener: Option<watch::Sender<Addr<ListenerActor>>>,
     backoff: Backoff,
     /// The last failure that was logged.
     failure: String,
@@ -43,7 +49,7 @@ pub(super) struct Starting {
     pub(super) thread: u64,
     service: Service,
     sockets: Sockets,
-    successor: oneshot::Sender<Addr<ListenerActor>>,
+    successor: oneshot::Sender<Successor>,
 }
 
 /// A proxy that accepts clients.
@@ -56,7 +62,7 @@ pub(super) struct Running {
     proxy: StartedProxy,
     /// For the proxy that replaces this one.
     sockets: Sockets,
-    successor: oneshot::Sender<Addr<ListenerActor>>,
+    successor: oneshot::Sender<Successor>,
 }
 
 impl Entry {
@@ -67,6 +73,7 @@ impl Entry {
             running: None,
             starting: None,
             retry_at: None,
+            listener: None,
             backoff: Backoff::new(DELAYS.0, DELAYS.1),
             failure: String::new(),
             failures: 0,
@@ -115,26 +122,44 @@ impl Entry {
     }
 
     /// Starts a proxy. `services`: the number of all services, `workers`: that of their threads for clients.
+    /// `old`: the process that this one replaces.
     pub(super) async fn start(
         &mut self,
         process: &Process,
+        old: Option<&mut OldServices>,
         reporter: Reporter,
         services: usize,
         workers: usize,
     ) -> anyhow::Result<()> {
-        let (service, thread) = (self.wanted.clone(), reporter.thread);
+        let (mut service, thread) = (self.wanted.clone(), reporter.thread);
+        let is_serving = old.as_deref().map(OldServices::is_serving);
+        let offered = old.and_then(|old| old.claim(&service, self.is_static));
+        // As in `change`, a single server is used as long as it is in the list.
+        if let Some(server) = offered.and_then(|it| it.state.single_server.as_ref())
+            && settings::servers(&service).any(|wanted| wanted == *server)
+        {
+            service.endpoints.retain(|endpoint| settings::text(endpoint.address) == *server);
+        }
         let log = process.log.new(o!("service" => service.name.clone()));
         let mut config = process.common.config_of(&service, services)?;
         let workers = workers + proxy::worker_count(&config);
         limits::fit_clients(&mut config, process.open_files, workers, &log);
-        let sockets = self.open_sockets(&config.admin_addr).await?;
+        let clients = offered.map_or(0, |it| it.state.clients);
+        ensure!(
+            clients <= config.proxy_max_clients,
+            "it has {clients} clients, but this process can only have {}: raise `connection_limit` and the \
+             limit of open files",
+            config.proxy_max_clients
+        );
+        let sockets = self.open_sockets(&config.admin_addr, offered).await?;
         let next_client_id = self.running.as_ref().map(|it| it.proxy.shared.next_client_id());
         let (successor, receiver) = oneshot::channel();
         let started = reporter.clone();
         let host = SharedHost {
             on_start: Box::new(move |proxy| started.send(Event::Started(proxy))),
             successor: receiver,
-            next_client_id,
+            next_client_id: next_client_id.or(offered.map(|it| it.state.next_client_id)),
+            is_serving,
         };
         let own =
             Sockets { clients: sockets.clients.try_clone()?, admin: sockets.admin.try_clone()? };
@@ -143,12 +168,17 @@ impl Entry {
         Ok(())
     }
 
-    /// The sockets of the running proxy, or new ones. The address for clients may have changed.
-    async fn open_sockets(&self, admin_addr: &str) -> anyhow::Result<Sockets> {
+    /// The sockets of the running proxy or of the old process, or new ones. The address for clients may have changed.
+    async fn open_sockets(
+        &self,
+        admin_addr: &str,
+        offered: Option<&OfferedService>,
+    ) -> anyhow::Result<Sockets> {
         let address = self.wanted.config.listener.address;
         let running = self.running.as_ref();
-        let clients = match running.filter(|it| it.service.config.listener.address == address) {
-            Some(running) => running.sockets.clients.try_clone()?,
+        let same = running.filter(|it| it.service.config.listener.address == address);
+        let clients = match same.map(|it| &it.sockets.clients).or(offered.map(|it| &it.socket)) {
+            Some(socket) => socket.try_clone()?,
             None => listen(address).await?,
         };
         let admin = match running {
@@ -162,16 +192,38 @@ impl Entry {
     pub(super) fn replace(&mut self, new: Running) {
         self.succeeded();
         let listener = new.proxy.listener.clone();
+        let current = self.listener.get_or_insert_with(|| watch::Sender::new(listener.clone()));
+        current.send_replace(listener.clone());
         if let Some(old) = self.running.replace(new) {
-            // An error means that the old proxy and its sessions have ended.
-            let _ = old.successor.send(listener);
+            old.hand_over(Successor::Proxy(listener));
         }
+    }
+
+    /// Follows the listener of the running proxy, if there is one.
+    pub(super) fn listener(&self) -> Option<watch::Receiver<Addr<ListenerActor>>> {
+        self.listener.as_ref().map(watch::Sender::subscribe)
+    }
+
+    /// What a new process needs to continue the service, if it is running.
+    pub(super) fn offered(&self) -> Option<std::io::Result<OfferedService>> {
+        let Running { service, proxy, sockets, .. } = self.running.as_ref()?;
+        let Address { ip, port } = service.config.listener.address;
+        let is_single = proxy.shared.settings.config.cluster.is_empty();
+        let state = ServiceState {
+            name: service.name.clone(),
+            listen: (ip, port).into(),
+            is_static: self.is_static,
+            single_server: settings::servers(service).next().filter(|_| is_single),
+            clients: proxy.shared.clients(),
+            next_client_id: proxy.shared.next_client_id(),
+        };
+        Some(sockets.clients.try_clone().map(|socket| OfferedService { state, socket }))
     }
 
     /// Finishes the requests in flight, and disconnects the clients.
     pub(super) fn stop(self) {
         if let Some(running) = self.running {
-            running.proxy.shared.lifecycle.stop();
+            running.stop();
         }
     }
 }
@@ -184,6 +236,17 @@ impl Running {
     pub(super) fn new(starting: Starting, proxy: StartedProxy) -> Self {
         let Starting { thread, service, sockets, successor } = starting;
         Self { thread, service, is_outdated: false, proxy, sockets, successor }
+    }
+
+    /// Passes the clients on, and stops the proxy.
+    pub(super) fn hand_over(self, successor: Successor) {
+        // An error means that the proxy and its sessions have ended.
+        let _ = self.successor.send(successor);
+    }
+
+    /// Stops the proxy without a successor.
+    pub(super) fn stop(self) {
+        self.proxy.shared.lifecycle.stop();
     }
 
     /// The number of its threads for clients.
