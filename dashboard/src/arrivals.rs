@@ -1,4 +1,4 @@
-//! Keys that migrate to a group whose primary is being replaced.
+//! Keys that migrate to or from a group whose primary is being replaced.
 //!
 //! A source that has received a `MIGRATE` for the old primary may execute it late, and delete the keys. They would be
 //! lost, because the replica does not get them any more. So no replica takes over before the source has executed
@@ -7,7 +7,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use mover::{TransferContext, TransferError};
+use mover::TransferContext;
 use routing::BackendAddr;
 use tokio::time::{Instant, sleep};
 
@@ -47,16 +47,27 @@ pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferCo
 pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<(), DashboardError> {
     let sources = control.read(|product| sources_of(product, target));
     for source in sources {
-        fence_source(control, source, target).await.map_err(|error| {
-            let text = format!("group {source} may still send keys to group {target}: {error}");
-            DashboardError::Server(text)
-        })?;
+        fence_source(control, source, target).await?;
+    }
+    Ok(())
+}
+
+/// Ends the transfers from a primary that has answered again during its failover, so that its offset is final.
+///
+/// INVARIANT D-6.
+pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<(), DashboardError> {
+    let targets: Vec<u16> = control.read(|product| {
+        let groups = product.groups().map(|group| group.id);
+        groups.filter(|target| sources_of(product, *target).contains(&source)).collect()
+    });
+    for target in targets {
+        fence_source(control, source, target).await?;
     }
     Ok(())
 }
 
 /// Waits for the current primary of a source. What its old primary deletes does not matter.
-async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(), TransferError> {
+async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(), DashboardError> {
     let (context, deadline) = (context(control, source, target), Instant::now() + SOURCE_PATIENCE);
     let current = || primary_of(control, source);
     while let Some(primary) = current() {
@@ -70,7 +81,11 @@ async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(),
             () = replaced => {}
             fenced = mover::fence(&primary, &context) => match fenced {
                 Err(_) if Instant::now() < deadline => sleep(SOURCE_PAUSE).await,
-                fenced => return fenced,
+                Err(error) => {
+                    let text = format!("group {source} may still send keys to group {target}: {error}");
+                    return Err(DashboardError::Server(text));
+                }
+                Ok(()) => break,
             },
         }
     }

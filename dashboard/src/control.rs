@@ -376,7 +376,7 @@ impl Control {
     pub(crate) async fn save_document(&self, name: Document, data: Vec<u8>) {
         let _turn = self.turn.lock().await;
         if !self.has_resigned.get()
-            && let Err(error) = self.store.save_document(name, data).await
+            && let Err(error) = self.store.overwrite_document(name, data).await
         {
             warn!(self.log, "cannot store a document"; "document" => ?name, "error" => %error);
         }

@@ -189,7 +189,8 @@ impl Leases {
         }
     }
 
-    /// The same for a proxy that may still answer.
+    /// The same for a proxy that may still answer. An update without its own `limit` ends then, too, because that of a
+    /// failover would wait for it.
     pub(crate) async fn revoke_later(
         &self,
         token: &str,
@@ -197,7 +198,9 @@ impl Leases {
         limit: Duration,
     ) -> bool {
         sleep(patience.cut_off_after.unwrap_or_default() + REVOKE_DELAY).await;
-        !limit.is_zero() && self.revoke(token, limit).await
+        // If the caller cancels a revocation that succeeds, the next comparison of the slots allows the lease again.
+        self.informed.borrow_mut().remove(token);
+        self.revoke(token, if limit.is_zero() { patience.limit } else { limit }).await
     }
 
     /// A proxy does not belong to the product any more.

@@ -22,7 +22,7 @@ use coordinator::codis3::{GroupServer, PromotingState, SyncState};
 use slog::{info, warn};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::arrivals::end_arrivals;
+use crate::arrivals::{end_arrivals, end_departures};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
@@ -373,6 +373,7 @@ async fn catch_up(
             "group" => group, "primary" => &old, "replica" => replica);
         return Ok(Promoted::WithoutPrimary);
     }
+    end_departures(control, group).await?;
     let deadline = Instant::now() + control.settings.promotion_timeout;
     loop {
         let offsets =

@@ -191,6 +191,21 @@ impl Store {
         self.write_nodes(vec![(self.document(name)?, Some(data))]).await
     }
 
+    /// The same, also after a write that was reported as failed but has been executed.
+    pub(crate) async fn overwrite_document(
+        &self,
+        name: Document,
+        data: Vec<u8>,
+    ) -> Result<(), CoordinatorError> {
+        match self.save_document(name, data.clone()).await {
+            Err(CoordinatorError::StaleVersion { .. } | CoordinatorError::NodeExists { .. }) => {
+                self.load_document(name).await?;
+                self.save_document(name, data).await
+            }
+            saved => saved,
+        }
+    }
+
     fn document(&self, name: Document) -> Result<NodePath, CoordinatorError> {
         let name = match name {
             Document::Events => "events",

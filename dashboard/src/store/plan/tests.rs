@@ -85,3 +85,17 @@ async fn a_plan_is_dropped_if_another_program_has_changed_a_node() {
     assert_eq!(ids(&next.load().await.unwrap()), [1, 2, 4]);
     assert_eq!(next.complete_plan().await.unwrap(), Found::Nothing);
 }
+
+#[tokio::test]
+async fn a_document_is_stored_after_a_write_whose_answer_was_lost() {
+    let server = MemoryStore::new();
+    let store = store(&server).await;
+    // The first write creates the node, and the second one changes it.
+    for data in [b"1", b"2"] {
+        let known = store.versions.borrow().clone();
+        store.save_document(Document::Events, Vec::new()).await.unwrap();
+        store.versions.replace(known);
+        store.overwrite_document(Document::Events, data.to_vec()).await.unwrap();
+        assert_eq!(store.load_document(Document::Events).await.unwrap(), data);
+    }
+}
