@@ -5,34 +5,40 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
+use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use slog::{Logger, error, info};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Starts a new process whenever the signal arrives.
 pub(crate) async fn on_signal(mut signal: Signal, log: Logger) {
     let program = program();
+    // BOUND: those that were running at the last signal.
+    let mut children: Vec<Child> = Vec::new();
     while signal.recv().await.is_some() {
+        children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         match start(&program) {
-            Ok(mut child) => {
+            Ok(child) => {
                 info!(log, "started a new process to replace this one"; "pid" => child.id());
-                let log = log.clone();
-                std::thread::spawn(move || {
-                    match child.wait() {
-                        // It has replaced this process, and was replaced itself.
-                        Ok(status) if status.success() => {}
-                        status => {
-                            let status =
-                                status.map_or_else(|error| error.to_string(), |it| it.to_string());
-                            error!(log, "the new process has ended, this one continues: see the messages of \
-                                the new one on standard error"; "status" => status);
-                        }
-                    }
-                });
+                let (pid, log) = (Pid::from_child(&child), log.clone());
+                std::thread::spawn(move || log_failure(pid, &log));
+                children.push(child);
             }
             Err(error) => {
                 error!(log, "the new process cannot be started"; "error" => %error);
             }
         }
+    }
+}
+
+/// Waits for the end of a new process, but does not reap it. It may be the main process of the service by now: systemd
+/// needs its status to restart the service, and gets it when this process ends.
+fn log_failure(pid: Pid, log: &Logger) {
+    let ended = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+    if let Ok(Some(ended)) = ended
+        && ended.exit_status() != Some(0)
+    {
+        error!(log, "the new process has ended with an error: see its messages on standard error";
+            "status" => ended.exit_status(), "signal" => ended.terminating_signal());
     }
 }
 
