@@ -91,7 +91,7 @@ impl Machine {
         let mut text = [0; 100];
         let next = || {
             let len = self.notifications.recv(&mut text).ok()?;
-            Some(String::from_utf8_lossy(&text[..len]).into_owned())
+            Some(String::from_utf8_lossy(text.get(..len)?).into_owned())
         };
         std::iter::from_fn(next).collect()
     }
@@ -104,7 +104,13 @@ impl Machine {
     /// The names of the services in the admin API.
     fn services(&self) -> Vec<String> {
         let config = AdminClient::anonymous(local(self.admin)).get("/config").json();
-        config["services"].as_object().expect("services").keys().cloned().collect()
+        config
+            .get("services")
+            .and_then(|all| all.as_object())
+            .expect("services")
+            .keys()
+            .cloned()
+            .collect()
     }
 }
 
