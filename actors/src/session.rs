@@ -46,7 +46,6 @@ mod hot_keys;
 mod joined_replies;
 mod key_order;
 mod named_backend;
-mod permissions;
 mod planning;
 mod pump;
 mod pushes;
@@ -61,7 +60,6 @@ mod requests;
 mod suspension;
 mod tracking;
 mod transaction;
-mod verdict;
 pub mod window;
 
 use std::rc::Rc;
@@ -77,7 +75,6 @@ use tokio::task::AbortHandle;
 use crate::client_error::CloseReason;
 use crate::handed_client::ClientReceiver;
 use crate::io::OutBuffer;
-use crate::logins::Logins;
 use crate::router::RouterActor;
 use crate::stats::Workers;
 use crate::subscribers::Subscribers;
@@ -106,7 +103,6 @@ pub(crate) struct Links {
     pub(crate) supervisor: Addr<SupervisorActor>,
     pub(crate) workers: Workers,
     pub(crate) subscribers: Rc<Subscribers>,
-    pub(crate) logins: Rc<Logins>,
 }
 
 /// The stages of a connection.
@@ -114,7 +110,7 @@ pub(crate) struct Links {
 enum Phase {
     /// Reads requests.
     Open,
-    /// Holds back a request, and reads no others: see `holding.rs` and `permissions.rs`.
+    /// Holds back a request, and reads no others: see `holding.rs`.
     Holding,
     /// Has its own connection to a server: see `replica_link.rs`.
     Replicating,
@@ -175,8 +171,7 @@ impl SessionActor {
         slot: ClientSlot,
         io: Socket,
     ) -> Self {
-        let client =
-            ClientState::new(record, &worker.settings, worker.shared.users.requires_password());
+        let client = ClientState::new(record, &worker.settings);
         Self::with_client(worker, links, client, slot, io)
     }
 
@@ -282,7 +277,7 @@ impl Handler<DrainSession> for SessionActor {
         // A blocking command may never end.
         if self.cancellable.is_some() || (self.window.is_empty() && self.out.is_empty()) {
             self.close(CloseReason::Shutdown, ctx);
-        } else if matches!(self.phase, Phase::Open | Phase::Holding | Phase::Leaving) {
+        } else if matches!(self.phase, Phase::Open | Phase::Leaving) {
             self.close_reason = CloseReason::Shutdown;
             self.phase = Phase::Draining;
             self.stalled = Bytes::new();

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use actix::Addr;
 use actors::listener::ListenerActor;
 use actors::stats::Workers;
-use actors::users::ChangedPassword;
 use actors::worker::Shared;
 use tokio::sync::{oneshot, watch};
 
@@ -59,8 +58,6 @@ pub(crate) struct SharedHost {
     pub(crate) next_client_id: Option<u64>,
     /// Set while the process replaces another one. The proxy accepts no clients before it becomes true.
     pub(crate) is_serving: Option<watch::Receiver<bool>>,
-    /// Its password for clients, if a client has changed it.
-    pub(crate) password: Option<ChangedPassword>,
 }
 
 /// A proxy that accepts clients.
@@ -72,9 +69,8 @@ pub(crate) struct StartedProxy {
 }
 
 impl SharedHost {
-    /// Continues with the password of the replaced proxy. New clients must not get the ids of those that are handed over.
-    pub(super) fn inherit(&self, shared: &Shared) {
-        shared.users.inherit(self.password.as_ref());
+    /// New clients must not get the ids of those that are handed over.
+    pub(super) fn reserve_client_ids(&self, shared: &Shared) {
         if let Some(id) = self.next_client_id {
             shared.set_next_client_id(id + CLIENT_ID_GAP);
         }

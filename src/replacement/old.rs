@@ -192,7 +192,6 @@ impl Replaceable {
             next_client_id: self.shared.next_client_id(),
             sentinels: sentinels.servers.iter().map(ToString::to_string).collect(),
             lease: self.lease.terms().as_ref().map(web::lease::form_of),
-            password: self.shared.users.changed_password(),
         };
         link.send(&Answer::Slots(taken), b"", &[]).await?;
         // Without a time limit: the new process may serve clients with this table at any time.

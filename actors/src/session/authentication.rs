@@ -61,11 +61,6 @@ pub(super) fn is_http(args: &Args<'_>) -> bool {
     name.eq_ignore_ascii_case(b"POST") || name.eq_ignore_ascii_case(b"HOST:")
 }
 
-/// Whether an argument of CONFIG SET is `requirepass`.
-pub(super) fn is_password_parameter(args: &Args<'_>, index: usize) -> bool {
-    args.is_word(index, "requirepass")
-}
-
 /// Whether a user name and a password are the configured ones.
 pub(super) fn is_valid(credentials: &Credentials, user: &[u8], password: &[u8]) -> bool {
     let is_user = bool::from(credentials.user_or_default().as_bytes().ct_eq(user));

@@ -17,7 +17,6 @@ use command::{
 use resp::value::Value;
 use routing::SlotId;
 
-use super::authentication::is_password_parameter;
 use crate::readiness::Reason;
 use crate::servers::DedicatedConn;
 use crate::subscribers::topic::Topic;
@@ -111,17 +110,6 @@ impl Transaction {
     pub(super) fn only_request(&self) -> Option<&[u8]> {
         let queue = self.0.as_ref().filter(|queue| queue.len() == 1 && queue.requests_len == 1)?;
         Some(&queue.requests)
-    }
-
-    /// All queued requests, encoded. An item can contain several.
-    pub(super) fn frames(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().flat_map(|queue| {
-            let locals = queue.locals.iter().filter_map(|step| match &step.answer {
-                StepAnswer::Command { frame, .. } => Some(&frame[..]),
-                StepAnswer::Error(_) => None,
-            });
-            locals.chain([&queue.requests[..]])
-        })
     }
 
     /// The number of queued requests for the server.
@@ -335,12 +323,6 @@ impl Queue {
         use AllServersCommand::{ScriptFlush, ScriptLoad, SwapDb, Wait};
         Ok(match local {
             _ if changes_connection(local) => return Err(QueueError::Text(CONNECTION_STATE)),
-            // The password is that of the proxy, so the request must not reach the server.
-            LocalCommand::Operator(OperatorCommand::ConfigSet)
-                if (2..args.len()).step_by(2).any(|index| is_password_parameter(args, index)) =>
-            {
-                return Err(QueueError::Text(NOT_ALLOWED));
-            }
             LocalCommand::Select if let Some(database) = database(args, limits.databases) => {
                 self.selected.push((self.requests_len, database));
                 Place::Server(None)

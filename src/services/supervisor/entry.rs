@@ -153,8 +153,6 @@ impl Entry {
         );
         let sockets = self.open_sockets(&config.admin_addr, offered).await?;
         let next_client_id = self.running.as_ref().map(|it| it.proxy.shared.next_client_id());
-        let password =
-            self.running.as_ref().and_then(|it| it.proxy.shared.users.changed_password());
         let (successor, receiver) = oneshot::channel();
         let started = reporter.clone();
         let host = SharedHost {
@@ -162,7 +160,6 @@ impl Entry {
             successor: receiver,
             next_client_id: next_client_id.or(offered.map(|it| it.state.next_client_id)),
             is_serving,
-            password: password.or_else(|| offered?.state.password.clone()),
         };
         let own =
             Sockets { clients: sockets.clients.try_clone()?, admin: sockets.admin.try_clone()? };
@@ -219,7 +216,6 @@ impl Entry {
             single_server: settings::servers(service).next().filter(|_| is_single),
             clients: proxy.shared.clients(),
             next_client_id: proxy.shared.next_client_id(),
-            password: proxy.shared.users.changed_password(),
         };
         Some(sockets.clients.try_clone().map(|socket| OfferedService { state, socket }))
     }
