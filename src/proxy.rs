@@ -111,7 +111,7 @@ pub(crate) async fn serve(
     let state_dir = state.as_ref().map(|state| state.path().to_owned());
     let commands = CommandTable::load().context("load the command table")?;
     let shared = Arc::new(Shared::new(settings, commands, worker_count(&config), client_addr));
-    host.iter().for_each(|host| host.reserve_client_ids(&shared));
+    host.iter().for_each(|host| host.inherit(&shared));
     warn_about_open_admin_api(&config, admin_addr, is_managed, &log);
     let identity = Identity::of(&config, client_addr, admin_addr).await?;
     let model = identity.model.clone();

@@ -37,6 +37,7 @@ use std::os::unix::net::SocketAddr as UnixAddr;
 use std::path::PathBuf;
 
 use actors::handed_client::HandedState;
+use actors::users::ChangedPassword;
 use admin_api::lease::LeaseForm;
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +87,8 @@ struct TakenSlots {
     /// Where it gets its lease, if a dashboard demands one.
     #[serde(default)]
     lease: Option<LeaseForm>,
+    #[serde(default)]
+    password: Option<ChangedPassword>,
 }
 
 /// The address of the socket for a proxy with this address for clients.

@@ -229,7 +229,7 @@ pub enum CloseReason {
     BufferLimit,
     /// The client sent an HTTP request.
     Http,
-    /// CLIENT KILL.
+    /// CLIENT KILL, or the login of an ACL user is no longer valid.
     Killed,
     /// A reply remained incomplete after its beginning had been sent to the client.
     BrokenReply,
@@ -315,6 +315,26 @@ pub(crate) mod text {
     pub(crate) const INVALID_CURSOR: &str = "ERR invalid cursor";
     pub(crate) const NOT_ONLINE: &str = "ERR router is not online";
     pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
+    pub(crate) const ACL_UNCHECKED: &str = "ERR the servers could not check the user with ACL \
+         GETUSER and ACL DRYRUN, the request was not executed";
+    pub(crate) const ACL_REVOKED: &str = "NOPERM the login of this client is no longer valid";
+
+    /// The text of Redis 7.0 for a denied `command`, `key` or `channel`.
+    pub(crate) fn no_permission(reason: &str, object: &str) -> String {
+        let start = "NOPERM this user has no permissions to";
+        match reason {
+            "command" => format!("{start} run the '{object}' command"),
+            _ => format!("{start} access one of the {reason}s used as arguments"),
+        }
+    }
+
+    /// For requests that only users with these ACL rules may send.
+    pub(crate) fn needs_rules(command: &str, rules: &str) -> String {
+        format!(
+            "NOPERM the proxy cannot check what this '{command}' command accesses, so it requires \
+             a user with {rules}"
+        )
+    }
 
     /// The text of Codis for an unknown backend. Only commands of Codis have a backend as an argument.
     pub(crate) fn no_such_backend(addr: &str) -> String {

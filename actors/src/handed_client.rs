@@ -11,6 +11,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::UnboundedSender;
 
+use crate::users::rules::PasswordHash;
+
 /// Receives the clients. BOUND: `proxy_max_clients`.
 pub type ClientReceiver = UnboundedSender<HandedClient>;
 
@@ -38,7 +40,11 @@ pub struct HandedState {
     pub(crate) user: String,
     pub(crate) database: u16,
     pub(crate) is_resp3: bool,
+    /// As the user of the proxy. False for ACL users, so that an older version does not give them all permissions.
     pub(crate) is_authenticated: bool,
+    /// Set if `user` is an ACL user of the servers.
+    #[serde(default)]
+    pub(crate) acl_password: Option<PasswordHash>,
     pub(crate) replies: HandedReplies,
 }
 

@@ -12,19 +12,35 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use command::{Args, Command};
+use tokio::sync::mpsc;
 
 use crate::reply::{MonitorLine, Reply, ReplyTo};
 use crate::session::record::ClientRecord;
 use crate::slow_log::argv::is_secret;
 
 /// The most lines that wait for the worker of a monitoring client.
-const WAITING_LINES_MAX: usize = 100_000;
+pub(crate) const WAITING_LINES_MAX: usize = 100_000;
+
+/// The line of a request.
+#[derive(Debug)]
+pub(crate) struct RequestLine {
+    pub(crate) line: MonitorLine,
+    pub(crate) may_run_script: bool,
+}
+
+/// Who receives the lines for a monitoring client.
+#[derive(Debug)]
+pub(crate) enum LineReceiver {
+    Session(ReplyTo),
+    /// The task that adds the commands of scripts: see `script_monitor.rs`.
+    Task(mpsc::Sender<RequestLine>),
+}
 
 /// A monitoring client.
 #[derive(Debug)]
 struct Monitor {
     id: u64,
-    reply_to: ReplyTo,
+    receiver: LineReceiver,
     /// The lines that its session has not handled yet.
     waiting: Arc<AtomicUsize>,
 }
@@ -48,10 +64,10 @@ impl Monitors {
     }
 
     /// Adds a client by its id.
-    pub(crate) fn add(&self, client: u64, reply_to: ReplyTo) {
+    pub(crate) fn add(&self, client: u64, receiver: LineReceiver) {
         let mut list = self.list();
         if list.iter().all(|monitor| monitor.id != client) {
-            list.push(Monitor { id: client, reply_to, waiting: Arc::default() });
+            list.push(Monitor { id: client, receiver, waiting: Arc::default() });
         }
         self.count.store(list.len(), Ordering::Relaxed);
     }
@@ -69,13 +85,20 @@ impl Monitors {
             return;
         }
         let line = Bytes::from(line(client, command, args));
+        let may_run_script =
+            command.is_some_and(|command| command.runs_script() || command.name() == "exec");
         for monitor in self.list().iter() {
             let waiting = monitor.waiting.fetch_add(1, Ordering::Relaxed);
             // The first line that is too much closes the client.
             let line = if waiting < WAITING_LINES_MAX { line.clone() } else { Bytes::new() };
             let line = MonitorLine { line, waiting: Arc::clone(&monitor.waiting) };
-            if waiting <= WAITING_LINES_MAX {
-                monitor.reply_to.send(Reply::Monitor(line));
+            match &monitor.receiver {
+                _ if waiting > WAITING_LINES_MAX => {}
+                LineReceiver::Session(session) => session.send(Reply::Monitor(line)),
+                // The channel has room for all waiting lines.
+                LineReceiver::Task(task) => {
+                    drop(task.try_send(RequestLine { line, may_run_script }));
+                }
             }
         }
     }

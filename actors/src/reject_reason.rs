@@ -23,11 +23,13 @@ pub enum RejectReason {
     Transaction,
     /// The client has subscriptions and uses RESP2.
     Subscriber,
+    /// The servers have not allowed the request for the ACL user of the client.
+    NoPermission,
 }
 
 impl RejectReason {
     /// Every reason, in the order of the variants.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Protocol,
         Self::Http,
         Self::NoPassword,
@@ -37,6 +39,7 @@ impl RejectReason {
         Self::Unsupported,
         Self::Transaction,
         Self::Subscriber,
+        Self::NoPermission,
     ];
 
     /// A stable label for metrics.
@@ -52,6 +55,7 @@ impl RejectReason {
             Self::Unsupported => "unsupported",
             Self::Transaction => "transaction",
             Self::Subscriber => "subscriber",
+            Self::NoPermission => "no_permission",
         }
     }
 }

@@ -46,6 +46,7 @@ mod hot_keys;
 mod joined_replies;
 mod key_order;
 mod named_backend;
+mod permissions;
 mod planning;
 mod pump;
 mod pushes;
@@ -57,9 +58,11 @@ mod replies;
 mod reply_sizes;
 mod reply_writer;
 mod requests;
+mod secret_parameters;
 mod suspension;
 mod tracking;
 mod transaction;
+mod verdict;
 pub mod window;
 
 use std::rc::Rc;
@@ -75,6 +78,7 @@ use tokio::task::AbortHandle;
 use crate::client_error::CloseReason;
 use crate::handed_client::ClientReceiver;
 use crate::io::OutBuffer;
+use crate::logins::Logins;
 use crate::router::RouterActor;
 use crate::stats::Workers;
 use crate::subscribers::Subscribers;
@@ -103,6 +107,7 @@ pub(crate) struct Links {
     pub(crate) supervisor: Addr<SupervisorActor>,
     pub(crate) workers: Workers,
     pub(crate) subscribers: Rc<Subscribers>,
+    pub(crate) logins: Rc<Logins>,
 }
 
 /// The stages of a connection.
@@ -110,7 +115,7 @@ pub(crate) struct Links {
 enum Phase {
     /// Reads requests.
     Open,
-    /// Holds back a request, and reads no others: see `holding.rs`.
+    /// Holds back a request, and reads no others: see `holding.rs` and `permissions.rs`.
     Holding,
     /// Has its own connection to a server: see `replica_link.rs`.
     Replicating,
@@ -171,7 +176,8 @@ impl SessionActor {
         slot: ClientSlot,
         io: Socket,
     ) -> Self {
-        let client = ClientState::new(record, &worker.settings);
+        let client =
+            ClientState::new(record, &worker.settings, worker.shared.users.requires_password());
         Self::with_client(worker, links, client, slot, io)
     }
 
@@ -277,7 +283,7 @@ impl Handler<DrainSession> for SessionActor {
         // A blocking command may never end.
         if self.cancellable.is_some() || (self.window.is_empty() && self.out.is_empty()) {
             self.close(CloseReason::Shutdown, ctx);
-        } else if matches!(self.phase, Phase::Open | Phase::Leaving) {
+        } else if matches!(self.phase, Phase::Open | Phase::Holding | Phase::Leaving) {
             self.close_reason = CloseReason::Shutdown;
             self.phase = Phase::Draining;
             self.stalled = Bytes::new();

@@ -31,10 +31,13 @@ use slog::{Logger, debug, o};
 use tokio::sync::oneshot;
 
 use crate::client_error::CloseReason;
+use crate::conn_mode::ConnMode;
 use crate::handed_client::{ClientReceiver, HandedState};
 use crate::idle_clients::{ClientActive, ClientIdle, IdleClient, SUSPENDED_MAX, Suspend};
+use crate::logins::Logins;
 use crate::reply::ReplyTo;
 use crate::router::RouterActor;
+use crate::servers::Servers;
 use crate::session::address::SessionAddr;
 use crate::session::handover::HandOver;
 use crate::session::record::{ClientFilter, ClientRecord};
@@ -161,7 +164,9 @@ impl Actor for SupervisorActor {
         let (supervisor, workers) = (ctx.address(), self.workers.clone());
         workers.add(self.worker.index, supervisor.clone(), router.clone());
         let subscribers = Subscribers::new(&self.worker);
-        self.links = Some(Rc::new(Links { router, supervisor, workers, subscribers }));
+        let logins =
+            Logins::new(&self.worker, Servers::new(&self.worker, &router, ConnMode::own(0)));
+        self.links = Some(Rc::new(Links { router, supervisor, workers, subscribers, logins }));
         ctx.run_interval(TICK, |supervisor, _| supervisor.tick());
     }
 }

@@ -55,6 +55,7 @@ use crate::slot_owners::SlotOwners;
 use crate::slow_log::{BackendNames, SlowLog};
 use crate::subscribers::totals::Totals;
 use crate::tracking::TrackingClients;
+use crate::users::ClientUsers;
 use crate::value_codec::ValueCodec;
 
 pub use self::command_counts::CommandCounts;
@@ -104,12 +105,6 @@ impl Settings {
             inline_bytes_max: self.config.session_inline_bytes_max,
             request_bytes_max: self.config.session_request_bytes_max,
         }
-    }
-
-    /// Whether clients must authenticate.
-    #[must_use]
-    pub fn requires_password(&self) -> bool {
-        !self.session_credentials.password.is_empty()
     }
 
     /// The limits of a session's window.
@@ -165,6 +160,8 @@ pub struct Shared {
     pub(crate) replicas: Replicas,
     pub(crate) subscriptions: Totals,
     pub(crate) monitors: Monitors,
+    /// The password for clients, and the ACL log.
+    pub users: ClientUsers,
     /// The nodes of a Redis Cluster.
     pub redirects: Redirects,
     /// The clients that have enabled tracking.
@@ -220,6 +217,7 @@ impl Shared {
         });
         Self {
             hot_keys: HotKeys::new(workers, started),
+            users: ClientUsers::new(&settings.session_credentials.password),
             thresholds: Thresholds::new(&settings.config),
             counters,
             buffered: BufferGauge::new(settings.config.proxy_max_offheap_size),

@@ -108,6 +108,12 @@ impl Command {
         self.info.get().contains("\"+admin\"")
     }
 
+    /// Whether the command runs a script or a function.
+    #[must_use]
+    pub fn runs_script(&self) -> bool {
+        self.name.starts_with("eval") || self.name.starts_with("fcall")
+    }
+
     /// Whether the command can change data.
     #[must_use]
     pub const fn is_write(&self) -> bool {

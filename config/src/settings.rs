@@ -62,6 +62,9 @@ settings! {
     session_user: Text = String::new();
     /// Password that clients must send with AUTH. Empty: no password is required.
     session_auth: Secret = Secret::default();
+    /// Clients may also log in as ACL users of the servers (Redis 7 or later), with the permissions
+    /// of these users. Always on with `operator_commands` if `session_auth` is empty.
+    session_acl_users: Switch = false;
 
     ["Addresses"]
 

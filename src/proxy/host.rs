@@ -9,6 +9,7 @@ use std::sync::Arc;
 use actix::Addr;
 use actors::listener::ListenerActor;
 use actors::stats::Workers;
+use actors::users::ChangedPassword;
 use actors::worker::Shared;
 use tokio::sync::{oneshot, watch};
 
@@ -58,6 +59,8 @@ pub(crate) struct SharedHost {
     pub(crate) next_client_id: Option<u64>,
     /// Set while the process replaces another one. The proxy accepts no clients before it becomes true.
     pub(crate) is_serving: Option<watch::Receiver<bool>>,
+    /// Its password for clients, if a client has changed it.
+    pub(crate) password: Option<ChangedPassword>,
 }
 
 /// A proxy that accepts clients.
@@ -69,8 +72,9 @@ pub(crate) struct StartedProxy {
 }
 
 impl SharedHost {
-    /// New clients must not get the ids of those that are handed over.
-    pub(super) fn reserve_client_ids(&self, shared: &Shared) {
+    /// Continues with the password of the replaced proxy. New clients must not get the ids of those that are handed over.
+    pub(super) fn inherit(&self, shared: &Shared) {
+        shared.users.inherit(self.password.as_ref());
         if let Some(id) = self.next_client_id {
             shared.set_next_client_id(id + CLIENT_ID_GAP);
         }

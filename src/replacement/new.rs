@@ -110,7 +110,9 @@ impl OldProcess {
         let Received { message: Answer::Slots(taken), .. } = answer(&mut self.link).await? else {
             bail!("unexpected answer of the running proxy");
         };
-        let TakenSlots { is_cluster, epoch, slots, next_client_id, sentinels, lease } = taken;
+        let TakenSlots { is_cluster, epoch, slots, next_client_id, sentinels, lease, password } =
+            taken;
+        shared.users.inherit(password.as_ref());
         let key_space = if is_cluster { KeySpace::Cluster } else { KEY_SPACE };
         let table = slots.table(key_space, epoch.max(1));
         let table = table.context("read the slots of the running proxy")?;

@@ -192,6 +192,7 @@ impl Replaceable {
             next_client_id: self.shared.next_client_id(),
             sentinels: sentinels.servers.iter().map(ToString::to_string).collect(),
             lease: self.lease.terms().as_ref().map(web::lease::form_of),
+            password: self.shared.users.freeze_password(),
         };
         link.send(&Answer::Slots(taken), b"", &[]).await?;
         // Without a time limit: the new process may serve clients with this table at any time.
@@ -212,6 +213,7 @@ impl Replaceable {
     }
 
     async fn thaw(&self) {
+        self.shared.users.thaw_password();
         let _ = self.topology.send(Thaw).await;
         if let Some(mover) = &self.mover {
             let _ = mover.send(ResumeMoves).await;

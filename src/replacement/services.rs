@@ -25,6 +25,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr as UnixAddr;
 
+use actors::users::ChangedPassword;
 use serde::{Deserialize, Serialize};
 
 /// What the new process sends.
@@ -70,6 +71,8 @@ pub(crate) struct ServiceState {
     /// The number of clients.
     pub(crate) clients: usize,
     pub(crate) next_client_id: u64,
+    /// Its password for clients, if a client has changed it.
+    pub(crate) password: Option<ChangedPassword>,
 }
 
 /// The address of the socket for a process with this address for its admin API.

@@ -190,15 +190,18 @@ reply is that of the server. With several, the replies are merged:
 | all equal | one of them |
 | integers, such as LASTSAVE | the smallest |
 | texts, such as MEMORY MALLOC-STATS | all different texts, one after the other |
-| others, such as ACL LOG | that of the first server |
+| others, such as ACL LIST | that of the first server |
 
 * `CONFIG GET` returns the parameters of the servers instead of those of the proxy. The limits of SLOWLOG and LATENCY are the exception:
   these are commands of the proxy. CONFIG SET changes them in the proxy, too, until it restarts.
-* CONFIG SET refuses a new `requirepass`, because the proxy could not connect to the servers afterwards.
+* `requirepass` is the [password for the clients of this proxy](users.md#the-password-of-the-proxy), not that of the servers.
 * `CONFIG RESETSTAT` also resets the statistics of commands and errors in the INFO of the proxy.
 * `CLIENT PAUSE` pauses the clients of this proxy, not those of the servers. CLIENT PAUSE and CLIENT UNPAUSE are never paused.
-* `ACL` changes the users of the servers. Clients log in to the proxy, with `session_auth`, and all use the user of the proxy there
-  (`product_user`). If you change its password, the proxy cannot connect any more. `ACL WHOAMI` returns the user of the client.
+* `ACL` changes the users of the servers. Clients can [log in as these users](users.md). If you change the password of `product_user`, the
+  proxy cannot connect any more. `ACL WHOAMI` returns the user of the client. `ACL LOG` begins with the entries of the proxy.
+* `MONITOR` also shows the commands that scripts execute on the primaries, including scripts of other proxies. For this, the proxy runs MONITOR on
+  the servers, which slows them down. Commands of scripts that run in quick succession may appear together, after the last script. A server
+  that does not answer for a second is omitted for up to five seconds.
 * `DEBUG` only has subcommands that neither stop a server nor disturb other clients.
 * `SYNC`, `PSYNC` and `REPLCONF` are for replicas and for `redis-cli --rdb`, which get the keys of all servers. The client can then only send the
   commands of a replica. See [replication.md](replication.md).

@@ -15,8 +15,10 @@ use super::refused_transaction::RefusedTransaction;
 use super::replica_link::NewLink;
 use super::reply_writer::ReplyFormat;
 use super::transaction::{Transaction, Watched, WatchedKeys};
+use super::verdict::{PendingVerdict, Verdict};
 use crate::backend_conn::ConnMode;
 use crate::handed_client::HandedReplies;
+use crate::logins::{Login, Logins};
 use crate::reply::ReplyReceiver;
 use crate::subscribers::Subscribers;
 use crate::subscribers::client_topics::ClientTopics;
@@ -33,6 +35,16 @@ pub(super) enum ReplyMode {
     SkipCurrent,
     /// No reply to the current and to the next request.
     SkipNext,
+}
+
+/// As whom a client has authenticated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AuthState {
+    Missing,
+    /// The user of the proxy, which may do everything.
+    ProxyUser,
+    /// A user of the servers, whose requests are checked: see `permissions.rs`.
+    AclUser,
 }
 
 /// See the module.
@@ -52,7 +64,11 @@ pub(super) struct ClientState {
     /// Until this time, reads go to primaries: the client watches or caches keys, or has written on its
     /// own connection. 0 for all other clients.
     primary_reads_until_ms: u64,
-    is_authenticated: bool,
+    auth: AuthState,
+    /// Receives the verdict for the request that is held back.
+    pub(super) check: Option<PendingVerdict>,
+    /// The verdict for the current request.
+    pub(super) verdict: Option<Box<Verdict>>,
     reply_mode: ReplyMode,
     /// CLIENT CACHING concerns the next request.
     pub(super) is_marked: bool,
@@ -60,8 +76,12 @@ pub(super) struct ClientState {
 
 impl ClientState {
     /// The state of a new connection.
-    pub(super) fn new(record: Rc<ClientRecord>, settings: &Settings) -> Self {
-        let is_authenticated = !settings.requires_password();
+    pub(super) fn new(
+        record: Rc<ClientRecord>,
+        settings: &Settings,
+        requires_password: bool,
+    ) -> Self {
+        let is_authenticated = !requires_password;
         record.database.set(settings.database_initial);
         record.unauthenticated_since_ms.set((!is_authenticated).then_some(record.connected_ms));
         Self::of(record, is_authenticated)
@@ -69,6 +89,11 @@ impl ClientState {
 
     /// The state of a client that has set nothing except what its record contains.
     pub(super) fn of(record: Rc<ClientRecord>, is_authenticated: bool) -> Self {
+        let auth = match is_authenticated {
+            true if record.is_acl_user.get() => AuthState::AclUser,
+            true => AuthState::ProxyUser,
+            false => AuthState::Missing,
+        };
         Self {
             record,
             transaction: Transaction::default(),
@@ -78,16 +103,19 @@ impl ClientState {
             new_link: None,
             refused: RefusedTransaction::default(),
             primary_reads_until_ms: 0,
-            is_authenticated,
+            auth,
+            check: None,
+            verdict: None,
             reply_mode: ReplyMode::On,
             is_marked: false,
         }
     }
 
     /// Restores the state of a new connection, for RESET.
-    pub(super) fn reset(&mut self, settings: &Settings, now_ms: u64) {
-        self.set_authenticated(!settings.requires_password(), now_ms);
-        self.record.database.set(settings.database_initial);
+    pub(super) fn reset(&mut self, worker: &Worker) {
+        self.set_authenticated(!worker.shared.users.requires_password(), worker.clock.now_ms());
+        *self.record.user.borrow_mut() = "default".into();
+        self.record.database.set(worker.settings.database_initial);
         *self.record.name.borrow_mut() = "".into();
         self.record.protocol.set(Protocol::default());
         self.transaction = Transaction::default();
@@ -132,14 +160,35 @@ impl ClientState {
     }
 
     pub(super) fn is_authenticated(&self) -> bool {
-        self.is_authenticated
+        self.auth != AuthState::Missing
     }
 
+    pub(super) fn is_acl_user(&self) -> bool {
+        self.auth == AuthState::AclUser
+    }
+
+    /// Whether the servers have not allowed the current request.
+    pub(super) fn is_denied(&self) -> bool {
+        matches!(self.verdict.as_deref(), Some(Verdict::Denied(_)))
+    }
+
+    /// Authenticates the client as the user of the proxy, or ends its authentication.
     pub(super) fn set_authenticated(&mut self, is_authenticated: bool, now_ms: u64) {
-        if self.is_authenticated != is_authenticated {
-            self.is_authenticated = is_authenticated;
+        if self.is_authenticated() != is_authenticated {
             self.record.unauthenticated_since_ms.set((!is_authenticated).then_some(now_ms));
         }
+        self.auth = if is_authenticated { AuthState::ProxyUser } else { AuthState::Missing };
+        self.record.is_acl_user.set(false);
+    }
+
+    /// Authenticates the client as a user of the servers.
+    pub(super) fn log_in(&mut self, login: Login, logins: &Rc<Logins>) {
+        self.auth = AuthState::AclUser;
+        self.record.is_acl_user.set(true);
+        self.record.unauthenticated_since_ms.set(None);
+        self.record.user.replace(login.user.clone());
+        login.topics.replace(self.topics.as_ref().map(Rc::downgrade).unwrap_or_default());
+        logins.add(self.record.id, login);
     }
 
     /// Called after a command that has run alone.
@@ -160,7 +209,7 @@ impl ClientState {
 
     /// Whether the client has no state that affects requests, except those with a special command.
     pub(super) fn only_sends_requests(&self) -> bool {
-        self.is_authenticated
+        self.auth == AuthState::ProxyUser
             && self.reply_mode == ReplyMode::On
             && !self.is_marked
             && !self.transaction.is_open()
@@ -241,7 +290,7 @@ mod tests {
     fn state() -> ClientState {
         let addr = "127.0.0.1:1".parse().unwrap();
         let record = Rc::new(ClientRecord::new(7, addr, addr, 0));
-        ClientState::new(record, &Settings::default())
+        ClientState::new(record, &Settings::default(), false)
     }
 
     /// Runs CLIENT REPLY in the first request and returns which of three requests are muted.

@@ -53,6 +53,7 @@ use crate::client_error::{CloseReason, RequestFailure};
 use crate::servers::Servers;
 use crate::worker::Worker;
 
+pub(super) use hello::login_of_hello;
 pub(super) use tracking::after_invalidations;
 
 /// The time that other actors have to answer a query.

@@ -23,6 +23,7 @@ use super::transaction::Watched;
 use super::{Phase, SessionActor};
 use crate::client_error::CloseReason;
 use crate::handed_client::{ClientReceiver, HandedClient, HandedState};
+use crate::logins::{Login, Logins, is_acl_user};
 use crate::worker::Settings;
 
 /// Passes the client on as soon as possible.
@@ -42,14 +43,16 @@ impl Handler<HandOver> for SessionActor {
 /// The next step after all messages were handled. Returns the reason to end when the client has left.
 #[cold]
 pub(super) fn advance(session: &mut SessionActor) -> Result<(), CloseReason> {
-    if session.phase == Phase::Open && may_leave(session) {
+    // An ACL user with a long pipeline always waits for a check. The new process repeats it.
+    let is_checking = session.phase == Phase::Holding && session.cancellable.is_none();
+    if (session.phase == Phase::Open || is_checking) && may_leave(session) {
         session.phase = Phase::Leaving;
     }
     if session.phase != Phase::Leaving || !session.window.is_empty() || !session.out.is_empty() {
         return Ok(());
     }
     let Some(successor) = session.successor.take() else { return Ok(()) };
-    let state = session.client.to_handed(session.worker.clock.now_ms());
+    let state = session.client.to_handed(&session.links.logins, session.worker.clock.now_ms());
     let sent =
         socket::duplicate(&session.io).map_err(|error| error.to_string()).and_then(|socket| {
             let unread = [&session.stalled[..], &session.input].concat().into();
@@ -86,6 +89,12 @@ impl SessionActor {
     pub(crate) fn restore(&mut self, state: &HandedState, unread: Bytes) {
         let now_ms = self.worker.clock.now_ms();
         self.client.restore(state, &self.worker.settings, now_ms);
+        if let Some(password) = &state.acl_password
+            && is_acl_user(&self.worker.settings, &state.user)
+        {
+            let login = Login::new(&state.user, password.clone(), &self.client.record);
+            self.client.log_in(login, &self.links.logins);
+        }
         let is_authenticated = self.client.is_authenticated();
         self.framer = RequestFramer::new(request_limits(&self.worker.settings, is_authenticated));
         self.stalled = unread;
@@ -93,7 +102,7 @@ impl SessionActor {
 }
 
 impl ClientState {
-    fn to_handed(&self, now_ms: u64) -> HandedState {
+    fn to_handed(&self, logins: &Logins, now_ms: u64) -> HandedState {
         let record = &self.record;
         let library = record.library();
         HandedState {
@@ -106,7 +115,8 @@ impl ClientState {
             user: record.user.borrow().to_string(),
             database: record.database.get(),
             is_resp3: record.protocol.get() == Protocol::Resp3,
-            is_authenticated: self.is_authenticated(),
+            is_authenticated: self.is_authenticated() && !self.is_acl_user(),
+            acl_password: logins.of(record).map(|login| login.password.clone()),
             replies: self.handed_replies(),
         }
     }

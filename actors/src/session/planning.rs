@@ -40,10 +40,11 @@ pub(super) fn plan_again<'t>(
     let is_merged = merges && commands.can_merge(&planned, args);
     let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
     let planned = commands.plan_on_one_server(planned, args);
-    // A request that waits for earlier ones is planned again. It counts once.
+    // A request that waits for earlier ones or for its permission is planned again. It counts once.
     let runs_alone = matches!(planned.plan, Plan::Local(local) if local.runs_alone());
     if let (Some(reason), Some(command)) = (reason, planned.command)
         && (!runs_alone || session.window.is_empty())
+        && session.client.check.is_none()
     {
         session.worker.readiness.borrow_mut().note(commands, command, reason, args);
     }

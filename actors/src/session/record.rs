@@ -109,6 +109,10 @@ pub(crate) struct ClientRecord {
     /// Set by CLIENT SETINFO. Few clients have it, and each idle client needs a record.
     pub(crate) library: RefCell<Option<Box<Library>>>,
     pub(crate) user: RefCell<Box<str>>,
+    /// Whether it is an ACL user of the servers: see `logins.rs`.
+    pub(crate) is_acl_user: Cell<bool>,
+    /// Whether its login as an ACL user is no longer valid.
+    pub(crate) is_revoked: Cell<bool>,
     pub(crate) database: Cell<u16>,
     pub(crate) protocol: Cell<Protocol>,
     pub(crate) last_command: Cell<Option<CommandId>>,
@@ -163,6 +167,8 @@ impl ClientRecord {
             name: RefCell::default(),
             library: RefCell::default(),
             user: RefCell::new("default".into()),
+            is_acl_user: Cell::default(),
+            is_revoked: Cell::default(),
             database: Cell::default(),
             protocol: Cell::default(),
             last_command: Cell::default(),
@@ -222,7 +228,7 @@ impl ClientRecord {
         if flags.is_empty() { "N".to_owned() } else { flags }
     }
 
-    /// Returns the reason to close the client if it has exceeded a time limit.
+    /// Returns the reason to close the client if it has exceeded a time limit or lost its login.
     pub(crate) fn overdue(&self, now_ms: u64, config: &Config) -> Option<CloseReason> {
         let is_over = |since_ms: u64, limit: Duration| {
             !limit.is_zero() && u128::from(now_ms.saturating_sub(since_ms)) > limit.as_millis()
@@ -232,6 +238,9 @@ impl ClientRecord {
         if let Some(since_ms) = self.lingering_ms.get() {
             let is_done = now_ms.saturating_sub(since_ms) > LINGER_MS;
             return is_done.then_some(CloseReason::AfterReply);
+        }
+        if self.is_revoked.get() {
+            return Some(CloseReason::Killed);
         }
         // No activity of the client extends this time.
         let is_late = |since_ms| is_over(since_ms, config.session_auth_timeout);

@@ -20,6 +20,7 @@ use super::client_state::ClientState;
 use super::commands::{self, Call, DeferredReply, Effects, OnDisconnect};
 use super::dialect_rules::{DialectRules, Unauthenticated};
 use super::holding::pause_before;
+use super::permissions;
 use super::planning::{may_change, plan_again};
 use super::pump::reservation;
 use super::pushes::refusal_for_subscriber;
@@ -126,6 +127,9 @@ impl SessionActor {
             self.waits_for_replies = true;
             return false;
         }
+        if permissions::must_wait(self, &planned, &args) {
+            return false;
+        }
         self.worker.counters.count_calls(planned.command, 1);
         if self.worker.shared.monitors.is_any() {
             report_to_monitors(self, &planned, &args);
@@ -176,13 +180,17 @@ impl SessionActor {
         self.waits_for_replies = false;
     }
 
-    /// Refuses a request that the client may not send before it has authenticated, or while it has
+    /// Refuses a request that the client may not send before it has authenticated, as its user, or while it has
     /// subscriptions. Returns whether it has been refused.
     fn refuse_in_state(&mut self, planned: &Planned<'_>, ticket: Ticket, dialect: Dialect) -> bool {
         if !self.client.is_authenticated()
             && authentication::is_required(planned, DialectRules::of(dialect))
         {
             self.refuse_unauthenticated(ticket, planned);
+            return true;
+        }
+        if self.client.is_denied() {
+            permissions::refuse(self, planned, ticket);
             return true;
         }
         if self.client.record.topics.get().is_any()
@@ -470,7 +478,8 @@ pub(super) fn as_u32(bytes: usize) -> u32 {
 
 /// Shows a request to the clients that use MONITOR.
 fn report_to_monitors(session: &SessionActor, planned: &Planned<'_>, args: &Args<'_>) {
-    if session.client.is_authenticated() && !matches!(planned.plan, Plan::Reject(_)) {
+    let is_allowed = session.client.is_authenticated() && !session.client.is_denied();
+    if is_allowed && !matches!(planned.plan, Plan::Reject(_)) {
         session.worker.shared.monitors.report(&session.client.record, planned.command, args);
     }
 }

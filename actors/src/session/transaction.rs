@@ -17,6 +17,7 @@ use command::{
 use resp::value::Value;
 use routing::SlotId;
 
+use super::secret_parameters::{may_get_secret, sets_password};
 use crate::readiness::Reason;
 use crate::servers::DedicatedConn;
 use crate::subscribers::topic::Topic;
@@ -110,6 +111,17 @@ impl Transaction {
     pub(super) fn only_request(&self) -> Option<&[u8]> {
         let queue = self.0.as_ref().filter(|queue| queue.len() == 1 && queue.requests_len == 1)?;
         Some(&queue.requests)
+    }
+
+    /// All queued requests, encoded. An item can contain several.
+    pub(super) fn frames(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().flat_map(|queue| {
+            let locals = queue.locals.iter().filter_map(|step| match &step.answer {
+                StepAnswer::Command { frame, .. } => Some(&frame[..]),
+                StepAnswer::Error(_) => None,
+            });
+            locals.chain([&queue.requests[..]])
+        })
     }
 
     /// The number of queued requests for the server.
@@ -323,6 +335,14 @@ impl Queue {
         use AllServersCommand::{ScriptFlush, ScriptLoad, SwapDb, Wait};
         Ok(match local {
             _ if changes_connection(local) => return Err(QueueError::Text(CONNECTION_STATE)),
+            // The password is that of the proxy, so the request must not reach the server.
+            LocalCommand::Operator(OperatorCommand::ConfigSet) if sets_password(args) => {
+                return Err(QueueError::Text(NOT_ALLOWED));
+            }
+            // The proxy has to replace the passwords in the reply.
+            LocalCommand::Operator(OperatorCommand::ConfigGet) if may_get_secret(args) => {
+                Place::Proxy { runs_first: false }
+            }
             LocalCommand::Select if let Some(database) = database(args, limits.databases) => {
                 self.selected.push((self.requests_len, database));
                 Place::Server(None)

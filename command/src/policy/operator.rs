@@ -27,6 +27,8 @@ pub enum OperatorCommand {
     ResetStat,
     /// `REPLCONF`, `PSYNC` and `SYNC`: the client gets the replication stream of all servers
     Replicate,
+    /// `ACL LOG [count|RESET]`, for the servers and for the proxy
+    AclLog,
     /// `ACL WHOAMI`: the user of the client, not that of the proxy
     WhoAmI,
     /// `CLIENT PAUSE ms [WRITE|ALL]`, for the clients of this proxy
@@ -60,6 +62,7 @@ impl OperatorCommand {
     pub(crate) const fn runs_alone(self) -> bool {
         match self {
             Self::AllServers
+            | Self::AclLog
             | Self::Debug
             | Self::ConfigGet
             | Self::ConfigSet

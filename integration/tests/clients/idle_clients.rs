@@ -54,3 +54,14 @@ fn idle_clients_keep_their_state_and_can_be_listed_and_closed() {
     watcher.command(&["GET", "key"]);
     assert_eq!(watcher.text(&["EXEC"]), "*-1\r\n");
 }
+
+#[test]
+fn an_idle_acl_user_keeps_its_permissions() {
+    let groups = TwoGroups::with(KeywayProxy::options().config("operator_commands = true"));
+    let mut client = groups.client();
+    client.command(&["ACL", "SETUSER", "alice", "on", ">secret", "~a", "+get"]);
+    assert_eq!(client.text(&["AUTH", "alice", "secret"]), "+OK\r\n");
+    wait_for_idle(&groups.proxy, 1);
+    assert!(client.text(&["GET", "b"]).starts_with("-NOPERM"));
+    assert_eq!(client.text(&["GET", "a"]), "$-1\r\n");
+}

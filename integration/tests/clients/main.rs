@@ -2,6 +2,7 @@
 //!
 //! One binary for all modules, which takes less time to build than one per file.
 
+mod acl_users;
 mod bad_input;
 mod big_values;
 mod blocking;

@@ -198,3 +198,24 @@ fn a_password_that_the_proxy_does_not_have_is_not_set() {
     assert!(reply.starts_with("-ERR with a new requirepass"), "{reply}");
     assert_eq!(groups.one.client().text(&["PING"]), "+PONG\r\n");
 }
+
+#[test]
+fn monitor_shows_the_commands_of_scripts() {
+    let servers = [server(), server()];
+    let proxy = proxy(&servers);
+    let (mut client, mut monitor) = (proxy.client(), proxy.client());
+    assert_eq!(monitor.text(&["MONITOR"]), "+OK\r\n");
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        client.command(&["EVAL", "return redis.call('incr', KEYS[1])", "1", key]);
+        client.command(&["GET", key]);
+        for expected in ["] \"EVAL\"", &format!(" [0 lua] \"incr\" \"{key}\""), "] \"GET\""] {
+            let line = String::from_utf8(monitor.read_reply()).unwrap();
+            assert!(line.contains(expected), "{expected}: {line}");
+        }
+    }
+    drop(monitor);
+    wait_until("the server has no monitor", DEADLINE, || {
+        let clients = servers[0].client().text(&["CLIENT", "LIST"]);
+        if clients.contains("flags=O") { Err(clients) } else { Ok(()) }
+    });
+}

@@ -96,6 +96,7 @@ impl Entry {
     /// Notes a failure and sets the time of the next attempt. Returns the text for the log. The first failure is
     /// not logged: a removed service may need a moment to close its port.
     pub(super) fn failed(&mut self, error: &anyhow::Error) -> Option<String> {
+        self.thaw();
         self.retry_at = Some(Instant::now() + self.backoff.next_delay());
         self.failures += 1;
         let text = format!("{error:#}");
@@ -153,6 +154,7 @@ impl Entry {
         );
         let sockets = self.open_sockets(&config.admin_addr, offered).await?;
         let next_client_id = self.running.as_ref().map(|it| it.proxy.shared.next_client_id());
+        let password = self.running.as_ref().and_then(|it| it.proxy.shared.users.freeze_password());
         let (successor, receiver) = oneshot::channel();
         let started = reporter.clone();
         let host = SharedHost {
@@ -160,6 +162,7 @@ impl Entry {
             successor: receiver,
             next_client_id: next_client_id.or(offered.map(|it| it.state.next_client_id)),
             is_serving,
+            password: password.or_else(|| offered?.state.password.clone()),
         };
         let own =
             Sockets { clients: sockets.clients.try_clone()?, admin: sockets.admin.try_clone()? };
@@ -216,8 +219,14 @@ impl Entry {
             single_server: settings::servers(service).next().filter(|_| is_single),
             clients: proxy.shared.clients(),
             next_client_id: proxy.shared.next_client_id(),
+            password: proxy.shared.users.freeze_password(),
         };
         Some(sockets.clients.try_clone().map(|socket| OfferedService { state, socket }))
+    }
+
+    /// The running proxy continues, because the one that should replace it has failed.
+    pub(super) fn thaw(&self) {
+        self.running.iter().for_each(|running| running.proxy.shared.users.thaw_password());
     }
 
     /// Finishes the requests in flight, and disconnects the clients.

@@ -77,7 +77,7 @@ impl Supervisor {
             Ok(successors) => successors,
             Err(error) => {
                 warn!(log, "the proxy was not replaced and continues"; "error" => format!("{error:#}"));
-                return;
+                return self.entries.values().for_each(Entry::thaw);
             }
         };
         self.is_main = false;

@@ -81,7 +81,7 @@ metrics! {
     RECEIVED: Counter, "keyway_client_received_bytes_total", [], "Bytes read from clients.";
     SENT: Counter, "keyway_client_sent_bytes_total", [], "Bytes written to clients.";
     REQUESTS: Counter, "keyway_requests_total", [], "Received requests, including refused and failed ones.";
-    REJECTED: Counter, "keyway_requests_rejected_total", ["reason"], "Refused requests. reason: protocol (no valid request), http, no_password, unknown_command, arguments, cross_slot (keys in several slots), unsupported, transaction (after a refused MULTI).";
+    REJECTED: Counter, "keyway_requests_rejected_total", ["reason"], "Refused requests. reason: protocol (no valid request), http, no_password, no_permission, unknown_command, arguments, cross_slot (keys in several slots), unsupported, transaction (after a refused MULTI).";
     FAILED: Counter, "keyway_requests_failed_total", ["reason"], "Requests that failed in the proxy. Each part of a split request counts. reason: slot_offline, slot_held and held_too_long (locked slots), backend_down, backend_busy, script_running (a script blocks the backend), backend_lost (disconnected), backend_timeout, backend_garbled (malformed reply), slots_parted, keys_apart, keys_migrate, too_many_keys, move_failed and key_moving (keys in several or migrating slots), no_such_database, no_reply, proxy_timeout.";
     ERROR_REPLIES: Counter, "keyway_backend_error_replies_total", [], "Error replies from backends, forwarded to clients.";
     SLOW_REQUESTS: Counter, "keyway_slow_requests_total", ["part"], "Requests that took slowlog_log_slower_than or longer, by the longest part of their time. part: queue (until written to the backend), backend (until the reply was read), write (until the reply was written).";

@@ -1,16 +1,20 @@
 //! AUTH, and the authentication that it shares with HELLO.
 
+use net::Credentials;
 use slog::info;
 
 use super::Call;
 use crate::client_error::{CloseReason, text};
+use crate::logins::LoginStatus;
 use crate::session::authentication;
 use crate::session::dialect_rules::FailedAuth;
 use crate::session::reply_writer::ReplyWriter;
+use crate::session::verdict::Verdict;
+use crate::users::acl_log::{AclEvent, shown};
 
 pub(super) fn auth(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let rules = call.rules();
-    let has_password = call.worker.settings.requires_password();
+    let has_password = call.worker.shared.users.requires_password();
     if !has_password && rules.accepts_auth_without_password {
         return reply.ok();
     }
@@ -19,8 +23,8 @@ pub(super) fn auth(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         (_, Some(_)) if args.len() > 3 && rules.has_users => Err(text::SYNTAX),
         (_, Some(_)) if !rules.has_users => Err(text::AUTH_ARITY),
         (Some(_), None) if !has_password => Err(text::NO_PASSWORD_SET),
-        (Some(password), None) => Ok(authenticate(call, None, password)),
-        (Some(user), Some(password)) => Ok(authenticate(call, Some(user), password)),
+        (Some(password), None) => authenticate(call, None, password),
+        (Some(user), Some(password)) => authenticate(call, Some(user), password),
         (None, _) => Ok(false),
     };
     match authenticated {
@@ -40,16 +44,38 @@ pub(super) fn auth(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 /// Authenticates the client if the password is correct. Without a user name, the password is that
 /// of the configured user. A wrong password changes nothing, as in Redis.
-pub(super) fn authenticate(call: &mut Call<'_>, user: Option<&[u8]>, password: &[u8]) -> bool {
-    let credentials = &call.worker.settings.session_credentials;
-    let configured = credentials.user_or_default();
-    let is_valid =
-        authentication::is_valid(credentials, user.unwrap_or(configured.as_bytes()), password);
-    if is_valid {
-        *call.client.record.user.borrow_mut() = configured.into();
-        call.client.set_authenticated(true, call.worker.clock.now_ms());
+///
+/// # Errors
+/// The servers could not check an ACL user.
+pub(super) fn authenticate(
+    call: &mut Call<'_>,
+    user: Option<&[u8]>,
+    password: &[u8],
+) -> Result<bool, &'static str> {
+    let (worker, now_ms) = (call.worker, call.worker.clock.now_ms());
+    let own = Credentials {
+        user: worker.settings.session_credentials.user.clone(),
+        password: worker.shared.users.password(),
+    };
+    let user = user.unwrap_or(own.user_or_default().as_bytes());
+    match call.client.verdict.take().map(|verdict| *verdict) {
+        Some(Verdict::Login(login, LoginStatus::Valid)) => {
+            call.client.log_in(login, &call.links.logins);
+        }
+        Some(Verdict::Login(_, LoginStatus::Unknown)) => return Err(text::ACL_UNCHECKED),
+        None if authentication::is_valid(&own, user, password) => {
+            *call.client.record.user.borrow_mut() = own.user_or_default().into();
+            call.client.set_authenticated(true, now_ms);
+        }
+        _ => {
+            let (object, user) = ("AUTH".to_owned(), shown(user));
+            let event = AclEvent { reason: "auth", context: "toplevel", object, user };
+            let client = call.client.record.line(now_ms, &worker.commands);
+            worker.shared.users.log.add(event, client, now_ms);
+            return Ok(false);
+        }
     }
-    is_valid
+    Ok(true)
 }
 
 /// Replies to a wrong password after a delay. The next request of the client waits for the reply.

@@ -3,13 +3,17 @@
 //! No request reaches a backend, because backend connections are shared between clients. LIST and
 //! KILL ask all workers.
 
+use std::rc::Rc;
+
 use command::Args;
 
 use super::{Call, parse_client_text, parse_integer};
 use crate::blocked_clients::Unblock;
 use crate::client_error::{CloseReason, text};
+use crate::logins::is_acl_user;
 use crate::session::record::{ClientFilter, ClientType};
 use crate::session::reply_writer::ReplyWriter;
+use crate::worker::Settings;
 
 pub(super) fn id(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     reply.unsigned(call.client.record.id);
@@ -117,9 +121,9 @@ pub(super) fn list(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 
 pub(super) fn kill(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let own_id = call.client.record.id;
-    let configured_user = &call.worker.settings.session_credentials.user;
+    let settings = &call.worker.settings;
     let now_ms = i64::try_from(call.worker.clock.now_ms()).unwrap_or(i64::MAX);
-    let (filter, is_old_form) = match kill_filter(call.args, own_id, configured_user, now_ms) {
+    let (filter, is_old_form) = match kill_filter(call.args, own_id, settings, now_ms) {
         Ok(parsed) => parsed,
         Err(error) => return reply.error(&error),
     };
@@ -128,15 +132,26 @@ pub(super) fn kill(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         // As in Redis, a client that closes its own connection receives the reply.
         call.effects.close = Some(CloseReason::Killed);
     }
+    let acl_user = filter.user.clone().filter(|user| is_acl_user(settings, user));
+    let logins = Rc::clone(&call.links.logins);
     let closed = call.links.workers.ask(move |worker| worker.close_clients(&filter, own_id));
-    call.ask_workers(closed, move |closed, reply| {
-        let killed = closed.into_iter().sum::<u64>() + u64::from(is_own);
-        match (is_old_form, killed) {
-            (true, 0) => reply.error(text::NO_SUCH_CLIENT),
-            (true, _) => reply.ok(),
-            (false, _) => reply.unsigned(killed),
+    let killed = async move {
+        let killed = closed.await.into_iter().sum::<u64>() + u64::from(is_own);
+        match acl_user {
+            Some(user) if killed == 0 && !logins.exists(&user).await => Err(no_such_user(&user)),
+            _ => Ok(killed),
         }
+    };
+    call.ask_workers(killed, move |killed, reply| match (is_old_form, killed) {
+        (_, Err(error)) => reply.error(&error),
+        (true, Ok(0)) => reply.error(text::NO_SUCH_CLIENT),
+        (true, Ok(_)) => reply.ok(),
+        (false, Ok(killed)) => reply.unsigned(killed),
     });
+}
+
+fn no_such_user(user: &str) -> String {
+    format!("ERR No such user '{user}'")
 }
 
 /// `CLIENT LIST [TYPE type] [ID id...]`
@@ -163,7 +178,7 @@ fn list_filter(args: &Args<'_>) -> Result<ClientFilter, String> {
 fn kill_filter(
     args: &Args<'_>,
     own_id: u64,
-    configured_user: &str,
+    settings: &Settings,
     now_ms: i64,
 ) -> Result<(ClientFilter, bool), String> {
     let mut filter = ClientFilter::default();
@@ -188,8 +203,9 @@ fn kill_filter(
             filter.local = Some(as_text(value));
         } else if name.eq_ignore_ascii_case(b"USER") {
             let user = as_text(value);
-            if user.is_empty() || !["default", configured_user].contains(&user.as_str()) {
-                return Err(format!("ERR No such user '{user}'"));
+            let own = ["default", settings.session_credentials.user_or_default()];
+            if !own.contains(&user.as_str()) && !is_acl_user(settings, &user) {
+                return Err(no_such_user(&user));
             }
             filter.user = Some(user);
         } else if name.eq_ignore_ascii_case(b"MAXAGE") {

@@ -51,7 +51,7 @@ pub(super) fn reset(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.client.record.is_monitor.take() {
         call.worker.shared.monitors.remove(call.client.record.id);
     }
-    call.client.reset(&call.worker.settings, call.worker.clock.now_ms());
+    call.client.reset(call.worker);
     reply.simple_string("RESET");
 }
 

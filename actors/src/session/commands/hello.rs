@@ -42,6 +42,11 @@ pub(super) fn hello(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     }
 }
 
+/// The user name and the password in a request.
+pub(in crate::session) fn login_of_hello<'a>(args: &Args<'a>) -> Option<(&'a [u8], &'a [u8])> {
+    Options::parse(args).ok()?.auth
+}
+
 fn apply(call: &mut Call<'_>) -> Result<(), Failure> {
     let protocol = match call.args.get(1) {
         Some(version) => parse_protocol(version)?,
@@ -49,7 +54,7 @@ fn apply(call: &mut Call<'_>) -> Result<(), Failure> {
     };
     let options = Options::parse(call.args)?;
     if let Some((user, password)) = options.auth
-        && !auth::authenticate(call, Some(user), password)
+        && !auth::authenticate(call, Some(user), password)?
     {
         return Err(Failure::WrongPassword);
     }

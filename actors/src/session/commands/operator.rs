@@ -2,6 +2,7 @@
 //!
 //! | file        | contents                                                         |
 //! |-------------|------------------------------------------------------------------|
+//! | `acl.rs`    | ACL LOG, with the entries of the proxy                           |
 //! | `config.rs` | CONFIG GET, SET and RESETSTAT, which also concern the proxy      |
 //! | `debug.rs`  | the subcommands of DEBUG that are harmless for other clients     |
 //! | `merged.rs` | merges the replies of several servers                            |
@@ -11,6 +12,7 @@
 //!
 //! Bounds: one such command per client, with the deadline of all requests (`backend_recv_timeout`).
 
+mod acl;
 mod config;
 mod debug;
 mod merged;
@@ -36,7 +38,8 @@ pub(super) fn run(command: OperatorCommand, call: &mut Call<'_>, reply: &mut Rep
         OperatorCommand::AllServers => all_servers(call),
         OperatorCommand::Debug => debug::debug(call, reply),
         OperatorCommand::ConfigGet => config::get(call),
-        OperatorCommand::ConfigSet => config::set(call),
+        OperatorCommand::ConfigSet => config::set(call, reply),
+        OperatorCommand::AclLog => acl::log(call),
         OperatorCommand::ResetStat => config::reset_stat(call),
         OperatorCommand::Replicate => replicate(call, reply),
         OperatorCommand::WhoAmI => reply.bulk(call.client.record.user.borrow().as_bytes()),

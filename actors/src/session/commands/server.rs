@@ -9,6 +9,8 @@ use resp::value::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ANSWER_TIMEOUT, Call, OnDisconnect};
+use crate::monitors::LineReceiver;
+use crate::script_monitor::ScriptMonitor;
 use crate::servers::Servers;
 use crate::session::reply_writer::ReplyWriter;
 
@@ -76,8 +78,23 @@ pub(super) fn help(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 /// The client receives the requests of all clients of the proxy from now on.
-pub(super) fn monitor(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
-    call.client.record.is_monitor.set(true);
-    call.worker.shared.monitors.add(call.client.record.id, call.client.replies.reply_to().clone());
-    reply.ok();
+pub(super) fn monitor(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
+    let (worker, id) = (call.worker, call.client.record.id);
+    let session = call.client.replies.reply_to().clone();
+    if call.client.record.is_monitor.replace(true) {
+        return reply.ok();
+    }
+    // MONITOR slows down the servers, and shows the scripts of their other clients.
+    if !worker.settings.config.operator_commands {
+        worker.shared.monitors.add(id, LineReceiver::Session(session));
+        return reply.ok();
+    }
+    let (mut scripts, receiver) = ScriptMonitor::new(worker, session);
+    worker.shared.monitors.add(id, receiver);
+    call.effects.is_barrier = true;
+    call.defer(OnDisconnect::Finish, async move {
+        scripts.connect().await;
+        actix_rt::spawn(scripts.run());
+        b"+OK\r\n".to_vec()
+    });
 }

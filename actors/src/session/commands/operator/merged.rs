@@ -6,7 +6,7 @@
 //! | all are equal                | one of them                                     |
 //! | integers (LASTSAVE)          | the smallest                                    |
 //! | texts (MEMORY DOCTOR)        | all different texts, one after the other        |
-//! | others (ACL LOG)             | that of the first server                        |
+//! | others (ACL LIST)            | that of the first server                        |
 //!
 //! Pure. The reply of a single server is not changed.
 

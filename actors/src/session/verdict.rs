@@ -1,0 +1,157 @@
+//! Asks the servers whether an ACL user may send a request, with ACL DRYRUN.
+//!
+//! | request                      | servers that must allow it                |
+//! |------------------------------|-------------------------------------------|
+//! | with keys                    | the primaries of its keys                 |
+//! | a command for all servers    | all of them                               |
+//! | others                       | the first server that confirmed the login |
+//!
+//! ACL DRYRUN only sees the arguments. Requests that can do more than they show need a [`UserScope`].
+//!
+//! Bounds: the deadlines of all requests on shared connections.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use command::{Args, Command, LocalCommand, OperatorCommand, Policy};
+use resp::value::Value;
+use routing::BackendAddr;
+use tokio::time::Instant;
+
+use super::secret_parameters::sets_password;
+use crate::client_error::text;
+use crate::logins::{Login, LoginStatus};
+use crate::servers::Servers;
+use crate::slow_log::argv::is_secret;
+use crate::users::acl_log::shown;
+use crate::users::rules::UserScope;
+use crate::worker::Worker;
+
+/// What the servers have decided about a request.
+pub(super) enum Verdict {
+    Allowed,
+    Denied(Denial),
+    /// The request is AUTH or HELLO with the name of an ACL user.
+    Login(Login, LoginStatus),
+}
+
+/// Receives a verdict, with the time at which the servers have answered.
+pub(super) type PendingVerdict = Rc<Cell<Option<(Box<Verdict>, Instant)>>>;
+
+/// Why a request is not executed.
+pub(super) struct Denial {
+    /// The error for the client.
+    pub(super) error: String,
+    /// The reason and the object for ACL LOG; `None` if the check has failed.
+    pub(super) logged: Option<(&'static str, String)>,
+}
+
+/// The check of one request.
+pub(super) struct DryRun {
+    request: Bytes,
+    /// Empty: the server of the login.
+    servers: Vec<BackendAddr>,
+    command: String,
+    scope: UserScope,
+}
+
+impl Denial {
+    /// A denial without an entry in the ACL log.
+    pub(super) fn unlogged(error: &str) -> Self {
+        Self { error: error.to_owned(), logged: None }
+    }
+
+    /// Parses a reply such as `This user has no permissions to access the 'k' key`.
+    fn of_server(text: &[u8]) -> Self {
+        let mut reasons = ["key", "channel"].into_iter();
+        let reason = reasons.find(|reason| text.ends_with(reason.as_bytes())).unwrap_or("command");
+        let is_quote = |byte: &u8| *byte == b'\'';
+        let quotes = text.iter().position(is_quote).zip(text.iter().rposition(is_quote));
+        let object = quotes.and_then(|(first, last)| text.get(first + 1..last));
+        let object = shown(object.unwrap_or_default());
+        Self { error: text::no_permission(reason, &object), logged: Some((reason, object)) }
+    }
+}
+
+impl DryRun {
+    pub(super) fn new(worker: &Worker, login: &Login, args: &Args<'_>) -> Self {
+        let commands = &worker.commands;
+        let (command, keys) = (commands.plan(args).command, commands.request_keys(args));
+        let mut servers = Vec::new();
+        for key in &keys {
+            let owner = worker.slot_owners.of(commands.key_space().slot_of(key));
+            let addr = owner.and_then(|id| worker.backends.addr_of(id));
+            servers.extend(addr.filter(|addr| !servers.contains(addr)));
+        }
+        if let Some(Policy::Local(LocalCommand::AllServers(_) | LocalCommand::Operator(_))) =
+            command.map(Command::policy)
+        {
+            servers.clone_from(&worker.servers.borrow());
+        }
+        let (name, scope) = match command {
+            Some(command) => (command.name().as_bytes(), required_scope(command, args)),
+            // A command of a module or of a newer server. Without keys, it may search all of them.
+            None if keys.is_empty() => (args.get(0).unwrap_or_default(), UserScope::AllKeys),
+            None => (args.get(0).unwrap_or_default(), UserScope::Limited),
+        };
+        // The slow log of a server does not hide the passwords within an ACL DRYRUN.
+        let secretive = command.filter(|command| command.hides_arguments());
+        let words = args.iter().enumerate().map(|(index, arg)| {
+            let is_hidden = secretive.is_some_and(|command| is_secret(args, command, index));
+            if is_hidden && !keys.contains(&arg) { &b"(redacted)"[..] } else { arg }
+        });
+        Self { request: login.dry_run(words), servers, command: shown(name), scope }
+    }
+
+    /// Succeeds only if all responsible servers allow the request.
+    pub(super) async fn ask(mut self, servers: &Servers, login: &Login) -> Result<(), Denial> {
+        if self.servers.is_empty() {
+            self.servers.extend(login.server.borrow().clone());
+        }
+        let replies = servers.ask_all(&self.servers, &self.request).await;
+        if replies.is_empty() {
+            return Err(Denial::unlogged(text::ACL_UNCHECKED));
+        }
+        for reply in replies {
+            match Value::decode(&reply).ok().flatten().map(|(value, _)| value) {
+                Some(Value::Simple(status)) if status == "OK" => {}
+                Some(Value::Bulk(text)) => return Err(Denial::of_server(&text)),
+                // Only the proxy has the command. Libraries send CLIENT SETINFO when they connect.
+                Some(Value::Error(error)) if error.starts_with("ERR Command '") => {
+                    if self.command != "client|setinfo" {
+                        self.scope = UserScope::Everything;
+                    }
+                }
+                Some(Value::Error(error)) if error.starts_with("ERR User '") => {
+                    login.revoke();
+                    return Err(Denial::unlogged(text::ACL_REVOKED));
+                }
+                _ => return Err(Denial::unlogged(text::ACL_UNCHECKED)),
+            }
+        }
+        if login.scope.get() >= self.scope {
+            return Ok(());
+        }
+        let rules = if self.scope == UserScope::AllKeys { "~*" } else { "+@all ~* &*" };
+        let error = text::needs_rules(&self.command, rules);
+        Err(Denial { error, logged: Some(("command", self.command)) })
+    }
+}
+
+/// What a request can access beyond its arguments. The server executes it as the user of the proxy.
+fn required_scope(command: &Command, args: &Args<'_>) -> UserScope {
+    match command.policy() {
+        _ if command.runs_script() => UserScope::Everything,
+        // The following requests of the client go directly to the server.
+        Policy::Local(LocalCommand::Operator(OperatorCommand::Replicate)) => UserScope::Everything,
+        // With the password of the proxy, a client may do everything.
+        Policy::Local(LocalCommand::Operator(OperatorCommand::ConfigSet))
+            if sets_password(args) =>
+        {
+            UserScope::Everything
+        }
+        Policy::Sort if args.iter().skip(2).any(|arg| arg.contains(&b'*')) => UserScope::AllKeys,
+        _ => UserScope::Limited,
+    }
+}
