@@ -16,6 +16,7 @@
 mod checks;
 pub mod nodes;
 mod reads;
+mod resharding;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::nodes::{Group, migrating};
 use super::reads::{Readers, Suitability, readers};
+use super::resharding::Resharding;
 use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX};
 
 /// The offsets of a primary that are kept: one per second for an hour.
@@ -42,6 +43,7 @@ pub(super) struct Checks {
     settings: Arc<Settings>,
     nodes: BTreeMap<BackendAddr, Node>,
     offsets: BTreeMap<BackendAddr, Offsets>,
+    reshardings: BTreeMap<BackendAddr, Resharding>,
 }
 
 /// What is known about a node.
@@ -67,7 +69,12 @@ struct Report {
 
 impl Checks {
     pub(super) fn new(settings: Arc<Settings>) -> Self {
-        Self { settings, nodes: BTreeMap::new(), offsets: BTreeMap::new() }
+        Self {
+            settings,
+            nodes: BTreeMap::new(),
+            offsets: BTreeMap::new(),
+            reshardings: BTreeMap::new(),
+        }
     }
 
     /// Checks all nodes, and returns those that serve reads.
@@ -88,6 +95,7 @@ impl Checks {
         self.nodes = running.join_all().await.into_iter().collect();
         let primaries = groups.iter().filter_map(|group| group.primary.as_ref());
         self.offsets.retain(|addr, _| primaries.clone().any(|primary| primary == addr));
+        self.reshardings.retain(|addr, _| self.offsets.contains_key(addr));
         let now = Instant::now();
         let by_primary = groups.iter().filter_map(|group| {
             let primary = group.primary.as_ref()?;
@@ -106,8 +114,15 @@ impl Checks {
         now: Instant,
     ) -> Vec<Vec<BackendAddr>> {
         let offsets = self.offsets.entry(primary.clone()).or_default();
-        if let Some(report) = self.nodes.get(primary).and_then(|node| node.report.as_ref()) {
+        let report = self.nodes.get(primary).and_then(|node| node.report.as_ref());
+        if let Some(report) = report {
             offsets.add(now, report.offset);
+        }
+        let resharding = self.reshardings.entry(primary.clone());
+        let resharding = resharding.or_insert_with(|| Resharding::new(&group.ranges));
+        // If the primary does not answer, only its replicas can serve reads.
+        if report.is_some_and(|report| resharding.update(&group.ranges, &report.migrating, now)) {
+            return Vec::new();
         }
         let members: Vec<&BackendAddr> = group.replicas.iter().chain([primary]).collect();
         update_near(&mut self.nodes, &members);

@@ -9,7 +9,8 @@
 //! | `datacenter` | the nodes in the data centre of the proxy | the others |
 //!
 //! Only replicas that the last check has found usable are included (`checks`). Slots that migrate are read
-//! on their primary: a replica would miss keys that are already on the new node.
+//! on their primary: a replica would miss keys that are already on the new node. So are all slots of a primary
+//! during its resharding (`resharding`).
 //!
 //! Pure.
 

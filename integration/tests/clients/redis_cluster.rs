@@ -450,3 +450,22 @@ fn reads_go_to_the_nodes_of_the_setting() {
         });
     }
 }
+
+#[test]
+fn a_primary_that_gives_away_slots_serves_all_its_reads() {
+    let cluster = RedisCluster::start();
+    let proxy = proxy(&cluster).config("cluster_reads = \"replica\"").start();
+    let (mut client, [source, target]) = (proxy.client(), [0, 1].map(|at| &cluster.primaries[at]));
+    let mut wait_for = |what: &str, expected: u64| {
+        wait_until(what, DEADLINE, || {
+            let before = source.calls("get");
+            // The key is in slot 3300.
+            client.text(&["GET", "b"]);
+            let reads = source.calls("get") - before;
+            if reads == expected { Ok(()) } else { Err(reads.to_string()) }
+        });
+    };
+    wait_for("the replica serves reads", 0);
+    cluster.move_slot(0, source, target);
+    wait_for("the primary serves reads", 1);
+}
