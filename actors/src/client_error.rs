@@ -319,10 +319,11 @@ pub(crate) mod text {
          GETUSER and ACL DRYRUN, the request was not executed";
     pub(crate) const ACL_REVOKED: &str = "NOPERM the login of this client is no longer valid";
 
-    /// The text of Redis 7.0 for a denied `command`, `key` or `channel`.
+    /// The text of Redis 7.0 for a denied `command`, `key` or `channel`, and that of Valkey for a `database`.
     pub(crate) fn no_permission(reason: &str, object: &str) -> String {
         let start = "NOPERM this user has no permissions to";
         match reason {
+            "database" => "NOPERM No permissions to access database".to_owned(),
             "command" => format!("{start} run the '{object}' command"),
             _ => format!("{start} access one of the {reason}s used as arguments"),
         }

@@ -48,8 +48,9 @@ const NAME_BYTES_MAX: usize = 64;
 /// How long a name is considered unknown. After that, the servers are asked again.
 const UNKNOWN_MS: u64 = 10_000;
 
-/// Commands with these flags or categories may change the connection, which clients share, or block it.
-const UNFIT: [&str; 8] = [
+/// Commands with these flags or categories may change the connection, which clients share, or block it. A renamed
+/// command for scripts would bypass the rules for scripts.
+const UNFIT: [&str; 9] = [
     "admin",
     "blocking",
     "pubsub",
@@ -57,6 +58,7 @@ const UNFIT: [&str; 8] = [
     "@blocking",
     "@connection",
     "@pubsub",
+    "@scripting",
     "@transaction",
 ];
 

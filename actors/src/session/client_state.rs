@@ -172,6 +172,11 @@ impl ClientState {
         matches!(self.verdict.as_deref(), Some(Verdict::Denied(_)))
     }
 
+    /// Whether the client may send the current request.
+    pub(super) fn is_allowed(&self) -> bool {
+        self.is_authenticated() && !self.is_denied()
+    }
+
     /// Authenticates the client as the user of the proxy, or ends its authentication.
     pub(super) fn set_authenticated(&mut self, is_authenticated: bool, now_ms: u64) {
         if self.is_authenticated() != is_authenticated {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::commands::login_of_hello;
 use super::dialect_rules::DialectRules;
+use super::transaction::{Queue, StepAnswer};
 use super::verdict::{Denial, DryRun, Verdict};
 use super::{Phase, SessionActor};
 use crate::client_error::{CloseReason, text};
@@ -95,11 +96,13 @@ fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<
     if matches!(planned.plan, Plan::Local(LocalCommand::PubSub(_))) {
         login.topics.replace(Rc::downgrade(session.client.topics(&session.links.subscribers)));
     }
-    let mut dry_runs = vec![DryRun::new(&session.worker, &login, args)];
-    if planned.plan == EXEC {
-        add_queued(session, &login, &mut dry_runs);
+    let queued = session.client.transaction.queued();
+    let selected = queued.and_then(|queue| queue.database_at(queue.requests_len));
+    let mut dry_runs = vec![dry_run(session, &login, args, selected)];
+    if let Some(queue) = queued.filter(|_| planned.plan == EXEC) {
+        add_queued(session, &login, queue, &mut dry_runs);
     }
-    let servers = Servers::new(&session.worker, &session.links.router, ConnMode::own(0));
+    let (worker, router) = (Rc::clone(&session.worker), session.links.router.clone());
     hold(session, async move {
         // Another process has handed over the client.
         let is_unchecked = login.server.borrow().is_none();
@@ -107,6 +110,7 @@ fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<
             return Verdict::Denied(Denial::unlogged(text::ACL_UNCHECKED));
         }
         for dry_run in dry_runs {
+            let servers = Servers::new(&worker, &router, ConnMode::own(dry_run.database));
             if let Err(denial) = dry_run.ask(&servers, &login).await {
                 return Verdict::Denied(denial);
             }
@@ -116,15 +120,31 @@ fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<
     true
 }
 
+/// The check of a request. `selected`: the database that its transaction has selected before it.
+fn dry_run(
+    session: &SessionActor,
+    login: &Login,
+    args: &Args<'_>,
+    selected: Option<u16>,
+) -> DryRun {
+    let database = selected.unwrap_or(session.client.mode().database);
+    DryRun::new(&session.worker, login, args, database)
+}
+
 /// Checks the requests of a transaction again, because the permissions may have changed since they were queued.
-fn add_queued(session: &SessionActor, login: &Login, dry_runs: &mut Vec<DryRun>) {
-    let mut spans = Vec::new();
-    for mut rest in session.client.transaction.frames() {
-        let mut framer = RequestFramer::new(session.worker.settings.request_limits());
-        while let Ok(Framed::Request { len }) = framer.next(rest, &mut spans) {
-            dry_runs.push(DryRun::new(&session.worker, login, &Args::new(rest, &spans)));
-            rest = rest.get(len..).unwrap_or_default();
+fn add_queued(session: &SessionActor, login: &Login, queue: &Queue, dry_runs: &mut Vec<DryRun>) {
+    for step in &queue.locals {
+        if let StepAnswer::Command { frame, .. } = &step.answer {
+            let check = |args: &Args<'_>| dry_run(session, login, args, step.database);
+            dry_runs.extend(session.worker.with_args(frame, check));
         }
+    }
+    let mut framer = RequestFramer::new(session.worker.settings.request_limits());
+    let (mut rest, mut spans, mut position) = (&queue.requests[..], Vec::new(), 0);
+    while let Ok(Framed::Request { len }) = framer.next(rest, &mut spans) {
+        let selected = queue.database_at(position);
+        dry_runs.push(dry_run(session, login, &Args::new(rest, &spans), selected));
+        (rest, position) = (rest.get(len..).unwrap_or_default(), position + 1);
     }
 }
 

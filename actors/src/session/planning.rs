@@ -20,14 +20,15 @@ pub(super) fn may_change(plan: &Plan) -> bool {
     }
 }
 
-/// Returns the final plan of a request. `None` if the request has to wait for it.
+/// Returns the final plan of a request, with the reason if it would fail with several servers. `None` if the
+/// request has to wait for its plan.
 #[cold]
 pub(super) fn plan_again<'t>(
     session: &mut SessionActor,
     commands: &'t Arc<CommandTable>,
     planned: Planned<'t>,
     args: &Args<'_>,
-) -> Option<Planned<'t>> {
+) -> Option<(Planned<'t>, Option<Reason>)> {
     if matches!(planned.plan, Plan::Reject(Rejection::UnknownCommand { .. }))
         && learn_before(session, commands, args)
     {
@@ -35,18 +36,23 @@ pub(super) fn plan_again<'t>(
     }
     let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
     if !session.worker.has_one_server.get() {
-        return Some(if merges { commands.plan_merged(planned, args) } else { planned });
+        return Some((if merges { commands.plan_merged(planned, args) } else { planned }, None));
     }
     let is_merged = merges && commands.can_merge(&planned, args);
     let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
-    let planned = commands.plan_on_one_server(planned, args);
-    // A request that waits for earlier ones or for its permission is planned again. It counts once.
-    let runs_alone = matches!(planned.plan, Plan::Local(local) if local.runs_alone());
-    if let (Some(reason), Some(command)) = (reason, planned.command)
-        && (!runs_alone || session.window.is_empty())
-        && session.client.check.is_none()
-    {
-        session.worker.readiness.borrow_mut().note(commands, command, reason, args);
+    Some((commands.plan_on_one_server(planned, args), reason))
+}
+
+/// Records a request that would fail with several servers, unless the client may not send it.
+#[cold]
+pub(super) fn note_unready(
+    session: &SessionActor,
+    planned: &Planned<'_>,
+    reason: Reason,
+    args: &Args<'_>,
+) {
+    let (worker, client) = (&session.worker, &session.client);
+    if let Some(command) = planned.command.filter(|_| client.is_allowed()) {
+        worker.readiness.borrow_mut().note(&worker.commands, command, reason, args);
     }
-    Some(planned)
 }

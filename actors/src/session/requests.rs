@@ -21,7 +21,7 @@ use super::commands::{self, Call, DeferredReply, Effects, OnDisconnect};
 use super::dialect_rules::{DialectRules, Unauthenticated};
 use super::holding::pause_before;
 use super::permissions;
-use super::planning::{may_change, plan_again};
+use super::planning::{may_change, note_unready, plan_again};
 use super::pump::reservation;
 use super::pushes::refusal_for_subscriber;
 use super::reply_writer::ReplyWriter;
@@ -113,9 +113,10 @@ impl SessionActor {
         let args = Args::new(data.get(frame.clone()).unwrap_or_default(), spans);
         let dialect = commands.dialect();
         let mut planned = named_backend::plan(commands.plan(&args), &args, dialect);
+        let mut unready = None;
         if may_change(&planned.plan) {
             match plan_again(self, commands, planned, &args) {
-                Some(changed) => planned = changed,
+                Some(changed) => (planned, unready) = changed,
                 None => return false,
             }
         }
@@ -130,13 +131,10 @@ impl SessionActor {
         if permissions::must_wait(self, &planned, &args) {
             return false;
         }
-        self.worker.counters.count_calls(planned.command, 1);
-        if self.worker.shared.monitors.is_any() {
-            report_to_monitors(self, &planned, &args);
+        if let Some(reason) = unready {
+            note_unready(self, &planned, reason, &args);
         }
-        if let Some(command) = planned.command {
-            self.client.record.last_command.set(Some(command.id()));
-        }
+        report(self, &planned, &args);
         if planned.command.is_none() && authentication::is_http(&args) {
             refuse_http(self);
             return true;
@@ -476,10 +474,18 @@ pub(super) fn as_u32(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
-/// Shows a request to the clients that use MONITOR.
-fn report_to_monitors(session: &SessionActor, planned: &Planned<'_>, args: &Args<'_>) {
-    let is_allowed = session.client.is_authenticated() && !session.client.is_denied();
-    if is_allowed && !matches!(planned.plan, Plan::Reject(_)) {
-        session.worker.shared.monitors.report(&session.client.record, planned.command, args);
+/// Counts a request, and shows it to the clients that use MONITOR.
+#[inline]
+fn report(session: &SessionActor, planned: &Planned<'_>, args: &Args<'_>) {
+    let (worker, client) = (&session.worker, &session.client);
+    worker.counters.count_calls(planned.command, 1);
+    if worker.shared.monitors.is_any()
+        && client.is_allowed()
+        && !matches!(planned.plan, Plan::Reject(_))
+    {
+        worker.shared.monitors.report(&client.record, planned.command, args);
+    }
+    if let Some(command) = planned.command {
+        client.record.last_command.set(Some(command.id()));
     }
 }

@@ -21,6 +21,7 @@ use super::secret_parameters::{may_get_secret, sets_password};
 use crate::readiness::Reason;
 use crate::servers::DedicatedConn;
 use crate::subscribers::topic::Topic;
+use crate::worker::Thresholds;
 
 /// Why a request cannot be queued.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub(super) struct LocalStep {
     pub(super) answer: StepAnswer,
     /// It runs before the requests for the server. All others run after them.
     pub(super) runs_first: bool,
+    /// The database that the transaction has selected before it.
+    pub(super) database: Option<u16>,
 }
 
 /// Who executes a queued command.
@@ -92,6 +95,8 @@ pub(super) struct Queue {
     /// The bytes of all requests.
     bytes: usize,
     may_write: bool,
+    /// The only server gets SCRIPT FLUSH, so the proxy has to forget its scripts, too.
+    pub(super) flushes_scripts: bool,
     /// A request was refused, so EXEC fails.
     pub(super) has_error: bool,
 }
@@ -113,15 +118,9 @@ impl Transaction {
         Some(&queue.requests)
     }
 
-    /// All queued requests, encoded. An item can contain several.
-    pub(super) fn frames(&self) -> impl Iterator<Item = &[u8]> {
-        self.0.iter().flat_map(|queue| {
-            let locals = queue.locals.iter().filter_map(|step| match &step.answer {
-                StepAnswer::Command { frame, .. } => Some(&frame[..]),
-                StepAnswer::Error(_) => None,
-            });
-            locals.chain([&queue.requests[..]])
-        })
+    /// The queued requests; `None` without a transaction.
+    pub(super) fn queued(&self) -> Option<&Queue> {
+        self.0.as_deref()
     }
 
     /// The number of queued requests for the server.
@@ -231,6 +230,19 @@ fn changes_connection(local: LocalCommand) -> bool {
     )
 }
 
+/// Whether a command for operators concerns the state of the proxy or passwords, so that the only server cannot
+/// answer it alone.
+fn needs_proxy(command: OperatorCommand, args: &Args<'_>) -> bool {
+    match command {
+        OperatorCommand::AclLog => true,
+        OperatorCommand::ConfigGet => {
+            may_get_secret(args) || args.iter().skip(2).any(Thresholds::matches)
+        }
+        OperatorCommand::ConfigSet => args.iter().skip(2).step_by(2).any(Thresholds::matches),
+        _ => false,
+    }
+}
+
 /// Whether it is DEBUG SLEEP. In a transaction, it pauses the server of the transaction, not all servers.
 fn is_sleep(args: &Args<'_>) -> bool {
     args.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"sleep"))
@@ -248,8 +260,10 @@ fn is_found_later(rejection: &Rejection, args: &Args<'_>) -> bool {
 
 /// The argument of SELECT, if there is such a database. Otherwise the proxy answers the request.
 fn database(args: &Args<'_>, databases: usize) -> Option<u16> {
-    let index: u16 = std::str::from_utf8(args.get(1)?).ok()?.parse().ok()?;
-    (usize::from(index) < databases).then_some(index)
+    let text = std::str::from_utf8(args.get(1)?).ok()?;
+    let index: u16 = text.parse().ok()?;
+    // A server refuses a sign and leading zeros.
+    (usize::from(index) < databases && index.to_string() == text).then_some(index)
 }
 
 /// What a transaction may contain.
@@ -339,8 +353,9 @@ impl Queue {
             LocalCommand::Operator(OperatorCommand::ConfigSet) if sets_password(args) => {
                 return Err(QueueError::Text(NOT_ALLOWED));
             }
-            // The proxy has to replace the passwords in the reply.
-            LocalCommand::Operator(OperatorCommand::ConfigGet) if may_get_secret(args) => {
+            LocalCommand::Operator(command)
+                if limits.has_one_server && needs_proxy(command, args) =>
+            {
                 Place::Proxy { runs_first: false }
             }
             LocalCommand::Select if let Some(database) = database(args, limits.databases) => {
@@ -352,7 +367,10 @@ impl Queue {
             // It pauses the server of the transaction.
             LocalCommand::Operator(OperatorCommand::Debug) if is_sleep(args) => Place::Server(None),
             _ if is_step_of_proxy(local) => Place::Proxy { runs_first: false },
-            _ if limits.has_one_server => Place::Server(Some(Reason::AllServers)),
+            _ if limits.has_one_server => {
+                self.flushes_scripts |= local == LocalCommand::AllServers(ScriptFlush);
+                Place::Server(Some(Reason::AllServers))
+            }
             LocalCommand::MergedKeys | LocalCommand::AllServers(SwapDb) => {
                 return Err(QueueError::Text(SEVERAL_SERVERS));
             }
@@ -372,6 +390,12 @@ impl Queue {
         !self.selected.is_empty()
     }
 
+    /// The database that the transaction has selected before its request for the server at this position.
+    pub(super) fn database_at(&self, position: usize) -> Option<u16> {
+        let count = self.selected.partition_point(|(at, _)| *at < position);
+        self.selected.get(count.checked_sub(1)?).map(|(_, database)| *database)
+    }
+
     /// The database that the server has selected, from its reply to EXEC. `None` if it has not changed.
     pub(super) fn selected_database(&self, answer: &[u8]) -> Option<u16> {
         if !self.has_select() {
@@ -384,7 +408,8 @@ impl Queue {
 
     /// Queues a request that the proxy answers itself.
     fn answer_later(&mut self, answer: StepAnswer, runs_first: bool) {
-        self.locals.push(LocalStep { position: self.len(), answer, runs_first });
+        let database = self.database_at(self.requests_len);
+        self.locals.push(LocalStep { position: self.len(), answer, runs_first, database });
     }
 
     /// The number of queued requests.
@@ -408,88 +433,4 @@ pub(super) enum Watched {
 pub(super) type WatchedKeys = Rc<RefCell<Watched>>;
 
 #[cfg(test)]
-mod tests {
-    use resp::request::{RequestFramer, RequestLimits};
-
-    use super::*;
-
-    /// Queues requests. Returns the result of the last one and the queue.
-    fn queued(
-        requests: &[&str],
-        has_one_server: bool,
-    ) -> (Result<Option<Reason>, QueueError>, Box<Queue>) {
-        let table = CommandTable::load().unwrap();
-        let mut transaction = Transaction::default();
-        assert!(transaction.open());
-        let mut last = Ok(None);
-        for line in requests {
-            let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-            let (mut frame, mut spans) = (Vec::new(), Vec::new());
-            resp::encode::request(&mut frame, &words);
-            RequestFramer::new(RequestLimits::default()).next(&frame, &mut spans).unwrap();
-            let args = Args::new(&frame, &spans);
-            let planned = table.plan(&args);
-            assert!(transaction.queues(&planned));
-            let limits = QueueLimits { has_one_server, databases: 16, bytes_max: 200 };
-            last = transaction.queue(&table, &planned, &args, &frame, limits);
-        }
-        (last, transaction.take().unwrap())
-    }
-
-    #[test]
-    fn the_keys_of_a_transaction_are_in_one_slot_unless_there_is_one_server() {
-        let requests = ["SET {a}1 x", "PING", "GET {a}2"];
-        let (last, queue) = queued(&requests, false);
-        assert_eq!((last, queue.requests_len, queue.slots.len()), (Ok(None), 2, 1));
-        assert_eq!(queue.locals[0].position, 1);
-        let apart = ["SET a x", "SET b x"];
-        let refused = Err(QueueError::Rejected(Rejection::CrossSlot));
-        let (last, queue) = queued(&apart, false);
-        assert_eq!((last, queue.has_error), (refused, true));
-        let (last, queue) = queued(&apart, true);
-        assert_eq!((last, queue.slots.len()), (Ok(Some(Reason::Transaction)), 2));
-    }
-
-    #[test]
-    fn an_error_that_redis_finds_later_does_not_abort_the_transaction() {
-        for request in ["MSET a 1 b", "CLUSTER INFO"] {
-            let (last, queue) = queued(&["SET a 1", request], false);
-            assert_eq!((last, queue.has_error), (Ok(None), false), "{request}");
-            assert_eq!(queue.locals[0].position, 1);
-        }
-    }
-
-    #[test]
-    fn commands_for_all_servers_run_after_the_others() {
-        let (last, queue) = queued(&["SET a 1", "DBSIZE", "FLUSHALL"], false);
-        assert_eq!((last, queue.requests_len, queue.locals.len()), (Ok(None), 1, 2));
-        let (last, _) = queued(&["DBSIZE", "SET a 1"], false);
-        assert_eq!(last, Err(QueueError::Text(AFTER_ALL_SERVERS)));
-        let (last, queue) = queued(&["SCRIPT LOAD x", "SET a 1"], false);
-        assert_eq!((last, queue.locals[0].runs_first), (Ok(None), true));
-        assert_eq!(queued(&["DBSIZE", "SET a 1"], true).0, Ok(None));
-    }
-
-    #[test]
-    fn the_last_successful_select_counts() {
-        let requests = ["SELECT 1", "SET a 1", "SELECT 16", "SELECT 7"];
-        let (last, queue) = queued(&requests, false);
-        assert_eq!((last, queue.requests_len, queue.locals.len()), (Ok(None), 3, 1));
-        assert_eq!(queue.selected_database(b"*3\r\n+OK\r\n+OK\r\n+OK\r\n"), Some(7));
-        assert_eq!(queue.selected_database(b"*3\r\n+OK\r\n+OK\r\n-ERR\r\n"), Some(1));
-        assert_eq!(queue.selected_database(b"-EXECABORT\r\n"), None);
-    }
-
-    #[test]
-    fn a_refused_request_aborts_the_transaction() {
-        for refused in ["NONSENSE", "GET", "MSET a", "HELLO 3", "SWAPDB 0 1"] {
-            let (last, queue) = queued(&["SET a 1", refused, "GET a"], false);
-            assert_eq!((last, queue.has_error), (Ok(None), true), "{refused}");
-        }
-        let not_allowed = Err(QueueError::Text(NOT_ALLOWED));
-        assert_eq!(queued(&["SAVE"], true).0, not_allowed);
-        assert_eq!(queued(&["SHUTDOWN"], true).0, not_allowed);
-        let large = format!("SET a {}", "x".repeat(200));
-        assert_eq!(queued(&[&large], false).0, Err(QueueError::Text(TOO_LARGE)));
-    }
-}
+mod tests;

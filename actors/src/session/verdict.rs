@@ -28,6 +28,11 @@ use crate::users::acl_log::shown;
 use crate::users::rules::UserScope;
 use crate::worker::Worker;
 
+const PLACEHOLDER: &[u8] = b"(redacted)";
+
+/// The options follow `MIGRATE host port key database timeout`.
+const MIGRATE_OPTIONS_START: usize = 6;
+
 /// What the servers have decided about a request.
 pub(super) enum Verdict {
     Allowed,
@@ -50,6 +55,8 @@ pub(super) struct Denial {
 /// The check of one request.
 pub(super) struct DryRun {
     request: Bytes,
+    /// Users of Valkey can be restricted to some databases.
+    pub(super) database: u16,
     /// Empty: the server of the login.
     servers: Vec<BackendAddr>,
     command: String,
@@ -68,14 +75,19 @@ impl Denial {
         let reason = reasons.find(|reason| text.ends_with(reason.as_bytes())).unwrap_or("command");
         let is_quote = |byte: &u8| *byte == b'\'';
         let quotes = text.iter().position(is_quote).zip(text.iter().rposition(is_quote));
-        let object = quotes.and_then(|(first, last)| text.get(first + 1..last));
-        let object = shown(object.unwrap_or_default());
+        let (reason, object) = match quotes.and_then(|(first, last)| text.get(first + 1..last)) {
+            Some(object) => (reason, shown(object)),
+            // Valkey: `User u has no permissions to access database 1`.
+            None => {
+                ("database", shown(text.rsplit(|byte| *byte == b' ').next().unwrap_or_default()))
+            }
+        };
         Self { error: text::no_permission(reason, &object), logged: Some((reason, object)) }
     }
 }
 
 impl DryRun {
-    pub(super) fn new(worker: &Worker, login: &Login, args: &Args<'_>) -> Self {
+    pub(super) fn new(worker: &Worker, login: &Login, args: &Args<'_>, database: u16) -> Self {
         let commands = &worker.commands;
         let (command, keys) = (commands.plan(args).command, commands.request_keys(args));
         let mut servers = Vec::new();
@@ -95,13 +107,8 @@ impl DryRun {
             None if keys.is_empty() => (args.get(0).unwrap_or_default(), UserScope::AllKeys),
             None => (args.get(0).unwrap_or_default(), UserScope::Limited),
         };
-        // The slow log of a server does not hide the passwords within an ACL DRYRUN.
-        let secretive = command.filter(|command| command.hides_arguments());
-        let words = args.iter().enumerate().map(|(index, arg)| {
-            let is_hidden = secretive.is_some_and(|command| is_secret(args, command, index));
-            if is_hidden && !keys.contains(&arg) { &b"(redacted)"[..] } else { arg }
-        });
-        Self { request: login.dry_run(words), servers, command: shown(name), scope }
+        let request = login.dry_run(without_passwords(command, args).into_iter());
+        Self { request, database, servers, command: shown(name), scope }
     }
 
     /// Succeeds only if all responsible servers allow the request.
@@ -137,6 +144,36 @@ impl DryRun {
         let error = text::needs_rules(&self.command, rules);
         Err(Denial { error, logged: Some(("command", self.command)) })
     }
+}
+
+/// The words of a request with a placeholder for each password: the slow log of a server shows all arguments of
+/// ACL DRYRUN. The server must find the same keys as in the original.
+fn without_passwords<'a>(command: Option<&Command>, args: &Args<'a>) -> Vec<&'a [u8]> {
+    let mut words: Vec<&[u8]> = args.iter().collect();
+    match command.filter(|command| command.hides_arguments()) {
+        Some(command) if command.name() == "migrate" => {
+            let mut options = words.iter_mut().skip(MIGRATE_OPTIONS_START);
+            while let Some(option) = options.next() {
+                // The server reads an option up to its first NUL byte.
+                let name = option.split(|byte| *byte == 0).next().unwrap_or_default();
+                let count = match &name.to_ascii_lowercase()[..] {
+                    b"copy" | b"replace" => 0,
+                    b"auth" => 1,
+                    b"auth2" => 2,
+                    _ => break,
+                };
+                options.by_ref().take(count).for_each(|word| *word = PLACEHOLDER);
+            }
+        }
+        // The other commands with passwords have no keys.
+        Some(command) => {
+            let secrets =
+                words.iter_mut().enumerate().filter(|(at, _)| is_secret(args, command, *at));
+            secrets.for_each(|(_, word)| *word = PLACEHOLDER);
+        }
+        None => {}
+    }
+    words
 }
 
 /// What a request can access beyond its arguments. The server executes it as the user of the proxy.

@@ -17,7 +17,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// What was denied. The fields are those of ACL LOG.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AclEvent {
-    /// `auth`, `command`, `key` or `channel`.
+    /// `auth`, `command`, `key`, `channel` or `database`.
     pub(crate) reason: &'static str,
     /// `toplevel` or `multi`.
     pub(crate) context: &'static str,

@@ -20,7 +20,7 @@ pub(crate) enum UserScope {
     Limited,
     /// `~*`, without selectors.
     AllKeys,
-    /// `+@all ~* &*`
+    /// `+@all ~* &*`, in all databases.
     Everything,
 }
 
@@ -65,8 +65,12 @@ impl UserRules {
         let (flags, hashes) = (field("flags")?.as_array()?, field("passwords")?.as_array()?);
         let has_flag = |wanted: &str| flags.iter().any(|flag| flag.as_str() == Some(wanted));
         let has_selectors = !field("selectors")?.as_array()?.is_empty();
+        // Only Valkey has this field.
+        let has_all_databases = field("databases").is_none() || is("databases", "alldbs");
         let scope = match is("keys", "~*") {
-            true if is("commands", "+@all") && is("channels", "&*") => UserScope::Everything,
+            true if is("commands", "+@all") && is("channels", "&*") && has_all_databases => {
+                UserScope::Everything
+            }
             true if !has_selectors => UserScope::AllKeys,
             _ => UserScope::Limited,
         };

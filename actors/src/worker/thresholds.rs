@@ -5,6 +5,7 @@
 
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
+use command::glob_matches;
 use config::Config;
 
 use crate::slow_log::threshold_us;
@@ -58,6 +59,12 @@ impl Thresholds {
             (SLOWER_THAN, self.slower_than_us.load(Ordering::Relaxed).to_string()),
             (LEN_MAX, self.slow_log_len.load(Ordering::Relaxed).to_string()),
         ]
+    }
+
+    /// Whether a name or a pattern matches one of the parameters.
+    pub(crate) fn matches(pattern: &[u8]) -> bool {
+        let pattern = pattern.to_ascii_lowercase();
+        [LATENCY, SLOWER_THAN, LEN_MAX].iter().any(|name| glob_matches(&pattern, name.as_bytes()))
     }
 
     /// Changes a parameter that a server has accepted. Returns false for parameters of servers only.

@@ -293,3 +293,62 @@ fn a_request_that_has_waited_after_its_check_is_checked_again() {
     check(&mut operator, "CLIENT UNPAUSE", "+OK");
     assert!(client.read_reply().starts_with(b"-NOPERM"));
 }
+
+#[test]
+fn a_password_does_not_hide_the_keys_of_migrate() {
+    let server = RedisServer::start();
+    check(&mut server.client(), "ACL SETUSER alice on >secret +migrate ~a*", "+OK");
+    let proxy = KeywayProxy::options().config(SETTINGS).over([&server]).start();
+    let mut client = RawClient::connect(proxy.addr());
+    check(&mut client, "AUTH alice secret", "+OK");
+    for options in ["AUTH auth", "AUTH keys", "COPY AUTH2 auth auth2", "AUTH\0 auth"] {
+        let start = format!("MIGRATE 127.0.0.1 1  0 100 {options} KEYS");
+        check(&mut client, &format!("{start} other keys a1"), "-NOPERM");
+        check(&mut client, &format!("{start} a1 auth a2"), "+NOKEY");
+    }
+}
+
+#[test]
+fn users_of_valkey_only_access_their_databases() {
+    let server = RedisServer::options().valkey().start();
+    for user in ["zero ~* db=0 (db=1 +select +get ~pub*)", "one ~* &* db=1"] {
+        let (name, rules) = user.split_once(' ').expect("a name");
+        check(&mut server.client(), &format!("ACL SETUSER {name} on >x +@all {rules}"), "+OK");
+    }
+    let proxy = KeywayProxy::options().config(SETTINGS).over([&server]).start();
+    let (mut direct, mut client) = (server.client(), RawClient::connect(proxy.addr()));
+    let lines = "AUTH zero x,GET a,SELECT 1,GET a,GET pub,SET pub 1,SELECT 0,SELECT 2,\
+        MULTI,SELECT 1,GET a,EXEC,MULTI,GET a,SELECT 1,GET pub,SELECT 0,GET a,EXEC,\
+        AUTH one x,GET a,FLUSHDB,SELECT 1,GET a";
+    for line in lines.split(',') {
+        let replies = [&mut client, &mut direct].map(|client| ask(client, line));
+        let is_denied = replies.iter().all(|reply| reply.starts_with("-NOPERM"));
+        assert!(is_denied || replies[0] == replies[1], "{line}: {replies:?}");
+    }
+    check(&mut client, "EVAL return(1) 0", "-NOPERM the proxy cannot check");
+}
+
+#[test]
+fn a_renamed_eval_is_refused() {
+    let server = RedisServer::options().option("rename-command", "EVAL RUN").start();
+    check(&mut server.client(), "ACL SETUSER alice on >secret +@all ~a*", "+OK");
+    let proxy = KeywayProxy::options().config(SETTINGS).over([&server]).start();
+    let mut client = RawClient::connect(proxy.addr());
+    check(&mut client, "AUTH alice secret", "+OK");
+    check(&mut client, "RUN return(1) 1 a", "-ERR command 'eval' is not allowed");
+}
+
+#[test]
+fn denied_requests_do_not_count_for_the_readiness() {
+    let server = RedisServer::start();
+    check(&mut server.client(), "ACL SETUSER alice on >secret +sunion ~*", "+OK");
+    let proxy = KeywayProxy::options().config(SETTINGS).over([&server]).start();
+    let mut client = RawClient::connect(proxy.addr());
+    check(&mut client, "SDIFF a b", "-NOAUTH");
+    check(&mut client, "AUTH alice secret", "+OK");
+    check(&mut client, "SINTER a b", "-NOPERM");
+    check(&mut client, "SUNION a b", "*0");
+    check(&mut client, "AUTH outer", "+OK");
+    let report = ask(&mut client, "PROXY READINESS").to_lowercase();
+    assert!(report.starts_with("*1\r\n") && report.contains("sunion"), "{report}");
+}

@@ -219,3 +219,13 @@ fn monitor_shows_the_commands_of_scripts() {
         if clients.contains("flags=O") { Err(clients) } else { Ok(()) }
     });
 }
+
+#[test]
+fn the_limits_of_slowlog_can_be_changed_in_a_transaction() {
+    let servers = [server()];
+    let proxy = proxy(&servers);
+    let mut client = proxy.client();
+    client.send("MULTI\r\nCONFIG SET slowlog-max-len 7\r\nEXEC\r\n");
+    assert_eq!(client.read_replies(3), b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
+    assert!(client.text(&["CONFIG", "GET", "slowlog-max-len"]).ends_with("\r\n7\r\n"));
+}

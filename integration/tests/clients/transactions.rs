@@ -180,3 +180,29 @@ fn clients_get_the_error_of_a_server_that_is_blocked_by_a_script() {
     assert!(client.text(&["EXEC"]).starts_with("-EXECABORT "));
     assert_eq!(client.text(&["GET", "a"]), "$-1\r\n");
 }
+
+#[test]
+fn commands_for_all_servers_use_the_database_that_the_transaction_selects() {
+    let servers = [RedisServer::start(), RedisServer::start()];
+    let proxy = KeywayProxy::options().over(&servers).start();
+    let mut client = proxy.client();
+    client.send("SELECT 1\r\nMSET a 1 b 1 c 1\r\nSELECT 0\r\nMSET a 0 b 0\r\n");
+    client.read_replies(4);
+    client.send("MULTI\r\nSELECT 1\r\nDBSIZE\r\nFLUSHDB\r\nDBSIZE\r\nEXEC\r\n");
+    client.read_replies(5);
+    assert_eq!(client.read_reply(), b"*4\r\n+OK\r\n:3\r\n+OK\r\n:0\r\n");
+    client.send("DBSIZE\r\nSELECT 0\r\nDBSIZE\r\n");
+    assert_eq!(client.read_replies(3), b":0\r\n+OK\r\n:2\r\n");
+}
+
+#[test]
+fn a_script_is_not_loaded_again_after_a_transaction_has_flushed_it() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let mut client = proxy.client();
+    let loaded = client.text(&["SCRIPT", "LOAD", "return 1"]);
+    client.send("MULTI\r\nSCRIPT FLUSH\r\nEXEC\r\n");
+    client.read_replies(3);
+    let reply = client.text(&["EVALSHA", loaded.lines().nth(1).unwrap(), "1", "key"]);
+    assert!(reply.starts_with("-NOSCRIPT"), "{reply}");
+}

@@ -9,25 +9,28 @@
 //! The requests are sent only after the server has accepted MULTI, so they are executed as one unit or
 //! not at all. Keys of a migrating slot are moved to their target first.
 
+mod steps;
+
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use command::{Converter, ReadValues, ReplyShape};
 use net::ClientError;
 use net::client::within;
 use resp::value::Value;
 use routing::SlotId;
 
 use super::dedicated::{move_keys, open, reserve};
-use super::{Call, DeferredReply, Effects, OnDisconnect, run};
+use super::{Call, OnDisconnect};
 use crate::client_error::{RequestFailure, text};
 use crate::servers::{DISCARDED, DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
 use crate::session::queueing::refusal_of_slot;
 use crate::session::reply_writer::ReplyWriter;
-use crate::session::transaction::{Queue, StepAnswer, Watched, WatchedKeys};
+use crate::session::transaction::{Queue, Watched, WatchedKeys};
 use crate::subscribers::topic::Topic;
-use crate::value_codec::ValueCodec;
+use steps::{Changes, answer_step, insert_locals, run_first};
+
+pub(super) use steps::converted;
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
@@ -181,7 +184,7 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     }
     let mut locals = Vec::with_capacity(queue.locals.len());
     for step in std::mem::take(&mut queue.locals) {
-        locals.push((step.position, answer_step(call, &step.answer), step.runs_first));
+        locals.push((step.position, answer_step(call, &step), step.runs_first));
     }
     let (servers, format) = (call.servers(), call.format);
     // CLIENT CACHING within a transaction concerns its requests.
@@ -207,6 +210,9 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
             Ok(Outcome::Executed { answer, is_converting }) => {
                 if let Some(database) = queue.selected_database(&answer) {
                     record.database.set(database);
+                }
+                if queue.flushes_scripts && answer.starts_with(b"*") {
+                    shared.scripts.clear();
                 }
                 let receivers = |(position, channel): &(usize, Topic)| {
                     (*position, shared.subscriptions.receivers(channel.kind, &channel.name))
@@ -241,116 +247,6 @@ enum Outcome {
     Changed,
     /// The encoded reply of the server. `is_converting`: it is RESP2, and the client uses RESP3.
     Executed { answer: Bytes, is_converting: bool },
-}
-
-/// The reply to a step of the proxy.
-enum LocalReply {
-    Ready(Vec<u8>),
-    Later(DeferredReply),
-}
-
-/// Runs the steps that come before the requests for the server.
-async fn run_first(steps: Vec<(usize, LocalReply, bool)>) -> Vec<(usize, LocalReply)> {
-    let mut locals = Vec::with_capacity(steps.len());
-    for (position, reply, runs_first) in steps {
-        let reply = match reply {
-            LocalReply::Later(reply) if runs_first => LocalReply::Ready(reply.await),
-            reply => reply,
-        };
-        locals.push((position, reply));
-    }
-    locals
-}
-
-fn answer_step(call: &mut Call<'_>, answer: &StepAnswer) -> LocalReply {
-    let (worker, links, format) = (call.worker, call.links, call.format);
-    let (mut encoded, mut effects) = (Vec::new(), Effects::default());
-    let (local, command, frame) = match answer {
-        StepAnswer::Command { local, command, frame } => (*local, *command, frame),
-        StepAnswer::Error(rejection) => {
-            rejection.encode(&mut encoded);
-            return LocalReply::Ready(encoded);
-        }
-    };
-    worker.with_args(frame, |args| {
-        let Some(command) = worker.commands.get(command) else { return };
-        let client = &mut *call.client;
-        let effects = &mut effects;
-        let mut call = Call { args, command, client, worker, links, format, effects };
-        run(local, &mut call, &mut ReplyWriter::new(&mut encoded, format));
-    });
-    effects.deferred.map_or(LocalReply::Ready(encoded), LocalReply::Later)
-}
-
-/// What the proxy changes about the replies of a server.
-struct Changes<'q> {
-    /// Its own replies, by their positions in the transaction.
-    locals: Vec<(usize, LocalReply)>,
-    /// The replies to PUBLISH, by their positions among those of the server.
-    receivers: Vec<(usize, usize)>,
-    /// The shapes of the server's replies, if they must be converted to RESP3.
-    shapes: &'q [&'static ReplyShape],
-    /// The replies with values that may be compressed, by their positions among those of the server.
-    compressed: (Option<Rc<ValueCodec>>, &'q [(usize, ReadValues)]),
-}
-
-/// Applies the changes to the array of replies that the server has sent for EXEC.
-async fn insert_locals(
-    encoded: &mut Vec<u8>,
-    answer: &[u8],
-    changes: Changes<'_>,
-) -> Result<(), RequestFailure> {
-    let Changes { locals, receivers, shapes, compressed: (codec, compressed) } = changes;
-    let is_changed =
-        !locals.is_empty() || !receivers.is_empty() || !shapes.is_empty() || !compressed.is_empty();
-    let mut compressed = compressed.iter().peekable();
-    let body = answer.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-    let (head, mut rest) = answer.split_at(body);
-    let count = head.strip_prefix(b"*").and_then(|count| std::str::from_utf8(count).ok());
-    let count = count.and_then(|count| count.trim_end().parse::<usize>().ok());
-    let Some(count) = count.filter(|_| is_changed) else {
-        // An error, or null because a watched key has changed.
-        encoded.extend_from_slice(answer);
-        return Ok(());
-    };
-    resp::encode::array_header(encoded, count + locals.len());
-    let (mut locals, mut shapes) = (locals.into_iter().peekable(), shapes.iter());
-    let (mut receivers, mut answered) = (receivers.into_iter().peekable(), 0);
-    for position in 0.. {
-        match locals.next_if(|(local, _)| *local == position) {
-            Some((_, LocalReply::Ready(reply))) => encoded.extend_from_slice(&reply),
-            Some((_, LocalReply::Later(reply))) => encoded.extend_from_slice(&reply.await),
-            None => {
-                let Ok(Some((_, len))) = Value::decode(rest) else { break };
-                let (element, others) = rest.split_at(len);
-                let receivers = receivers.next_if(|(position, _)| *position == answered);
-                let (start, values) =
-                    (encoded.len(), compressed.next_if(|(at, _)| *at == answered));
-                match (shapes.next(), receivers) {
-                    (_, Some((_, receivers))) if element.starts_with(b":") => {
-                        resp::encode::integer(
-                            encoded,
-                            i64::try_from(receivers).unwrap_or(i64::MAX),
-                        );
-                    }
-                    (Some(shape), _) => encoded.extend_from_slice(&converted(element, shape)?),
-                    (None, _) => encoded.extend_from_slice(element),
-                }
-                if let (Some(codec), Some((_, values))) = (&codec, values) {
-                    codec.expand(*values, encoded, start);
-                }
-                (rest, answered) = (others, answered + 1);
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Converts a reply to RESP3.
-pub(super) fn converted(reply: &[u8], shape: &'static ReplyShape) -> Result<Bytes, RequestFailure> {
-    let mut encoded = Vec::with_capacity(reply.len());
-    let result = Converter::new(shape).convert(reply, &mut encoded);
-    result.map(|()| Bytes::from(encoded)).map_err(|_| RequestFailure::BackendGarbled)
 }
 
 /// Whether the transaction runs on the connection on which the server tracks the client.
