@@ -23,7 +23,7 @@ use slog::{Logger, crit, info, warn};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use web::Identity;
 
 use self::host::Replacement;
@@ -39,12 +39,15 @@ use crate::replacement::old::{Handed, Successor};
 use crate::replacement::spawn;
 use crate::slots::{Slots, Source as SlotsSource};
 use crate::sockets::{bind, client_socket};
-use crate::start::Start;
+use crate::start::{Start, primaries};
 use crate::stray_keys;
 use crate::wiring::{AdminParts, Launch, Online, Proxy};
 
 /// Signals within this time count as one: reborn-agent sends both SIGTERM and SIGINT.
 const SAME_SIGNAL: Duration = Duration::from_secs(2);
+
+/// How long the configured nodes of a cluster may delay the start if its last slots are known.
+const FIRST_SLOTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs the proxy until it is shut down.
 pub(crate) fn run(
@@ -91,7 +94,8 @@ pub(crate) async fn serve(
     let source = slots.source();
     let is_managed = source == SlotsSource::Dashboard;
     let (mut settings, given) = slots.apply(config)?;
-    let (mut start, backends) = choose_slots(&settings, source, given, old.as_mut(), &log).await?;
+    let (mut start, backends) =
+        choose_slots(&settings, source, given, old.as_mut(), host.as_ref(), &log).await?;
     settings.redis_version = lowest_version(&backends);
     let config = settings.config.clone();
     let (client_listener, admin_listener) = listeners(&config, old.as_ref(), sockets).await?;
@@ -99,8 +103,7 @@ pub(crate) async fn serve(
     let (client_addr, admin_addr) = (client_listener.local_addr()?, admin_listener.local_addr()?);
     let handed = host.is_none().then(|| {
         let (state, old) = (start.state.as_ref(), old.as_ref());
-        let is_open = !config.topology.is_in_coordinator();
-        Handed::duplicate(&client_listener, is_open, &admin_listener, state, old, &log)
+        Handed::duplicate(&client_listener, &config, &admin_listener, state, old, &log)
     });
     let handed = handed.transpose()?;
     let client_socket = client_socket(client_listener, client_addr, &config, host.as_ref())?;
@@ -250,10 +253,11 @@ async fn choose_slots(
     source: SlotsSource,
     mut given: SlotTable,
     old: Option<&mut OldProcess>,
+    host: Option<&SharedHost>,
     log: &Logger,
 ) -> anyhow::Result<(Start, Vec<Probed>)> {
     if source == SlotsSource::Cluster {
-        given = cluster::first_slots(settings, log).await;
+        given = cluster_slots(settings, host.and_then(|host| host.last_slots.as_ref()), log).await;
     }
     let replaces = old.is_some();
     let mut start = Start::choose(&settings.config, source, given, old, log)?;
@@ -262,6 +266,14 @@ async fn choose_slots(
         start.is_checked = stray_keys::check(settings, &start.table, &backends, log).await?;
     }
     Ok((start, backends))
+}
+
+/// Asks the configured nodes of a cluster for its slots. If they do not respond, the last slots lead to other nodes.
+async fn cluster_slots(settings: &Settings, last: Option<&SlotTable>, log: &Logger) -> SlotTable {
+    let asked = cluster::first_slots(settings, log);
+    let Some(last) = last else { return asked.await };
+    let table = timeout(FIRST_SLOTS_TIMEOUT, asked).await.ok();
+    table.filter(|table| !primaries(table).is_empty()).unwrap_or_else(|| last.clone())
 }
 
 /// Waits until the proxy has to stop. Returns the cause, and the error after a failure.

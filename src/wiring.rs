@@ -206,6 +206,11 @@ impl Proxy {
         self.client_listener.clone()
     }
 
+    /// Has the slot table.
+    pub(crate) fn topology(&self) -> Addr<TopologyActor> {
+        self.topology.clone()
+    }
+
     /// Queries to the workers.
     pub(crate) fn workers(&self) -> Workers {
         self.workers.clone()

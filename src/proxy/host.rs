@@ -9,8 +9,10 @@ use std::sync::Arc;
 use actix::Addr;
 use actors::listener::ListenerActor;
 use actors::stats::Workers;
+use actors::topology::TopologyActor;
 use actors::users::ChangedPassword;
 use actors::worker::Shared;
+use routing::SlotTable;
 use tokio::sync::{oneshot, watch};
 
 use crate::auto_online::Source;
@@ -57,6 +59,8 @@ pub(crate) struct SharedHost {
     pub(crate) successor: oneshot::Receiver<Successor>,
     /// The id of the next client of the proxy that this one replaces.
     pub(crate) next_client_id: Option<u64>,
+    /// The slots of the proxy that this one replaces, if it has the same cluster.
+    pub(crate) last_slots: Option<SlotTable>,
     /// Set while the process replaces another one. The proxy accepts no clients before it becomes true.
     pub(crate) is_serving: Option<watch::Receiver<bool>>,
     /// Its password for clients, if a client has changed it.
@@ -67,6 +71,7 @@ pub(crate) struct SharedHost {
 pub(crate) struct StartedProxy {
     pub(crate) shared: Arc<Shared>,
     pub(crate) workers: Workers,
+    pub(crate) topology: Addr<TopologyActor>,
     /// Starts sessions for the clients of the proxy that this one replaces.
     pub(crate) listener: Addr<ListenerActor>,
 }
@@ -85,6 +90,7 @@ impl SharedHost {
         (self.on_start)(StartedProxy {
             shared: Arc::clone(shared),
             workers: proxy.workers(),
+            topology: proxy.topology(),
             listener: proxy.client_listener(),
         });
         Replacement::Host(self.successor)

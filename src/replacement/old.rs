@@ -12,6 +12,7 @@ use actors::listener::ListenerActor;
 use actors::topology::{Freeze, Thaw, TopologyActor};
 use actors::worker::Shared;
 use anyhow::{Context as _, bail};
+use config::Config;
 use discovery::lease::ProxyLease;
 use discovery::sentinel::{QuerySentinels, SentinelActor};
 use mover::{MoverActor, ResumeMoves, SuspendMoves};
@@ -70,10 +71,9 @@ pub(crate) struct Replaceable {
 
 impl Handed {
     /// Second descriptors of the sockets and of the lock. `old`: the process that this one replaces.
-    /// `is_open`: clients can connect at once.
     pub(crate) fn duplicate(
         clients: &tokio::net::TcpListener,
-        is_open: bool,
+        config: &Config,
         admin: &impl AsFd,
         state: Option<&State>,
         old: Option<&OldProcess>,
@@ -86,6 +86,7 @@ impl Handed {
         if let Some(requests) = &requests {
             requests.set_nonblocking(true)?;
         }
+        let is_open = !config.topology.is_in_coordinator();
         Ok(Self {
             requests,
             clients: is_open

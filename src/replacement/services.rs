@@ -10,8 +10,9 @@
 //!   accepts clients                    ◄─── Client, on the link of each service, as for a single proxy
 //! ```
 //!
-//! If the new process fails before `Serving`, it has not accepted any client, and the old one continues. No slots
-//! are sent: a service has a single server, or gets its slots from its cluster.
+//! If the new process fails before `Serving`, it has not accepted any client, and the old one continues. Slots are
+//! not frozen: a service has a single server, or gets its slots from its cluster. The new process uses those of the
+//! old one if the configured nodes do not respond.
 //!
 //! The name of the socket through which the processes find each other contains the address of `admin.bind`.
 //!
@@ -19,6 +20,7 @@
 
 pub(crate) mod new;
 pub(crate) mod old;
+mod slots;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -27,6 +29,8 @@ use std::os::unix::net::SocketAddr as UnixAddr;
 
 use actors::users::ChangedPassword;
 use serde::{Deserialize, Serialize};
+
+pub(crate) use self::slots::SlotRanges;
 
 /// What the new process sends.
 #[derive(Debug, Serialize, Deserialize)]
@@ -68,6 +72,12 @@ pub(crate) struct ServiceState {
     pub(crate) is_static: bool,
     /// Its server, unless it uses a cluster.
     pub(crate) single_server: Option<String>,
+    /// The servers in its settings.
+    #[serde(default)]
+    pub(crate) servers: Vec<String>,
+    /// The slots of its cluster.
+    #[serde(default)]
+    pub(crate) slots: SlotRanges,
     /// The number of clients.
     pub(crate) clients: usize,
     pub(crate) next_client_id: u64,

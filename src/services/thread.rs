@@ -44,10 +44,24 @@ pub(super) struct From {
 /// What a thread needs.
 pub(super) struct Start {
     pub(super) config: Config,
+    pub(super) before: Before,
     pub(super) sockets: Sockets,
     pub(super) host: SharedHost,
     pub(super) level: LevelHandle,
     pub(super) log: Logger,
+}
+
+/// The servers that a service had before this proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Before {
+    /// It is a new service.
+    None,
+    /// The same single server, which belongs to no cluster.
+    SameServer,
+    /// Some of the same nodes of a cluster, or the same server of an unknown kind.
+    SameNodes,
+    /// Possibly other ones, which its clients can still use. So a new one must respond.
+    Other,
 }
 
 /// The kind of the servers of a service.
@@ -87,19 +101,18 @@ pub(super) fn spawn(start: Start, reporter: Reporter) -> anyhow::Result<()> {
 }
 
 async fn serve(start: Start, reporter: Reporter) -> anyhow::Result<()> {
-    let Start { mut config, sockets, host, level, log } = start;
-    let replaces = host.next_client_id.is_some();
+    let Start { mut config, before, sockets, host, level, log } = start;
     let nodes = config.cluster.clone();
-    let slots = match identify(&config, replaces).await {
-        Servers::Single => {
+    let slots = match (identify(&config, before == Before::Other).await, before) {
+        (Servers::Single, _) | (Servers::Silent, Before::SameServer) => {
             Slots::Spread { servers: std::mem::take(&mut config.cluster), database: 0 }
         }
-        Servers::Silent if replaces => bail!("none of its new servers responds"),
-        Servers::Silent => {
+        (Servers::Silent, Before::Other) => bail!("none of its new servers responds"),
+        (Servers::Silent, Before::None | Before::SameNodes) => {
             actix_rt::spawn(ask_again(config.clone(), reporter));
             Slots::Cluster(nodes)
         }
-        Servers::Cluster => Slots::Cluster(nodes),
+        (Servers::Cluster, _) => Slots::Cluster(nodes),
     };
     Box::pin(proxy::serve(config, slots, Host::Shared(sockets, host), log, level)).await
 }

@@ -215,6 +215,31 @@ fn nothing_changes_if_one_service_cannot_start() {
 }
 
 #[test]
+fn servers_that_are_down_do_not_prevent_a_replacement() {
+    let (machine, mut server) = (Machine::new(), RedisServer::start());
+    let (cluster, mut seed) = (RedisCluster::with_replicas(0), RedisCluster::node());
+    cluster.meet(&seed);
+    RedisCluster::wait_known(&seed, 4);
+    RedisCluster::wait_info(&seed, "cluster_state:ok");
+    let never = ("never", free_port(), free_port());
+    let services = [service("cluster", &seed), service("single", &server), never];
+    let mut keyway = machine.start(&services);
+    let [mut of_cluster, mut of_single] = [services[0].1, services[1].1].map(named);
+    expect_kept(&mut of_cluster);
+    seed.kill();
+    server.kill();
+    // The second process also passes on what it has received from the first.
+    for _ in 0..2 {
+        let mut old = std::mem::replace(&mut keyway, machine.start(&services));
+        assert!(old.process.wait_exit(DEADLINE).success());
+        expect_kept(&mut of_cluster);
+    }
+    server.restart();
+    wait_reply(&mut of_single, &["EXISTS", "key"], ":0\r\n");
+    expect_kept(&mut of_single);
+}
+
+#[test]
 fn services_are_added_renamed_and_removed() {
     let (machine, server) = (Machine::new(), RedisServer::start());
     let [a, b, c, d] = ["a", "b", "c", "d"].map(|name| service(name, &server));

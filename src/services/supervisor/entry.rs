@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use actix::Addr;
 use actors::listener::ListenerActor;
-use anyhow::ensure;
+use actors::topology::QuerySlots;
+use anyhow::{Context as _, ensure};
 use net::Backoff;
 use samaritan::{Address, Service};
 use slog::o;
 use tokio::sync::{oneshot, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Process;
 use super::change::{Change, change};
@@ -19,13 +20,16 @@ use crate::limits;
 use crate::proxy::{self, SharedHost, Sockets, StartedProxy};
 use crate::replacement::old::Successor;
 use crate::replacement::services::new::OldServices;
-use crate::replacement::services::{OfferedService, ServiceState};
+use crate::replacement::services::{OfferedService, ServiceState, SlotRanges};
 use crate::services::settings;
-use crate::services::thread::{Event, Reporter, Start, spawn};
+use crate::services::thread::{Before, Event, Reporter, Start, spawn};
 use crate::sockets::bind;
 
 /// The delays before the next attempt to start a proxy.
 const DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
+
+/// How long a running proxy may take to report its slots.
+const SLOTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See the module.
 pub(super) struct Entry {
@@ -135,12 +139,12 @@ impl Entry {
         let (mut service, thread) = (self.wanted.clone(), reporter.thread);
         let is_serving = old.as_deref().map(OldServices::is_serving);
         let offered = old.and_then(|old| old.claim(&service, self.is_static));
-        // As in `change`, a single server is used as long as it is in the list.
-        if let Some(server) = offered.and_then(|it| it.state.single_server.as_ref())
-            && settings::servers(&service).any(|wanted| wanted == *server)
-        {
-            service.endpoints.retain(|endpoint| settings::text(endpoint.address) == *server);
-        }
+        let before = match offered {
+            Some(offered) => continue_servers(&mut service, &offered.state),
+            None if self.running.is_some() => Before::Other,
+            None => Before::None,
+        };
+        let same_cluster = offered.filter(|_| before == Before::SameNodes);
         let log = process.log.new(o!("service" => service.name.clone()));
         let mut config = process.common.config_of(&service, services)?;
         let workers = workers + proxy::worker_count(&config);
@@ -161,12 +165,16 @@ impl Entry {
             on_start: Box::new(move |proxy| started.send(Event::Started(proxy))),
             successor: receiver,
             next_client_id: next_client_id.or(offered.map(|it| it.state.next_client_id)),
+            last_slots: same_cluster.and_then(|it| it.state.slots.table()),
             is_serving,
             password: password.or_else(|| offered?.state.password.clone()),
         };
         let own =
             Sockets { clients: sockets.clients.try_clone()?, admin: sockets.admin.try_clone()? };
-        spawn(Start { config, sockets: own, host, level: process.level.clone(), log }, reporter)?;
+        spawn(
+            Start { config, before, sockets: own, host, level: process.level.clone(), log },
+            reporter,
+        )?;
         self.starting = Some(Starting { thread, service, sockets, successor });
         Ok(())
     }
@@ -208,8 +216,10 @@ impl Entry {
     }
 
     /// What a new process needs to continue the service, if it is running.
-    pub(super) fn offered(&self) -> Option<std::io::Result<OfferedService>> {
-        let Running { service, proxy, sockets, .. } = self.running.as_ref()?;
+    pub(super) async fn offered(&self) -> anyhow::Result<Option<OfferedService>> {
+        let Some(Running { service, proxy, sockets, .. }) = &self.running else { return Ok(None) };
+        let table = timeout(SLOTS_TIMEOUT, proxy.topology.send(QuerySlots)).await;
+        let table = table.with_context(|| format!("query the slots of `{}`", service.name))??;
         let Address { ip, port } = service.config.listener.address;
         let is_single = proxy.shared.settings.config.cluster.is_empty();
         let state = ServiceState {
@@ -217,11 +227,13 @@ impl Entry {
             listen: (ip, port).into(),
             is_static: self.is_static,
             single_server: settings::servers(service).next().filter(|_| is_single),
+            servers: settings::servers(service).collect(),
+            slots: if is_single { SlotRanges::default() } else { SlotRanges::of(&table) },
             clients: proxy.shared.clients(),
             next_client_id: proxy.shared.next_client_id(),
             password: proxy.shared.users.freeze_password(),
         };
-        Some(sockets.clients.try_clone().map(|socket| OfferedService { state, socket }))
+        Ok(Some(OfferedService { state, socket: sockets.clients.try_clone()? }))
     }
 
     /// The running proxy continues, because the one that should replace it has failed.
@@ -234,6 +246,20 @@ impl Entry {
         if let Some(running) = self.running {
             running.stop();
         }
+    }
+}
+
+/// Compares the servers of a service with those in the old process. As in [`change`], a common node means the same
+/// cluster, and a single server is used as long as it is in the list.
+fn continue_servers(service: &mut Service, old: &ServiceState) -> Before {
+    let wanted: Vec<String> = settings::servers(service).collect();
+    match &old.single_server {
+        Some(server) if wanted.contains(server) => {
+            service.endpoints.retain(|endpoint| settings::text(endpoint.address) == *server);
+            Before::SameServer
+        }
+        None if wanted.iter().any(|server| old.servers.contains(server)) => Before::SameNodes,
+        Some(_) | None => Before::Other,
     }
 }
 

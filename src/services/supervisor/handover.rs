@@ -65,8 +65,11 @@ impl Supervisor {
         let log = self.process.log.clone();
         let offered = async {
             let Some(sockets) = &self.sockets else { bail!("it is shutting down") };
-            let services = self.entries.values().filter_map(Entry::offered);
-            sockets.offer(link, services.collect::<Result<_, _>>()?, &self.is_alone, &log).await
+            let mut services = Vec::new();
+            for entry in self.entries.values() {
+                services.extend(entry.offered().await?);
+            }
+            sockets.offer(link, services, &self.is_alone, &log).await
         };
         let offered = tokio::select! {
             offered = offered => offered,
