@@ -22,7 +22,6 @@ use routing::SlotTable;
 use slog::{Logger, crit, info, warn};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use web::Identity;
 
@@ -36,7 +35,7 @@ use crate::notify::{READY, STOPPING, notify};
 use crate::pidfile::PidFile;
 use crate::replacement::new::OldProcess;
 use crate::replacement::old::{Handed, Successor};
-use crate::replacement::spawn;
+use crate::replacement::{Progress, spawn};
 use crate::slots::{Slots, Source as SlotsSource};
 use crate::sockets::{bind, client_socket};
 use crate::start::{Start, primaries};
@@ -61,23 +60,28 @@ pub(crate) fn run(
 ) -> anyhow::Result<()> {
     log_panics(log.clone());
     System::new().block_on(async {
-        start_process_tasks(log_file, &log)?;
+        let progress = start_process_tasks(log_file, &log)?;
         let old = match replaces {
             true => OldProcess::find(&config, &log).await?,
             false => None,
         };
-        Box::pin(serve(config, slots, Host::Single { dashboard, old }, log, level)).await
+        let host = Host::Single { dashboard, old, progress };
+        Box::pin(serve(config, slots, host, log, level)).await
     })
 }
 
-/// Starts the tasks that a process needs once.
-pub(crate) fn start_process_tasks(log_file: Option<LogFile>, log: &Logger) -> std::io::Result<()> {
+/// Starts the tasks that a process needs once. The caller reports to the result when SIGUSR2 can be handled.
+pub(crate) fn start_process_tasks(
+    log_file: Option<LogFile>,
+    log: &Logger,
+) -> std::io::Result<Progress> {
     let hangup = signal(SignalKind::hangup())?;
     actix_rt::spawn(reopen_on_hangup(hangup, log_file, log.clone()));
-    actix_rt::spawn(spawn::on_signal(spawn::requests()?, log.clone()));
+    let progress = Progress::default();
+    actix_rt::spawn(spawn::on_signal(&progress, log.clone())?);
     #[cfg(feature = "mimalloc")]
     actix_rt::spawn(crate::memory::return_free_memory());
-    Ok(())
+    Ok(progress)
 }
 
 /// Runs a proxy in the current actix system until it is shut down.
@@ -88,7 +92,7 @@ pub(crate) async fn serve(
     log: Logger,
     log_level: LevelHandle,
 ) -> anyhow::Result<()> {
-    let mut signals = Signals::new()?;
+    let (mut signals, progress) = (Signals::new()?, host.progress());
     let (dashboard, mut old, sockets, host) = host.parts();
     // Without slots, the proxy waits for a dashboard.
     let source = slots.source();
@@ -99,7 +103,7 @@ pub(crate) async fn serve(
     settings.redis_version = lowest_version(&backends);
     let config = settings.config.clone();
     let (client_listener, admin_listener) = listeners(&config, old.as_ref(), sockets).await?;
-    let mut pidfile = create_pidfile(&config, old.as_ref())?;
+    let mut _pidfile = create_pidfile(&config, old.as_ref())?;
     let (client_addr, admin_addr) = (client_listener.local_addr()?, admin_listener.local_addr()?);
     let handed = host.is_none().then(|| {
         let (state, old) = (start.state.as_ref(), old.as_ref());
@@ -127,11 +131,12 @@ pub(crate) async fn serve(
     };
     let table = launch.table.clone();
     let proxy = Proxy::start(Arc::clone(&shared), launch, client_socket, admin, &log).await?;
-    let (has_ended, is_alone) = watch::channel(old.is_none());
     if let (Some(old), Some(taken)) = (old, taken) {
-        pidfile = config.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
+        _pidfile = config.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
         let listener = proxy.client_listener();
-        actix_rt::spawn(old.continue_sessions(listener, taken, has_ended, log.clone()));
+        actix_rt::spawn(old.continue_sessions(listener, taken, progress.clone(), log.clone()));
+    } else {
+        progress.set_alone();
     }
     let banner = Banner {
         listen: client_addr,
@@ -144,12 +149,10 @@ pub(crate) async fn serve(
         state_dir: state_dir.as_deref(),
     };
     announce(&banner, host.is_none(), &model.token, &shared, &log);
-    let replaceable = handed.map(|handed| proxy.replaceable(handed, state_dir, &shared, is_alone));
+    let replaceable = handed.map(|it| proxy.replaceable(it, state_dir, &shared, progress.clone()));
     let replacement = Replacement::of(host, replaceable, &shared, &proxy);
     let failed = never_online(dashboard, &model.admin_addr, &shared, &log);
-    let ended = Box::pin(run_to_end(proxy, failed, replacement, &mut signals, &shared, &log)).await;
-    drop(pidfile);
-    ended
+    Box::pin(run_to_end(proxy, failed, replacement, &mut signals, &progress, &shared, &log)).await
 }
 
 /// Waits until the proxy has to stop or is replaced, and stops it.
@@ -158,6 +161,7 @@ async fn run_to_end(
     never_online: impl Future<Output = anyhow::Error>,
     replacement: Option<Replacement>,
     signals: &mut Signals,
+    progress: &Progress,
     shared: &Shared,
     log: &Logger,
 ) -> anyhow::Result<()> {
@@ -183,6 +187,7 @@ async fn run_to_end(
         successor = replaced => ("replaced", None, Some(successor)),
     };
     shared.lifecycle.stop();
+    progress.set_stopped();
     if successor.is_none() && !is_shared {
         notify(STOPPING, log);
     }

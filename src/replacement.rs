@@ -21,12 +21,14 @@
 //! * [`old`]: the side of the process that is replaced;
 //! * [`new`]: the other one;
 //! * [`link`]: the messages;
+//! * [`progress`]: whether this process can be replaced now;
 //! * [`services`]: the same for a process with several services;
 //! * [`spawn`]: starts a new process on SIGUSR2.
 
 mod link;
 pub(crate) mod new;
 pub(crate) mod old;
+mod progress;
 pub(crate) mod services;
 pub(crate) mod spawn;
 
@@ -42,6 +44,7 @@ use admin_api::lease::LeaseForm;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::link::Link;
+pub(crate) use self::progress::Progress;
 use crate::state::SavedState;
 
 /// What the new process sends.

@@ -53,7 +53,7 @@ pub(crate) fn run(loaded: Loaded, pidfile: Option<&Path>, replaces: bool) -> any
     let open_files = limits::raise_open_files(&config, &log)?;
     proxy::log_panics(log.clone());
     System::new().block_on(async {
-        proxy::start_process_tasks(file, &log)?;
+        let progress = proxy::start_process_tasks(file, &log)?;
         actix_rt::spawn(ignore_signals(log.clone())?);
         let signals = Signals::new()?;
         let (old, sockets) = open_sockets(&bootstrap, replaces, &log).await?;
@@ -64,7 +64,7 @@ pub(crate) fn run(loaded: Loaded, pidfile: Option<&Path>, replaces: bool) -> any
             actix_rt::spawn(follow(server, found, log.clone()));
         }
         let pidfile = pidfile.map(Path::to_owned);
-        let process = Process { common, config, level, open_files, pidfile, log };
+        let process = Process { common, config, level, open_files, pidfile, progress, log };
         Supervisor::new(process, bootstrap, sockets, old)?.run(services, signals).await
     })
 }

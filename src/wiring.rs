@@ -41,7 +41,6 @@ use mover::{AwaitSlots, HaltMoves, MoverActor, MoverDependencies};
 use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use tokio::sync::mpsc::unbounded_channel;
-use tokio::sync::watch;
 use web::{Admin, HistoryActor, Identity, MeterActor, Reports, ServerHandle};
 
 use crate::backends::learn_version;
@@ -49,6 +48,7 @@ use crate::coordination::Coordination;
 use crate::fleet::AdminFleet;
 use crate::limits;
 use crate::logging::LevelHandle;
+use crate::replacement::Progress;
 use crate::replacement::old::{Handed, Passed, Replaceable, Successor};
 use crate::state::State;
 
@@ -222,7 +222,7 @@ impl Proxy {
         handed: Handed,
         state_dir: Option<PathBuf>,
         shared: &Arc<Shared>,
-        is_alone: watch::Receiver<bool>,
+        progress: Progress,
     ) -> Replaceable {
         Replaceable {
             handed,
@@ -232,7 +232,7 @@ impl Proxy {
             mover: self.mover.clone(),
             sentinels: self.sentinels.clone(),
             lease: self.lease.clone(),
-            is_alone,
+            progress,
             log: self.log.clone(),
         }
     }

@@ -16,6 +16,7 @@ use routing::SlotTable;
 use tokio::sync::{oneshot, watch};
 
 use crate::auto_online::Source;
+use crate::replacement::Progress;
 use crate::replacement::new::{CLIENT_ID_GAP, OldProcess};
 use crate::replacement::old::{Replaceable, Successor};
 use crate::wiring::Proxy;
@@ -28,18 +29,27 @@ pub(crate) enum Host {
         dashboard: Option<Source>,
         /// The process that this one replaces.
         old: Option<OldProcess>,
+        progress: Progress,
     },
     /// It runs several proxies, and opens their sockets.
     Shared(Sockets, SharedHost),
 }
 
 impl Host {
+    /// Receives the steps of the proxy. With several proxies, the supervisor reports for the process instead.
+    pub(super) fn progress(&self) -> Progress {
+        match self {
+            Self::Single { progress, .. } => progress.clone(),
+            Self::Shared(..) => Progress::default(),
+        }
+    }
+
     /// The parts of both kinds.
     pub(super) fn parts(
         self,
     ) -> (Option<Source>, Option<OldProcess>, Option<Sockets>, Option<SharedHost>) {
         match self {
-            Self::Single { dashboard, old } => (dashboard, old, None, None),
+            Self::Single { dashboard, old, .. } => (dashboard, old, None, None),
             Self::Shared(sockets, host) => (None, None, Some(sockets), Some(host)),
         }
     }

@@ -17,11 +17,11 @@ use routing::{KeySpace, SlotTable};
 use serde::de::DeserializeOwned;
 use slog::{Logger, info, warn};
 use tokio::net::{UnixStream, lookup_host};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::link::{Link, Received};
-use super::{Answer, Offer, Request, TakenSlots, socket_addr};
+use super::{Answer, Offer, Progress, Request, TakenSlots, socket_addr};
 use crate::slots::{KEY_SPACE, Source};
 use crate::start::primaries;
 use crate::wiring::{Launch, Online};
@@ -134,7 +134,7 @@ impl OldProcess {
         self,
         listener: Addr<ListenerActor>,
         signals: Signals,
-        is_alone: watch::Sender<bool>,
+        progress: Progress,
         log: Logger,
     ) {
         let Self { mut link, offer, .. } = self;
@@ -171,7 +171,7 @@ impl OldProcess {
             }
         }
         let _ = ended.send(());
-        is_alone.send_replace(true);
+        progress.set_alone();
     }
 }
 
@@ -271,7 +271,8 @@ async fn check_admin_addr(configured: &str, used: SocketAddr) -> anyhow::Result<
 /// The next message of the old process.
 pub(super) async fn next<M: DeserializeOwned>(link: &mut Link) -> anyhow::Result<Received<M>> {
     let received = timeout(ANSWER_TIMEOUT, link.receive()).await;
-    let received = received.context("the running proxy does not answer")??;
+    let silent = "the running proxy does not answer: another new process may be replacing it";
+    let received = received.context(silent)??;
     received.context("the running proxy has closed the connection: see its log")
 }
 

@@ -21,12 +21,11 @@ use serde::de::DeserializeOwned;
 use slog::{Logger, info, warn};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::link::{Link, Received};
 use super::new::OldProcess;
-use super::{Answer, Offer, Request, TakenSlots, socket_addr};
+use super::{Answer, Offer, Progress, Request, TakenSlots, socket_addr};
 use crate::notify::notify;
 use crate::state::{SavedState, State};
 
@@ -64,8 +63,7 @@ pub(crate) struct Replaceable {
     pub(crate) mover: Option<Addr<MoverActor>>,
     pub(crate) sentinels: Addr<SentinelActor>,
     pub(crate) lease: ProxyLease,
-    /// Whether the process that this one has replaced has ended.
-    pub(crate) is_alone: watch::Receiver<bool>,
+    pub(crate) progress: Progress,
     pub(crate) log: Logger,
 }
 
@@ -108,10 +106,10 @@ impl Replaceable {
         };
         loop {
             let Ok((stream, _)) = listener.accept().await else { continue };
-            let mut link = Link(stream);
+            let (mut link, _offering) = (Link(stream), self.progress.offering());
             match self.offer(&mut link).await {
                 Ok(Some(pid)) => {
-                    announce_successor(pid, &self.log);
+                    announce_successor(pid, &self.progress, &self.log);
                     return Successor::Process(link);
                 }
                 Ok(None) => {}
@@ -166,7 +164,7 @@ impl Replaceable {
                     .to_owned(),
             );
         }
-        check_process(&self.is_alone).await
+        check_process(&self.progress).await
     }
 
     /// Ends the updates of slots and sends the table. Returns true when the new process serves clients, and
@@ -233,7 +231,7 @@ pub(super) fn bind_requests(addr: &UnixAddr, log: &Logger) -> Option<StdUnixList
 }
 
 /// Returns the reason why the process cannot be replaced now, whatever its settings are.
-pub(super) async fn check_process(is_alone: &watch::Receiver<bool>) -> Result<(), String> {
+pub(super) async fn check_process(progress: &Progress) -> Result<(), String> {
     if std::process::id() == 1 {
         return Err(
             "it is the first process of a container, which ends with it: start a new container \
@@ -241,9 +239,7 @@ pub(super) async fn check_process(is_alone: &watch::Receiver<bool>) -> Result<()
                 .to_owned(),
         );
     }
-    let mut is_alone = is_alone.clone();
-    let ended = timeout(PREDECESSOR_TIMEOUT, is_alone.wait_for(|is_alone| *is_alone)).await;
-    if ended.is_err() {
+    if timeout(PREDECESSOR_TIMEOUT, progress.alone()).await.is_err() {
         return Err(
             "it is still taking over clients of an earlier process: try again when that process \
                     has ended, within `shutdown_timeout`"
@@ -254,7 +250,8 @@ pub(super) async fn check_process(is_alone: &watch::Receiver<bool>) -> Result<()
 }
 
 /// Reports the new process to the service manager and in the log.
-pub(super) fn announce_successor(pid: i32, log: &Logger) {
+pub(super) fn announce_successor(pid: i32, progress: &Progress, log: &Logger) {
+    progress.set_replaced(pid);
     // systemd only accepts this from the process that it knows.
     notify(&format!("MAINPID={pid}"), log);
     info!(log, "a new process replaces this one"; "pid" => pid);

@@ -1,50 +1,151 @@
 //! SIGUSR2 starts a new process that replaces this one: with the same program file, which may be a new version
 //! by now, and the same arguments.
+//!
+//! | stage of this process | a signal |
+//! |---|---|
+//! | ready | starts a new process |
+//! | busy, or its last new process is still starting | waits for another stage |
+//! | replaced | is passed on to the new process, whose arguments may differ |
+//! | stopped | is ignored |
+//!
+//! Bounds: all waiting signals count as one. A new process delays the next one for at most [`START_TIMEOUT`].
 
 use std::ffi::OsString;
+use std::mem::take;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
+use std::time::Duration;
 
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
-use slog::{Logger, error, info};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use rustix::process::{
+    Pid, Signal as SignalNumber, WaitId, WaitIdOptions, WaitIdStatus, kill_process, waitid,
+};
+use slog::{Logger, error, info, warn};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep_until};
 
-/// Starts a new process whenever the signal arrives.
-pub(crate) async fn on_signal(mut signal: Signal, log: Logger) {
-    let program = program();
-    // BOUND: those that were running at the last signal.
-    let mut children: Vec<Child> = Vec::new();
-    while signal.recv().await.is_some() {
-        children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
-        match start(&program) {
-            Ok(child) => {
-                info!(log, "started a new process to replace this one"; "pid" => child.id());
-                let (pid, log) = (Pid::from_child(&child), log.clone());
-                std::thread::spawn(move || log_failure(pid, &log));
-                children.push(child);
+use super::progress::{Progress, Stage};
+
+/// How long a new process that neither replaces this one nor ends delays the next one.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// See the module.
+struct Spawner {
+    program: PathBuf,
+    /// Whether a signal waits.
+    is_requested: bool,
+    /// The new process that has not replaced this one yet, and its deadline.
+    starting: Option<(Pid, Instant)>,
+    /// BOUND: those that were running at the last start.
+    children: Vec<Child>,
+    log: Logger,
+}
+
+/// Returns the task that handles the signal.
+pub(crate) fn on_signal(
+    progress: &Progress,
+    log: Logger,
+) -> std::io::Result<impl Future<Output = ()> + use<>> {
+    let mut requests = signal(SignalKind::user_defined2())?;
+    let mut exits = signal(SignalKind::child())?;
+    let mut state = progress.subscribe();
+    let (program, children) = (program(), Vec::new());
+    let mut spawner = Spawner { program, is_requested: false, starting: None, children, log };
+    Ok(async move {
+        loop {
+            let deadline = spawner.starting.map(|(_, deadline)| deadline);
+            tokio::select! {
+                biased;
+                Some(()) = requests.recv() => spawner.request(state.borrow().stage()),
+                Ok(()) = state.changed() => {}
+                Some(()) = exits.recv() => spawner.check_exit(),
+                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
+                    spawner.stop_waiting();
+                }
+                else => return,
             }
+            let stage = state.borrow_and_update().stage();
+            spawner.advance(stage);
+        }
+    })
+}
+
+impl Spawner {
+    fn request(&mut self, stage: Stage) {
+        self.is_requested = true;
+        if stage == Stage::Busy || self.starting.is_some() {
+            info!(self.log, "the next replacement waits until the current one has finished");
+        }
+    }
+
+    fn check_exit(&mut self) {
+        let Some(status) = self.starting.and_then(|(pid, _)| exit_of(pid)) else { return };
+        self.starting = None;
+        error!(self.log, "the new process has ended: see its messages on standard error";
+            "status" => status.exit_status(), "signal" => status.terminating_signal());
+    }
+
+    fn stop_waiting(&mut self) {
+        if let Some((pid, _)) = self.starting.take() {
+            warn!(self.log, "the new process has not replaced this one in time: end it if it hangs";
+                "pid" => pid.as_raw_nonzero().get());
+        }
+    }
+
+    fn advance(&mut self, stage: Stage) {
+        match stage {
+            Stage::Busy => {}
+            Stage::Ready => {
+                if self.starting.is_none() && take(&mut self.is_requested) {
+                    self.spawn();
+                }
+            }
+            Stage::Replaced(pid) => {
+                self.starting = None;
+                if take(&mut self.is_requested) {
+                    self.pass_on(pid);
+                }
+            }
+            Stage::Stopped => {
+                // It would find no proxy to replace, and start as a new one.
+                if let Some((pid, _)) = self.starting.take() {
+                    let _ = kill_process(pid, SignalNumber::TERM);
+                }
+                if take(&mut self.is_requested) {
+                    info!(self.log, "signal ignored: the proxy is shutting down"; "signal" => "SIGUSR2");
+                }
+            }
+        }
+    }
+
+    fn spawn(&mut self) {
+        self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+        match start(&self.program) {
+            Ok(child) => {
+                info!(self.log, "started a new process to replace this one"; "pid" => child.id());
+                self.starting = Some((Pid::from_child(&child), Instant::now() + START_TIMEOUT));
+                self.children.push(child);
+            }
+            Err(error) => error!(self.log, "the new process cannot be started"; "error" => %error),
+        }
+    }
+
+    fn pass_on(&self, pid: i32) {
+        let successor = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH);
+        match successor.and_then(|successor| kill_process(successor, SignalNumber::USR2)) {
+            Ok(()) => info!(self.log, "signal passed on to the new process"; "pid" => pid),
             Err(error) => {
-                error!(log, "the new process cannot be started"; "error" => %error);
+                warn!(self.log, "signal ignored: it cannot be passed on to the new process";
+                    "pid" => pid, "error" => %error);
             }
         }
     }
 }
 
-/// Waits for the end of a new process, but does not reap it. It may be the main process of the service by now: systemd
-/// needs its status to restart the service, and gets it when this process ends.
-fn log_failure(pid: Pid, log: &Logger) {
-    let ended = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
-    if let Ok(Some(ended)) = ended
-        && ended.exit_status() != Some(0)
-    {
-        error!(log, "the new process has ended with an error: see its messages on standard error";
-            "status" => ended.exit_status(), "signal" => ended.terminating_signal());
-    }
-}
-
-/// The signal.
-pub(crate) fn requests() -> std::io::Result<Signal> {
-    signal(SignalKind::user_defined2())
+/// The status of a child that has ended. It is not reaped, because it may be the main process of the service by now:
+/// systemd needs its status to restart the service, and gets it when this process ends.
+fn exit_of(pid: Pid) -> Option<WaitIdStatus> {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+    waitid(WaitId::Pid(pid), options).ok().flatten()
 }
 
 fn start(program: &Path) -> std::io::Result<Child> {

@@ -41,6 +41,7 @@ use crate::logging::LevelHandle;
 use crate::notify::{READY, STOPPING, notify};
 use crate::pidfile::PidFile;
 use crate::proxy::Signals;
+use crate::replacement::Progress;
 use crate::replacement::services::new::OldServices;
 use crate::replacement::services::old::ProcessSockets;
 
@@ -54,6 +55,7 @@ pub(super) struct Process {
     pub(super) level: LevelHandle,
     pub(super) open_files: u64,
     pub(super) pidfile: Option<PathBuf>,
+    pub(super) progress: Progress,
     pub(super) log: Logger,
 }
 
@@ -67,8 +69,6 @@ pub(super) struct Supervisor {
     pidfile: Option<PidFile>,
     /// The process that this one replaces, until this one serves clients.
     old: Option<OldServices>,
-    /// Whether all clients of that process have arrived.
-    is_alone: watch::Receiver<bool>,
     /// Whether this is the main process for the service manager: it is ready, and has not been replaced.
     is_main: bool,
     entries: BTreeMap<String, Entry>,
@@ -102,7 +102,6 @@ impl Supervisor {
             admin_server: None,
             pidfile,
             old,
-            is_alone: watch::channel(true).1,
             is_main: false,
             entries: BTreeMap::new(),
             shadowed: BTreeSet::new(),
@@ -336,6 +335,7 @@ impl Supervisor {
 
     fn begin_stop(&mut self) {
         (self.sockets, self.old) = (None, None);
+        self.process.progress.set_stopped();
         if !std::mem::replace(&mut self.is_stopping, true) && self.is_main {
             notify(STOPPING, &self.process.log);
         }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::old::ProcessSockets;
 use super::{Answer, OfferedService, Request, socket_addr};
+use crate::replacement::Progress;
 use crate::replacement::link::{Link, Received};
 use crate::replacement::new::{next, receive_clients};
 use crate::replacement::old::PREPARE_TIMEOUT;
@@ -104,12 +105,13 @@ impl OldServices {
     }
 
     /// Accepts clients from now on, and continues the sessions of the old process. `listener_of` returns the
-    /// current listener of a service. The result becomes true when all clients have arrived.
+    /// current listener of a service. Reports to `progress` when all clients have arrived.
     pub(crate) async fn take_over(
         mut self,
         listener_of: impl Fn(&str) -> Option<watch::Receiver<Addr<ListenerActor>>>,
+        progress: Progress,
         log: Logger,
-    ) -> anyhow::Result<watch::Receiver<bool>> {
+    ) -> anyhow::Result<()> {
         let (mut continued, mut tasks) = (Vec::new(), Vec::new());
         for OldService { offered, successor, mut link } in self.services {
             let Some(listener) = successor.as_deref().and_then(&listener_of) else { continue };
@@ -123,7 +125,6 @@ impl OldServices {
         let sent = sent.context("the running proxy does not answer")?;
         sent.context("the running proxy has closed the connection: see its log")?;
         self.is_serving.send_replace(true);
-        let (has_ended, is_alone) = watch::channel(false);
         actix_rt::spawn(async move {
             let mut clients = 0;
             for task in tasks {
@@ -136,8 +137,8 @@ impl OldServices {
                 }
             }
             info!(log, "the old process has handed over its clients"; "clients" => clients);
-            has_ended.send_replace(true);
+            progress.set_alone();
         });
-        Ok(is_alone)
+        Ok(())
     }
 }

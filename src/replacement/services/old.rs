@@ -10,10 +10,10 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use slog::{Logger, info};
 use tokio::net::UnixListener;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::{Answer, OfferedService, Request, socket_addr};
+use crate::replacement::Progress;
 use crate::replacement::link::Link;
 use crate::replacement::old::{
     PREPARE_TIMEOUT, Successor, announce_successor, bind_requests, check_process, next,
@@ -55,21 +55,22 @@ impl ProcessSockets {
     }
 
     /// Offers the services to a new process, and waits until it serves clients. Returns the successor of each
-    /// service that continues. `is_alone`: whether this process has all clients of the one that it has replaced.
+    /// service that continues.
     pub(crate) async fn offer(
         &self,
         mut link: Link,
         services: Vec<OfferedService>,
-        is_alone: &watch::Receiver<bool>,
+        progress: &Progress,
         log: &Logger,
     ) -> anyhow::Result<BTreeMap<String, Successor>> {
+        let _offering = progress.offering();
         link.check_peer()?;
         let pid = link.peer_pid()?;
         let Request::Begin { version } = next(&mut link).await?.message else {
             bail!("unexpected message");
         };
         info!(log, "a new process prepares to replace this one"; "pid" => pid, "version" => version);
-        if let Err(reason) = check_process(is_alone).await {
+        if let Err(reason) = check_process(progress).await {
             link.send(&Answer::Refused(reason.clone()), b"", &[]).await?;
             bail!(reason);
         }
@@ -78,7 +79,7 @@ impl ProcessSockets {
         let Request::Serving { continued } = next(&mut link).await?.message else {
             bail!("unexpected message");
         };
-        announce_successor(pid, log);
+        announce_successor(pid, progress, log);
         successors.retain(|name, _| continued.contains(name));
         Ok(successors)
     }

@@ -46,12 +46,15 @@ impl Supervisor {
 
     /// Takes over the pidfile and the clients, if this process replaces another one.
     pub(super) async fn take_over(&mut self) -> anyhow::Result<()> {
-        let Some(old) = self.old.take() else { return Ok(()) };
+        let progress = self.process.progress.clone();
+        let Some(old) = self.old.take() else {
+            progress.set_alone();
+            return Ok(());
+        };
         let log = self.process.log.clone();
         // ORDER: before the old process ends, which would remove the file.
         self.pidfile = self.process.pidfile.as_deref().and_then(|it| replace_pidfile(it, &log));
-        self.is_alone = old.take_over(|name| self.entries.get(name)?.listener(), log).await?;
-        Ok(())
+        old.take_over(|name| self.entries.get(name)?.listener(), progress, log).await
     }
 
     /// Whether all clients belong to the running proxies. A new process waits while others start or stop.
@@ -69,7 +72,7 @@ impl Supervisor {
             for entry in self.entries.values() {
                 services.extend(entry.offered().await?);
             }
-            sockets.offer(link, services, &self.is_alone, &log).await
+            sockets.offer(link, services, &self.process.progress, &log).await
         };
         let offered = tokio::select! {
             offered = offered => offered,

@@ -1,0 +1,82 @@
+//! Whether this process can be replaced now: only one replacement runs at a time.
+//!
+//! ```text
+//!        has started, and has all clients          a new process serves clients
+//! Busy ─────────────────────────────────► Ready ◄──► Busy ────────────────────► Replaced
+//!        of the process before it              a new process prepares
+//! ```
+//!
+//! A shutdown leads from each stage but `Replaced` to `Stopped`. The proxy or the supervisor of the services reports
+//! the steps, and [`super::spawn`] follows them.
+
+use tokio::sync::watch;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Busy,
+    Ready,
+    /// With the id of the new process.
+    Replaced(i32),
+    Stopped,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    is_alone: bool,
+    is_offering: bool,
+    /// `Replaced` or `Stopped`.
+    last: Option<Stage>,
+}
+
+impl State {
+    pub(super) fn stage(&self) -> Stage {
+        let is_ready = self.is_alone && !self.is_offering;
+        self.last.unwrap_or(if is_ready { Stage::Ready } else { Stage::Busy })
+    }
+}
+
+/// The stage of this process. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Progress(watch::Sender<State>);
+
+impl Progress {
+    /// Reports that the process has started, and that no clients are left in the one that it has replaced.
+    pub(crate) fn set_alone(&self) {
+        self.0.send_modify(|state| state.is_alone = true);
+    }
+
+    /// Returns after [`Self::set_alone`].
+    pub(super) async fn alone(&self) {
+        let _ = self.subscribe().wait_for(|state| state.is_alone).await;
+    }
+
+    /// Reports that a new process prepares, until the result is dropped.
+    pub(super) fn offering(&self) -> Offering<'_> {
+        self.0.send_modify(|state| state.is_offering = true);
+        Offering(self)
+    }
+
+    /// Reports that a new process serves the clients.
+    pub(super) fn set_replaced(&self, pid: i32) {
+        self.0.send_modify(|state| state.last = Some(Stage::Replaced(pid)));
+    }
+
+    /// Reports that the process ends. No effect if it was replaced.
+    pub(crate) fn set_stopped(&self) {
+        self.0.send_modify(|state| state.last = state.last.or(Some(Stage::Stopped)));
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<State> {
+        self.0.subscribe()
+    }
+}
+
+/// See [`Progress::offering`].
+pub(super) struct Offering<'a>(&'a Progress);
+
+impl Drop for Offering<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_modify(|state| state.is_offering = false);
+    }
+}
