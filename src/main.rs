@@ -39,6 +39,7 @@ use clap::Parser as _;
 
 use crate::cli::Cli;
 use crate::output::Failure;
+use crate::replacement::detach;
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
@@ -56,7 +57,14 @@ const REPLACED: &[(&str, &str)] = &[
 ];
 
 fn main() -> ExitCode {
-    match commands::run(Cli::parse_from(arguments(std::env::args_os().collect()))) {
+    let given: Vec<OsString> = std::env::args_os().collect();
+    let result = match given.split_first() {
+        Some((name, command)) if name == detach::HELPER => {
+            detach::run_helper(command).map_err(Failure::Other)
+        }
+        _ => commands::run(Cli::parse_from(arguments(given))),
+    };
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure::Usage(error)) => error.exit(),
         Err(Failure::Status(status)) => ExitCode::from(status),

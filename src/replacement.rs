@@ -23,8 +23,9 @@
 //! * [`link`]: the messages;
 //! * [`progress`]: whether this process can be replaced now;
 //! * [`services`]: the same for a process with several services;
-//! * [`spawn`]: starts a new process on SIGUSR2.
+//! * [`spawn`]: starts a new process on SIGUSR2, with [`detach`].
 
+pub(crate) mod detach;
 mod link;
 pub(crate) mod new;
 pub(crate) mod old;

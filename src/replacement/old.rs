@@ -44,6 +44,9 @@ const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long clients are handed over after the new process has asked for the end.
 const LAST_CLIENTS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Why process 1 cannot be replaced.
+pub(super) const FIRST_PROCESS: &str = "the proxy is the first process of a container, which ends with it: start a new container instead";
+
 /// What the new process gets.
 pub(crate) struct Handed {
     /// `None` if the port is closed until the proxy is online. Such a proxy cannot be replaced.
@@ -233,11 +236,7 @@ pub(super) fn bind_requests(addr: &UnixAddr, log: &Logger) -> Option<StdUnixList
 /// Returns the reason why the process cannot be replaced now, whatever its settings are.
 pub(super) async fn check_process(progress: &Progress) -> Result<(), String> {
     if std::process::id() == 1 {
-        return Err(
-            "it is the first process of a container, which ends with it: start a new container \
-                    instead"
-                .to_owned(),
-        );
+        return Err(FIRST_PROCESS.to_owned());
     }
     if timeout(PREDECESSOR_TIMEOUT, progress.alone()).await.is_err() {
         return Err(

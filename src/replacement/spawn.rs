@@ -11,18 +11,19 @@
 //! Bounds: all waiting signals count as one. A new process delays the next one for at most [`START_TIMEOUT`].
 
 use std::ffi::OsString;
+use std::future::pending;
 use std::mem::take;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
 use std::time::Duration;
 
-use rustix::process::{
-    Pid, Signal as SignalNumber, WaitId, WaitIdOptions, WaitIdStatus, kill_process, waitid,
-};
+use anyhow::ensure;
+use rustix::process::{Pid, Signal, kill_process};
 use slog::{Logger, error, info, warn};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, timeout_at};
 
+use super::detach::Detached;
+use super::old::FIRST_PROCESS;
 use super::progress::{Progress, Stage};
 
 /// How long a new process that neither replaces this one nor ends delays the next one.
@@ -34,9 +35,7 @@ struct Spawner {
     /// Whether a signal waits.
     is_requested: bool,
     /// The new process that has not replaced this one yet, and its deadline.
-    starting: Option<(Pid, Instant)>,
-    /// BOUND: those that were running at the last start.
-    children: Vec<Child>,
+    starting: Option<(Detached, Instant)>,
     log: Logger,
 }
 
@@ -46,22 +45,15 @@ pub(crate) fn on_signal(
     log: Logger,
 ) -> std::io::Result<impl Future<Output = ()> + use<>> {
     let mut requests = signal(SignalKind::user_defined2())?;
-    let mut exits = signal(SignalKind::child())?;
     let mut state = progress.subscribe();
-    let (program, children) = (program(), Vec::new());
-    let mut spawner = Spawner { program, is_requested: false, starting: None, children, log };
+    let mut spawner = Spawner { program: program(), is_requested: false, starting: None, log };
     Ok(async move {
         loop {
-            let deadline = spawner.starting.map(|(_, deadline)| deadline);
             tokio::select! {
                 biased;
                 Some(()) = requests.recv() => spawner.request(state.borrow().stage()),
                 Ok(()) = state.changed() => {}
-                Some(()) = exits.recv() => spawner.check_exit(),
-                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
-                    spawner.stop_waiting();
-                }
-                else => return,
+                () = spawner.watch_start() => {}
             }
             let stage = state.borrow_and_update().stage();
             spawner.advance(stage);
@@ -77,18 +69,17 @@ impl Spawner {
         }
     }
 
-    fn check_exit(&mut self) {
-        let Some(status) = self.starting.and_then(|(pid, _)| exit_of(pid)) else { return };
-        self.starting = None;
-        error!(self.log, "the new process has ended: see its messages on standard error";
-            "status" => status.exit_status(), "signal" => status.terminating_signal());
-    }
-
-    fn stop_waiting(&mut self) {
-        if let Some((pid, _)) = self.starting.take() {
+    /// Waits until the new process ends, or until its deadline.
+    async fn watch_start(&mut self) {
+        let Some((process, deadline)) = &mut self.starting else { return pending().await };
+        let pid = process.pid.as_raw_nonzero().get();
+        if timeout_at(*deadline, process.ended()).await.is_ok() {
+            error!(self.log, "the new process has ended: see its messages on standard error"; "pid" => pid);
+        } else {
             warn!(self.log, "the new process has not replaced this one in time: end it if it hangs";
-                "pid" => pid.as_raw_nonzero().get());
+                "pid" => pid);
         }
+        self.starting = None;
     }
 
     fn advance(&mut self, stage: Stage) {
@@ -107,8 +98,8 @@ impl Spawner {
             }
             Stage::Stopped => {
                 // It would find no proxy to replace, and start as a new one.
-                if let Some((pid, _)) = self.starting.take() {
-                    let _ = kill_process(pid, SignalNumber::TERM);
+                if let Some((process, _)) = self.starting.take() {
+                    let _ = kill_process(process.pid, Signal::TERM);
                 }
                 if take(&mut self.is_requested) {
                     info!(self.log, "signal ignored: the proxy is shutting down"; "signal" => "SIGUSR2");
@@ -118,20 +109,21 @@ impl Spawner {
     }
 
     fn spawn(&mut self) {
-        self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         match start(&self.program) {
-            Ok(child) => {
-                info!(self.log, "started a new process to replace this one"; "pid" => child.id());
-                self.starting = Some((Pid::from_child(&child), Instant::now() + START_TIMEOUT));
-                self.children.push(child);
+            Ok(process) => {
+                let pid = process.pid.as_raw_nonzero().get();
+                info!(self.log, "started a new process to replace this one"; "pid" => pid);
+                self.starting = Some((process, Instant::now() + START_TIMEOUT));
             }
-            Err(error) => error!(self.log, "the new process cannot be started"; "error" => %error),
+            Err(error) => {
+                error!(self.log, "the new process cannot be started"; "error" => format!("{error:#}"));
+            }
         }
     }
 
     fn pass_on(&self, pid: i32) {
         let successor = Pid::from_raw(pid).ok_or(rustix::io::Errno::SRCH);
-        match successor.and_then(|successor| kill_process(successor, SignalNumber::USR2)) {
+        match successor.and_then(|successor| kill_process(successor, Signal::USR2)) {
             Ok(()) => info!(self.log, "signal passed on to the new process"; "pid" => pid),
             Err(error) => {
                 warn!(self.log, "signal ignored: it cannot be passed on to the new process";
@@ -141,20 +133,15 @@ impl Spawner {
     }
 }
 
-/// The status of a child that has ended. It is not reaped, because it may be the main process of the service by now:
-/// systemd needs its status to restart the service, and gets it when this process ends.
-fn exit_of(pid: Pid) -> Option<WaitIdStatus> {
-    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-    waitid(WaitId::Pid(pid), options).ok().flatten()
-}
-
-fn start(program: &Path) -> std::io::Result<Child> {
+fn start(program: &Path) -> anyhow::Result<Detached> {
+    // It would become the parent of a process that has to fail.
+    ensure!(std::process::id() != 1, FIRST_PROCESS);
     let mut arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     if !arguments.iter().any(|argument| argument == "--replace") {
         // Behind `proxy`, and before `--`.
         arguments.insert(1.min(arguments.len()), "--replace".into());
     }
-    Command::new(program).args(arguments).spawn()
+    Detached::start(program, arguments)
 }
 
 /// The path with which this process was started. It may lead to another version later.

@@ -121,6 +121,31 @@ fn signals_wait_until_the_old_process_has_no_clients() {
     }
 }
 
+/// Otherwise systemd does not wait for the new process when it stops the service.
+#[test]
+fn the_new_process_is_no_child_of_the_old_one() {
+    let server = RedisServer::start();
+    let mut processes = Processes::start("proxy.toml", &server);
+    let (_idle, _busy, second) = processes.replace_first();
+    let status = std::fs::read_to_string(format!("/proc/{second}/status")).expect("a status");
+    assert!(!status.contains(&format!("PPid:\t{}\n", processes.first.id())), "{status}");
+    assert_eq!(processes.first.exit_status(), None);
+}
+
+#[test]
+fn a_signal_works_after_a_new_process_has_failed() {
+    let server = RedisServer::start();
+    for file in FILES {
+        let mut processes = Processes::start(file, &server);
+        let settings = std::fs::read(&processes.file).expect("read the file");
+        std::fs::write(&processes.file, "[").expect("write the file");
+        processes.first.signal(Signal::USR2);
+        processes.wait_logged("the new process has ended: see its messages", 1);
+        std::fs::write(&processes.file, settings).expect("write the file");
+        processes.replace_first();
+    }
+}
+
 #[test]
 fn no_new_process_outlives_a_shutdown() {
     let mut server = RedisServer::start();
@@ -142,8 +167,8 @@ fn no_new_process_outlives_a_shutdown() {
         let new = line["pid"].as_u64().expect("a process id");
         processes.first.signal(Signal::TERM);
         wait_until("the new process ends", DEADLINE, || {
-            let status = std::fs::read_to_string(format!("/proc/{new}/status")).expect("a status");
-            status.contains("zombie").then_some(()).ok_or(status)
+            let status = std::fs::read_to_string(format!("/proc/{new}/status"));
+            status.ok().filter(|status| !status.contains("zombie")).map_or(Ok(()), Err)
         });
         processes.first.signal(Signal::USR2);
         processes.wait_logged("signal ignored: the proxy is shutting down", 1);
