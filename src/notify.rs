@@ -16,9 +16,17 @@ pub(crate) const READY: &str = "READY=1";
 /// The proxy finishes requests in flight and exits.
 pub(crate) const STOPPING: &str = "STOPPING=1";
 
+/// The variable with the address of the socket.
+const SOCKET: &str = "NOTIFY_SOCKET";
+
+/// Whether a service manager receives notifications.
+pub(crate) fn has_service_manager() -> bool {
+    std::env::var_os(SOCKET).is_some()
+}
+
 /// Sends a state to the service manager, if there is one.
 pub(crate) fn notify(state: &str, log: &Logger) {
-    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    let Some(socket) = std::env::var_os(SOCKET) else { return };
     if let Err(error) = send(&socket, state) {
         warn!(log, "the service manager was not notified"; "state" => state, "error" => %error);
     }

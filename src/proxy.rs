@@ -48,7 +48,7 @@ const SAME_SIGNAL: Duration = Duration::from_secs(2);
 /// How long the configured nodes of a cluster may delay the start if its last slots are known.
 const FIRST_SLOTS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs the proxy until it is shut down.
+/// Runs the proxy until it is shut down or replaced.
 pub(crate) fn run(
     config: Config,
     slots: Slots,
@@ -57,7 +57,7 @@ pub(crate) fn run(
     log: Logger,
     level: LevelHandle,
     log_file: Option<LogFile>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Progress> {
     log_panics(log.clone());
     System::new().block_on(async {
         let progress = start_process_tasks(log_file, &log)?;
@@ -65,8 +65,9 @@ pub(crate) fn run(
             true => OldProcess::find(&config, &log).await?,
             false => None,
         };
-        let host = Host::Single { dashboard, old, progress };
-        Box::pin(serve(config, slots, host, log, level)).await
+        let host = Host::Single { dashboard, old, progress: progress.clone() };
+        Box::pin(serve(config, slots, host, log, level)).await?;
+        Ok(progress)
     })
 }
 
@@ -78,7 +79,7 @@ pub(crate) fn start_process_tasks(
     let hangup = signal(SignalKind::hangup())?;
     actix_rt::spawn(reopen_on_hangup(hangup, log_file, log.clone()));
     let progress = Progress::default();
-    actix_rt::spawn(spawn::on_signal(&progress, log.clone())?);
+    actix_rt::spawn(spawn::on_signal(progress.clone(), log.clone())?);
     #[cfg(feature = "mimalloc")]
     actix_rt::spawn(crate::memory::return_free_memory());
     Ok(progress)

@@ -36,13 +36,18 @@ pub(crate) use self::settings::{Loaded, is_services_file, load, read};
 use self::supervisor::{Process, Supervisor};
 use crate::logging::Log;
 use crate::proxy::{self, Signals};
+use crate::replacement::Progress;
 use crate::replacement::services::new::OldServices;
 use crate::replacement::services::old::ProcessSockets;
 use crate::sockets::bind;
 use crate::{limits, logging};
 
-/// Runs all services until they are shut down.
-pub(crate) fn run(loaded: Loaded, pidfile: Option<&Path>, replaces: bool) -> anyhow::Result<()> {
+/// Runs all services until they are shut down or replaced.
+pub(crate) fn run(
+    loaded: Loaded,
+    pidfile: Option<&Path>,
+    replaces: bool,
+) -> anyhow::Result<Progress> {
     let Loaded { bootstrap, common, process: config, warnings } = loaded;
     // The guard must be dropped last, so that all lines are written.
     let Log { logger: log, level, file, _guard } =
@@ -64,8 +69,10 @@ pub(crate) fn run(loaded: Loaded, pidfile: Option<&Path>, replaces: bool) -> any
             actix_rt::spawn(follow(server, found, log.clone()));
         }
         let pidfile = pidfile.map(Path::to_owned);
-        let process = Process { common, config, level, open_files, pidfile, progress, log };
-        Supervisor::new(process, bootstrap, sockets, old)?.run(services, signals).await
+        let process =
+            Process { common, config, level, open_files, pidfile, progress: progress.clone(), log };
+        Supervisor::new(process, bootstrap, sockets, old)?.run(services, signals).await?;
+        Ok(progress)
     })
 }
 

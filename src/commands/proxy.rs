@@ -8,16 +8,22 @@ use slog::warn;
 use crate::auto_online::Source;
 use crate::cli::ProxyArgs;
 use crate::logging::Log;
+use crate::notify::has_service_manager;
 use crate::output::Failure;
+use crate::replacement::Progress;
 use crate::start::RefusedStart;
 use crate::{limits, logging, proxy, services, settings, slots};
+
+/// The exit status after a reload. systemd ignores it, because the new process is the main process. But if that one
+/// has crashed before systemd has read its id, the status counts, and only a failure restarts the service.
+const STATUS_RELOADED: u8 = 75;
 
 /// Runs the proxy until it is shut down.
 pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     if let Some(path) = args.config.as_deref().filter(|path| services::is_services_file(path)) {
         let loaded = services::load(args, path)?;
         let pidfile = args.settings.pidfile.as_deref().map(Path::new);
-        return Ok(services::run(loaded, pidfile, args.replace)?);
+        return ended(&services::run(loaded, pidfile, args.replace)?);
     }
     let Loaded { mut config, warnings } = settings::load(args)?;
     let slots = slots::load(args, &config)?;
@@ -40,8 +46,17 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     limits::fit_open_files(&mut config, workers, &log)?;
     let result = proxy::run(config, slots, dashboard, args.replace, log, level, file);
     // An operator has to change something, so service managers should not restart the proxy.
-    result.map_err(|error| match error.is::<RefusedStart>() {
+    let progress = result.map_err(|error| match error.is::<RefusedStart>() {
         true => Failure::Settings(error),
         false => Failure::Other(error),
-    })
+    })?;
+    ended(&progress)
+}
+
+/// The exit status of a process that has ended without an error.
+fn ended(progress: &Progress) -> Result<(), Failure> {
+    match progress.is_reloaded() && has_service_manager() {
+        true => Err(Failure::Status(STATUS_RELOADED)),
+        false => Ok(()),
+    }
 }

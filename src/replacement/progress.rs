@@ -25,6 +25,8 @@ pub(super) enum Stage {
 pub(super) struct State {
     is_alone: bool,
     is_offering: bool,
+    /// The last process that SIGUSR2 has started.
+    spawned: Option<i32>,
     /// `Replaced` or `Stopped`.
     last: Option<Stage>,
 }
@@ -65,6 +67,17 @@ impl Progress {
     /// Reports that the process ends. No effect if it was replaced.
     pub(crate) fn set_stopped(&self) {
         self.0.send_modify(|state| state.last = state.last.or(Some(Stage::Stopped)));
+    }
+
+    /// Reports that SIGUSR2 has started a new process.
+    pub(super) fn set_spawned(&self, pid: i32) {
+        self.0.send_modify(|state| state.spawned = Some(pid));
+    }
+
+    /// Whether a process that SIGUSR2 has started has replaced this one.
+    pub(crate) fn is_reloaded(&self) -> bool {
+        let state = self.0.borrow();
+        state.spawned.is_some_and(|pid| state.stage() == Stage::Replaced(pid))
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<State> {

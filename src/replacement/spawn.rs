@@ -36,17 +36,19 @@ struct Spawner {
     is_requested: bool,
     /// The new process that has not replaced this one yet, and its deadline.
     starting: Option<(Detached, Instant)>,
+    progress: Progress,
     log: Logger,
 }
 
 /// Returns the task that handles the signal.
 pub(crate) fn on_signal(
-    progress: &Progress,
+    progress: Progress,
     log: Logger,
-) -> std::io::Result<impl Future<Output = ()> + use<>> {
+) -> std::io::Result<impl Future<Output = ()>> {
     let mut requests = signal(SignalKind::user_defined2())?;
     let mut state = progress.subscribe();
-    let mut spawner = Spawner { program: program(), is_requested: false, starting: None, log };
+    let mut spawner =
+        Spawner { program: program(), is_requested: false, starting: None, progress, log };
     Ok(async move {
         loop {
             tokio::select! {
@@ -113,6 +115,7 @@ impl Spawner {
             Ok(process) => {
                 let pid = process.pid.as_raw_nonzero().get();
                 info!(self.log, "started a new process to replace this one"; "pid" => pid);
+                self.progress.set_spawned(pid);
                 self.starting = Some((process, Instant::now() + START_TIMEOUT));
             }
             Err(error) => {

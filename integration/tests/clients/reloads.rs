@@ -52,6 +52,7 @@ impl Processes {
         std::fs::write(&file, text).expect("write the file");
         let mut command = command(dir.path());
         command.args(["proxy", "--log-format", "json", "--workers", "1", "--config"]).arg(&file);
+        command.env_remove("NOTIFY_SOCKET");
         command.process_group(0).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut first = Process::spawn("keyway", &mut command).expect("start");
         let log = Log::collect(first.take_stderr().expect("a pipe"));

@@ -26,6 +26,9 @@ const REPLACEMENTS: usize = 10;
 /// Requests that a client sends together.
 const PIPELINE: u64 = 5;
 
+/// The exit status with which systemd restarts the service, unless it has accepted the new process.
+pub(crate) const STATUS_RELOADED: i32 = 75;
+
 /// Starts a process that replaces a proxy with these options.
 fn replace(options: &ProxyOptions) -> KeywayProxy {
     options.clone().argument("--replace").start()
@@ -226,7 +229,7 @@ fn a_signal_starts_the_new_process() {
     client.text(&["SET", "key", "value"]);
     signal(first, Signal::USR2);
     wait_until("the old process ends", DEADLINE, || match old.try_wait() {
-        Ok(Some(status)) if status.success() => Ok(()),
+        Ok(Some(status)) if status.code() == Some(STATUS_RELOADED) => Ok(()),
         other => Err(format!("{other:?}")),
     });
     assert_eq!(client.text(&["GET", "key"]), "$5\r\nvalue\r\n");

@@ -18,7 +18,7 @@ use integration::{AdminClient, RawClient, RedisServer};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::replacement::count;
+use crate::replacement::{STATUS_RELOADED, count};
 use crate::service_discovery::{connect, local, wait_closed, wait_reply};
 
 /// The name of a service, its port, and the port of its server.
@@ -302,7 +302,7 @@ fn a_signal_starts_the_new_process() {
     let mut old = machine.start(&[a]);
     let mut client = named(a.1);
     old.process.signal(Signal::USR2);
-    assert!(old.process.wait_exit(DEADLINE).success());
+    assert_eq!(old.process.wait_exit(DEADLINE).code(), Some(STATUS_RELOADED));
     let new = Pid::from_raw(machine.pid().cast_signed()).expect("a process id");
     let _kill = OnDrop(|| {
         let _ = kill_process(new, Signal::KILL);
