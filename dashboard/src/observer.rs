@@ -2,8 +2,11 @@
 //!
 //! Bounds: one question at a time for each of them, every [`PERIOD`]. A proxy that is not online gets its slots
 //! and is started; the slots of all proxies are compared every [`COMPARE_ROUNDS`] rounds.
+//!
+//! Invariants: F-10 a leader that only reaches the coordinator resigns, if there is another dashboard. It can neither unlock
+//! slots nor replace a primary, and its session would prevent an election.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -57,6 +60,8 @@ pub(crate) struct Observer {
     asked: RefCell<BTreeSet<String>>,
     /// The rounds in which a drained proxy had no clients, by token.
     idle: RefCell<BTreeMap<String, u32>>,
+    /// The rounds since the last answer of any proxy or server.
+    silent_rounds: Cell<u32>,
 }
 
 impl Observer {
@@ -97,6 +102,10 @@ impl Observer {
             });
             self.forget(&proxies, &servers);
             control.losses.retain(&servers);
+            if proxies.is_empty() {
+                self.silent_rounds.set(0);
+            }
+            self.resign_if_isolated(&control).await;
             for proxy in proxies {
                 if self.asked.borrow_mut().insert(proxy.token.clone()) {
                     let (observer, task) = (Rc::clone(&self), Rc::clone(&control));
@@ -119,6 +128,23 @@ impl Observer {
         }
     }
 
+    /// INVARIANT F-10. The limit is the same as for a leader that has crashed.
+    async fn resign_if_isolated(&self, control: &Control) {
+        let rounds = self.silent_rounds.get();
+        self.silent_rounds.set(rounds.saturating_add(1));
+        if PERIOD * rounds < control.settings.timeouts.session {
+            return;
+        }
+        let dashboards = control.store.dashboards().await.unwrap_or_default();
+        if dashboards.iter().any(|one| one.admin_addr != control.settings.model.admin_addr) {
+            warn!(
+                control.log,
+                "this dashboard resigns as the leader: no proxy and no server answers it"
+            );
+            control.resign();
+        }
+    }
+
     /// Updates the state of a server.
     pub(crate) async fn ask_server(&self, control: &Control, addr: &str) {
         let seen = Instant::now();
@@ -129,6 +155,7 @@ impl Observer {
         }
         if let Ok(info) = &answer {
             control.losses.observe(addr, seen, info);
+            self.silent_rounds.set(0);
         }
         servers.insert(addr.to_owned(), Observed { answer, at: now(), seen });
     }
@@ -158,6 +185,9 @@ impl Observer {
     async fn ask_proxy(&self, control: &Control, proxy: &Proxy, must_compare: bool) {
         let seen = Instant::now();
         let answer = control.proxies.stats(proxy).await;
+        if answer.is_ok() {
+            self.silent_rounds.set(0);
+        }
         let is_waiting = answer.as_ref().is_ok_and(|stats| !stats.online && !stats.closed);
         let is_online = answer.as_ref().is_ok_and(|stats| stats.online);
         if let Ok(stats) = &answer
