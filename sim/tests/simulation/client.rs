@@ -160,6 +160,21 @@ impl Client {
         }
     }
 
+    /// Sends one request over a new connection, and waits for its reply.
+    pub(crate) async fn send_one(
+        mut self,
+        proxy: &Proxy,
+        name: &str,
+        key: KeyIndex,
+        action: Action,
+    ) {
+        let mut io = proxy.connect(self.number).expect("the proxy is online");
+        let bytes = self.request(name, vec![(key, action)]);
+        if io.write_all(&bytes).await.is_err() || self.hear_all(&mut io).await.is_err() {
+            self.violate("answers", format_args!("{name} has no reply"));
+        }
+    }
+
     async fn talk(&mut self, io: &mut DuplexStream) -> Result<(), Lost> {
         let world = Rc::clone(&self.stage.world);
         let database = u16::from(world.random.percent(25) && !self.stage.is_cluster);

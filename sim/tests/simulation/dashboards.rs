@@ -16,6 +16,7 @@ mod link;
 mod operator;
 mod partition;
 mod process;
+mod scenarios;
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -37,6 +38,7 @@ pub(crate) use course::{Course, Defect};
 use link::Link;
 use partition::Partition;
 use process::{Dashboard, FIRST};
+pub(crate) use scenarios::Scenario;
 
 const PRODUCT: &str = "sim";
 const PASSWORD: &str = "secret";
@@ -133,10 +135,7 @@ impl Site {
     fn start(course: Course, defect: Option<Defect>, world: Rc<World>) -> Rc<Self> {
         world.event(format_args!("{course:?}"));
         let network = Network::start(&world, SERVERS, Kind::Stock);
-        for server in &network.servers {
-            server.claims_offset.set(defect == Some(Defect::UnawaitedReplica));
-            server.claims_replicas.set(defect == Some(Defect::UnconfirmedKeys));
-        }
+        network.defect.set(defect);
         let store = MemoryStore::new();
         let failover = failovers::settings(course, defect);
         let dashboards =
@@ -200,14 +199,16 @@ impl Site {
         self.start_all();
         self.create_product().await;
         let operator = world.spawn(operator::run(Rc::clone(&self)));
-        let clients = (0..CLIENTS).map(|number| {
+        let is_random = !matches!(self.course, Course::Fixed(_));
+        let clients = (0..CLIENTS).filter(|_| is_random).map(|number| {
             let client = Client::new(number, Rc::clone(&self.stage));
             world.spawn(client.run())
         });
         let clients: Vec<_> = clients.collect();
-        self.has_faults.set(self.course != Course::Quiet);
+        self.has_faults.set(is_random && self.course != Course::Quiet);
         self.network.loses_targets.set(self.course == Course::MovingFailovers);
         match self.course {
+            Course::Fixed(scenario) => self.play(scenario).await,
             Course::Disturbances(minutes) => self.disturb(minutes).await,
             course if course.has_failovers() => self.cause_faults(FAILOVER_STEPS).await,
             _ => self.cause_faults(STEPS).await,
@@ -319,14 +320,14 @@ impl Site {
                 0..40 => dashboard.crash(),
                 40..60 => dashboard.suspend(true),
                 60..80 => dashboard.join_coordinator(false),
-                _ => dashboard.has_lost_others.set(true),
+                _ => dashboard.join_others(false),
             }
             pause(ms).await;
             match kind {
                 0..40 => dashboard.start(),
                 40..60 => dashboard.suspend(false),
                 60..80 => dashboard.join_coordinator(true),
-                _ => dashboard.has_lost_others.set(false),
+                _ => dashboard.join_others(true),
             }
         });
     }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use discovery::sim::Defect;
 
 use crate::cluster;
-use crate::dashboards::{self, Course as Faults, Defect as Rule};
+use crate::dashboards::{self, Course as Faults, Defect as Rule, Scenario};
 use crate::driver::{self, Broken, Report};
 use crate::fills;
 use crate::movers::{self, Course};
@@ -216,6 +216,56 @@ fn deleting_keys_before_a_replica_of_their_new_group_has_them_is_detected() {
     expect_found("history", |seed, is_broken| {
         lead(seed, Faults::MovingFailovers, is_broken, Rule::UnconfirmedKeys)
     });
+}
+
+#[test]
+fn replacing_a_primary_that_its_replica_reaches_is_detected() {
+    expect_needed(Rule::UnreportedContact, Scenario::HiddenPrimary, "choice");
+}
+
+#[test]
+fn promoting_an_outdated_replica_is_detected() {
+    expect_needed(Rule::UnreportedDisconnection, Scenario::OutdatedReplica, "choice");
+}
+
+#[test]
+fn promoting_a_replica_with_less_data_is_detected() {
+    expect_needed(Rule::UnawaitedReplica, Scenario::UnequalReplicas, "choice");
+}
+
+#[test]
+fn a_second_failover_without_a_pause_is_detected() {
+    expect_needed(Rule::NoPause, Scenario::TwoDeaths, "choice");
+}
+
+#[test]
+fn a_failover_before_a_lease_has_ended_is_detected() {
+    expect_needed(Rule::UnrevokedLease, Scenario::LeasedProxy, "primaries");
+}
+
+#[test]
+fn a_loss_that_the_next_leader_does_not_report_is_detected() {
+    expect_needed(Rule::UnstoredLoss, Scenario::ForgottenLoss, "loss");
+}
+
+#[test]
+fn replacing_a_target_before_its_source_has_finished_is_detected() {
+    expect_needed(Rule::UnawaitedSource, Scenario::LateMigrateToOldTarget, "history");
+}
+
+#[test]
+fn accepting_keys_of_a_replaced_source_is_detected() {
+    expect_needed(Rule::UncheckedSource, Scenario::LateMigrateOfOldSource, "history");
+}
+
+#[test]
+fn an_isolated_leader_that_does_not_resign_is_detected() {
+    expect_needed(Rule::UnknownDashboards, Scenario::IsolatedLeader, "answers");
+}
+
+/// Checks that a scenario breaks this rule with the defect, and no rule without it.
+fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
+    expect_found(rule, |seed, is_broken| lead(seed, Faults::Fixed(scenario), is_broken, defect));
 }
 
 #[test]

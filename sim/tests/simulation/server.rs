@@ -31,6 +31,7 @@ use tokio::task::JoinHandle;
 pub(crate) use slots::SlotOrder;
 pub(crate) use talk::Talk;
 
+use crate::dashboards::Defect;
 use crate::store::{Place, Store, Value};
 use crate::wire::{Reply, take_request};
 use crate::world::{World, pause};
@@ -159,10 +160,8 @@ pub(crate) struct Server {
     pub(crate) is_isolated: Cell<bool>,
     /// When the replica that has replaced this primary got its first request, in milliseconds.
     replaced_ms: Cell<Option<u64>>,
-    /// A defect: as a replica, the server reports the offset of its primary.
-    pub(crate) claims_offset: Cell<bool>,
-    /// A defect: WAIT does not wait.
-    pub(crate) claims_replicas: Cell<bool>,
+    /// It freezes when it begins to move the next key.
+    pub(crate) hangs_in_migrate: Cell<bool>,
     woken: Notify,
 }
 
@@ -175,6 +174,8 @@ pub(crate) struct Network {
     pub(crate) arrivals: RefCell<Vec<Arrival>>,
     /// Servers sometimes hang when they have just received keys.
     pub(crate) loses_targets: Cell<bool>,
+    /// The rule of dashboards that is switched off.
+    pub(crate) defect: Cell<Option<Defect>>,
 }
 
 impl Network {
@@ -187,6 +188,7 @@ impl Network {
             takeovers: RefCell::default(),
             arrivals: RefCell::default(),
             loses_targets: Cell::default(),
+            defect: Cell::default(),
         })
     }
 
@@ -208,8 +210,7 @@ impl Server {
             is_slow: Cell::default(),
             is_unreachable: Cell::default(),
             hides_lost_copies: Cell::default(),
-            claims_offset: Cell::default(),
-            claims_replicas: Cell::default(),
+            hangs_in_migrate: Cell::default(),
             is_isolated: Cell::default(),
             replaced_ms: Cell::default(),
             woken: Notify::new(),
@@ -220,7 +221,7 @@ impl Server {
 
     /// Connects a client. The sender is dropped if the server is not reachable.
     pub(crate) fn connect(self: &Rc<Self>, peer: String, answer: oneshot::Sender<DuplexStream>) {
-        let server = Rc::clone(self);
+        let server = self.substitute_for(&peer).unwrap_or_else(|| Rc::clone(self));
         self.world.spawn(async move {
             server.world.delay().await;
             if !server.is_unreachable.get() {
@@ -321,9 +322,7 @@ impl Server {
             if ms > 0 {
                 pause(ms).await;
             }
-            while self.is_frozen.get() {
-                self.woken.notified().await;
-            }
+            self.wait_while_frozen().await;
             match work {
                 Work::Restore { place, value, options, done } => {
                     let restored = self.restore(place, value, &options);
@@ -337,6 +336,16 @@ impl Server {
                 }
             }
         }
+    }
+
+    async fn wait_while_frozen(&self) {
+        while self.is_frozen.get() {
+            self.woken.notified().await;
+        }
+    }
+
+    fn has_defect(&self, defect: Defect) -> bool {
+        self.network.upgrade().is_some_and(|network| network.defect.get() == Some(defect))
     }
 
     fn next_work(&self) -> Option<Work> {

@@ -1,5 +1,7 @@
 //! The faults of a run with dashboards, and the rules that it can switch off.
 
+use super::Scenario;
+
 /// The faults of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Course {
@@ -17,6 +19,8 @@ pub(crate) enum Course {
     MovingFailovers,
     /// For so many minutes, faults that are too short for a failover, or that only some observers see.
     Disturbances(u64),
+    /// Only the faults and requests of a scenario.
+    Fixed(Scenario),
 }
 
 impl Course {
@@ -27,7 +31,10 @@ impl Course {
 
     /// Whether the dashboards replace dead primaries.
     pub(super) fn has_failovers(self) -> bool {
-        matches!(self, Self::Failovers | Self::MovingFailovers | Self::Disturbances(_))
+        matches!(
+            self,
+            Self::Failovers | Self::MovingFailovers | Self::Disturbances(_) | Self::Fixed(_)
+        )
     }
 
     /// How many requests and writes of a dashboard are late, in percent.
@@ -57,4 +64,20 @@ pub(crate) enum Defect {
     SingleObserver,
     /// A primary is dead after one check.
     SingleCheck,
+    /// Replicas do not report their last contact with the primary.
+    UnreportedContact,
+    /// Replicas report that they have lost their connection a second ago.
+    UnreportedDisconnection,
+    /// There is no pause between two failovers of a group.
+    NoPause,
+    /// The coordinator confirms that a lease is revoked, although its proxy still has it.
+    UnrevokedLease,
+    /// The coordinator confirms the records of failovers without storing them.
+    UnstoredLoss,
+    /// Another server answers the dashboards for a source that hangs, so no failover waits for it.
+    UnawaitedSource,
+    /// Targets accept the keys of users without permissions.
+    UncheckedSource,
+    /// The coordinator lists no dashboards, so a leader has no reason to resign.
+    UnknownDashboards,
 }

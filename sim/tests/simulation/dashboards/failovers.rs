@@ -7,7 +7,7 @@ use config::FailoverMode;
 use dashboard::{FailoverRecord, FailoverSettings};
 
 use super::partition::Partition;
-use super::{Course, Defect, GROUPS, PROXIES, Site, operator};
+use super::{Course, Defect, GROUPS, PROXIES, Scenario, Site, operator};
 use crate::world::pause;
 
 const MINUTE_MS: u64 = 60_000;
@@ -21,6 +21,9 @@ const CALM_MS: u64 = 2000;
 /// The longest time for which half of the observers do not reach a server.
 const HIDDEN_MS_MAX: u64 = 20_000;
 
+/// Longer than any run: dashboards measure the pause with the real clock.
+const PAUSE: Duration = Duration::from_secs(3600);
+
 /// The settings of the dashboards.
 pub(super) fn settings(course: Course, defect: Option<Defect>) -> FailoverSettings {
     let mode = if course.has_failovers() { FailoverMode::On } else { FailoverMode::Advise };
@@ -30,7 +33,9 @@ pub(super) fn settings(course: Course, defect: Option<Defect>) -> FailoverSettin
         // Shorter than in production, so that runs are short.
         _ => 3,
     };
-    FailoverSettings { mode, after: Duration::from_secs(seconds), pause: Duration::ZERO }
+    let has_pause = course == Course::Fixed(Scenario::TwoDeaths) && defect != Some(Defect::NoPause);
+    let pause = if has_pause { PAUSE } else { Duration::ZERO };
+    FailoverSettings { mode, after: Duration::from_secs(seconds), pause }
 }
 
 impl Site {

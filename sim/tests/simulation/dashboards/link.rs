@@ -91,8 +91,13 @@ impl Site {
 
     /// The transaction that the coordinator receives.
     fn checked(&self, changes: &[Change]) -> Vec<Change> {
-        let is_removed = |change: &&Change| {
-            self.defect == Some(Defect::UncheckedEpoch) && matches!(change, Change::Check { .. })
+        let is_removed = |change: &&Change| match (self.defect, change) {
+            (Some(Defect::UncheckedEpoch), Change::Check { .. }) => true,
+            (Some(Defect::UnrevokedLease), Change::Delete { path, .. }) => {
+                path.parent().is_some_and(|parent| parent.name() == "leases")
+            }
+            (Some(Defect::UnstoredLoss), _) => change.path().name() == "failovers",
+            _ => false,
         };
         changes.iter().filter(|change| !is_removed(change)).cloned().collect()
     }
@@ -151,6 +156,10 @@ impl Coordinator for Link {
     }
 
     fn list<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, Option<Vec<String>>> {
+        let is_hidden = |site: Rc<Site>| site.defect == Some(Defect::UnknownDashboards);
+        if path.name() == "dashboards" && site().is_some_and(is_hidden) {
+            return Box::pin(async { Ok(None) });
+        }
         self.memory.list(path)
     }
 

@@ -47,7 +47,8 @@ pub(super) async fn insist(site: &Rc<Site>, order: Order) {
     site.stage.world.violate("end", format_args!("an order is never executed: {order}"));
 }
 
-async fn send(site: Rc<Site>, leader: Addr<DashboardActor>, order: Order) {
+/// Sends an order once.
+pub(super) async fn send(site: Rc<Site>, leader: Addr<DashboardActor>, order: Order) {
     ask(&site, &leader, order).await;
 }
 
@@ -88,7 +89,7 @@ fn random_order(site: &Site, overview: &ProductOverview) -> Option<Order> {
     let group = *groups.get(random.index(groups.len().max(1)))?;
     let slots = site.slots.iter().filter(|_| random.percent(40)).map(|slot| slot.number());
     let choice = match site.course {
-        Course::Disturbances(_) => return None,
+        Course::Disturbances(_) | Course::Fixed(_) => return None,
         Course::Failovers => return failover_order(site, group),
         Course::MovingFailovers if random.percent(50) => return failover_order(site, group),
         Course::MovingFailovers => random.below(52),

@@ -178,6 +178,12 @@ impl Dashboard {
         }
     }
 
+    /// Cuts or restores the connections to proxies, servers and other dashboards.
+    pub(super) fn join_others(&self, is_connected: bool) {
+        self.world.event(format_args!("dashboard {} reaches others: {is_connected}", self.index));
+        self.has_lost_others.set(!is_connected);
+    }
+
     /// Whether the process runs and is not suspended.
     pub(super) fn responds(&self) -> bool {
         self.life.borrow().as_ref().is_some_and(|life| !life.pulse.is_suspended.get())

@@ -83,6 +83,11 @@ impl Server {
         if places.is_empty() {
             return Reply::Status("NOKEY".to_owned());
         }
+        if self.hangs_in_migrate.get() {
+            self.become_frozen(true);
+            self.wait_while_frozen().await;
+            self.hangs_in_migrate.set(false);
+        }
         let target = format!("{host}:{port}");
         let moved = match is_copied {
             true => self.copy_all(&target, &places, timeout, options, true).await,

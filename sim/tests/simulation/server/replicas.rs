@@ -7,6 +7,7 @@ use std::rc::Rc;
 use routing::BackendAddr;
 
 use super::Server;
+use crate::dashboards::Defect;
 use crate::store::{Place, is_read, is_write};
 use crate::wire::Reply;
 use crate::world::pause;
@@ -217,7 +218,7 @@ impl Server {
         self.world.spawn(async move {
             let count = loop {
                 let complete = server.replicas().filter(|one| one.has_all_until(now)).count();
-                let count = if server.claims_replicas.get() { 1 } else { complete };
+                let count = if server.has_defect(Defect::UnconfirmedKeys) { 1 } else { complete };
                 if count > 0 || server.world.elapsed_ms() >= deadline {
                     break count;
                 }
@@ -236,6 +237,13 @@ impl Server {
             pause(HANGS_MS + self.world.random.below(HANGS_MS)).await;
             self.become_frozen(false);
         }
+    }
+
+    /// The server that answers a dashboard instead of this one, with [`Defect::UnawaitedSource`].
+    pub(super) fn substitute_for(&self, peer: &str) -> Option<Rc<Self>> {
+        let is_dashboard = number_of(peer).is_some_and(|process| process >= PROXIES_MAX);
+        let is_replaced = self.hangs_in_migrate.get() && self.has_defect(Defect::UnawaitedSource);
+        self.network.upgrade()?.servers.last().filter(|_| is_dashboard && is_replaced).cloned()
     }
 
     /// The connected replicas.
@@ -304,20 +312,23 @@ impl Server {
                 "role:master\r\nconnected_slaves:{replicas}\r\nmaster_repl_offset:{offset}\r\n{id}"
             );
         };
-        if self.claims_offset.get() {
+        if self.has_defect(Defect::UnawaitedReplica) {
             let network = self.network.upgrade().expect("the network exists during a run");
             let primary = network.server(primary.as_str()).expect("a known server");
             offset = primary.look(|store| store.changes());
         }
+        let seconds = self.world.elapsed_ms().saturating_sub(state.replication.contact_ms) / 1000;
+        let down =
+            |seconds: &str| ("down", format!("master_link_down_since_seconds:{seconds}\r\n"));
         let (status, since) = match state.replication.link {
-            Link::New => ("down", "master_link_down_since_seconds:-1\r\n"),
-            Link::Down => ("down", "master_link_down_since_seconds:1\r\n"),
-            Link::Up => ("up", ""),
+            Link::New => down("-1"),
+            Link::Down if self.has_defect(Defect::UnreportedDisconnection) => down("1"),
+            Link::Down => down(&seconds.to_string()),
+            Link::Up if self.has_defect(Defect::UnreportedContact) => ("up", String::new()),
+            Link::Up => ("up", format!("master_last_io_seconds_ago:{seconds}\r\n")),
         };
-        let contact = self.world.elapsed_ms().saturating_sub(state.replication.contact_ms) / 1000;
         format!(
             "role:slave\r\nmaster_host:{}\r\nmaster_port:{}\r\nmaster_link_status:{status}\r\n{since}\
-             master_last_io_seconds_ago:{contact}\r\n\
              slave_repl_offset:{offset}\r\nmaster_repl_offset:{offset}\r\n{id}",
             primary.host(),
             primary.port(),

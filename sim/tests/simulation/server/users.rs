@@ -1,6 +1,7 @@
 //! The command `ACL`, for the users as which other servers send keys.
 
 use super::Server;
+use crate::dashboards::Defect;
 use crate::wire::Reply;
 
 impl Server {
@@ -22,6 +23,7 @@ impl Server {
 
     /// Whether a user may send keys. `None`: it does not exist, so its keys arrive as the default user.
     pub(super) fn admits(&self, user: Option<&str>) -> Option<bool> {
+        let user = user.filter(|_| !self.has_defect(Defect::UncheckedSource));
         user.map_or(Some(true), |user| self.state.borrow().users.get(user).copied())
     }
 }
