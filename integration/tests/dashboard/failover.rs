@@ -409,3 +409,21 @@ fn a_server_in_maintenance_is_not_promoted() {
     });
     scene.end();
 }
+
+#[test]
+fn an_isolated_primary_refuses_writes() {
+    let mut scene = Scene::start(2, 1, &[("KEYWAY_DASHBOARD_MIN_REPLICAS_TO_WRITE", "1")]);
+    let mut primary = scene.servers[0].client();
+    wait_until("the primary needs a replica", PATIENCE, || {
+        let value = primary.text(&["CONFIG", "GET", "min-replicas-to-write"]);
+        if value.ends_with("\r\n1\r\n") { Ok(()) } else { Err(value) }
+    });
+    assert_eq!(primary.text(&["SET", "key", "value"]), "+OK\r\n");
+    // A dashboard that reaches the primary would lower the limit.
+    scene.dashboards[0].kill();
+    scene.servers[1..].iter_mut().for_each(RedisServer::kill);
+    wait_until("the primary refuses writes", PATIENCE, || {
+        let reply = primary.text(&["SET", "key", "value"]);
+        if reply.starts_with("-NOREPLICAS") { Ok(()) } else { Err(reply) }
+    });
+}

@@ -1,9 +1,11 @@
 //! Slots migrate between groups while clients read and write.
 
 use integration::workload::{ProxyEndpoint, Workload};
+use integration::{KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::json;
+use tempfile::TempDir;
 
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{PATIENCE, Scene, is_idle, proxy_with, sizes};
 
 const CLIENTS: usize = 4;
 
@@ -74,4 +76,44 @@ fn a_new_limit_applies_to_running_migrations() {
         is_idle(product) && sizes(product) == [0, 1024]
     });
     assert_eq!(scene.servers[1].client().text(&["DBSIZE"]), ":2000\r\n");
+}
+
+/// The user of the source has the password of the dashboard, so its login fails in a `MIGRATE` of the proxy.
+#[test]
+fn a_proxy_with_another_password_than_the_dashboard_moves_large_keys() {
+    let dir = TempDir::new().expect("make a folder");
+    let options = RedisServer::options;
+    let options = || options().password("one").option("user", "app on >two ~* +@all");
+    let [source, target] = [options().option("rdbcompression", "no").start(), options().start()];
+    let _replica = options().replica_of(&source).start();
+    let password = [("KEYWAY_DASHBOARD_PRODUCT_AUTH", "one")];
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &password);
+    let settings = "product_user = 'app'\nproduct_auth = 'two'\nadmin_auth = 'one'";
+    let proxy = proxy_with(&dashboard, KeywayProxy::options().config(settings));
+    dashboard.add_servers(&[source.addr()]);
+    dashboard.add_servers(&[target.addr()]);
+    // After this key, the rate limit delays the keys of the next database.
+    let mut client = proxy.client();
+    client.command(&["SET", "{t}first", &"x".repeat(100)]);
+    client.command(&["SELECT", "1"]);
+    // Without a login, a server closes the connection at an argument above 16 KB.
+    let keys = [10, 20_000, 200_000, 5_000_000].map(|len| (format!("{{t}}{len}"), len));
+    for (key, len) in &keys {
+        client.command(&["SET", key, &"x".repeat(*len)]);
+    }
+    let limit = json!({"order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 1});
+    dashboard.expect(&limit);
+    dashboard.expect(&json!({"order": "migrate", "slots": [[routing::slot_of(b"t").number(), 2]]}));
+    dashboard.wait_product("the first key has moved", PATIENCE, |product| {
+        product.pointer("/migrations/0/keys") == Some(&json!(1))
+    });
+    let mut direct = target.client();
+    for (key, len) in &keys {
+        // The source would use its last connection, which has a login.
+        direct.command(&["CLIENT", "KILL", "USER", "app"]);
+        direct.command(&["CLIENT", "KILL", "USER", &format!("keyway-source-{}", source.addr())]);
+        direct.command(&["ACL", "LOG", "RESET"]);
+        assert_eq!(client.text(&["STRLEN", key]), format!(":{len}\r\n"));
+        assert!(direct.text(&["ACL", "LOG"]).contains("keyway-source-"), "{key}");
+    }
 }
