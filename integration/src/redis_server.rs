@@ -144,7 +144,10 @@ impl RedisServer {
     /// When the server does not answer.
     #[must_use]
     pub fn info(&self, section: &str, field: &str) -> Option<String> {
-        info_field(&self.client().text(&["INFO", section]), field)
+        // Sentinels and dashboards close all connections of a server when they change its role.
+        let ask = || connect(self.port, &self.options)?.try_command(&["INFO", section]);
+        let reply = wait_until("the server answers INFO", DEADLINE, ask);
+        info_field(&String::from_utf8_lossy(&reply), field)
     }
 
     /// Returns how often the server has executed a command. The name must be in lower case.

@@ -456,10 +456,11 @@ fn a_primary_that_gives_away_slots_serves_all_its_reads() {
     let cluster = RedisCluster::start();
     let proxy = proxy(&cluster).config("cluster_reads = \"replica\"").start();
     let (mut client, [source, target]) = (proxy.client(), [0, 1].map(|at| &cluster.primaries[at]));
+    // The key is in slot 3300. Nodes report a replica as loading until it has received a write.
+    client.text(&["SET", "b", "1"]);
     let mut wait_for = |what: &str, expected: u64| {
         wait_until(what, DEADLINE, || {
             let before = source.calls("get");
-            // The key is in slot 3300.
             client.text(&["GET", "b"]);
             let reads = source.calls("get") - before;
             if reads == expected { Ok(()) } else { Err(reads.to_string()) }
