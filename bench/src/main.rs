@@ -3,7 +3,7 @@
 //! ```text
 //!   for each round:  for each workload:  for each target, in rotated order:
 //!       warm up -> measure one run            (load.rs, with redis-benchmark)
-//!       or: hold thousands of idle connections (idle.rs)
+//!   for each target: hold idle connections     (idle.rs)
 //!   then: medians, ratios, floors              (report.rs)
 //! ```
 //!
@@ -239,12 +239,13 @@ fn measure(options: &Options, processes: &Processes, programs: &Programs) -> Res
     let load = Load { processes, programs, rig: &rig, seconds: options.seconds };
     for round in 1..=options.rounds {
         measure_loads(&load, &kinds, round, &mut report)?;
-        if options.has_workload(IDLE) {
-            measure_idle(processes, programs, &kinds, round, &mut report)?;
-        }
         // The first target is the last one in the next round, so that no target always runs in the
         // same state of the machine.
         kinds.rotate_left(1);
+    }
+    // Only once: it waits a minute per target, and does not depend on the load of the machine.
+    if options.has_workload(IDLE) {
+        measure_idle(processes, programs, &kinds, &mut report)?;
     }
     Ok(report)
 }
@@ -279,14 +280,13 @@ fn measure_idle(
     processes: &Processes,
     programs: &Programs,
     kinds: &[TargetKind],
-    round: u32,
     report: &mut Report,
 ) -> Result<()> {
     for kind in kinds {
         let sample = idle::measure(processes, programs, *kind)
             .with_context(|| format!("measure `{IDLE}` through `{kind}`"))?;
         let bytes = sample.bytes_per_connection();
-        tell(&format!("round {round}: {IDLE} {kind}: {bytes:.0} bytes per connection"));
+        tell(&format!("{IDLE} {kind}: {bytes:.0} bytes per connection"));
         report.idle.entry(*kind).or_default().push(sample);
     }
     Ok(())
