@@ -95,6 +95,8 @@ pub(super) struct Queue {
     /// The bytes of all requests.
     bytes: usize,
     may_write: bool,
+    /// The proxy runs a CONFIG GET or CONFIG SET, although there is only one server.
+    has_config_step: bool,
     /// The only server gets SCRIPT FLUSH, so the proxy has to forget its scripts, too.
     pub(super) flushes_scripts: bool,
     /// A request was refused, so EXEC fails.
@@ -243,6 +245,10 @@ fn needs_proxy(command: OperatorCommand, args: &Args<'_>) -> bool {
     }
 }
 
+fn is_config(command: OperatorCommand) -> bool {
+    matches!(command, OperatorCommand::ConfigGet | OperatorCommand::ConfigSet)
+}
+
 /// Whether it is DEBUG SLEEP. In a transaction, it pauses the server of the transaction, not all servers.
 fn is_sleep(args: &Args<'_>) -> bool {
     args.get(1).is_some_and(|subcommand| subcommand.eq_ignore_ascii_case(b"sleep"))
@@ -353,9 +359,13 @@ impl Queue {
             LocalCommand::Operator(OperatorCommand::ConfigSet) if sets_password(args) => {
                 return Err(QueueError::Text(NOT_ALLOWED));
             }
+            // ORDER: the proxy runs its steps last, so later requests for parameters must be such steps, too.
             LocalCommand::Operator(command)
-                if limits.has_one_server && needs_proxy(command, args) =>
+                if limits.has_one_server
+                    && (needs_proxy(command, args)
+                        || (is_config(command) && self.has_config_step)) =>
             {
+                self.has_config_step |= is_config(command);
                 Place::Proxy { runs_first: false }
             }
             LocalCommand::Select if let Some(database) = database(args, limits.databases) => {

@@ -107,6 +107,8 @@ impl DryRun {
             None if keys.is_empty() => (args.get(0).unwrap_or_default(), UserScope::AllKeys),
             None => (args.get(0).unwrap_or_default(), UserScope::Limited),
         };
+        // SELECT does not depend on the current database, which the server may not have.
+        let database = if name == b"select" { 0 } else { database };
         let request = login.dry_run(without_passwords(command, args).into_iter());
         Self { request, database, servers, command: shown(name), scope }
     }

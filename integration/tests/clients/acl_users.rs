@@ -352,3 +352,17 @@ fn denied_requests_do_not_count_for_the_readiness() {
     let report = ask(&mut client, "PROXY READINESS").to_lowercase();
     assert!(report.starts_with("*1\r\n") && report.contains("sunion"), "{report}");
 }
+
+#[test]
+fn a_client_can_leave_a_database_that_the_server_does_not_have() {
+    let server = RedisServer::options().option("databases", "4").start();
+    check(&mut server.client(), "ACL SETUSER alice on >secret +@all ~*", "+OK");
+    let options = KeywayProxy::options().config(SETTINGS).allow_log("backend is down");
+    let proxy = options.over([&server]).start();
+    let mut client = RawClient::connect(proxy.addr());
+    check(&mut client, "AUTH alice secret", "+OK");
+    check(&mut client, "SELECT 9", "+OK");
+    check(&mut client, "GET a", "-ERR");
+    check(&mut client, "SELECT 0", "+OK");
+    check(&mut client, "GET a", "$-1");
+}

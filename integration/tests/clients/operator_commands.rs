@@ -228,4 +228,7 @@ fn the_limits_of_slowlog_can_be_changed_in_a_transaction() {
     client.send("MULTI\r\nCONFIG SET slowlog-max-len 7\r\nEXEC\r\n");
     assert_eq!(client.read_replies(3), b"+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n");
     assert!(client.text(&["CONFIG", "GET", "slowlog-max-len"]).ends_with("\r\n7\r\n"));
+    client.send("MULTI\r\nCONFIG SET slowlog-max-len 9 hz 11\r\nCONFIG SET hz 12\r\nEXEC\r\n");
+    client.read_replies(4);
+    assert!(client.text(&["CONFIG", "GET", "hz"]).ends_with("\r\n12\r\n"));
 }
