@@ -66,7 +66,8 @@ pub(crate) fn run(
         let (found, services) = watch::channel(Services::new());
         if let Some(discovery) = &bootstrap.discovery {
             let server = management_server(discovery, sockets.admin.local_addr()?.port()).await;
-            actix_rt::spawn(follow(server, found, log.clone()));
+            let last_servers = old.as_ref().map(OldServices::last_servers).unwrap_or_default();
+            actix_rt::spawn(follow(server, last_servers, found, log.clone()));
         }
         let pidfile = pidfile.map(Path::to_owned);
         let process =

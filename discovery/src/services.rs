@@ -29,7 +29,7 @@ mod view;
 
 use std::collections::BTreeMap;
 
-use samaritan::Service;
+use samaritan::{Endpoint, Service};
 use slog::Logger;
 use tokio::sync::watch::Sender;
 
@@ -41,6 +41,9 @@ pub const SERVICES_MAX: usize = 256;
 
 /// The services of the process by their names.
 pub type Services = BTreeMap<String, Service>;
+
+/// The servers that services had in the process that this one replaces. They are used until the server sends others.
+pub type LastServers = BTreeMap<String, Vec<Endpoint>>;
 
 /// The server, and how this process introduces itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,10 +60,15 @@ pub struct ManagementServer {
 
 /// Keeps the services up to date, without end.
 #[cfg(feature = "samaritan-discovery")]
-pub async fn follow(server: ManagementServer, services: Sender<Services>, log: Logger) {
-    client::follow(server, services, log).await;
+pub async fn follow(
+    server: ManagementServer,
+    last: LastServers,
+    services: Sender<Services>,
+    log: Logger,
+) {
+    client::follow(server, view::View::new(last), services, log).await;
 }
 
 /// Does nothing: this program was built without the service discovery.
 #[cfg(not(feature = "samaritan-discovery"))]
-pub async fn follow(_: ManagementServer, _: Sender<Services>, _: Logger) {}
+pub async fn follow(_: ManagementServer, _: LastServers, _: Sender<Services>, _: Logger) {}

@@ -75,10 +75,11 @@ struct Client {
 
 pub(super) async fn follow(
     server: ManagementServer,
+    view: View,
     services: watch::Sender<Services>,
     log: Logger,
 ) {
-    let mut client = Client { view: View::default(), services, is_reported: false, log };
+    let mut client = Client { view, services, is_reported: false, log };
     let mut backoff = Backoff::new(DELAYS.0, DELAYS.1);
     loop {
         let started = Instant::now();

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use samaritan::{Endpoint, Service, ServiceConfig};
 
 use super::messages::{Invalid, config_of, endpoint_of, wire};
-use super::{SERVICES_MAX, Services};
+use super::{LastServers, SERVICES_MAX, Services};
 
 /// The maximum length of the name of a service.
 const NAME_BYTES_MAX: usize = 255;
@@ -30,6 +30,8 @@ pub(super) type Subscriptions = wire::Subscription;
 #[derive(Debug, Default)]
 pub(super) struct View {
     entries: BTreeMap<String, Entry>,
+    /// Those of the services that the server has not named yet.
+    last_servers: LastServers,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +48,10 @@ struct Entry {
 }
 
 impl View {
+    pub(super) fn new(last_servers: LastServers) -> Self {
+        Self { last_servers, ..Self::default() }
+    }
+
     /// Begins a new connection. Its first responses contain everything.
     pub(super) fn begin(&mut self) {
         for entry in self.entries.values_mut() {
@@ -72,6 +78,9 @@ impl View {
                 continue;
             }
             let entry = self.entries.entry(name.clone()).or_default();
+            if let Some(servers) = self.last_servers.remove(&name) {
+                entry.used = servers;
+            }
             if !std::mem::replace(&mut entry.is_named, true) {
                 subscriptions.svc_names_subscribe.push(name);
             }
@@ -82,6 +91,7 @@ impl View {
     /// Removes the services that the server has not named since the last connection.
     pub(super) fn retire(&mut self) {
         self.entries.retain(|_, entry| entry.is_named);
+        self.last_servers.clear();
     }
 
     /// Sets the settings of a service. Invalid ones have no effect.

@@ -275,7 +275,7 @@ fn a_discovered_service_keeps_its_clients() {
     // The new process waits for the management server, and continues with the first server.
     management.stop();
     management.set("found", redis(port), [second, first]);
-    let new = machine.spawn(&fixed);
+    let mut new = machine.spawn(&fixed);
     new.wait_for("not connected to the management server");
     new.wait_for("proxy is listening");
     assert_eq!(machine.pid(), old.process.id());
@@ -291,6 +291,11 @@ fn a_discovered_service_keeps_its_clients() {
     assert_eq!(late.text(&["EXEC"]), "*0\r\n");
     assert!(old.process.wait_exit(DEADLINE).success());
     [&mut client, &mut late].into_iter().for_each(expect_kept);
+    // A service whose servers were all removed continues with the last ones.
+    management.set("found", redis(port), []);
+    let _next = machine.spawn(&fixed);
+    assert!(new.process.wait_exit(DEADLINE).success());
+    expect_kept(&mut client);
     management.remove("found");
     wait_closed(port);
 }

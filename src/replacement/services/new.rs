@@ -10,7 +10,8 @@ use std::time::Duration;
 use actix::Addr;
 use actors::listener::ListenerActor;
 use anyhow::{Context as _, bail, ensure};
-use samaritan::{Address, Service};
+use discovery::services::LastServers;
+use samaritan::{Address, Endpoint, EndpointType, Service};
 use slog::{Logger, info, warn};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -83,6 +84,20 @@ impl OldServices {
         };
         let (deadline, is_serving) = (Instant::now() + START_TIMEOUT, watch::Sender::new(false));
         Ok(Some((Self { link, services, deadline, is_serving }, sockets)))
+    }
+
+    /// The servers of the services that a management server has sent to the old process.
+    pub(crate) fn last_servers(&self) -> LastServers {
+        let endpoint = |server: &String| {
+            let addr: SocketAddr = server.parse().ok()?;
+            let address = Address { ip: addr.ip(), port: addr.port() };
+            Some(Endpoint { address, kind: EndpointType::Main })
+        };
+        let states = self.services.iter().map(|service| &service.offered.state);
+        states
+            .filter(|state| !state.is_static)
+            .map(|state| (state.name.clone(), state.servers.iter().filter_map(endpoint).collect()))
+            .collect()
     }
 
     /// Becomes true when this process may accept clients.
