@@ -26,13 +26,16 @@
 //! (B-1, B-2).
 
 mod admission;
+mod attempt;
 pub(crate) mod connect;
 mod conversion;
 mod failing;
 pub(crate) mod fence;
 mod in_flight;
 mod loss;
+mod misses;
 mod redirection;
+mod refused;
 mod replies;
 mod request;
 mod status;
@@ -41,21 +44,20 @@ mod waiting;
 
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use actix::prelude::*;
 use command::{Protocol, ReplyShape};
-use net::client::within;
-use net::{Backoff, ClientError, Socket};
-use slog::{info, warn};
+use net::{Backoff, Socket};
+use slog::warn;
 use smallvec::smallvec;
 
 pub use crate::conn_mode::ConnMode;
 pub(crate) use failing::RetryBatch;
-pub(crate) use redirection::Elsewhere;
 pub use redirection::Redirection;
+pub(crate) use redirection::{Elsewhere, Refusal};
+pub(crate) use refused::Overtaken;
 pub(crate) use request::Before;
 pub use request::{ForwardBatch, ForwardRequest};
 pub use status::{BackendRole, BackendStatus, ConnState, Target};
@@ -69,12 +71,12 @@ use crate::reply::ReplyTo;
 use crate::slow_log::BackendId;
 use crate::worker::{Tick, Worker};
 use admission::Admission;
-use connect::Connected;
 use conversion::Conversion;
 use failing::suspect_slots;
 use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
+use refused::Refused;
 use replies::ReplyReader;
 pub(crate) use status::ConnStatus;
 use tracking::Tracking;
@@ -105,13 +107,11 @@ pub(crate) struct PutFence(pub(crate) FenceToken);
 #[rtype(result = "()")]
 pub(crate) struct CloseConn;
 
-#[derive(Message)]
-#[rtype(result = "()")]
-struct ConnectFinished(Result<Connected, ClientError>);
-
 /// See the module.
 pub struct BackendConnActor {
     worker: Rc<Worker>,
+    /// Set when the actor starts.
+    me: Option<Addr<Self>>,
     /// Receives reads that this replica has not served.
     retry_to: Recipient<RetryBatch>,
     status: Rc<ConnStatus>,
@@ -128,6 +128,10 @@ pub struct BackendConnActor {
     in_flight: InFlight<ReplyTo>,
     waiting: Waiting,
     replies: ReplyReader,
+    /// Requests that this node of a cluster has redirected.
+    refused: Refused,
+    /// Reads for which this replica may lack the key are repeated on the primary.
+    checks_misses: bool,
     /// Set if clients use RESP3 and the server does not, or while that is unknown.
     conversion: Option<Box<Conversion>>,
     /// Set if the connection belongs to a client that caches what it reads.
@@ -157,7 +161,9 @@ impl BackendConnActor {
         let tracking = Tracking::of(&worker, status.target.mode);
         Self {
             id: worker.backends.id_of(&status.target.addr),
+            checks_misses: config.checks_misses() && status.target.role == BackendRole::Replica,
             worker,
+            me: None,
             retry_to,
             status,
             batches,
@@ -168,6 +174,7 @@ impl BackendConnActor {
             in_flight: InFlight::default(),
             waiting,
             replies: ReplyReader::default(),
+            refused: Refused::default(),
             conversion,
             tracking,
             backoff,
@@ -183,6 +190,7 @@ impl Actor for BackendConnActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        self.me = Some(ctx.address());
         // The first attempt. The initial state is `Connecting`.
         let _ = self.backoff.next_delay_after_first();
         self.connect(ctx);
@@ -240,53 +248,12 @@ impl Handler<CloseConn> for BackendConnActor {
     }
 }
 
-impl Handler<ConnectFinished> for BackendConnActor {
-    type Result = ();
-
-    fn handle(&mut self, finished: ConnectFinished, ctx: &mut Self::Context) {
-        let target = &self.status.target;
-        match finished.0 {
-            Ok(connected) => {
-                info!(self.worker.log, "backend connected"; "backend" => %target.addr,
-                    "database" => target.mode.database, "worker" => self.worker.index);
-                let is_stale = connected.is_stale && target.role == BackendRole::Replica;
-                self.set_converting(connected.is_converting);
-                ConnStatus::count(&self.status.connects_total, 1);
-                self.worker.counters.backend_conns.add(1);
-                self.status.become_state(ConnState::Ready);
-                if is_stale {
-                    self.status.become_state(ConnState::Stale);
-                }
-                // Requests that have waited for the connection are written next.
-                self.worker.clock.refresh();
-                self.is_late = true;
-                self.status.is_password_refused.set(false);
-                self.connected_ms = self.worker.clock.now_ms();
-                self.last_io_ms = self.connected_ms;
-                self.io = Some(connected.io);
-                tracking::begin_tracking(self, connected.messages, ctx);
-            }
-            Err(failure) => {
-                if self.status.state() == ConnState::Connecting {
-                    warn!(self.worker.log, "backend is down"; "backend" => %target.addr,
-                        "database" => target.mode.database, "worker" => self.worker.index,
-                        "error" => %failure);
-                }
-                *self.status.last_failure.borrow_mut() = Some(failure.to_string());
-                self.status.is_password_refused.set(failure.is_password_refused());
-                self.refusal = connect::answer_to_requests(&failure);
-                suspect_slots(&self.worker);
-                self.schedule_attempt(ctx);
-            }
-        }
-    }
-}
-
 impl Handler<Tick> for BackendConnActor {
     type Result = ();
 
     fn handle(&mut self, _: Tick, ctx: &mut Self::Context) {
         let now_ms = self.worker.clock.now_ms();
+        self.refused.remove_finished();
         let late_ms = self.in_flight.oldest_ms().map_or(0, |ms| now_ms.saturating_sub(ms));
         if late_ms >= busy_servers::LATE_MS && self.status.target.role == BackendRole::Primary {
             self.status.is_late.set(true);
@@ -459,23 +426,5 @@ impl BackendConnActor {
             conversion.push(&ReplyShape::Same);
         }
         self.in_flight.push(Run::new(None, smallvec![ForwardRequest::own(len)], now_ms * 1000));
-    }
-
-    fn connect(&self, ctx: &Context<Self>) {
-        let me = ctx.address();
-        let target = self.status.target.clone();
-        let settings = Arc::clone(&self.worker.settings);
-        let tracking = self.tracking.as_ref().map(|tracking| tracking.options());
-        let is_cluster = self.worker.is_cluster;
-        actix_rt::spawn(async move {
-            let credentials = settings.credentials_of(&target.addr);
-            let deadline = settings.config.backend_connect_timeout;
-            let keepalive = settings.config.backend_keepalive_period;
-            let connected =
-                connect::connect(&target, credentials, keepalive, tracking.as_ref(), is_cluster);
-            let result = within(deadline, connected).await;
-            #[expect(clippy::disallowed_methods, reason = "BOUND: one attempt at a time")]
-            me.do_send(ConnectFinished(result));
-        });
     }
 }

@@ -21,6 +21,8 @@ pub enum RequestFailure {
     CoordinatorLost,
     /// The nodes of a Redis Cluster refused the slot for too long.
     ClusterDown,
+    /// A node of a Redis Cluster refused the request, and then executed a later one with the same key.
+    Overtaken,
     /// The slots of a read were assigned to different backends before it was retried.
     SlotsParted,
     /// A key of the request could not be migrated from its source.
@@ -55,12 +57,13 @@ pub enum RequestFailure {
 
 impl RequestFailure {
     /// Every failure, in the order of the variants.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::SlotOffline,
         Self::SlotHeld,
         Self::HeldTooLong,
         Self::CoordinatorLost,
         Self::ClusterDown,
+        Self::Overtaken,
         Self::SlotsParted,
         Self::MoveFailed,
         Self::KeyMoving,
@@ -87,6 +90,7 @@ impl RequestFailure {
             Self::HeldTooLong => "held_too_long",
             Self::CoordinatorLost => "coordinator_lost",
             Self::ClusterDown => "cluster_down",
+            Self::Overtaken => "overtaken",
             Self::SlotsParted => "slots_parted",
             Self::MoveFailed => "move_failed",
             Self::KeyMoving => "key_moving",
@@ -132,6 +136,7 @@ impl RequestFailure {
             | Self::HeldTooLong
             | Self::CoordinatorLost
             | Self::ClusterDown
+            | Self::Overtaken
             | Self::SlotsParted
             | Self::KeyMoving
             | Self::KeysApart
@@ -164,6 +169,10 @@ impl RequestFailure {
                 "TRYAGAIN proxy has no contact with its coordinator, the request was not executed"
             }
             Self::ClusterDown => "CLUSTERDOWN The cluster does not serve the slot",
+            Self::Overtaken => {
+                "TRYAGAIN cluster has refused the request but not a later one with the same key, \
+                 the request was not executed"
+            }
             Self::SlotsParted => "TRYAGAIN slots of the request were changed while it was served",
             Self::MoveFailed => {
                 "TRYAGAIN key could not be moved from its source, the request was not executed"

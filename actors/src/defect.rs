@@ -14,6 +14,8 @@ pub enum Defect {
     RedirectedTogether,
     /// Requests do not wait for earlier ones with the same key.
     NoKeyOrder,
+    /// A refused request is sent again although its node has executed a later one with the same key.
+    OvertakenIsSent,
 }
 
 /// Adds a defect to the proxies of this thread; `None` removes it.

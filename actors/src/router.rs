@@ -203,12 +203,12 @@ impl Handler<RetryBatch> for RouterActor {
         self.check_lease();
         let mut context = BatchContext::new(reply_to, retry.mode, data);
         context.parts = parts;
-        for request in requests {
-            match &retry.elsewhere {
-                Elsewhere::Primary => self.retry(&mut context, request),
-                Elsewhere::Node(node) => redirect(self, &mut context, request, node),
-                Elsewhere::Answered => redirect::end(self, context.reply_to.id(), ctx),
+        match (retry.elsewhere, &requests[..]) {
+            (Elsewhere::Node(refusal), [request]) => {
+                redirect(self, &mut context, *request, refusal, ctx);
             }
+            (Elsewhere::Answered, _) => redirect::end(self, context.reply_to.id(), ctx),
+            _ => requests.into_iter().for_each(|request| self.retry(&mut context, request)),
         }
         self.finish(context);
     }

@@ -54,6 +54,7 @@ mod queueing;
 pub(crate) mod record;
 mod refused_transaction;
 pub(crate) mod replica_link;
+mod replica_reads;
 mod replies;
 mod reply_sizes;
 mod reply_writer;
@@ -143,6 +144,8 @@ pub struct SessionActor {
     waits_for_replies: bool,
     /// Only with a Redis Cluster.
     keys_in_flight: Option<Box<key_order::KeysInFlight>>,
+    /// Only used with replicas of a Redis Cluster.
+    reads_in_flight: replica_reads::ReadsInFlight,
     framer: RequestFramer,
     /// The beginning of an incomplete request.
     input: BytesMut,
@@ -216,6 +219,7 @@ impl SessionActor {
             is_half_closed: false,
             waits_for_replies: false,
             keys_in_flight: None,
+            reads_in_flight: replica_reads::ReadsInFlight::default(),
             input: BytesMut::new(),
             input_missing: 0,
             stalled: Bytes::new(),

@@ -144,6 +144,14 @@ impl FanOutRequest {
         self.items.iter().map(|item| item.slot)
     }
 
+    /// Whether two of the keys have the same slot.
+    #[must_use]
+    pub fn has_keys_in_same_slot(&self) -> bool {
+        let mut slots: SmallVec<[SlotId; 16]> = self.slots().collect();
+        slots.sort_unstable();
+        slots.array_windows().any(|[first, second]| first == second)
+    }
+
     /// Splits the request into one request per destination. `frame` contains the original request.
     /// Returns `None` if the command cannot be split.
     ///

@@ -13,6 +13,7 @@ mod addr;
 mod admin;
 mod backend_url;
 mod choices;
+mod cluster_reads;
 mod coordinated;
 mod dashboard;
 mod datacenters;

@@ -243,14 +243,18 @@ settings! {
     /// available), `both`, `nearest` (the lowest latency), or `datacenter` (first the nodes in
     /// `proxy_datacenter`). Replicas can return old values.
     cluster_reads: ClusterReads = ClusterReads::Primary;
+    /// Repeat a read on the primary if a replica may not have its key, and send scripts and reads with
+    /// several keys of one slot there at once. Replicas do not know that a key has migrated, except
+    /// those of Valkey 8 and later. If disabled, they can miss keys when a resharding begins.
+    cluster_check_misses: Switch = true;
     /// The data centres of the nodes of the cluster: `10.0.1.*=east, 10.0.2.*=west`. Other nodes are in
     /// the `availability-zone` that they report themselves (Valkey).
     cluster_datacenters: Text = String::new();
     /// Also accept clients that expect a Redis Cluster: the proxy appears as its only node.
     cluster_clients: Switch = false;
     /// Send a request to the cluster only after the replies to the client's earlier requests with the
-    /// same key. They then also keep their order if a node begins to serve their slot in the middle of
-    /// a pipeline. Pipelines that repeat a key become slower.
+    /// same key. Then no request fails because a node begins to serve its slot in the middle of a
+    /// pipeline. Pipelines that repeat a key become slower.
     cluster_strict_order: Switch = false;
     /// Store large values of strings and hashes compressed: `snappy` (as Samaritan) or `zstd`
     /// (smaller, but more CPU time). `read` only expands values that are compressed already. All

@@ -7,7 +7,7 @@ use actix::prelude::*;
 use slog::{debug, warn};
 use smallvec::SmallVec;
 
-use super::redirection::{Elsewhere, report_answered};
+use super::redirection::{Elsewhere, note_executed, report_answered};
 use super::tracking::end_tracking;
 use super::waiting::Waiter;
 use super::{
@@ -82,6 +82,7 @@ impl BackendConnActor {
             conversion.keep_last(self.in_flight.len());
         }
         for (position, run) in failed.into_iter().enumerate() {
+            note_executed(self, &run, run.unanswered());
             self.fail_run(run, failure, position == 0 && is_front_begun);
         }
     }

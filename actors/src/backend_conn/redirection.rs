@@ -10,12 +10,15 @@
 //! A script can return an error with the same text. So the slot must be that of the request, and the router
 //! only accepts known nodes and a limited number of redirections.
 
+use actix::Addr;
 use bytes::Bytes;
 use routing::{BackendAddr, SlotId};
 use smallvec::smallvec;
 
-use super::{BackendConnActor, Before, ConnStatus, ForwardBatch, ForwardRequest};
-use crate::reply::ReplyTo;
+use super::misses::may_be_miss;
+use super::refused::{KeyHashes, Overtaken, hashes};
+use super::{BackendConnActor, Before, ConnStatus, ForwardBatch, ForwardRequest, Run};
+use crate::reply::{Piece, ReplyTo};
 
 /// Where a request is sent next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,41 +33,99 @@ pub enum Redirection {
     Down,
 }
 
+/// A node has not executed a request.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) redirection: Redirection,
+    /// The connection, which may have later requests of the client.
+    pub(crate) conn: Addr<BackendConnActor>,
+    pub(crate) overtaken: Overtaken,
+}
+
 /// Why a request goes back to the router.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Elsewhere {
     /// A replica has not served it: it is sent to the primary.
     Primary,
     /// A node of a cluster has redirected it.
-    Node(Redirection),
+    Node(Refusal),
     /// It was redirected before, and has its reply. Only the router needs to know.
     Answered,
 }
 
-/// Takes an error reply. Returns where the request is sent next, unless the client gets the error.
-#[cold]
-pub(super) fn take_error(
-    conn: &BackendConnActor,
+/// Takes a piece of the reply to the front request. Returns where the request is sent next, unless the client gets the reply.
+#[inline]
+pub(super) fn take_reply(
+    conn: &mut BackendConnActor,
     reply: &[u8],
-    request: &ForwardRequest,
-    may_be_rerouted: bool,
+    piece: Piece,
 ) -> Option<Elsewhere> {
+    let is_whole = piece == Piece::Whole;
+    if is_whole
+        && resp::reply::is_error(reply)
+        && let Some(elsewhere) = take_error(conn, reply)
+    {
+        return Some(elsewhere);
+    }
+    let (run, request) = conn.in_flight.front()?;
+    if conn.checks_misses && is_whole && run.source.is_some() && may_be_miss(reply) {
+        return Some(Elsewhere::Primary);
+    }
+    if !conn.refused.is_empty() {
+        note_executed(conn, run, &[*request]);
+    }
+    None
+}
+
+#[cold]
+fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     ConnStatus::count(&conn.status.errors_total, 1);
     conn.worker.counters.backend_errors_total.add(1);
     if reply.starts_with(b"-NOSCRIPT ") {
         conn.worker.scripts.note_missing(conn.id, conn.worker.clock.now_ms());
     }
     let is_refused = conn.note_replica_refusal(reply);
-    if !may_be_rerouted {
-        return None;
-    }
+    let (run, request) = conn.in_flight.front().filter(|(run, _)| run.source.is_some())?;
     if is_refused {
         return Some(Elsewhere::Primary);
     }
     if !conn.worker.is_cluster {
         return None;
     }
-    Redirection::parse(reply, request.slot, &conn.status.target.addr).map(Elsewhere::Node)
+    let redirection = Redirection::parse(reply, request.slot, &conn.status.target.addr)?;
+    let overtaken = match request.redirections {
+        0 => {
+            conn.refused.add((run.reply_to.as_ref()?.id(), request.slot), keys(conn, run, request))
+        }
+        // The later requests of the client wait in the router.
+        _ => Overtaken::default(),
+    };
+    Some(Elsewhere::Node(Refusal { redirection, conn: conn.me.clone()?, overtaken }))
+}
+
+/// Notes that the node may have executed some requests of a run, after it has refused others.
+#[cold]
+pub(super) fn note_executed(
+    conn: &BackendConnActor,
+    run: &Run<ReplyTo>,
+    requests: &[ForwardRequest],
+) {
+    // A defect that the simulation must find.
+    #[cfg(feature = "sim")]
+    if crate::defect::has_defect(crate::defect::Defect::OvertakenIsSent) {
+        return;
+    }
+    let Some(reply_to) = &run.reply_to else { return };
+    // A redirected request is older than all refused ones.
+    for request in requests.iter().filter(|request| request.redirections == 0) {
+        conn.refused.note_executed((reply_to.id(), request.slot), || keys(conn, run, request));
+    }
+}
+
+fn keys(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardRequest) -> KeyHashes {
+    let Some((data, parts)) = &run.source else { return KeyHashes::new() };
+    let (worker, frame) = (&conn.worker, request.bytes(data, parts));
+    worker.with_args(frame, |args| hashes(&worker.commands.request_keys(args))).unwrap_or_default()
 }
 
 /// Reports that the front request, which was redirected, has its reply. The client's next one can be sent.

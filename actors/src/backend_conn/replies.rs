@@ -24,7 +24,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio_util::io::poll_read_buf;
 
 use super::connect::refuses_reads;
-use super::redirection::{Elsewhere, end_redirection, take_error};
+use super::redirection::{Elsewhere, end_redirection, take_reply};
 use super::tracking::take_message;
 use super::{
     BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Run,
@@ -200,10 +200,8 @@ impl BackendConnActor {
         let is_answered = piece == Piece::More || self.replies.further >= request.more_replies;
         let piece = if is_answered { piece } else { Piece::More };
         let is_own = run.reply_to.is_none();
-        let may_be_rerouted = run.source.is_some();
-        let is_error = piece == Piece::Whole && resp::reply::is_error(bytes);
-        let elsewhere =
-            if is_error { take_error(self, bytes, &request, may_be_rerouted) } else { None };
+        let unanswered = run.unanswered().len();
+        let elsewhere = take_reply(self, bytes, piece);
         if request.redirections > 0 && piece != Piece::More {
             end_redirection(self, &request, elsewhere.as_ref());
         }
@@ -216,7 +214,7 @@ impl BackendConnActor {
         } else {
             if collected.replies.is_empty() {
                 collected.start = range.start;
-                collected.replies.reserve_exact(run.unanswered().len());
+                collected.replies.reserve_exact(unanswered);
             }
             collected.end = range.end;
             let len = match &mut self.conversion {
@@ -330,9 +328,8 @@ fn take_short(
     start: usize,
     collected: &mut Collected,
 ) -> usize {
-    let Some(run) = conn.in_flight.front_run().filter(|_| conn.conversion.is_none()) else {
-        return 0;
-    };
+    let is_plain = conn.conversion.is_none() && !conn.checks_misses && conn.refused.is_empty();
+    let Some(run) = conn.in_flight.front_run().filter(|_| is_plain) else { return 0 };
     let Some(reply_to) = &run.reply_to else { return 0 };
     let requests = run.unanswered();
     if collected.replies.is_empty() {

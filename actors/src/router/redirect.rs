@@ -1,7 +1,7 @@
 //! Requests that a node of a Redis Cluster has redirected.
 //!
 //! ```text
-//! a1 ─► A: MOVED to B ─► B ─► reply        sent at once
+//! a1 ─► A: MOVED to B ─► B ─► reply        waits until A has answered a2
 //! a2 ─► A: MOVED to B ─► queue ──────► B   waits for the reply to a1
 //! a3 ─► parked ──────────────────────► B   has arrived later: waits for the replies to a1 and a2
 //! ```
@@ -12,8 +12,9 @@
 //! again with the next tick.
 //!
 //! ORDER: a node refuses the requests for a slot in their order, so the queue has this order, too. New requests of
-//! the client are parked until its queue has been removed. The session holds back requests that a node could execute
-//! after it has refused an earlier one (`session/key_order.rs`).
+//! the client are parked until its queue has been removed. The queue starts when the node has answered all requests that the
+//! client has sent to it. If it has executed a later one with the same key, the refused one fails
+//! (`backend_conn/refused.rs`). The session avoids that where it would be common (`session/key_order.rs`).
 //!
 //! Bounds: the requests in the queues hold credit of their session.
 
@@ -25,7 +26,11 @@ use bytes::Bytes;
 use super::RouterActor;
 use super::batch::BatchContext;
 use super::routes::BackendIndex;
-use crate::backend_conn::{BackendRole, ConnMode, ForwardRequest, Redirection};
+use crate::backend_conn::fence::FenceToken;
+use crate::backend_conn::{
+    BackendConnActor, BackendRole, ConnMode, ForwardRequest, Overtaken, PutFence, Redirection,
+    Refusal,
+};
 use crate::client_error::RequestFailure;
 use crate::reply::ReplyTo;
 
@@ -58,6 +63,8 @@ struct Queue {
     /// When the request in flight was redirected for the first time.
     since_ms: u64,
     waiting: VecDeque<Refused>,
+    /// The connections that have refused a request and may still have later ones.
+    unfinished: Vec<Addr<BackendConnActor>>,
 }
 
 /// A request that waits for its turn.
@@ -65,6 +72,9 @@ struct Refused {
     since_ms: u64,
     /// The cluster does not serve its slot.
     is_down: bool,
+    /// Where it is sent. `None`: to the node in the slot table, because the answer of the node may be outdated.
+    redirection: Option<Redirection>,
+    overtaken: Overtaken,
     mode: ConnMode,
     frame: Bytes,
     request: ForwardRequest,
@@ -95,26 +105,20 @@ impl Redirected {
         !self.queues.is_empty() && self.queues.contains_key(&session)
     }
 
-    /// Adds a request. Returns whether it is sent at once.
-    fn add(&mut self, batch: &BatchContext, request: ForwardRequest, since_ms: u64) -> bool {
-        let queue = self.queues.entry(batch.reply_to.id()).or_insert_with(|| Queue {
-            reply_to: batch.reply_to.clone(),
+    /// Adds a request of a client, and returns its queue.
+    fn add(&mut self, reply_to: &ReplyTo, mut refused: Refused) -> &mut Queue {
+        let queue = self.queues.entry(reply_to.id()).or_insert_with(|| Queue {
+            reply_to: reply_to.clone(),
             is_in_flight: false,
-            since_ms,
+            since_ms: refused.since_ms,
             waiting: VecDeque::new(),
+            unfinished: Vec::new(),
         });
-        let is_next = !queue.is_in_flight && queue.waiting.is_empty();
-        // A defect that the simulation must find.
-        #[cfg(feature = "sim")]
-        let is_next =
-            is_next || crate::defect::has_defect(crate::defect::Defect::RedirectedTogether);
-        if is_next {
-            queue.is_in_flight = true;
-            queue.since_ms = since_ms;
-        } else {
-            queue.waiting.push_back(Refused::new(batch, request, since_ms));
+        if queue.is_in_flight || !queue.waiting.is_empty() {
+            refused.redirection = None;
         }
-        is_next
+        queue.waiting.push_back(refused);
+        queue
     }
 
     /// The request in flight of a client waits for the next tick.
@@ -137,7 +141,10 @@ impl Redirected {
 
     /// Takes the next request of a client, which is in flight now. Removes an empty queue.
     fn next(&mut self, session: usize) -> Option<(ReplyTo, Refused)> {
-        let queue = self.queues.get_mut(&session).filter(|queue| !queue.is_in_flight)?;
+        let queue = self.queues.get_mut(&session)?;
+        if queue.is_in_flight || !queue.unfinished.is_empty() {
+            return None;
+        }
         let Some(next) = queue.waiting.pop_front() else {
             self.queues.remove(&session);
             return None;
@@ -151,7 +158,20 @@ impl Redirected {
 impl Refused {
     fn new(batch: &BatchContext, request: ForwardRequest, since_ms: u64) -> Self {
         let (frame, request) = request.detached(&batch.data, &batch.parts);
-        Self { since_ms, is_down: false, mode: batch.mode, frame, request }
+        let (redirection, overtaken) = (None, Overtaken::default());
+        Self { since_ms, is_down: false, redirection, overtaken, mode: batch.mode, frame, request }
+    }
+
+    /// Why it must not be sent again.
+    fn failure(&self, now_ms: u64) -> Option<RequestFailure> {
+        let waited_ms = now_ms.saturating_sub(self.since_ms);
+        if self.overtaken.is_set() {
+            Some(RequestFailure::Overtaken)
+        } else if self.is_down {
+            (waited_ms > DOWN_MS_MAX).then_some(RequestFailure::ClusterDown)
+        } else {
+            (waited_ms > REDIRECTED_MS_MAX).then_some(RequestFailure::HeldTooLong)
+        }
     }
 }
 
@@ -170,8 +190,46 @@ pub(super) fn end(router: &mut RouterActor, session: usize, ctx: &mut Context<Ro
     }
 }
 
-/// Sends a redirected request to its node, or adds it to the queue of its client.
+/// Adds a refused request to the queue of its client, or sends it to the next node if it is the one in flight.
+#[expect(clippy::disallowed_methods, reason = "BOUND: one fence per client and connection")]
 pub(super) fn redirect(
+    router: &mut RouterActor,
+    batch: &mut BatchContext,
+    request: ForwardRequest,
+    Refusal { redirection, conn, overtaken }: Refusal,
+    ctx: &mut Context<RouterActor>,
+) {
+    router.worker.shared.redirects.suspect();
+    let has_turn = request.redirections > 0;
+    // A defect that the simulation must find.
+    #[cfg(feature = "sim")]
+    let has_turn = has_turn
+        || (crate::defect::has_defect(crate::defect::Defect::RedirectedTogether)
+            && router.redirected.must_follow(batch.reply_to.id()));
+    if has_turn {
+        return follow(router, batch, request, &redirection);
+    }
+    let refused = Refused::new(batch, request, router.worker.clock.now_ms());
+    let refused = Refused { redirection: Some(redirection), overtaken, ..refused };
+    let queue = router.redirected.add(&batch.reply_to, refused);
+    if queue.unfinished.contains(&conn) {
+        return;
+    }
+    // ORDER: new requests of the client are parked from now on, so the fence is behind its last one.
+    let (token, resolved) = FenceToken::new();
+    conn.do_send(PutFence(token));
+    queue.unfinished.push(conn.clone());
+    let session = batch.reply_to.id();
+    ctx.spawn(resolved.into_actor(router).map(move |_, router, _| {
+        if let Some(queue) = router.redirected.queues.get_mut(&session) {
+            queue.unfinished.retain(|other| *other != conn);
+        }
+        send_next(router, session);
+    }));
+}
+
+/// Sends the request in flight of a client to the node that a redirection names, or lets it wait for the next tick.
+fn follow(
     router: &mut RouterActor,
     batch: &mut BatchContext,
     request: ForwardRequest,
@@ -182,13 +240,7 @@ pub(super) fn redirect(
         Redirection::Ask(addr) => (Some(addr), true),
         Redirection::Later | Redirection::Down => (None, false),
     };
-    let redirects = &router.worker.shared.redirects;
-    redirects.suspect();
-    let is_known = addr.is_some_and(|addr| redirects.nodes().contains(addr));
-    let now_ms = router.worker.clock.now_ms();
-    if request.redirections == 0 && !router.redirected.add(batch, request, now_ms) {
-        return;
-    }
+    let is_known = addr.is_some_and(|addr| router.worker.shared.redirects.nodes().contains(addr));
     match addr.filter(|_| is_known && request.redirections < REDIRECTIONS_MAX) {
         Some(addr) => {
             let backend = router.backends.index_of(addr, BackendRole::Primary);
@@ -200,22 +252,21 @@ pub(super) fn redirect(
     }
 }
 
-/// Sends the next request of a client to the node that has its slot now. Fails those that have waited for too
-/// long.
+/// Sends the next request of a client. Fails those that were overtaken or have waited for too long.
 fn send_next(router: &mut RouterActor, session: usize) {
     let now_ms = router.worker.clock.now_ms();
     while let Some((reply_to, next)) = router.redirected.next(session) {
-        let Refused { since_ms, is_down, mode, frame, request } = next;
-        let (limit_ms, failure) = match is_down {
-            true => (DOWN_MS_MAX, RequestFailure::ClusterDown),
-            false => (REDIRECTED_MS_MAX, RequestFailure::HeldTooLong),
-        };
+        let failure = next.failure(now_ms);
+        let Refused { since_ms, redirection, mode, frame, request, .. } = next;
         let mut batch = BatchContext::new(reply_to, mode, frame);
         batch.waiting_since_ms = Some(since_ms);
-        if now_ms.saturating_sub(since_ms) <= limit_ms {
-            router.retry(&mut batch, ForwardRequest { redirections: 1, ..request });
+        let Some(failure) = failure else {
+            match redirection {
+                Some(redirection) => follow(router, &mut batch, request, &redirection),
+                None => router.retry(&mut batch, ForwardRequest { redirections: 1, ..request }),
+            }
             return router.finish(batch);
-        }
+        };
         batch.fail(request.ticket, request.part, failure);
         router.finish(batch);
         if let Some(queue) = router.redirected.queues.get_mut(&session) {
@@ -277,11 +328,13 @@ mod tests {
         let batch = BatchContext::new(no_recipient(), ConnMode::default(), Bytes::new());
         let session = batch.reply_to.id();
         let mut redirected = Redirected::default();
-        assert!(redirected.add(&batch, request(1), 0));
-        assert!(!redirected.add(&batch, request(2), 0));
+        let refused = |number| Refused::new(&batch, request(number), 0);
+        redirected.add(&batch.reply_to, refused(1));
+        assert!(redirected.next(session).is_some());
+        redirected.add(&batch.reply_to, refused(2));
         redirected.pause(&batch, request(1), false);
         // None is in flight, but others wait.
-        assert!(!redirected.add(&batch, request(3), 0));
+        redirected.add(&batch.reply_to, refused(3));
         let mut sent = Vec::new();
         while let Some((_, next)) = redirected.next(session) {
             assert!(redirected.next(session).is_none(), "one at a time");

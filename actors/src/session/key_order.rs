@@ -1,7 +1,7 @@
 //! Keeps the order of a client's requests for one key in a Redis Cluster.
 //!
-//! A node can refuse a request and execute the next one of the same pipeline. The first one is sent again, so they would
-//! change places. This happens in two cases:
+//! A node can refuse a request and execute the next one of the same pipeline. If they have a key in common, the first one cannot
+//! be sent again, and fails (`backend_conn/refused.rs`). This module avoids such errors. There are two cases:
 //!
 //! * The first request has several keys of a migrating slot, and the node has only some of them (TRYAGAIN). It refuses later
 //!   requests with the same keys, too, but not all others. So those wait if they have one of these keys.
@@ -16,10 +16,8 @@ use std::collections::HashMap;
 use std::hash::BuildHasher;
 
 use command::{Args, CommandTable, Plan, Planned};
-use routing::SlotId;
-use smallvec::SmallVec;
 
-use super::SessionActor;
+use super::{SessionActor, replica_reads};
 
 /// The most keys of a client that are tracked.
 const KEYS_MAX: usize = 4096;
@@ -63,6 +61,11 @@ pub(super) fn must_wait(
     if crate::defect::has_defect(crate::defect::Defect::NoKeyOrder) {
         return false;
     }
+    let config = &session.worker.settings.config;
+    let is_strict = config.cluster_strict_order;
+    if config.uses_cluster_replicas() && replica_reads::must_wait(session, planned) {
+        return true;
+    }
     if session.window.is_empty() {
         session.keys_in_flight = None;
     }
@@ -70,12 +73,11 @@ pub(super) fn must_wait(
         Plan::Forward { .. } | Plan::EvalSha { .. } => {
             planned.command.is_none_or(|command| command.only_key(args.len()).is_none())
         }
-        Plan::FanOut(keys) => has_duplicates(keys.slots().collect()),
+        Plan::FanOut(keys) => keys.has_keys_in_same_slot(),
         Plan::Local(_) | Plan::Publish { .. } | Plan::NamedBackend | Plan::Reject(_) => {
             return false;
         }
     };
-    let is_strict = session.worker.settings.config.cluster_strict_order;
     if !is_strict && !may_share_slot && session.keys_in_flight.is_none() {
         return false;
     }
@@ -95,12 +97,8 @@ pub(super) fn must_wait(
 pub(super) fn allows_single_keys(session: &SessionActor) -> bool {
     !session.worker.is_cluster
         || (session.keys_in_flight.is_none()
+            && !session.worker.settings.config.uses_cluster_replicas()
             && !session.worker.settings.config.cluster_strict_order)
-}
-
-fn has_duplicates(mut slots: SmallVec<[SlotId; 16]>) -> bool {
-    slots.sort_unstable();
-    slots.array_windows().any(|[first, second]| first == second)
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use super::permissions;
 use super::planning::{may_change, note_unready, plan_again};
 use super::pump::reservation;
 use super::pushes::refusal_for_subscriber;
+use super::replica_reads::needs_primary;
 use super::reply_writer::ReplyWriter;
 use super::window::{LocalReply, Tag};
 use super::{
@@ -226,13 +227,13 @@ impl SessionActor {
             hot_keys::count(self, planned.command, args, ticket, len);
         }
         let reply = self.reply_sizes.expected(tag.may_be_large);
-        let (client, now_ms) = (&self.client, self.worker.clock.now_ms());
+        let needs_primary = needs_primary(self, &planned, args);
         let request = |slot, access, fan_out| RouteRequest {
             ticket,
             start,
             len,
             slot,
-            access: client.access(access, now_ms),
+            access: if needs_primary && access == Access::Read { Access::Write } else { access },
             reply,
             fan_out,
         };

@@ -36,6 +36,7 @@ mod reconnects;
 mod redirect_storm;
 mod redis_cli;
 mod redis_cluster;
+mod redis_cluster_reads;
 mod reloads;
 mod replacement;
 mod replicas;

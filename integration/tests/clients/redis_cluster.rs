@@ -19,7 +19,7 @@ use routing::KeySpace;
 /// The number of clients under load.
 const CLIENTS: usize = 8;
 
-fn proxy(cluster: &RedisCluster) -> ProxyOptions {
+pub(crate) fn proxy(cluster: &RedisCluster) -> ProxyOptions {
     let node = cluster.primaries[0].addr().to_string();
     KeywayProxy::options().argument("--cluster").argument(&node)
 }
@@ -423,50 +423,4 @@ fn the_proxy_appears_as_the_only_node_of_a_cluster() {
     assert_eq!(replies(proxy.addr()), replies(node.addr()));
     assert!(proxy.client().text(&["CLUSTER", "MYSHARDID"]).starts_with("$40\r\n"));
     assert!(proxy.client().text(&["INFO", "cluster"]).contains("cluster_enabled:1"));
-}
-
-#[test]
-fn reads_go_to_the_nodes_of_the_setting() {
-    let cluster = RedisCluster::start();
-    let node = cluster.primaries[0].addr().to_string();
-    for (reads, uses_primaries, uses_replicas) in
-        [("replica", false, true), ("both", true, true), ("nearest", true, true)]
-    {
-        let setting = format!("cluster_reads = \"{reads}\"");
-        let proxy =
-            KeywayProxy::options().config(&setting).argument("--cluster").argument(&node).start();
-        let mut client = proxy.client();
-        client.text(&["SET", "a", reads]);
-        wait_until("reads go to replicas", DEADLINE, || {
-            let count =
-                |nodes: &[RedisServer]| -> u64 { nodes.iter().map(|node| node.calls("get")).sum() };
-            let before = (count(&cluster.primaries), count(&cluster.replicas));
-            for _ in 0..20 {
-                assert_eq!(client.text(&["GET", "a"]), format!("${}\r\n{reads}\r\n", reads.len()));
-            }
-            let after = (count(&cluster.primaries), count(&cluster.replicas));
-            let uses = (after.0 > before.0, after.1 > before.1);
-            if uses == (uses_primaries, uses_replicas) { Ok(()) } else { Err(format!("{uses:?}")) }
-        });
-    }
-}
-
-#[test]
-fn a_primary_that_gives_away_slots_serves_all_its_reads() {
-    let cluster = RedisCluster::start();
-    let proxy = proxy(&cluster).config("cluster_reads = \"replica\"").start();
-    let (mut client, [source, target]) = (proxy.client(), [0, 1].map(|at| &cluster.primaries[at]));
-    // The key is in slot 3300. Nodes report a replica as loading until it has received a write.
-    client.text(&["SET", "b", "1"]);
-    let mut wait_for = |what: &str, expected: u64| {
-        wait_until(what, DEADLINE, || {
-            let before = source.calls("get");
-            client.text(&["GET", "b"]);
-            let reads = source.calls("get") - before;
-            if reads == expected { Ok(()) } else { Err(reads.to_string()) }
-        });
-    };
-    wait_for("the replica serves reads", 0);
-    cluster.move_slot(0, source, target);
-    wait_for("the primary serves reads", 1);
 }

@@ -7,6 +7,8 @@ use std::fmt;
 use std::rc::Rc;
 use std::time::Duration;
 
+use actors::client_error::RequestFailure;
+use command::Dialect;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::timeout;
 
@@ -40,6 +42,8 @@ pub(crate) struct Stage {
     pub(crate) has_faults: Cell<bool>,
     /// The servers are a Redis Cluster, which has one database.
     pub(crate) is_cluster: bool,
+    /// A node of the cluster can begin to serve a slot between two requests with the same key. The first one then fails.
+    pub(crate) may_be_overtaken: bool,
     /// Whether clients delete keys.
     pub(crate) has_deletions: bool,
     /// Maximum pause of a client between requests.
@@ -338,7 +342,8 @@ impl Client {
 
     fn outcomes_of_error(&self, expected: &Expected, error: &str) -> Vec<Outcome> {
         count(&self.stage.counts.failed);
-        if !self.stage.has_faults.get() {
+        let is_overtaken = error.starts_with(RequestFailure::Overtaken.to_client(Dialect::Redis));
+        if !(self.stage.has_faults.get() || is_overtaken && self.stage.may_be_overtaken) {
             self.violate(
                 "errors",
                 format_args!("error without a fault: `{}`: {error}", expected.text),

@@ -10,8 +10,7 @@
 //! The operator does the same as `redis-cli --cluster reshard`. The nodes receive the new owner of a slot one
 //! after the other, in any order, so they redirect requests to each other for a moment.
 //!
-//! Every third seed has `cluster_strict_order`. In the others, a slot returns to a node only after the proxies have noticed
-//! that it was on another one (`docs/redis-cluster.md`).
+//! The seed also determines the [`Course`].
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -36,6 +35,9 @@ const CLIENTS: u64 = 5;
 const TAGS: usize = 5;
 const MIGRATIONS: usize = 12;
 
+/// The percentage of requests for which a node says that the cluster is down.
+const DOWN_PERCENT: u64 = 2;
+
 /// Maximum pause of a client between requests.
 const CLIENT_PAUSE_MS: u64 = 80;
 
@@ -45,12 +47,27 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of MIGRATE. Copies are never lost, because a real cluster would then return old values.
 const MIGRATE_TIMEOUT_MS: &str = "60000";
 
+/// What happens if a node begins to serve a slot in the middle of a pipeline (`docs/redis-cluster.md`): the cluster was down for a
+/// moment, or the slot returns before the proxies have noticed that it was elsewhere.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Course {
+    /// The proxies have `cluster_strict_order`.
+    Strict,
+    /// It does not happen: the cluster stays up, and the operator waits for the proxies.
+    Waiting,
+    /// A refused request may fail.
+    Overtaking,
+}
+
 /// Runs a seed. Without faults, no request may fail.
 pub(crate) fn run(seed: u64, has_faults: bool, defect: Option<Defect>) -> Report {
     set_defect(defect);
-    let is_strict = seed.is_multiple_of(3);
-    let report =
-        report_of(seed, async |world| Run::start(world, has_faults, is_strict).run().await);
+    let course = match seed % 3 {
+        0 => Course::Strict,
+        1 => Course::Waiting,
+        _ => Course::Overtaking,
+    };
+    let report = report_of(seed, async |world| Run::start(world, has_faults, course).run().await);
     set_defect(None);
     report
 }
@@ -61,7 +78,7 @@ struct Run {
     /// The owner of each slot with keys.
     owners: Vec<(SlotId, usize)>,
     epoch: u64,
-    is_strict: bool,
+    course: Course,
 }
 
 /// Slots that migrate together.
@@ -72,10 +89,10 @@ struct Migration {
 }
 
 impl Run {
-    fn start(world: Rc<World>, has_faults: bool, is_strict: bool) -> Self {
+    fn start(world: Rc<World>, has_faults: bool, course: Course) -> Self {
         let network = Network::start(&world, NODES, Kind::Cluster);
         join(&network);
-        let config = Config { cluster_strict_order: is_strict, ..config(&network) };
+        let config = Config { cluster_strict_order: course == Course::Strict, ..config(&network) };
         let proxies =
             (0..PROXIES).map(|index| Proxy::with_config(index, Rc::clone(&world), config.clone()));
         let key = |tag, kind| Key {
@@ -91,6 +108,7 @@ impl Run {
             keys,
             has_faults: Cell::new(has_faults),
             is_cluster: true,
+            may_be_overtaken: course == Course::Overtaking,
             has_deletions: true,
             client_pause_ms: CLIENT_PAUSE_MS,
             is_over: Cell::default(),
@@ -100,11 +118,12 @@ impl Run {
         let slots = (0..TAGS).map(|tag| KeySpace::Cluster.slot_of(format!("t{tag}").as_bytes()));
         let owners: Vec<_> = slots.zip((0..NODES).cycle()).collect();
         for server in &network.servers {
+            server.go_down_sometimes(if course == Course::Waiting { 0 } else { DOWN_PERCENT });
             for (slot, owner) in &owners {
                 server.set_slot(*slot, SlotOrder::Node(*owner, 1));
             }
         }
-        Self { stage, network, owners, epoch: 1, is_strict }
+        Self { stage, network, owners, epoch: 1, course }
     }
 
     /// Runs the seed and returns a summary.
@@ -155,7 +174,7 @@ impl Run {
     async fn migrate(&mut self, migration: &Migration) {
         let Migration { slots, source, target } = migration;
         let world = Rc::clone(&self.stage.world);
-        if !self.is_strict {
+        if self.course == Course::Waiting {
             self.wait_noticed(migration).await;
         }
         for slot in slots {

@@ -123,6 +123,7 @@ pub(crate) fn stage_of(
         keys,
         has_faults: Cell::new(has_faults),
         is_cluster: false,
+        may_be_overtaken: false,
         has_deletions,
         client_pause_ms,
         is_over: Cell::default(),

@@ -395,6 +395,16 @@ fn overtaking_a_refused_request_with_the_same_key_is_detected() {
     let run = |seed, is_broken: bool| {
         cluster::run(seed, false, is_broken.then_some(actors::defect::Defect::NoKeyOrder))
     };
+    expect_found("errors", run);
+}
+
+#[test]
+fn sending_an_overtaken_request_again_is_detected() {
+    let run = |seed, is_broken: bool| {
+        let defect = is_broken.then_some(actors::defect::Defect::OvertakenIsSent);
+        // The seeds in which requests can be overtaken.
+        cluster::run(3 * seed + 2, false, defect)
+    };
     expect_found("history", run);
 }
 

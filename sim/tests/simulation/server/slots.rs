@@ -19,6 +19,8 @@ pub(super) struct View {
     migrating: BTreeMap<SlotId, usize>,
     importing: BTreeSet<SlotId>,
     epoch: u64,
+    /// The percentage of requests that find the cluster down.
+    down_percent: u64,
 }
 
 /// `CLUSTER SETSLOT`.
@@ -52,6 +54,11 @@ impl Server {
         }
     }
 
+    /// From now on, the cluster is down for single requests.
+    pub(crate) fn go_down_sometimes(&self, percent: u64) {
+        self.state.borrow_mut().view.down_percent = percent;
+    }
+
     /// Returns the error if this node does not execute a request. `is_asking`: the client has sent ASKING.
     pub(super) fn redirection(&self, request: &[String], is_asking: bool) -> Option<Reply> {
         let keys = keys_of(request);
@@ -65,6 +72,9 @@ impl Server {
         let missing = keys.iter().filter(is_missing).count();
         let try_again = "TRYAGAIN Multiple keys request during rehashing of slot";
         let view = &state.view;
+        if view.down_percent > 0 && self.world.random.percent(view.down_percent) {
+            return Some(Reply::error("CLUSTERDOWN The cluster is down"));
+        }
         let Some(owner) = view.owners.get(&slot) else {
             return Some(Reply::error("CLUSTERDOWN Hash slot not served"));
         };

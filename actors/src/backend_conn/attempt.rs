@@ -1,0 +1,78 @@
+//! Runs an attempt to connect in its own task, and applies the result.
+
+use std::sync::Arc;
+
+use actix::prelude::*;
+use net::ClientError;
+use net::client::within;
+use slog::{info, warn};
+
+use super::connect::{self, Connected};
+use super::failing::suspect_slots;
+use super::{BackendConnActor, BackendRole, ConnState, ConnStatus, tracking};
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct ConnectFinished(Result<Connected, ClientError>);
+
+impl BackendConnActor {
+    pub(super) fn connect(&self, ctx: &Context<Self>) {
+        let me = ctx.address();
+        let target = self.status.target.clone();
+        let settings = Arc::clone(&self.worker.settings);
+        let tracking = self.tracking.as_ref().map(|tracking| tracking.options());
+        let is_cluster = self.worker.is_cluster;
+        actix_rt::spawn(async move {
+            let credentials = settings.credentials_of(&target.addr);
+            let deadline = settings.config.backend_connect_timeout;
+            let keepalive = settings.config.backend_keepalive_period;
+            let connected =
+                connect::connect(&target, credentials, keepalive, tracking.as_ref(), is_cluster);
+            let result = within(deadline, connected).await;
+            #[expect(clippy::disallowed_methods, reason = "BOUND: one attempt at a time")]
+            me.do_send(ConnectFinished(result));
+        });
+    }
+}
+
+impl Handler<ConnectFinished> for BackendConnActor {
+    type Result = ();
+
+    fn handle(&mut self, finished: ConnectFinished, ctx: &mut Self::Context) {
+        let target = &self.status.target;
+        match finished.0 {
+            Ok(connected) => {
+                info!(self.worker.log, "backend connected"; "backend" => %target.addr,
+                    "database" => target.mode.database, "worker" => self.worker.index);
+                let is_stale = connected.is_stale && target.role == BackendRole::Replica;
+                self.set_converting(connected.is_converting);
+                ConnStatus::count(&self.status.connects_total, 1);
+                self.worker.counters.backend_conns.add(1);
+                self.status.become_state(ConnState::Ready);
+                if is_stale {
+                    self.status.become_state(ConnState::Stale);
+                }
+                // Requests that have waited for the connection are written next.
+                self.worker.clock.refresh();
+                self.is_late = true;
+                self.status.is_password_refused.set(false);
+                self.connected_ms = self.worker.clock.now_ms();
+                self.last_io_ms = self.connected_ms;
+                self.io = Some(connected.io);
+                tracking::begin_tracking(self, connected.messages, ctx);
+            }
+            Err(failure) => {
+                if self.status.state() == ConnState::Connecting {
+                    warn!(self.worker.log, "backend is down"; "backend" => %target.addr,
+                        "database" => target.mode.database, "worker" => self.worker.index,
+                        "error" => %failure);
+                }
+                *self.status.last_failure.borrow_mut() = Some(failure.to_string());
+                self.status.is_password_refused.set(failure.is_password_refused());
+                self.refusal = connect::answer_to_requests(&failure);
+                suspect_slots(&self.worker);
+                self.schedule_attempt(ctx);
+            }
+        }
+    }
+}
