@@ -14,6 +14,7 @@
 //! If the new process fails before `Serving`, the old one continues as if nothing had happened. The new one
 //! sends `End` before it updates slots for the first time, so that two processes never use different
 //! assignments. Without updates, clients that cannot be handed over stay until `shutdown_timeout`.
+//! With a Redis Cluster there is no `End`: its nodes refuse requests for slots that they do not have.
 //!
 //! The processes find each other through a socket in the abstract namespace of Linux, whose name contains the
 //! address for clients. The new process takes over this socket, too.

@@ -56,7 +56,7 @@ use smallvec::smallvec;
 pub use crate::conn_mode::ConnMode;
 pub(crate) use failing::RetryBatch;
 pub use redirection::Redirection;
-pub(crate) use redirection::{Elsewhere, Refusal};
+pub(crate) use redirection::{Elsewhere, Refusal, ScriptError};
 pub(crate) use refused::Overtaken;
 pub(crate) use request::Before;
 pub use request::{ForwardBatch, ForwardRequest};
@@ -76,6 +76,7 @@ use failing::suspect_slots;
 use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
+use redirection::load_scripts;
 use refused::Refused;
 use replies::ReplyReader;
 pub(crate) use status::ConnStatus;
@@ -360,7 +361,11 @@ impl BackendConnActor {
         match batch.before {
             Before::Nothing => {}
             Before::Caching => tracking::mark_next(self),
-            Before::Asking => self.send_own(ASKING, self.worker.clock.now_ms()),
+            Before::Scripts => load_scripts(self, &batch),
+            Before::Asking => {
+                load_scripts(self, &batch);
+                self.send_own(ASKING, self.worker.clock.now_ms());
+            }
         }
         self.out.acquire(&mut self.worker.out_pool.borrow_mut());
         request::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);

@@ -205,7 +205,7 @@ impl Handler<RetryBatch> for RouterActor {
         context.parts = parts;
         match (retry.elsewhere, &requests[..]) {
             (Elsewhere::Node(refusal), [request]) => {
-                redirect(self, &mut context, *request, refusal, ctx);
+                redirect(self, &mut context, *request, *refusal, ctx);
             }
             (Elsewhere::Answered, _) => redirect::end(self, context.reply_to.id(), ctx),
             _ => requests.into_iter().for_each(|request| self.retry(&mut context, request)),

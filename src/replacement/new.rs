@@ -125,7 +125,8 @@ impl OldProcess {
         launch.online = if self.offer.is_online { Online::Now } else { Online::Later };
         shared.set_next_client_id(next_client_id + CLIENT_ID_GAP);
         let (predecessor, signals) = signals();
-        launch.predecessor = Some(predecessor);
+        // The nodes of a cluster decide about its slots, so both processes can follow them.
+        launch.predecessor = (!is_cluster).then_some(predecessor);
         Ok(signals)
     }
 

@@ -154,6 +154,9 @@ impl Replaceable {
         let taken = self.freeze_and_wait(link, pid).await;
         if !matches!(taken, Ok(true)) {
             self.thaw().await;
+        } else if !self.shared.settings.config.cluster.is_empty() {
+            // The remaining clients need the current slots, and the new process does not wait for this one.
+            let _ = self.topology.send(Thaw).await;
         }
         Ok(taken?.then_some(pid))
     }

@@ -7,18 +7,22 @@
 //! | `TRYAGAIN`              | some of its keys have migrated             | later, while the client waits        |
 //! | `CLUSTERDOWN`           | no node has the slot, often for a moment   | later, for a shorter time            |
 //!
-//! A script can return an error with the same text. So the slot must be that of the request, and the router
-//! only accepts known nodes and a limited number of redirections.
+//! The slot must be that of the request, and the router only accepts known nodes and a limited number of redirections. A script
+//! can return an error with the same text: see `router/redirect/scripts.rs`.
+
+use std::rc::Rc;
 
 use actix::Addr;
 use bytes::Bytes;
+use command::{Command, Policy};
 use routing::{BackendAddr, SlotId};
 use smallvec::smallvec;
 
 use super::misses::may_be_miss;
 use super::refused::{KeyHashes, Overtaken, hashes};
-use super::{BackendConnActor, Before, ConnStatus, ForwardBatch, ForwardRequest, Run};
+use super::{BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, Run};
 use crate::reply::{Piece, ReplyTo};
+use crate::scripts::{Known, load_request};
 
 /// Where a request is sent next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +44,15 @@ pub(crate) struct Refusal {
     /// The connection, which may have later requests of the client.
     pub(crate) conn: Addr<BackendConnActor>,
     pub(crate) overtaken: Overtaken,
+    /// Set if the request is a script, which may have returned the error itself.
+    pub(crate) script_error: Option<ScriptError>,
+}
+
+/// The reply of a primary to a script.
+#[derive(Debug)]
+pub(crate) struct ScriptError {
+    pub(crate) node: BackendAddr,
+    pub(crate) reply: Bytes,
 }
 
 /// Why a request goes back to the router.
@@ -48,7 +61,7 @@ pub(crate) enum Elsewhere {
     /// A replica has not served it: it is sent to the primary.
     Primary,
     /// A node of a cluster has redirected it.
-    Node(Refusal),
+    Node(Box<Refusal>),
     /// It was redirected before, and has its reply. Only the router needs to know.
     Answered,
 }
@@ -100,7 +113,33 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         // The later requests of the client wait in the router.
         _ => Overtaken::default(),
     };
-    Some(Elsewhere::Node(Refusal { redirection, conn: conn.me.clone()?, overtaken }))
+    let target = &conn.status.target;
+    let script_error = (target.role == BackendRole::Primary && is_script(conn, run, request))
+        .then(|| ScriptError { node: target.addr.clone(), reply: Bytes::copy_from_slice(reply) });
+    let refusal = Refusal { redirection, conn: conn.me.clone()?, overtaken, script_error };
+    Some(Elsewhere::Node(Box::new(refusal)))
+}
+
+fn is_script(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardRequest) -> bool {
+    let Some((data, parts)) = &run.source else { return false };
+    let (worker, frame) = (&conn.worker, request.bytes(data, parts));
+    let command = worker.with_args(frame, |args| worker.commands.lookup(args.get(0)?));
+    command.flatten().is_some_and(Command::runs_script)
+}
+
+/// Sends the scripts for EVALSHA in a batch that this server may not have (`crate::scripts`).
+#[cold]
+pub(super) fn load_scripts(conn: &mut BackendConnActor, batch: &ForwardBatch) {
+    let worker = Rc::clone(&conn.worker);
+    for request in &batch.requests {
+        let known = worker.with_args(request.bytes(&batch.data, &batch.parts), |args| {
+            worker.commands.lookup(args.get(0)?).filter(|it| it.policy() == Policy::EvalSha)?;
+            Some(worker.scripts.check(&worker.shared.scripts, Some(conn.id), args.get(1)?))
+        });
+        if let Some(Known::Missing(script)) = known.flatten() {
+            conn.send_own(&load_request(&script), worker.clock.now_ms());
+        }
+    }
 }
 
 /// Notes that the node may have executed some requests of a run, after it has refused others.

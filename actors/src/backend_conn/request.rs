@@ -34,7 +34,9 @@ pub(crate) enum Before {
     Nothing,
     /// CLIENT CACHING
     Caching,
-    /// ASKING
+    /// SCRIPT LOAD, if necessary: the requests have waited, and the session may have expected another server.
+    Scripts,
+    /// The same, and ASKING
     Asking,
 }
 

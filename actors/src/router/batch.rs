@@ -65,6 +65,7 @@ impl BatchContext {
         match (self.is_asking, self.mode.is_marked) {
             (true, _) => Before::Asking,
             (_, true) => Before::Caching,
+            _ if self.waiting_since_ms.is_some() => Before::Scripts,
             _ => Before::Nothing,
         }
     }

@@ -54,6 +54,8 @@ impl RouterActor {
         self.worker.clock.refresh();
         self.check_lease();
         for Parked { session, mode, frame, waiting, since_ms } in self.parking.take_all() {
+            // Requests do not expire behind redirected ones that get replies.
+            let since_ms = since_ms.max(self.redirected.progress_ms(session.id()));
             let mut batch = BatchContext::new(session, mode, frame);
             batch.waiting_since_ms = Some(since_ms);
             match waiting {

@@ -62,7 +62,7 @@ pub(super) struct Parked<S> {
     /// The bytes of the request alone.
     pub(super) frame: Bytes,
     pub(super) waiting: Waiting,
-    /// When the request began to wait, in milliseconds of the worker's clock. Grows from entry to entry.
+    /// When the request began to wait, in milliseconds of the worker's clock. A request only expires after those before it.
     pub(super) since_ms: u64,
 }
 

@@ -11,6 +11,8 @@
 //! otherwise a node could refuse the first one and execute the second one. A request that no node accepts is sent
 //! again with the next tick.
 //!
+//! When the slot table has new primaries for all requests of a queue, they are sent at once, like new requests.
+//!
 //! ORDER: a node refuses the requests for a slot in their order, so the queue has this order, too. New requests of
 //! the client are parked until its queue has been removed. The queue starts when the node has answered all requests that the
 //! client has sent to it. If it has executed a later one with the same key, the refused one fails
@@ -18,67 +20,25 @@
 //!
 //! Bounds: the requests in the queues hold credit of their session.
 
-use std::collections::{HashMap, VecDeque};
+mod queues;
+mod scripts;
 
 use actix::prelude::*;
-use bytes::Bytes;
+use routing::{BackendAddr, SlotId};
 
 use super::RouterActor;
 use super::batch::BatchContext;
-use super::routes::BackendIndex;
+use super::routes::{BackendIndex, SlotRoute};
 use crate::backend_conn::fence::FenceToken;
-use crate::backend_conn::{
-    BackendConnActor, BackendRole, ConnMode, ForwardRequest, Overtaken, PutFence, Redirection,
-    Refusal,
-};
-use crate::client_error::RequestFailure;
+use crate::backend_conn::{BackendRole, ForwardRequest, PutFence, Redirection, Refusal};
 use crate::reply::ReplyTo;
+use crate::tracking::Selection;
+use crate::worker::Worker;
+pub(super) use queues::{REDIRECTED_MS_MAX, Redirected};
+use queues::{Refused, Sent};
 
 /// The most redirections in a row. Then the request waits.
 const REDIRECTIONS_MAX: u8 = 5;
-
-/// The time limit for a request that no node accepts, in milliseconds.
-pub(super) const REDIRECTED_MS_MAX: u64 = 10_000;
-
-/// The same if the cluster does not serve its slot. During a planned failover, this takes a moment.
-const DOWN_MS_MAX: u64 = 2_000;
-
-/// The redirected requests of all clients.
-#[derive(Default)]
-pub(super) struct Redirected {
-    /// By client.
-    queues: HashMap<usize, Queue>,
-    /// The clients whose next request is sent with the next tick.
-    paused: Vec<usize>,
-    /// The clients whose queue is removed when the parked requests are sent.
-    finished: Vec<usize>,
-    /// A message that sends the parked requests has been sent.
-    is_release_due: bool,
-}
-
-/// The redirected requests of a client.
-struct Queue {
-    reply_to: ReplyTo,
-    is_in_flight: bool,
-    /// When the request in flight was redirected for the first time.
-    since_ms: u64,
-    waiting: VecDeque<Refused>,
-    /// The connections that have refused a request and may still have later ones.
-    unfinished: Vec<Addr<BackendConnActor>>,
-}
-
-/// A request that waits for its turn.
-struct Refused {
-    since_ms: u64,
-    /// The cluster does not serve its slot.
-    is_down: bool,
-    /// Where it is sent. `None`: to the node in the slot table, because the answer of the node may be outdated.
-    redirection: Option<Redirection>,
-    overtaken: Overtaken,
-    mode: ConnMode,
-    frame: Bytes,
-    request: ForwardRequest,
-}
 
 /// Sends the parked requests. One message for all replies that have arrived.
 #[derive(Message)]
@@ -94,92 +54,14 @@ impl Handler<ReleaseParked> for RouterActor {
     }
 }
 
-impl Redirected {
-    /// Whether no client waits for a redirected request.
-    pub(super) fn is_empty(&self) -> bool {
-        self.queues.is_empty()
-    }
-
-    /// Whether new requests of a client must wait.
-    pub(super) fn must_follow(&self, session: usize) -> bool {
-        !self.queues.is_empty() && self.queues.contains_key(&session)
-    }
-
-    /// Adds a request of a client, and returns its queue.
-    fn add(&mut self, reply_to: &ReplyTo, mut refused: Refused) -> &mut Queue {
-        let queue = self.queues.entry(reply_to.id()).or_insert_with(|| Queue {
-            reply_to: reply_to.clone(),
-            is_in_flight: false,
-            since_ms: refused.since_ms,
-            waiting: VecDeque::new(),
-            unfinished: Vec::new(),
-        });
-        if queue.is_in_flight || !queue.waiting.is_empty() {
-            refused.redirection = None;
-        }
-        queue.waiting.push_back(refused);
-        queue
-    }
-
-    /// The request in flight of a client waits for the next tick.
-    fn pause(&mut self, batch: &BatchContext, request: ForwardRequest, is_down: bool) {
-        let session = batch.reply_to.id();
-        if let Some(queue) = self.queues.get_mut(&session) {
-            let refused = Refused::new(batch, request, queue.since_ms);
-            queue.waiting.push_front(Refused { is_down, ..refused });
-        }
-        self.fail(session);
-    }
-
-    /// The request in flight of a client has failed. Its next one is sent with the next tick.
-    pub(super) fn fail(&mut self, session: usize) {
-        if let Some(queue) = self.queues.get_mut(&session) {
-            queue.is_in_flight = false;
-            self.paused.push(session);
-        }
-    }
-
-    /// Takes the next request of a client, which is in flight now. Removes an empty queue.
-    fn next(&mut self, session: usize) -> Option<(ReplyTo, Refused)> {
-        let queue = self.queues.get_mut(&session)?;
-        if queue.is_in_flight || !queue.unfinished.is_empty() {
-            return None;
-        }
-        let Some(next) = queue.waiting.pop_front() else {
-            self.queues.remove(&session);
-            return None;
-        };
-        queue.is_in_flight = true;
-        queue.since_ms = next.since_ms;
-        Some((queue.reply_to.clone(), next))
-    }
-}
-
-impl Refused {
-    fn new(batch: &BatchContext, request: ForwardRequest, since_ms: u64) -> Self {
-        let (frame, request) = request.detached(&batch.data, &batch.parts);
-        let (redirection, overtaken) = (None, Overtaken::default());
-        Self { since_ms, is_down: false, redirection, overtaken, mode: batch.mode, frame, request }
-    }
-
-    /// Why it must not be sent again.
-    fn failure(&self, now_ms: u64) -> Option<RequestFailure> {
-        let waited_ms = now_ms.saturating_sub(self.since_ms);
-        if self.overtaken.is_set() {
-            Some(RequestFailure::Overtaken)
-        } else if self.is_down {
-            (waited_ms > DOWN_MS_MAX).then_some(RequestFailure::ClusterDown)
-        } else {
-            (waited_ms > REDIRECTED_MS_MAX).then_some(RequestFailure::HeldTooLong)
-        }
-    }
-}
-
 /// The redirected request of a client has its reply: its next one can be sent.
 #[expect(clippy::disallowed_methods, reason = "BOUND: one message at a time")]
 pub(super) fn end(router: &mut RouterActor, session: usize, ctx: &mut Context<RouterActor>) {
     let Some(queue) = router.redirected.queues.get_mut(&session) else { return };
-    queue.is_in_flight = false;
+    if let Some(sent) = queue.in_flight.take() {
+        invalidate_untracked(&router.worker, &sent);
+    }
+    queue.progress_ms = router.worker.clock.now_ms();
     if !queue.waiting.is_empty() || router.parking.is_empty() {
         return send_next(router, session);
     }
@@ -190,42 +72,69 @@ pub(super) fn end(router: &mut RouterActor, session: usize, ctx: &mut Context<Ro
     }
 }
 
-/// Adds a refused request to the queue of its client, or sends it to the next node if it is the one in flight.
+/// CLIENT CACHING YES is not repeated with a request, because a node accepts either that or ASKING before it. So the client must
+/// not keep the reply in its cache.
+fn invalidate_untracked(worker: &Worker, sent: &Sent) {
+    let client = sent.mode.tracking.and_then(|id| worker.tracking.get(id));
+    let Some(client) = client.filter(|it| it.options().selection == Selection::OptIn) else {
+        return;
+    };
+    let keys: Option<Vec<Box<[u8]>>> = worker.with_args(&sent.frame, |args| {
+        worker.commands.request_keys(args).into_iter().map(Box::from).collect()
+    });
+    client.invalidate_keys(&keys.unwrap_or_default());
+}
+
+/// Adds a refused request to the queue of its client.
 #[expect(clippy::disallowed_methods, reason = "BOUND: one fence per client and connection")]
 pub(super) fn redirect(
     router: &mut RouterActor,
     batch: &mut BatchContext,
     request: ForwardRequest,
-    Refusal { redirection, conn, overtaken }: Refusal,
+    Refusal { redirection, conn, overtaken, script_error }: Refusal,
     ctx: &mut Context<RouterActor>,
 ) {
     router.worker.shared.redirects.suspect();
-    let has_turn = request.redirections > 0;
+    let (session, is_first) = (batch.reply_to.id(), request.redirections == 0);
     // A defect that the simulation must find.
     #[cfg(feature = "sim")]
-    let has_turn = has_turn
-        || (crate::defect::has_defect(crate::defect::Defect::RedirectedTogether)
-            && router.redirected.must_follow(batch.reply_to.id()));
-    if has_turn {
+    if crate::defect::has_defect(crate::defect::Defect::RedirectedTogether)
+        && router.redirected.must_follow(session)
+    {
         return follow(router, batch, request, &redirection);
     }
-    let refused = Refused::new(batch, request, router.worker.clock.now_ms());
-    let refused = Refused { redirection: Some(redirection), overtaken, ..refused };
+    let mut refused = Refused {
+        redirection: Some(redirection),
+        owner: owner(router, request.slot).cloned(),
+        overtaken,
+        ..Refused::new(batch, request, router.worker.clock.now_ms())
+    };
+    // Another node may have got the slot between the script and the check.
+    let script_error =
+        script_error.filter(|it| is_first || refused.owner.as_ref() == Some(&it.node));
+    let checks = usize::from(script_error.is_some());
+    if let Some(error) = script_error {
+        scripts::check(router, session, &mut refused, error, ctx);
+    }
     let queue = router.redirected.add(&batch.reply_to, refused);
-    if queue.unfinished.contains(&conn) {
-        return;
+    queue.checks += checks;
+    if !is_first || queue.unfinished.contains(&conn) {
+        return send_next(router, session);
     }
     // ORDER: new requests of the client are parked from now on, so the fence is behind its last one.
     let (token, resolved) = FenceToken::new();
     conn.do_send(PutFence(token));
     queue.unfinished.push(conn.clone());
-    let session = batch.reply_to.id();
     ctx.spawn(resolved.into_actor(router).map(move |_, router, _| {
         if let Some(queue) = router.redirected.queues.get_mut(&session) {
             queue.unfinished.retain(|other| *other != conn);
         }
         send_next(router, session);
     }));
+}
+
+fn owner(router: &RouterActor, slot: SlotId) -> Option<&BackendAddr> {
+    router.table.assignment(slot).primary.as_ref()
 }
 
 /// Sends the request in flight of a client to the node that a redirection names, or lets it wait for the next tick.
@@ -241,38 +150,71 @@ fn follow(
         Redirection::Later | Redirection::Down => (None, false),
     };
     let is_known = addr.is_some_and(|addr| router.worker.shared.redirects.nodes().contains(addr));
-    match addr.filter(|_| is_known && request.redirections < REDIRECTIONS_MAX) {
-        Some(addr) => {
-            let backend = router.backends.index_of(addr, BackendRole::Primary);
-            batch.is_asking = is_asking;
-            let redirections = request.redirections + 1;
-            router.add_pending(backend, ForwardRequest { redirections, ..request });
+    if let Some(addr) = addr.filter(|_| is_known && request.redirections < REDIRECTIONS_MAX) {
+        let backend = router.backends.index_of(addr, BackendRole::Primary);
+        batch.is_asking = is_asking;
+        let redirections = request.redirections + 1;
+        return router.add_pending(backend, ForwardRequest { redirections, ..request });
+    }
+    let refused = Refused {
+        is_down: *redirection == Redirection::Down,
+        owner: owner(router, request.slot).cloned(),
+        ..Refused::new(batch, request, router.worker.clock.now_ms())
+    };
+    let session = batch.reply_to.id();
+    if let Some(queue) = router.redirected.queues.get_mut(&session) {
+        queue.put_back(refused);
+    }
+    router.redirected.fail(session);
+}
+
+/// Sends the next request of a client, or all of them if their slots have moved.
+fn send_next(router: &mut RouterActor, session: usize) {
+    let now_ms = router.worker.clock.now_ms();
+    let Some(queue) = router.redirected.ready(session) else { return };
+    let (table, routes) = (&router.table, &router.routes);
+    let has_moved = |refused: &Refused| {
+        let slot = refused.request.slot;
+        // See `invalidate_untracked`.
+        refused.mode.tracking.is_none()
+            && matches!(routes.of_slot(slot), SlotRoute::Backends(_))
+            && table.assignment(slot).primary != refused.owner
+    };
+    let are_new = queue.has_moved(now_ms, has_moved);
+    let (reply_to, progress_ms) = (queue.reply_to.clone(), queue.progress_ms);
+    while let Some(next) = router.redirected.ready(session).and_then(|it| it.waiting.pop_front()) {
+        if scripts::pass_on(&next, &reply_to, router.worker.clock.now_us()) {
+            continue;
         }
-        None => router.redirected.pause(batch, request, *redirection == Redirection::Down),
+        let mut batch = batch_of(&reply_to, &next, progress_ms);
+        if let Some(failure) = next.failure(progress_ms, now_ms) {
+            batch.fail(next.request.ticket, next.request.part, failure);
+        } else if are_new {
+            router.retry(&mut batch, ForwardRequest { redirections: 0, ..next.request });
+        } else {
+            return send_alone(router, batch, next);
+        }
+        router.finish(batch);
     }
 }
 
-/// Sends the next request of a client. Fails those that were overtaken or have waited for too long.
-fn send_next(router: &mut RouterActor, session: usize) {
-    let now_ms = router.worker.clock.now_ms();
-    while let Some((reply_to, next)) = router.redirected.next(session) {
-        let failure = next.failure(now_ms);
-        let Refused { since_ms, redirection, mode, frame, request, .. } = next;
-        let mut batch = BatchContext::new(reply_to, mode, frame);
-        batch.waiting_since_ms = Some(since_ms);
-        let Some(failure) = failure else {
-            match redirection {
-                Some(redirection) => follow(router, &mut batch, request, &redirection),
-                None => router.retry(&mut batch, ForwardRequest { redirections: 1, ..request }),
-            }
-            return router.finish(batch);
-        };
-        batch.fail(request.ticket, request.part, failure);
-        router.finish(batch);
-        if let Some(queue) = router.redirected.queues.get_mut(&session) {
-            queue.is_in_flight = false;
-        }
+fn batch_of(reply_to: &ReplyTo, refused: &Refused, progress_ms: u64) -> BatchContext {
+    let mut batch = BatchContext::new(reply_to.clone(), refused.mode, refused.frame.clone());
+    batch.waiting_since_ms = Some(refused.since_ms.max(progress_ms));
+    batch
+}
+
+/// Sends a request, for whose reply the other ones of its client wait.
+fn send_alone(router: &mut RouterActor, mut batch: BatchContext, refused: Refused) {
+    let Refused { since_ms, redirection, mode, frame, request, .. } = refused;
+    if let Some(queue) = router.redirected.queues.get_mut(&batch.reply_to.id()) {
+        queue.in_flight = Some(Sent { since_ms, mode, frame });
     }
+    match redirection {
+        Some(redirection) => follow(router, &mut batch, request, &redirection),
+        None => router.retry(&mut batch, ForwardRequest { redirections: 1, ..request }),
+    }
+    router.finish(batch);
 }
 
 /// Removes the queues without requests, and sends the parked requests.
@@ -297,51 +239,4 @@ pub(super) fn tick(router: &mut RouterActor) {
 pub(super) fn redirect_targets(router: &RouterActor) -> Vec<BackendIndex> {
     let nodes = router.worker.shared.redirects.nodes();
     nodes.iter().filter_map(|addr| router.backends.find(addr)).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use command::Access;
-    use routing::SlotId;
-
-    use super::super::RouteRequest;
-    use super::*;
-    use crate::expected_reply::ExpectedReply;
-    use crate::reply::Ticket;
-    use crate::reply::testing::no_recipient;
-
-    fn request(number: u32) -> ForwardRequest {
-        let request = RouteRequest {
-            ticket: Ticket::from_number(number),
-            start: 0,
-            len: 0,
-            slot: SlotId::default(),
-            access: Access::Write,
-            reply: ExpectedReply::default(),
-            fan_out: None,
-        };
-        request.to_forward()
-    }
-
-    #[test]
-    fn redirected_requests_of_a_client_are_sent_in_order() {
-        let batch = BatchContext::new(no_recipient(), ConnMode::default(), Bytes::new());
-        let session = batch.reply_to.id();
-        let mut redirected = Redirected::default();
-        let refused = |number| Refused::new(&batch, request(number), 0);
-        redirected.add(&batch.reply_to, refused(1));
-        assert!(redirected.next(session).is_some());
-        redirected.add(&batch.reply_to, refused(2));
-        redirected.pause(&batch, request(1), false);
-        // None is in flight, but others wait.
-        redirected.add(&batch.reply_to, refused(3));
-        let mut sent = Vec::new();
-        while let Some((_, next)) = redirected.next(session) {
-            assert!(redirected.next(session).is_none(), "one at a time");
-            sent.push(next.request.ticket);
-            redirected.fail(session);
-        }
-        assert_eq!(sent, [1, 2, 3].map(Ticket::from_number));
-        assert!(!redirected.must_follow(session));
-    }
 }

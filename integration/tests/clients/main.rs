@@ -37,6 +37,7 @@ mod redirect_storm;
 mod redis_cli;
 mod redis_cluster;
 mod redis_cluster_reads;
+mod redis_cluster_redirects;
 mod reloads;
 mod replacement;
 mod replicas;

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use command::ReplyShape;
+use command::{Protocol, ReplyShape};
 use net::client::within;
 use routing::{BackendAddr, SlotId};
 use tokio::time::{Instant, sleep};
@@ -160,8 +160,15 @@ async fn run(
             }
         };
         let answer = answer.map_err(|error| failed(&error))?;
-        if tries < REDIRECTED_TRIES_MAX && servers.is_redirected(&answer).await {
+        if servers.is_redirected(&answer).await {
             tries += 1;
+            if by_client.is_some() || request.deadline.is_some_and(|end| end <= Instant::now()) {
+                let is_resp3 = servers.mode().protocol == Protocol::Resp3;
+                return Ok(Bytes::from_static(if is_resp3 { b"_\r\n" } else { b"*-1\r\n" }));
+            }
+            if tries > REDIRECTED_TRIES_MAX {
+                return Err(RequestFailure::HeldTooLong);
+            }
             is_repeated = true;
             continue;
         }

@@ -124,6 +124,11 @@ async fn add_watched(
         conn.read().await
     };
     let answer = within(servers.reply_timeout(), answered).await.map_err(|error| failed(&error))?;
+    if servers.is_redirected(&answer).await {
+        // EXEC fails, so the client tries again.
+        *watched.borrow_mut() = Watched::Changed;
+        return Ok(Bytes::from_static(b"+OK\r\n"));
+    }
     if answer.starts_with(b"-") {
         return Ok(answer);
     }
@@ -290,14 +295,19 @@ async fn execute_on_node(
     for _ in 0..REDIRECTED_TRIES_MAX {
         match &outcome {
             Outcome::Executed { answer, .. } if servers.is_redirected(answer).await => {}
-            _ => break,
+            _ => return Ok(outcome),
         }
         if watches {
             return Ok(Outcome::Changed);
         }
         outcome = execute(servers, Watched::Nothing, queue).await?;
     }
-    Ok(outcome)
+    match &outcome {
+        Outcome::Executed { answer, .. } if servers.is_redirected(answer).await => {
+            Err(RequestFailure::HeldTooLong)
+        }
+        _ => Ok(outcome),
+    }
 }
 
 /// Executes the requests for the server.

@@ -1,0 +1,223 @@
+//! The refused requests of each client, in their order.
+//!
+//! Pure. Bounds: the requests hold credit of their session.
+
+use std::cell::OnceCell;
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+
+use actix::Addr;
+use bytes::Bytes;
+use routing::BackendAddr;
+
+use crate::backend_conn::{BackendConnActor, ConnMode, ForwardRequest, Overtaken, Redirection};
+use crate::client_error::RequestFailure;
+use crate::reply::ReplyTo;
+use crate::router::batch::BatchContext;
+
+/// The time limit for a request that no node accepts, in milliseconds.
+pub(in crate::router) const REDIRECTED_MS_MAX: u64 = 10_000;
+
+/// The same if the cluster does not serve its slot. During a planned failover, this takes a moment.
+const DOWN_MS_MAX: u64 = 2_000;
+
+/// How often a queue is compared with the slot table, in milliseconds.
+const COMPARED_MS: u64 = 20;
+
+/// The redirected requests of all clients.
+#[derive(Default)]
+pub(in crate::router) struct Redirected {
+    /// By client.
+    pub(super) queues: HashMap<usize, Queue>,
+    /// The clients whose next request is sent with the next tick.
+    pub(super) paused: Vec<usize>,
+    /// The clients whose queue is removed when the parked requests are sent.
+    pub(super) finished: Vec<usize>,
+    /// A message that sends the parked requests has been sent.
+    pub(super) is_release_due: bool,
+}
+
+/// The redirected requests of a client.
+pub(super) struct Queue {
+    pub(super) reply_to: ReplyTo,
+    pub(super) in_flight: Option<Sent>,
+    pub(super) waiting: VecDeque<Refused>,
+    /// The connections that have refused a request and may still have later ones.
+    pub(super) unfinished: Vec<Addr<BackendConnActor>>,
+    /// The number of scripts whose refusal is being checked.
+    pub(super) checks: usize,
+    /// When a request last got its reply. The time limits of the others begin again then.
+    pub(super) progress_ms: u64,
+    /// The time of the next comparison with the slot table.
+    compare_ms: u64,
+}
+
+/// The request in flight of a client.
+pub(super) struct Sent {
+    /// When it was refused for the first time.
+    pub(super) since_ms: u64,
+    pub(super) mode: ConnMode,
+    pub(super) frame: Bytes,
+}
+
+/// A request that waits for its turn.
+pub(super) struct Refused {
+    pub(super) since_ms: u64,
+    /// The cluster does not serve its slot.
+    pub(super) is_down: bool,
+    /// Where it is sent. `None`: to the node in the slot table, because the answer of the node may be outdated.
+    pub(super) redirection: Option<Redirection>,
+    /// The primary of its slot in the table when it was refused.
+    pub(super) owner: Option<BackendAddr>,
+    pub(super) overtaken: Overtaken,
+    /// Only for a script. Set if the refusal was its own reply.
+    pub(super) own_reply: Option<Rc<OnceCell<Bytes>>>,
+    pub(super) mode: ConnMode,
+    pub(super) frame: Bytes,
+    pub(super) request: ForwardRequest,
+}
+
+impl Redirected {
+    /// Whether no client waits for a redirected request.
+    pub(in crate::router) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// Whether new requests of a client must wait.
+    pub(in crate::router) fn must_follow(&self, session: usize) -> bool {
+        !self.queues.is_empty() && self.queues.contains_key(&session)
+    }
+
+    /// When a redirected request of a client last got its reply; 0 if it has none.
+    pub(in crate::router) fn progress_ms(&self, session: usize) -> u64 {
+        self.queues.get(&session).map_or(0, |queue| queue.progress_ms)
+    }
+
+    /// Adds a request of a client, and returns its queue. The request in flight stays the first one.
+    pub(super) fn add(&mut self, reply_to: &ReplyTo, mut refused: Refused) -> &mut Queue {
+        let queue = self.queues.entry(reply_to.id()).or_insert_with(|| Queue {
+            reply_to: reply_to.clone(),
+            in_flight: None,
+            waiting: VecDeque::new(),
+            unfinished: Vec::new(),
+            checks: 0,
+            progress_ms: 0,
+            compare_ms: 0,
+        });
+        if refused.request.redirections > 0 {
+            queue.put_back(refused);
+            return queue;
+        }
+        if queue.in_flight.is_some() || !queue.waiting.is_empty() {
+            refused.redirection = None;
+        }
+        queue.waiting.push_back(refused);
+        queue
+    }
+
+    /// The request in flight of a client has failed. Its next one is sent with the next tick.
+    pub(in crate::router) fn fail(&mut self, session: usize) {
+        if let Some(queue) = self.queues.get_mut(&session) {
+            queue.in_flight = None;
+            self.paused.push(session);
+        }
+    }
+
+    /// The queue of a client, if its next request can be sent. Removes an empty queue.
+    pub(super) fn ready(&mut self, session: usize) -> Option<&mut Queue> {
+        let queue = self.queues.get(&session)?;
+        if queue.in_flight.is_some() || !queue.unfinished.is_empty() || queue.checks > 0 {
+            return None;
+        }
+        if queue.waiting.is_empty() {
+            self.queues.remove(&session);
+        }
+        self.queues.get_mut(&session)
+    }
+}
+
+impl Queue {
+    /// The request in flight has been refused again.
+    pub(super) fn put_back(&mut self, refused: Refused) {
+        let since_ms = self.in_flight.take().map_or(refused.since_ms, |sent| sent.since_ms);
+        self.waiting.push_front(Refused { since_ms, ..refused });
+    }
+
+    /// Whether the slots of all requests have got another primary since they were refused.
+    pub(super) fn has_moved(&mut self, now_ms: u64, has_moved: impl Fn(&Refused) -> bool) -> bool {
+        if now_ms < self.compare_ms {
+            return false;
+        }
+        self.compare_ms = now_ms + COMPARED_MS;
+        self.waiting.iter().all(has_moved)
+    }
+}
+
+impl Refused {
+    pub(super) fn new(batch: &BatchContext, request: ForwardRequest, since_ms: u64) -> Self {
+        let (frame, request) = request.detached(&batch.data, &batch.parts);
+        Self {
+            since_ms,
+            is_down: false,
+            redirection: None,
+            owner: None,
+            overtaken: Overtaken::default(),
+            own_reply: None,
+            mode: batch.mode,
+            frame,
+            request,
+        }
+    }
+
+    /// Why it must not be sent again.
+    pub(super) fn failure(&self, progress_ms: u64, now_ms: u64) -> Option<RequestFailure> {
+        let waited_ms = now_ms.saturating_sub(self.since_ms.max(progress_ms));
+        if self.overtaken.is_set() {
+            Some(RequestFailure::Overtaken)
+        } else if self.is_down {
+            (waited_ms > DOWN_MS_MAX).then_some(RequestFailure::ClusterDown)
+        } else {
+            (waited_ms > REDIRECTED_MS_MAX).then_some(RequestFailure::HeldTooLong)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reply::Ticket;
+    use crate::reply::testing::no_recipient;
+
+    fn refused(batch: &BatchContext, number: u32, redirections: u8, since_ms: u64) -> Refused {
+        let request = ForwardRequest::for_backend(Ticket::from_number(number), 0);
+        Refused::new(batch, ForwardRequest { redirections, ..request }, since_ms)
+    }
+
+    fn batch() -> BatchContext {
+        BatchContext::new(no_recipient(), ConnMode::default(), Bytes::new())
+    }
+
+    #[test]
+    fn redirected_requests_of_a_client_are_sent_in_order() {
+        let (batch, mut redirected) = (batch(), Redirected::default());
+        let session = batch.reply_to.id();
+        let queue = redirected.add(&batch.reply_to, refused(&batch, 2, 0, 2));
+        queue.in_flight = Some(Sent { since_ms: 1, mode: batch.mode, frame: Bytes::new() });
+        assert!(redirected.ready(session).is_none(), "one at a time");
+        redirected.add(&batch.reply_to, refused(&batch, 1, 1, 3));
+        redirected.add(&batch.reply_to, refused(&batch, 3, 0, 3));
+        let mut sent = Vec::new();
+        while let Some(next) = redirected.ready(session).and_then(|it| it.waiting.pop_front()) {
+            sent.push((next.request.ticket, next.since_ms));
+        }
+        assert_eq!(sent, [1, 2, 3].map(|number| (Ticket::from_number(number), number.into())));
+        assert!(!redirected.must_follow(session));
+    }
+
+    #[test]
+    fn the_time_limit_begins_again_when_an_earlier_request_is_answered() {
+        let (refused, now_ms) = (refused(&batch(), 1, 0, 0), REDIRECTED_MS_MAX + 1);
+        assert_eq!(refused.failure(0, now_ms), Some(RequestFailure::HeldTooLong));
+        assert_eq!(refused.failure(1, now_ms), None);
+    }
+}

@@ -1,0 +1,67 @@
+//! Requests that need more than being sent again when a node of a Redis Cluster redirects them.
+
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use integration::raw_client::encode;
+use integration::redis_cluster::RedisCluster;
+
+use crate::redis_cluster::proxy;
+
+/// The slot of the key `b`, which the first node has.
+const SLOT: u16 = 3300;
+
+#[test]
+fn a_script_whose_error_looks_like_a_redirection_runs_once() {
+    let cluster = RedisCluster::with_replicas(0);
+    let proxy = proxy(&cluster).start();
+    let (mut client, other) = (proxy.client(), cluster.primaries[1].addr());
+    let script = "redis.call('INCR', KEYS[1]) return redis.error_reply(ARGV[1])";
+    let errors = [
+        format!("MOVED {SLOT} {other}"),
+        format!("ASK {SLOT} {other}"),
+        "TRYAGAIN rate limited".to_owned(),
+        "CLUSTERDOWN The cluster is down".to_owned(),
+    ];
+    for (error, runs) in errors.iter().zip(1..) {
+        client.send([encode(&["EVAL", script, "1", "b", error]), encode(&["GET", "b"])].concat());
+        assert_eq!(client.read_replies(2), format!("-{error}\r\n$1\r\n{runs}\r\n").as_bytes());
+    }
+    let without_keys = client.text(&["EVAL", "return redis.error_reply('TRYAGAIN x')", "0"]);
+    assert_eq!(without_keys, "-TRYAGAIN x\r\n");
+}
+
+#[test]
+fn scripts_caches_and_time_limits_work_while_a_slot_migrates() {
+    let cluster = RedisCluster::with_replicas(0);
+    let (source, target) = (&cluster.primaries[0], &cluster.primaries[1]);
+    let proxy = proxy(&cluster).start();
+    let mut client = proxy.client();
+    let digest = client.text(&["SCRIPT", "LOAD", "return redis.call('INCR', KEYS[1])"]);
+    let digest = digest.lines().nth(1).unwrap();
+    target.client().text(&["SCRIPT", "FLUSH"]);
+    RedisCluster::begin_move(SLOT, source, target);
+
+    assert_eq!(client.text(&["EVALSHA", digest, "1", "b"]), ":1\r\n");
+    assert_eq!(client.text(&["BLPOP", "{b}list", "0.01"]), "*-1\r\n");
+    assert_eq!(client.text(&["WATCH", "b"]), "+OK\r\n");
+    client.text(&["MULTI"]);
+    assert_eq!(client.text(&["EXEC"]), "*-1\r\n");
+
+    client.text(&["HELLO", "3"]);
+    client.text(&["CLIENT", "TRACKING", "ON", "OPTIN"]);
+    client.text(&["CLIENT", "CACHING", "YES"]);
+    assert_eq!(client.text(&["GET", "b"]), "$1\r\n1\r\n");
+    assert_eq!(client.read_reply(), b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nb\r\n");
+}
+
+#[test]
+fn a_long_pipeline_follows_its_slot_in_order() {
+    let cluster = RedisCluster::with_replicas(0);
+    let proxy = proxy(&cluster).start();
+    let (mut client, count) = (proxy.client(), 5000);
+    client.text(&["DEL", "b"]);
+    cluster.move_slot(SLOT, &cluster.primaries[0], &cluster.primaries[1]);
+    client.send(encode(&["INCR", "b"]).repeat(count));
+    let expected: String = (1..=count).map(|number| format!(":{number}\r\n")).collect();
+    assert_eq!(client.read_replies(count), expected.as_bytes());
+}
