@@ -23,6 +23,8 @@ pub enum RequestFailure {
     ClusterDown,
     /// A node of a Redis Cluster refused the request, and then executed a later one with the same key.
     Overtaken,
+    /// A node of a Redis Cluster serves the keys of a script whose reply was ASK.
+    ScriptAsked,
     /// The slots of a read were assigned to different backends before it was retried.
     SlotsParted,
     /// A key of the request could not be migrated from its source.
@@ -57,13 +59,14 @@ pub enum RequestFailure {
 
 impl RequestFailure {
     /// Every failure, in the order of the variants.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::SlotOffline,
         Self::SlotHeld,
         Self::HeldTooLong,
         Self::CoordinatorLost,
         Self::ClusterDown,
         Self::Overtaken,
+        Self::ScriptAsked,
         Self::SlotsParted,
         Self::MoveFailed,
         Self::KeyMoving,
@@ -91,6 +94,7 @@ impl RequestFailure {
             Self::CoordinatorLost => "coordinator_lost",
             Self::ClusterDown => "cluster_down",
             Self::Overtaken => "overtaken",
+            Self::ScriptAsked => "script_asked",
             Self::SlotsParted => "slots_parted",
             Self::MoveFailed => "move_failed",
             Self::KeyMoving => "key_moving",
@@ -137,6 +141,7 @@ impl RequestFailure {
             | Self::CoordinatorLost
             | Self::ClusterDown
             | Self::Overtaken
+            | Self::ScriptAsked
             | Self::SlotsParted
             | Self::KeyMoving
             | Self::KeysApart
@@ -172,6 +177,10 @@ impl RequestFailure {
             Self::Overtaken => {
                 "TRYAGAIN cluster has refused the request but not a later one with the same key, \
                  the request was not executed"
+            }
+            Self::ScriptAsked => {
+                "ERR a migration was cancelled or the script has returned a redirection, the \
+                 request may have been executed"
             }
             Self::SlotsParted => "TRYAGAIN slots of the request were changed while it was served",
             Self::MoveFailed => {

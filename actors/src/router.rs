@@ -207,7 +207,7 @@ impl Handler<RetryBatch> for RouterActor {
             (Elsewhere::Node(refusal), [request]) => {
                 redirect(self, &mut context, *request, *refusal, ctx);
             }
-            (Elsewhere::Answered, _) => redirect::end(self, context.reply_to.id(), ctx),
+            (Elsewhere::Answered, _) => redirect::end(self, context.reply_to.id()),
             _ => requests.into_iter().for_each(|request| self.retry(&mut context, request)),
         }
         self.finish(context);

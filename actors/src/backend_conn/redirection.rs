@@ -106,6 +106,10 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         return None;
     }
     let redirection = Redirection::parse(reply, request.slot, &conn.status.target.addr)?;
+    let is_script = is_script(conn, run, request);
+    if is_script && !has_text_of_node(&redirection, reply) {
+        return None;
+    }
     let overtaken = match request.redirections {
         0 => {
             conn.refused.add((run.reply_to.as_ref()?.id(), request.slot), keys(conn, run, request))
@@ -114,10 +118,22 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         _ => Overtaken::default(),
     };
     let target = &conn.status.target;
-    let script_error = (target.role == BackendRole::Primary && is_script(conn, run, request))
+    let script_error = (target.role == BackendRole::Primary && is_script)
         .then(|| ScriptError { node: target.addr.clone(), reply: Bytes::copy_from_slice(reply) });
     let refusal = Refusal { redirection, conn: conn.me.clone()?, overtaken, script_error };
     Some(Elsewhere::Node(Box::new(refusal)))
+}
+
+/// Whether the text after TRYAGAIN or CLUSTERDOWN is that of a node. Scripts may use these codes for their own errors.
+fn has_text_of_node(redirection: &Redirection, reply: &[u8]) -> bool {
+    match redirection {
+        Redirection::Later => reply.starts_with(b"-TRYAGAIN Multiple keys request "),
+        Redirection::Down => {
+            reply.starts_with(b"-CLUSTERDOWN The cluster is down")
+                || reply.starts_with(b"-CLUSTERDOWN Hash slot not served")
+        }
+        Redirection::Moved(_) | Redirection::Ask(_) => true,
+    }
 }
 
 fn is_script(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardRequest) -> bool {

@@ -31,6 +31,7 @@ use super::batch::BatchContext;
 use super::routes::{BackendIndex, SlotRoute};
 use crate::backend_conn::fence::FenceToken;
 use crate::backend_conn::{BackendRole, ForwardRequest, PutFence, Redirection, Refusal};
+use crate::client_error::RequestFailure;
 use crate::reply::ReplyTo;
 use crate::tracking::Selection;
 use crate::worker::Worker;
@@ -55,20 +56,29 @@ impl Handler<ReleaseParked> for RouterActor {
 }
 
 /// The redirected request of a client has its reply: its next one can be sent.
-#[expect(clippy::disallowed_methods, reason = "BOUND: one message at a time")]
-pub(super) fn end(router: &mut RouterActor, session: usize, ctx: &mut Context<RouterActor>) {
+pub(super) fn end(router: &mut RouterActor, session: usize) {
     let Some(queue) = router.redirected.queues.get_mut(&session) else { return };
     if let Some(sent) = queue.in_flight.take() {
         invalidate_untracked(&router.worker, &sent);
     }
-    queue.progress_ms = router.worker.clock.now_ms();
-    if !queue.waiting.is_empty() || router.parking.is_empty() {
-        return send_next(router, session);
+    if !queue.has_expired {
+        queue.progress_ms = router.worker.clock.now_ms();
+    }
+    send_next(router, session);
+}
+
+/// Removes a queue without requests.
+#[expect(clippy::disallowed_methods, reason = "BOUND: one message at a time")]
+fn finish(router: &mut RouterActor, session: usize) {
+    if router.parking.is_empty() {
+        return router.redirected.remove_finished(session);
     }
     // ORDER: the queue still exists, so new requests do not overtake the parked ones.
     router.redirected.finished.push(session);
-    if !std::mem::replace(&mut router.redirected.is_release_due, true) {
-        ctx.notify(ReleaseParked);
+    if !std::mem::replace(&mut router.redirected.is_release_due, true)
+        && let Some(me) = &router.me
+    {
+        me.do_send(ReleaseParked);
     }
 }
 
@@ -183,11 +193,14 @@ fn send_next(router: &mut RouterActor, session: usize) {
     let are_new = queue.has_moved(now_ms, has_moved);
     let (reply_to, progress_ms) = (queue.reply_to.clone(), queue.progress_ms);
     while let Some(next) = router.redirected.ready(session).and_then(|it| it.waiting.pop_front()) {
-        if scripts::pass_on(&next, &reply_to, router.worker.clock.now_us()) {
+        if scripts::pass_on(&router.worker, &next, &reply_to) {
             continue;
         }
         let mut batch = batch_of(&reply_to, &next, progress_ms);
         if let Some(failure) = next.failure(progress_ms, now_ms) {
+            if let Some(queue) = router.redirected.ready(session) {
+                queue.has_expired |= failure != RequestFailure::Overtaken;
+            }
             batch.fail(next.request.ticket, next.request.part, failure);
         } else if are_new {
             router.retry(&mut batch, ForwardRequest { redirections: 0, ..next.request });
@@ -196,6 +209,7 @@ fn send_next(router: &mut RouterActor, session: usize) {
         }
         router.finish(batch);
     }
+    finish(router, session);
 }
 
 fn batch_of(reply_to: &ReplyTo, refused: &Refused, progress_ms: u64) -> BatchContext {
@@ -220,7 +234,7 @@ fn send_alone(router: &mut RouterActor, mut batch: BatchContext, refused: Refuse
 /// Removes the queues without requests, and sends the parked requests.
 fn release(router: &mut RouterActor) {
     for session in std::mem::take(&mut router.redirected.finished) {
-        send_next(router, session);
+        router.redirected.remove_finished(session);
     }
     if !router.parking.is_empty() {
         router.release();

@@ -2,6 +2,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use integration::RawClient;
 use integration::raw_client::encode;
 use integration::redis_cluster::RedisCluster;
 
@@ -9,6 +10,9 @@ use crate::redis_cluster::proxy;
 
 /// The slot of the key `b`, which the first node has.
 const SLOT: u16 = 3300;
+
+/// The number of requests that a client sends at once.
+const STREAM_DEPTH: usize = 2000;
 
 #[test]
 fn a_script_whose_error_looks_like_a_redirection_runs_once() {
@@ -18,7 +22,6 @@ fn a_script_whose_error_looks_like_a_redirection_runs_once() {
     let script = "redis.call('INCR', KEYS[1]) return redis.error_reply(ARGV[1])";
     let errors = [
         format!("MOVED {SLOT} {other}"),
-        format!("ASK {SLOT} {other}"),
         "TRYAGAIN rate limited".to_owned(),
         "CLUSTERDOWN The cluster is down".to_owned(),
     ];
@@ -26,6 +29,9 @@ fn a_script_whose_error_looks_like_a_redirection_runs_once() {
         client.send([encode(&["EVAL", script, "1", "b", error]), encode(&["GET", "b"])].concat());
         assert_eq!(client.read_replies(2), format!("-{error}\r\n$1\r\n{runs}\r\n").as_bytes());
     }
+    let asked = client.text(&["EVAL", script, "1", "b", &format!("ASK {SLOT} {other}")]);
+    assert!(asked.starts_with("-ERR ") && asked.contains("may have been executed"), "{asked}");
+    assert_eq!(client.text(&["GET", "b"]), "$1\r\n4\r\n");
     let without_keys = client.text(&["EVAL", "return redis.error_reply('TRYAGAIN x')", "0"]);
     assert_eq!(without_keys, "-TRYAGAIN x\r\n");
 }
@@ -42,6 +48,9 @@ fn scripts_caches_and_time_limits_work_while_a_slot_migrates() {
     RedisCluster::begin_move(SLOT, source, target);
 
     assert_eq!(client.text(&["EVALSHA", digest, "1", "b"]), ":1\r\n");
+    let script = "redis.call('INCR', KEYS[1]) return redis.error_reply('TRYAGAIN rate limited')";
+    assert_eq!(client.text(&["EVAL", script, "1", "{b}runs"]), "-TRYAGAIN rate limited\r\n");
+    assert_eq!(client.text(&["GET", "{b}runs"]), "$1\r\n1\r\n");
     assert_eq!(client.text(&["BLPOP", "{b}list", "0.01"]), "*-1\r\n");
     assert_eq!(client.text(&["WATCH", "b"]), "+OK\r\n");
     client.text(&["MULTI"]);
@@ -54,14 +63,24 @@ fn scripts_caches_and_time_limits_work_while_a_slot_migrates() {
     assert_eq!(client.read_reply(), b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nb\r\n");
 }
 
+/// The client has refused, parked and new requests at the same time.
 #[test]
-fn a_long_pipeline_follows_its_slot_in_order() {
+fn a_stream_of_requests_follows_its_slot_in_order() {
     let cluster = RedisCluster::with_replicas(0);
     let proxy = proxy(&cluster).start();
-    let (mut client, count) = (proxy.client(), 5000);
-    client.text(&["DEL", "b"]);
-    cluster.move_slot(SLOT, &cluster.primaries[0], &cluster.primaries[1]);
-    client.send(encode(&["INCR", "b"]).repeat(count));
-    let expected: String = (1..=count).map(|number| format!(":{number}\r\n")).collect();
-    assert_eq!(client.read_replies(count), expected.as_bytes());
+    let (mut client, mut counter) = (proxy.client(), 0);
+    let mut exchange = |client: &mut RawClient, count| {
+        for _ in 0..count {
+            client.send(encode(&["INCR", "b"]));
+            counter += 1;
+            assert_eq!(String::from_utf8_lossy(&client.read_reply()), format!(":{counter}\r\n"));
+        }
+    };
+    client.send(encode(&["INCR", "b"]).repeat(STREAM_DEPTH));
+    for nodes in cluster.primaries.windows(2) {
+        exchange(&mut client, STREAM_DEPTH);
+        cluster.move_slot(SLOT, &nodes[0], &nodes[1]);
+        client.send(encode(&["INCR", "b"]).repeat(STREAM_DEPTH));
+        exchange(&mut client, 4 * STREAM_DEPTH);
+    }
 }

@@ -48,6 +48,8 @@ pub(super) struct Queue {
     pub(super) checks: usize,
     /// When a request last got its reply. The time limits of the others begin again then.
     pub(super) progress_ms: u64,
+    /// A request has reached its time limit. Those of the others do not begin again, so that they do not add up.
+    pub(super) has_expired: bool,
     /// The time of the next comparison with the slot table.
     compare_ms: u64,
 }
@@ -102,6 +104,7 @@ impl Redirected {
             unfinished: Vec::new(),
             checks: 0,
             progress_ms: 0,
+            has_expired: false,
             compare_ms: 0,
         });
         if refused.request.redirections > 0 {
@@ -123,16 +126,18 @@ impl Redirected {
         }
     }
 
-    /// The queue of a client, if its next request can be sent. Removes an empty queue.
+    /// The queue of a client, if its next request can be sent.
     pub(super) fn ready(&mut self, session: usize) -> Option<&mut Queue> {
-        let queue = self.queues.get(&session)?;
-        if queue.in_flight.is_some() || !queue.unfinished.is_empty() || queue.checks > 0 {
-            return None;
-        }
-        if queue.waiting.is_empty() {
+        let queue = self.queues.get_mut(&session)?;
+        (queue.in_flight.is_none() && queue.unfinished.is_empty() && queue.checks == 0)
+            .then_some(queue)
+    }
+
+    /// Removes the queue of a client, unless it has got new requests. The caller sends its parked requests before any new ones.
+    pub(super) fn remove_finished(&mut self, session: usize) {
+        if self.ready(session).is_some_and(|queue| queue.waiting.is_empty()) {
             self.queues.remove(&session);
         }
-        self.queues.get_mut(&session)
     }
 }
 
@@ -211,6 +216,8 @@ mod tests {
             sent.push((next.request.ticket, next.since_ms));
         }
         assert_eq!(sent, [1, 2, 3].map(|number| (Ticket::from_number(number), number.into())));
+        assert!(redirected.must_follow(session), "parked requests are sent first");
+        redirected.remove_finished(session);
         assert!(!redirected.must_follow(session));
     }
 

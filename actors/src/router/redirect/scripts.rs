@@ -1,7 +1,8 @@
 //! Decides whether a script was refused, or has returned an error that looks like a redirection.
 //!
-//! The bytes can be the same. But a node that refuses a script also refuses EXISTS with its keys. If it accepts that, it has run
-//! the script, which must not be sent again.
+//! The bytes can be the same. But a node that refuses a script also refuses EXISTS with its keys. If it accepts that, the script
+//! is not sent again: the node has run it, unless it has begun to serve the keys in between. That is only likely after ASK, when a
+//! migration is cancelled.
 //!
 //! Bounds: one EXISTS per refused script.
 
@@ -14,10 +15,12 @@ use bytes::Bytes;
 use super::queues::Refused;
 use super::send_next;
 use crate::backend_conn::ScriptError;
+use crate::client_error::RequestFailure;
 use crate::reply::{Piece, Reply, ReplyBatch, ReplySpan, ReplyTo};
 use crate::router::RouterActor;
 use crate::servers::Servers;
 use crate::slow_log::Stamps;
+use crate::worker::Worker;
 
 /// Starts the check. The caller adds it to the checks of the client's queue.
 pub(super) fn check(
@@ -59,13 +62,18 @@ pub(super) fn check(
 }
 
 /// Sends the error to the client if the script has returned it. Returns whether it has.
-pub(super) fn pass_on(refused: &Refused, reply_to: &ReplyTo, now_us: u64) -> bool {
+pub(super) fn pass_on(worker: &Worker, refused: &Refused, reply_to: &ReplyTo) -> bool {
     let Some(data) = refused.own_reply.as_ref().and_then(|reply| reply.get()).cloned() else {
         return false;
     };
     let (ticket, part) = (refused.request.ticket, refused.request.part);
+    let stamps = Stamps::unsent(worker.clock.now_us());
+    if data.starts_with(b"-ASK ") {
+        reply_to.fail(vec![(ticket, part, RequestFailure::ScriptAsked)], stamps);
+        return true;
+    }
     let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let replies = smallvec::smallvec![ReplySpan { ticket, part, piece: Piece::Whole, len }];
-    reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps: Stamps::unsent(now_us) }));
+    reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps }));
     true
 }
