@@ -16,6 +16,8 @@ pub enum Defect {
     NoKeyOrder,
     /// A refused request is sent again although its node has executed a later one with the same key.
     OvertakenIsSent,
+    /// New requests of a client do not wait for those that were parked behind its redirected ones.
+    ParkedIsOvertaken,
 }
 
 /// Adds a defect to the proxies of this thread; `None` removes it.

@@ -70,6 +70,11 @@ pub(super) fn end(router: &mut RouterActor, session: usize) {
 /// Removes a queue without requests.
 #[expect(clippy::disallowed_methods, reason = "BOUND: one message at a time")]
 fn finish(router: &mut RouterActor, session: usize) {
+    // A defect that the simulation must find.
+    #[cfg(feature = "sim")]
+    if crate::defect::has_defect(crate::defect::Defect::ParkedIsOvertaken) {
+        return router.redirected.remove_finished(session);
+    }
     if router.parking.is_empty() {
         return router.redirected.remove_finished(session);
     }

@@ -24,6 +24,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of requests in a pipeline.
 const PIPELINE_MAX: u64 = 6;
 
+/// With a cluster, a client may send the next pipeline while it waits for fewer replies than this.
+const UNREAD_MAX: usize = 16;
+
 /// A key that clients use.
 #[derive(Clone, Debug)]
 pub(crate) struct Key {
@@ -200,10 +203,16 @@ impl Client {
                 world.event(format_args!("client {} leaves", self.number));
                 return Ok(());
             }
+            // New requests also arrive while earlier ones are redirected or parked.
+            if self.stage.is_cluster && self.expected.len() < UNREAD_MAX && world.random.percent(60)
+            {
+                pause(world.random.below(self.stage.client_pause_ms / 4)).await;
+                continue;
+            }
             self.hear_all(io).await?;
             pause(world.random.below(self.stage.client_pause_ms)).await;
         }
-        Ok(())
+        self.hear_all(io).await
     }
 
     /// Waits for all replies.

@@ -399,6 +399,14 @@ fn overtaking_a_refused_request_with_the_same_key_is_detected() {
 }
 
 #[test]
+fn overtaking_parked_requests_after_a_redirection_is_detected() {
+    let run = |seed, is_broken: bool| {
+        cluster::run(seed, false, is_broken.then_some(actors::defect::Defect::ParkedIsOvertaken))
+    };
+    expect_found("history", run);
+}
+
+#[test]
 fn sending_an_overtaken_request_again_is_detected() {
     let run = |seed, is_broken: bool| {
         let defect = is_broken.then_some(actors::defect::Defect::OvertakenIsSent);
