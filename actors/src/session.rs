@@ -45,6 +45,7 @@ mod holding;
 mod hot_keys;
 mod joined_replies;
 mod key_order;
+mod large_requests;
 mod named_backend;
 mod permissions;
 mod planning;
@@ -87,6 +88,7 @@ use crate::supervisor::{SessionEnded, SupervisorActor};
 use crate::worker::{BufferGauge, ClientSlot, Worker};
 use client_state::ClientState;
 use joined_replies::JoinedReplies;
+use large_requests::LargeRequests;
 use pushes::Pushes;
 use record::ClientRecord;
 use reply_sizes::ReplySizes;
@@ -151,6 +153,7 @@ pub struct SessionActor {
     input: BytesMut,
     /// The least number of bytes that `input` lacks.
     input_missing: usize,
+    large: LargeRequests,
     /// Complete requests that wait for room in the window.
     stalled: Bytes,
     window: ReplyWindow,
@@ -222,6 +225,7 @@ impl SessionActor {
             reads_in_flight: replica_reads::ReadsInFlight::default(),
             input: BytesMut::new(),
             input_missing: 0,
+            large: LargeRequests::default(),
             stalled: Bytes::new(),
             out: OutBuffer::default(),
             pushes: Pushes::default(),

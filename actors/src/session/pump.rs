@@ -8,45 +8,25 @@ use std::pin::Pin;
 use std::task::{Context as TaskContext, Poll};
 
 use actix::prelude::*;
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use net::socket::InputWatch;
-use resp::request::{Framed, RequestFramer};
 use tokio::io::AsyncWrite;
 use tokio_util::io::poll_read_buf;
 
+use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
 use super::record::ClientRecord;
 use super::window::{SlowRecorder, is_within_read};
 use super::{Phase, SessionActor, handover, replica_link, replies, tracking};
 use crate::client_error::CloseReason;
-use crate::io::ReadArena;
 use crate::slow_log::{self, Parts, Slow, wrapped};
 use crate::worker::Worker;
 
 /// The most reads before the other clients of the worker continue.
 const READS_PER_TURN: usize = 4;
 
-/// Space beyond the end of a large request. After a read that fills its buffer, another one is
-/// necessary to find out whether there is more data; this space avoids most of them.
-const READ_AHEAD_BYTES: usize = 1024;
-
 /// The most bytes that are read from a client while a blocking command runs. If it sends more, the proxy
 /// does not notice that it disconnects.
 const BLOCKED_READ_AHEAD_BYTES: usize = 64 * 1024;
-
-/// Requests from this size on are read into a buffer of their own. The beginning of a smaller one is
-/// copied to the buffer of the next read.
-const LARGE_REQUEST_BYTES: usize = 16 * 1024;
-
-/// The memory that is reserved for a large request before the client has sent as many bytes.
-const RESERVED_BYTES_MAX: usize = 1024 * 1024;
-
-/// The space to reserve for the rest of a request. There are two steps, so that at most the first
-/// megabyte of a large request is copied.
-pub(super) fn reservation(received: usize, missing: usize) -> usize {
-    let is_trusted = received >= RESERVED_BYTES_MAX;
-    let reserved = if is_trusted { missing } else { missing.min(RESERVED_BYTES_MAX) };
-    reserved + READ_AHEAD_BYTES
-}
 
 /// Starts the [`Pump`] after the mailbox was read.
 pub(super) struct StartPump;
@@ -239,13 +219,14 @@ impl SessionActor {
         let is_large = self.input.len() + self.input_missing > LARGE_REQUEST_BYTES;
         let io = Pin::new(&mut self.io);
         let (read, data) = if is_large {
-            self.input.reserve(reservation(self.input.len(), self.input_missing));
+            self.large.reserve(&mut self.input, self.input_missing);
             (poll_read_buf(io, cx, &mut self.input), None)
         } else {
             let mut arena = self.worker.arena.borrow_mut();
-            let read = poll_read_buf(io, cx, arena.begin(&self.input));
+            let mut buffer = arena.begin(&self.input).limit(self.large.read_bytes_max());
+            let read = poll_read_buf(io, cx, &mut buffer);
             let is_some = matches!(read, Poll::Ready(Ok(count)) if count > 0);
-            let data = is_some.then(|| take_read(&mut arena, &self.framer, &self.worker));
+            let data = is_some.then(|| take_read(&mut arena, &self.framer));
             if data.is_none() {
                 arena.discard();
             }
@@ -266,12 +247,16 @@ impl SessionActor {
             }
         }
         if let Some((data, begun)) = data {
+            self.large.note_read(data.len());
             if let Some(begun) = begun {
                 (self.input, self.input_missing) = begun;
             } else if self.input.capacity() > 0 {
                 self.input = BytesMut::new();
             }
             return Poll::Ready(Ok(Some(data)));
+        }
+        if self.input_missing == 0 {
+            self.input_missing = self.large.missing(&self.input, &mut self.framer);
         }
         if self.input_missing > 0 {
             self.account()?;
@@ -308,43 +293,6 @@ impl SessionActor {
         }
         cx.waker().wake_by_ref();
         Ok(())
-    }
-}
-
-/// Takes the bytes of a read. If they end within a large request, its beginning is returned separately, with the number of
-/// missing bytes and with room for them: so it is not copied.
-#[inline]
-fn take_read(
-    arena: &mut ReadArena,
-    framer: &RequestFramer,
-    worker: &Worker,
-) -> (Bytes, Option<(BytesMut, usize)>) {
-    if arena.bytes().len() > LARGE_REQUEST_BYTES
-        && let Some((start, missing)) = large_incomplete(arena.bytes(), framer, worker)
-        && let Some((complete, begun)) = arena.take_with_room(start, missing + READ_AHEAD_BYTES)
-    {
-        return (complete, Some((begun, missing)));
-    }
-    (arena.take(), None)
-}
-
-/// The start and the missing bytes of a large, incomplete request in `data`. `None` if a small request precedes it: finding
-/// the ends of many small requests twice would cost more than the copy.
-#[cold]
-fn large_incomplete(
-    data: &[u8],
-    framer: &RequestFramer,
-    worker: &Worker,
-) -> Option<(usize, usize)> {
-    let mut framer = RequestFramer::new(framer.limits());
-    let mut start = 0;
-    loop {
-        let rest = data.get(start..).filter(|rest| rest.len() > LARGE_REQUEST_BYTES)?;
-        match framer.next(rest, &mut worker.spans.borrow_mut()) {
-            Ok(Framed::Request { len }) if len > LARGE_REQUEST_BYTES => start += len,
-            Ok(Framed::Incomplete { missing }) => return Some((start, missing)),
-            _ => return None,
-        }
     }
 }
 

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use command::{
     Access, Args, Command, CommandId, CommandTable, Dialect, LocalCommand, Merge, Plan, Planned,
     PubSubCommand, TransactionCommand,
@@ -22,7 +22,6 @@ use super::dialect_rules::{DialectRules, Unauthenticated};
 use super::holding::pause_before;
 use super::permissions;
 use super::planning::{may_change, note_unready, plan_again};
-use super::pump::reservation;
 use super::pushes::refusal_for_subscriber;
 use super::replica_reads::needs_primary;
 use super::reply_writer::ReplyWriter;
@@ -417,7 +416,8 @@ fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut positi
             }
             Ok(Framed::Skip { len }) => Some(len),
             Ok(Framed::Incomplete { missing }) => {
-                keep_incomplete(session, rest, missing);
+                session.input = session.large.keep(rest, missing);
+                session.input_missing = missing;
                 Some(rest.len())
             }
             Err(error) => {
@@ -444,14 +444,6 @@ fn send(session: &mut SessionActor, Batch { data, requests }: Batch) {
         let (reply_to, mode) = (session.client.replies.reply_to().clone(), session.client.mode());
         session.worker.batches.send(RouteBatch { reply_to, mode, data, requests });
     }
-}
-
-/// Keeps the start of a request until the rest arrives.
-fn keep_incomplete(session: &mut SessionActor, rest: &[u8], missing: usize) {
-    let mut input = BytesMut::with_capacity(rest.len() + reservation(rest.len(), missing));
-    input.extend_from_slice(rest);
-    session.input = input;
-    session.input_missing = missing;
 }
 
 /// Closes the connection without a reply, as Redis does: a web page can make the browser of its visitor send
