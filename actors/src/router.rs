@@ -307,6 +307,9 @@ impl RouterActor {
             return self.routes.of_slot(request.slot);
         };
         let mut found = self.routes.of_slot(request.slot);
+        if self.routes.have_backends(keys.slots()) {
+            return found;
+        }
         for slot in keys.slots() {
             match self.routes.of_slot(slot) {
                 SlotRoute::Held => return SlotRoute::Held,

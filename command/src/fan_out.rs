@@ -27,6 +27,7 @@ use resp::request::Span;
 use routing::KeySpace;
 use routing::SlotId;
 use smallvec::SmallVec;
+use smallvec::smallvec;
 
 use crate::Args;
 use crate::merge::{Merge, Owners};
@@ -161,41 +162,28 @@ impl FanOutRequest {
     pub fn split(
         &self,
         frame: &[u8],
-        mut destination_of: impl FnMut(usize, SlotId) -> usize,
+        destination_of: impl FnMut(usize, SlotId) -> usize,
         out: &mut Vec<u8>,
     ) -> Option<(SmallVec<[Part; 4]>, Merge)> {
         let kind = self.kind?;
-        let mut parts: SmallVec<[Part; 4]> = SmallVec::new();
-        let mut sizes: SmallVec<[PartSize; 4]> = SmallVec::new();
-        let mut owners: Owners = smallvec::smallvec![0; self.items.len()];
-        // The part that a destination had last time. A search would end at a random place, which the processor cannot predict.
-        let mut recent = [0; RECENT_DESTINATIONS];
-        for (place, (item, stored)) in self.items.iter().zip(&mut owners).enumerate() {
-            let destination = destination_of(place, item.slot);
-            let is_wanted = |part: &Part| part.destination == destination;
-            let owner = recent.get_mut(destination % RECENT_DESTINATIONS)?;
-            if !parts.get(*owner).is_some_and(is_wanted) {
-                *owner = parts.iter().position(is_wanted).unwrap_or_else(|| {
-                    parts.push(Part { destination, slot: item.slot, range: 0..0 });
-                    sizes.push(PartSize::default());
-                    parts.len() - 1
-                });
-            }
-            let size = sizes.get_mut(*owner)?;
+        let (mut parts, owners) = self.assign(destination_of)?;
+        let mut sizes: SmallVec<[PartSize; 4]> = smallvec![PartSize::default(); parts.len()];
+        let (sizes, items) = (sizes.as_mut_slice(), self.items.iter().zip(owners.as_slice()));
+        for (item, owner) in items.clone() {
+            let size = sizes.get_mut(usize::from(*owner))?;
             size.keys += 1;
-            size.bytes += item.encoded.of(frame).len();
-            *stored = u16::try_from(*owner).ok()?;
+            size.bytes += (item.encoded.end - item.encoded.start) as usize;
         }
         out.reserve(frame.len() + parts.len() * BEGINNING_BYTES_MAX);
-        for (part, size) in parts.iter_mut().zip(&sizes) {
+        for (part, size) in parts.iter_mut().zip(&*sizes) {
             let start = out.len();
             encode_beginning(kind, size.keys, out);
             part.range = start..out.len();
             out.resize(out.len() + size.bytes, 0);
         }
         // ORDER: each key is appended to its part, so the keys of a part stay in order.
-        let growing = parts.as_mut_slice();
-        for (item, owner) in self.items.iter().zip(&owners) {
+        let (growing, out) = (parts.as_mut_slice(), out.as_mut_slice());
+        for (item, owner) in items {
             let (encoded, end) =
                 (item.encoded.of(frame), &mut growing.get_mut(usize::from(*owner))?.range.end);
             out.get_mut(*end..*end + encoded.len())?.copy_from_slice(encoded);
@@ -203,6 +191,35 @@ impl FanOutRequest {
         }
         let merge = Merge::new(kind, parts.len(), owners);
         Some((parts, merge))
+    }
+
+    /// Returns the parts, without their ranges, and the part of each key.
+    #[inline]
+    fn assign(
+        &self,
+        mut destination_of: impl FnMut(usize, SlotId) -> usize,
+    ) -> Option<(SmallVec<[Part; 4]>, Owners)> {
+        let mut parts: SmallVec<[Part; 4]> = SmallVec::new();
+        let mut owners: Owners = smallvec![0; self.items.len()];
+        // Destinations and their parts. A search would end at a random place, which the processor cannot predict.
+        let mut recent = [None; RECENT_DESTINATIONS];
+        for (place, (item, owner)) in self.items.iter().zip(owners.as_mut_slice()).enumerate() {
+            let destination = destination_of(place, item.slot);
+            let known = recent.get_mut(destination % RECENT_DESTINATIONS)?;
+            *owner = match *known {
+                Some((recent, part)) if recent == destination => part,
+                _ => {
+                    let found = parts.iter().position(|part| part.destination == destination);
+                    let part = u16::try_from(found.unwrap_or(parts.len())).ok()?;
+                    if found.is_none() {
+                        parts.push(Part { destination, slot: item.slot, range: 0..0 });
+                    }
+                    *known = Some((destination, part));
+                    part
+                }
+            };
+        }
+        Some((parts, owners))
     }
 }
 

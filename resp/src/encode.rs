@@ -115,6 +115,9 @@ pub(crate) fn header(out: &mut Vec<u8>, kind: u8, count: usize) {
     if let Ok(digit @ 0..10) = u8::try_from(count) {
         return out.extend_from_slice(&[kind, b'0' + digit, b'\r', b'\n']);
     }
+    if let Ok(small @ 10..100) = u8::try_from(count) {
+        return out.extend_from_slice(&[kind, b'0' + small / 10, b'0' + small % 10, b'\r', b'\n']);
+    }
     out.push(kind);
     number::write(out, u64::try_from(count).unwrap_or(u64::MAX));
     out.extend_from_slice(CRLF);

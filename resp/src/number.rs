@@ -49,19 +49,16 @@ pub(crate) fn header(line: &[u8]) -> Header {
 /// the returned range.
 #[inline(always)]
 pub(crate) fn short_bulk(buf: &[u8]) -> Option<Range<usize>> {
+    let digit = |byte: &u8| usize::from(*byte) - usize::from(b'0');
     // An empty bulk string has this size.
-    let &[b'$', a @ b'0'..=b'9', b, c, d, e] = buf.first_chunk()? else { return None };
-    let digit = |byte: u8| usize::from(byte - b'0');
-    let (start, len) = if [b, c] == *b"\r\n" {
-        (4, digit(a))
-    } else if a == b'0' || !b.is_ascii_digit() {
-        return None;
-    } else if [c, d] == *b"\r\n" {
-        (5, digit(a) * 10 + digit(b))
-    } else if [d, e] == *b"\r\n" && c.is_ascii_digit() {
-        (6, digit(a) * 100 + digit(b) * 10 + digit(c))
-    } else {
-        return None;
+    let (start, len) = match buf.first_chunk::<6>()? {
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', _] => (5, digit(a) * 10 + digit(b)),
+        [b'$', a @ b'1'..=b'9', b'\r', b'\n', ..] => (4, digit(a)),
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n'] => {
+            (6, digit(a) * 100 + digit(b) * 10 + digit(c))
+        }
+        [b'$', b'0', b'\r', b'\n', ..] => (4, 0),
+        _ => return None,
     };
     let end = start + len;
     (buf.get(end..end + 2)? == b"\r\n").then_some(start..end)

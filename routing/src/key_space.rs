@@ -60,7 +60,16 @@ impl KeySpace {
     #[must_use]
     #[inline]
     pub fn slot_of(self, key: &[u8]) -> SlotId {
-        let hashed = if has_brace(key) { self.hash_tag(key).unwrap_or(key) } else { key };
+        if has_brace(key) { self.slot_of_tagged(key) } else { self.slot_of_hashed(key) }
+    }
+
+    #[inline(never)]
+    fn slot_of_tagged(self, key: &[u8]) -> SlotId {
+        self.slot_of_hashed(self.hash_tag(key).unwrap_or(key))
+    }
+
+    #[inline(always)]
+    fn slot_of_hashed(self, hashed: &[u8]) -> SlotId {
         SlotId::from_hash(match self {
             Self::Codis => (crc32(hashed) % 1024) as u16,
             Self::Cluster => crc16(hashed) % 16384,
@@ -69,7 +78,7 @@ impl KeySpace {
 
     /// The hash tag of a key; `None` if the whole key is hashed.
     #[must_use]
-    #[inline(never)]
+    #[inline]
     pub fn hash_tag(self, key: &[u8]) -> Option<&[u8]> {
         let start = memchr(b'{', key)? + 1;
         let rest = key.get(start..)?;
@@ -90,18 +99,25 @@ pub fn slot_of(key: &[u8]) -> SlotId {
 /// Whether a key contains `{`. For keys of the usual length, this is cheaper than a call of `memchr`.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
-    /// Checks the first and the last `N` bytes. Without an early exit, the compiler compares them at once.
-    #[inline]
-    fn is_at_ends<const N: usize>(key: &[u8]) -> bool {
-        let has = |bytes: &[u8; N]| bytes.iter().fold(false, |has, byte| has | (*byte == b'{'));
-        key.first_chunk().is_some_and(has) | key.last_chunk().is_some_and(has)
-    }
     match key.len() {
         0..8 => key.contains(&b'{'),
-        8..16 => is_at_ends::<8>(key),
-        16..=32 => is_at_ends::<16>(key),
+        // The words overlap.
+        len @ 8..=16 => braces(key, 0) | braces(key, len - 8) != 0,
+        len @ 17..=32 => {
+            braces(key, 0) | braces(key, 8) | braces(key, len - 16) | braces(key, len - 8) != 0
+        }
         _ => memchr(b'{', key).is_some(),
     }
+}
+
+/// Compares eight bytes at once: returns 0 unless one of those from `start` on is `{`.
+#[inline(always)]
+fn braces(key: &[u8], start: usize) -> u64 {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    let bytes = key.get(start..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
+    let word = u64::from_ne_bytes(bytes) ^ u64::from_ne_bytes([b'{'; 8]);
+    // The subtraction sets the highest bit of a byte that is zero.
+    word.wrapping_sub(ONES) & !word & (ONES << 7)
 }
 
 #[cfg(test)]

@@ -129,6 +129,13 @@ impl Routes {
         }
     }
 
+    /// Whether none of these slots is held, offline or migrating.
+    pub(super) fn have_backends(&self, slots: impl Iterator<Item = SlotId>) -> bool {
+        let route = |slot: SlotId| self.by_slot.get(slot.index()).copied().unwrap_or(OFFLINE);
+        const { assert!(HELD & OFFLINE & MIGRATING != 0, "held and offline slots have this bit") };
+        slots.fold(0, |all, slot| all | route(slot)) & MIGRATING == 0
+    }
+
     /// Whether all these slots have the same route.
     pub(super) fn are_same(
         &self,
