@@ -58,6 +58,7 @@ pub mod session;
 pub mod sim;
 mod slot_owners;
 pub mod slow_log;
+mod spare_lists;
 pub mod stats;
 mod subscribers;
 pub mod supervisor;

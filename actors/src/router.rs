@@ -60,7 +60,6 @@ use std::rc::Rc;
 use actix::prelude::*;
 use command::Access;
 use routing::SlotTable;
-use smallvec::SmallVec;
 
 use crate::backend_conn::{
     BackendStatus, ConnMode, Elsewhere, ForwardBatch, ForwardRequest, RetryBatch,
@@ -351,7 +350,8 @@ impl RouterActor {
         while let Some(backend) = self.touched.pop() {
             let Some(pending) = self.pending.get_mut(backend.0) else { continue };
             // The list keeps its memory for the next batch.
-            let requests = SmallVec::from_slice(pending);
+            let mut requests = self.worker.spares.forwarded.take_for_batch(pending.len());
+            requests.extend_from_slice(pending);
             pending.clear();
             let mode = batch.mode;
             if self.touched.is_empty() && self.moving.is_empty() {

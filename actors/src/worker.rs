@@ -6,6 +6,7 @@
 //!
 //! [`Settings`] contain the configuration in the types of the actors.
 
+mod buffer_gauge;
 mod command_counts;
 mod counters;
 mod lease;
@@ -53,11 +54,13 @@ use crate::session::failed_logins::FailedLogins;
 use crate::session::window::WindowLimits;
 use crate::slot_owners::SlotOwners;
 use crate::slow_log::{BackendNames, SlowLog};
+use crate::spare_lists::Spares;
 use crate::subscribers::totals::Totals;
 use crate::tracking::TrackingClients;
 use crate::users::ClientUsers;
 use crate::value_codec::ValueCodec;
 
+pub use self::buffer_gauge::BufferGauge;
 pub use self::command_counts::CommandCounts;
 pub use self::counters::{CommandCounters, WorkerCounters};
 pub use self::lease::Lease;
@@ -290,6 +293,7 @@ pub(crate) struct Worker {
     pub(crate) arena: RefCell<ReadArena>,
     pub(crate) pipes: Pipes,
     pub(crate) out_pool: RefCell<OutPool>,
+    pub(crate) spares: Spares,
     /// Ends the delays of writes to clients.
     pub(crate) write_timer: WriteTimer,
     /// The buffer for the positions of the arguments of a request.
@@ -340,6 +344,7 @@ impl Worker {
             arena: RefCell::default(),
             pipes: Pipes::default(),
             out_pool: RefCell::default(),
+            spares: Spares::default(),
             write_timer: WriteTimer::default(),
             spans: RefCell::default(),
             forwarded: ForwardedCommands::default(),
@@ -418,56 +423,6 @@ impl Clock {
     pub(crate) fn refresh(&self) {
         let elapsed = self.started.elapsed();
         self.now_us.set(elapsed.as_secs() * 1_000_000 + u64::from(elapsed.subsec_micros()));
-    }
-}
-
-/// The bytes that all clients together occupy in the proxy: requests and waiting replies. The limit
-/// is `proxy_max_offheap_size`.
-///
-/// Sessions report changes of at least [`BufferGauge::STEP_BYTES`], so the error is at most this much
-/// per client.
-#[derive(Debug)]
-pub struct BufferGauge {
-    bytes: AtomicUsize,
-    bytes_max: usize,
-}
-
-impl BufferGauge {
-    /// Smaller changes are not reported.
-    pub const STEP_BYTES: usize = 16 * 1024;
-
-    /// A gauge with a limit in bytes.
-    #[must_use]
-    pub fn new(bytes_max: usize) -> Self {
-        Self { bytes: AtomicUsize::new(0), bytes_max }
-    }
-
-    /// The current value.
-    #[must_use]
-    pub fn bytes(&self) -> usize {
-        self.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Whether the value exceeds the limit.
-    #[must_use]
-    pub fn is_over(&self) -> bool {
-        self.bytes() > self.bytes_max
-    }
-
-    /// Whether the value exceeds the limit and a client with `held` bytes has at least an equal share.
-    /// There is always such a client, and clients below their share are not closed for others.
-    #[must_use]
-    pub fn is_over_because_of(&self, held: usize, clients: usize) -> bool {
-        self.is_over() && held.saturating_mul(clients.max(1)) >= self.bytes_max
-    }
-
-    /// Changes a client's part from `before` to `after` bytes.
-    pub(crate) fn change(&self, before: usize, after: usize) {
-        if after >= before {
-            self.bytes.fetch_add(after - before, Ordering::Relaxed);
-        } else {
-            self.bytes.fetch_sub(before - after, Ordering::Relaxed);
-        }
     }
 }
 

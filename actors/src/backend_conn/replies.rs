@@ -335,7 +335,7 @@ fn take_short(
     if collected.replies.is_empty() {
         collected.start = start;
         if requests.len() > 1 {
-            collected.replies.reserve_exact(requests.len());
+            collected.replies = conn.worker.spares.replies.take_for_batch(requests.len());
         }
     }
     let (mut rest, mut count) = (data.get(start..).unwrap_or_default(), 0);
@@ -359,7 +359,9 @@ fn take_short(
     }
     conn.backoff.reset();
     ConnStatus::count(&conn.status.replies_total, count);
-    conn.in_flight.answer(count);
+    if let Some(run) = conn.in_flight.answer(count) {
+        conn.worker.spares.forwarded.put_from_batch(run.requests);
+    }
     collected.end - start
 }
 

@@ -82,6 +82,7 @@ fn route_requests(router: &mut RouterActor, mut batch: RouteBatch) {
             is_plain = is_direct(router);
         }
     }
+    router.worker.spares.routed.put_from_batch(batch.requests);
     router.finish(context);
 }
 

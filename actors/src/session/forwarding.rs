@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use command::Args;
 use resp::request::Span;
+use smallvec::SmallVec;
 
 use super::requests::{Batch, as_u32};
 use super::window::Tag;
@@ -55,9 +56,7 @@ fn enter_series(
     let command = worker.commands.get(known.command).filter(|_| session.may_enter_with(output))?;
     let mut len = session.framer.next_like(&known.beginning, rest, spans)?;
     if len < rest.len() && requests.is_empty() {
-        let expected = rest.len().div_ceil(len.max(1)).min(RESERVED_MAX);
-        requests.reserve_exact(expected);
-        session.window.reserve(expected);
+        *requests = reserve(session, len, rest.len());
     }
     session.begin_entering();
     let tag = Tag::forwarded(command, known.beginning.args(), wrapped(worker.clock.now_us()));
@@ -94,6 +93,17 @@ fn enter_series(
     worker.counters.count_calls(Some(command), count);
     session.client.record.last_command.set(Some(command.id()));
     Some(position)
+}
+
+/// Reserves memory for a pipeline of `bytes`, whose first request has `first_bytes`. Returns the list for its batch.
+pub(super) fn reserve(
+    session: &mut SessionActor,
+    first_bytes: usize,
+    bytes: usize,
+) -> SmallVec<[RouteRequest; 1]> {
+    let expected = bytes.div_ceil(first_bytes.max(1)).min(RESERVED_MAX);
+    session.window.reserve(expected, &session.worker.spares.window);
+    session.worker.spares.routed.take_for_batch(expected)
 }
 
 /// Whether no check of the general case applies.

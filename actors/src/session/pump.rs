@@ -136,7 +136,7 @@ impl SessionActor {
             Poll::Ready(Ok(())) => {
                 self.out.release(&mut self.worker.out_pool.borrow_mut());
                 if self.window.is_empty() {
-                    self.window.shrink();
+                    self.window.shrink(&self.worker.spares.window);
                 }
                 Ok(())
             }

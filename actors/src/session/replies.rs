@@ -16,7 +16,10 @@ pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> 
     let mut has_mail = false;
     for _ in 0..session.client.replies.len() {
         match session.client.replies.pop() {
-            Some(Reply::Batch(batch)) => take_batch(session, &batch),
+            Some(Reply::Batch(batch)) => {
+                take_batch(session, &batch);
+                session.worker.spares.replies.put_from_batch(batch.replies);
+            }
             Some(Reply::Mail) => has_mail = true,
             Some(reply) => take(session, reply)?,
             None => break,

@@ -403,6 +403,9 @@ fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut positi
                 if forwarding::is_possible(session) {
                     session.worker.forwarded.add(&commands, rest, &spans);
                 }
+                if position == 0 && len < rest.len() {
+                    batch.requests = forwarding::reserve(session, len, rest.len());
+                }
                 let frame = position..position + len;
                 session.enter_stored(&commands, &data, frame, &spans, batch).then_some(len)
             }

@@ -30,6 +30,7 @@ mod compressed;
 mod entry;
 mod held;
 mod leaving;
+mod memory;
 mod slow_recorder;
 mod tag;
 mod unsent;
@@ -51,6 +52,7 @@ pub(crate) use entry::Settled;
 use entry::{Entry, EntryState, Merging, Segments};
 use held::HeldReplies;
 pub(super) use leaving::is_within_read;
+pub(crate) use memory::WindowSpares;
 pub(crate) use slow_recorder::SlowRecorder;
 pub(crate) use tag::{Answered, Tag};
 pub(super) use unsent::is_next_unchanged;
@@ -78,9 +80,6 @@ pub struct WindowLimits {
 /// Replies behind the first request are copied into one buffer up to this size. Larger ones stay
 /// shared.
 const HELD_BYTES_MAX: usize = 4 * 1024;
-
-/// The number of entries for which an idle window keeps its memory.
-const ENTRIES_KEPT_MAX: usize = 4;
 
 /// See the module.
 #[derive(Debug)]
@@ -174,11 +173,6 @@ impl ReplyWindow {
         // Tickets stay distinct, because the window is much smaller than their range.
         #[expect(clippy::cast_possible_truncation, reason = "wrapping sequence number")]
         Ticket::from_number(self.head.wrapping_add(self.entries.len() as u32))
-    }
-
-    /// Reserves memory for this number of further requests.
-    pub(crate) fn reserve(&mut self, requests: usize) {
-        self.entries.reserve(requests);
     }
 
     /// Adds a request and returns its ticket.
@@ -398,22 +392,6 @@ impl ReplyWindow {
     pub(crate) fn take_answered(&mut self, count: impl FnMut(Answered)) {
         self.answered.iter().copied().for_each(count);
         self.answered.clear();
-    }
-
-    /// Returns memory that an idle window does not need.
-    pub(crate) fn shrink(&mut self) {
-        if !self.entries.is_empty() {
-            return;
-        }
-        // A client that sends one request at a time would otherwise allocate for each.
-        if self.entries.capacity() > ENTRIES_KEPT_MAX {
-            self.entries = VecDeque::new();
-        }
-        if self.answered.spilled() {
-            self.answered = SmallVec::new();
-        }
-        self.held = HeldReplies::default();
-        self.recorder.shrink();
     }
 
     fn entry(&mut self, ticket: Ticket) -> Option<&mut Entry> {

@@ -24,6 +24,7 @@ use command::{Args, Command};
 
 use super::Tag;
 use crate::slow_log::{Stamps, argv};
+use crate::spare_lists::SpareLists;
 
 /// Fewer released bytes are not worth moving the others.
 const RELEASED_BYTES_MIN: usize = 16 * 1024;
@@ -186,10 +187,16 @@ impl SlowRecorder {
         }
     }
 
+    /// Records into a spare buffer. The window must be empty.
+    pub(super) fn use_spare(&mut self, spares: &SpareLists<u8>) {
+        self.bytes = spares.take();
+        self.released = 0;
+    }
+
     /// Returns memory that an idle session does not need. The window must be empty.
-    pub(super) fn shrink(&mut self) {
+    pub(super) fn shrink(&mut self, spares: &SpareLists<u8>) {
         if self.bytes.capacity() > IDLE_BYTES_MAX {
-            self.bytes = Vec::new();
+            spares.put(std::mem::take(&mut self.bytes));
             self.released = 0;
         }
     }

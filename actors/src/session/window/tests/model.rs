@@ -10,6 +10,7 @@ use proptest::sample::Index;
 use resp::request::{Framed, RequestFramer};
 
 use super::super::held::WASTE_BYTES_MIN;
+use super::super::memory::ENTRIES_KEPT_MAX;
 use super::super::*;
 
 static COMMANDS: LazyLock<CommandTable> = LazyLock::new(|| CommandTable::load().unwrap());
@@ -335,7 +336,7 @@ proptest! {
         }
         prop_assert!(trial.window.is_empty());
         prop_assert_eq!(trial.window.retained_bytes(), 0);
-        trial.window.shrink();
+        trial.window.shrink(&Default::default());
         prop_assert!(trial.window.entries.capacity() <= ENTRIES_KEPT_MAX);
         prop_assert_eq!(trial.window.held.bytes.capacity(), 0);
     }
