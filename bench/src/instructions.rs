@@ -1,6 +1,6 @@
 //! Counts the instructions of Keyway per request, and compares them with budgets.
 //!
-//! Unlike CPU time, the number is nearly the same on every machine and under any load. So continuous integration can
+//! Unlike CPU time, the number is nearly the same on every machine and under moderate load. So continuous integration can
 //! check it, and a change cannot make requests more expensive without being noticed. It does not include the kernel.
 //!
 //! Keyway runs in callgrind, a tool of valgrind, which counts only during the measured runs:
@@ -10,7 +10,7 @@
 //! ```
 //!
 //! The budgets apply to the build profile `fast`, which the tests use. Hot keys are found in a sample that depends on the
-//! requests per second, so the numbers vary by some percent.
+//! requests per second, so the numbers vary by some percent, and by 30 % and more on an overloaded machine.
 
 #[cfg(test)]
 mod tests;
@@ -33,7 +33,7 @@ use crate::workloads::{WORKLOADS, Workload};
 /// The maximum number of instructions per request, by workload: about 15 % more than measured. Raise a budget only with a
 /// reason in the commit message.
 const BUDGETS: [(&str, u64); 4] =
-    [("get64-p1", 6_900), ("get64-p16", 1_620), ("set64-p128", 1_500), ("mget10-p16", 14_200)];
+    [("get64-p1", 6_750), ("get64-p16", 1_500), ("set64-p128", 1_380), ("mget10-p16", 13_400)];
 
 /// callgrind answers within this time.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
