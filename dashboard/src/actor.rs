@@ -49,7 +49,7 @@ use crate::proxies::{Proxies, SlotRequests};
 use crate::settings::DashboardSettings;
 use crate::standby::Standby;
 use crate::store::{Document, Found, Store};
-use crate::{maintenance, min_replicas, replication, sentinels};
+use crate::{isolation, maintenance, min_replicas, replication, sentinels};
 
 /// How long a request waits for the result of an election: an order, and a question.
 const ORDER_PATIENCE: Duration = Duration::from_secs(10);
@@ -453,6 +453,7 @@ impl State {
         control.spawn(replication::run(Rc::clone(&control)));
         let observer = || Rc::clone(&leader.observer);
         control.spawn(Rc::clone(&leader.failover).run(Rc::clone(&control), observer()));
+        control.spawn(isolation::run(Rc::clone(&control), observer()));
         control.spawn(maintenance::run(Rc::clone(&control), observer()));
         control.spawn(sentinels::run(Rc::clone(&control), observer()));
         control.spawn(min_replicas::run(Rc::clone(&control), observer()));

@@ -13,6 +13,7 @@
 //! | `actor.rs`       | the DashboardActor: leads or follows                            |
 //! | `place.rs`       | where the product is stored                                     |
 //! | `election.rs`    | which dashboard is the leader                                   |
+//! | `isolation.rs`   | a leader without proxies or servers resigns                     |
 //! | `product.rs`     | the state of a product, and all rules; no I/O                   |
 //! | `store.rs`       | the product in the coordinator                                  |
 //! | `control.rs`     | changes of the product, and updates of all proxies              |
@@ -49,6 +50,7 @@ mod error;
 mod events;
 mod failover;
 mod ha;
+mod isolation;
 mod leases;
 mod losses;
 mod maintenance;

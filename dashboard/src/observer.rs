@@ -2,9 +2,6 @@
 //!
 //! Bounds: one question at a time for each of them, every [`PERIOD`]. A proxy that is not online gets its slots
 //! and is started; the slots of all proxies are compared every [`COMPARE_ROUNDS`] rounds.
-//!
-//! Invariants: F-10 a leader that only reaches the coordinator resigns, if there is another dashboard. It can neither unlock
-//! slots nor replace a primary, and its session would prevent an election.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +20,7 @@ use crate::sentinels::SentinelState;
 use crate::servers::{ServerInfo, Servers};
 use crate::{orders, sentinels};
 
-const PERIOD: Duration = Duration::from_secs(1);
+pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 const COMPARE_ROUNDS: u64 = 5;
 
 /// A drained proxy is removed after so many rounds without clients. Load balancers need some seconds to notice
@@ -60,8 +57,9 @@ pub(crate) struct Observer {
     asked: RefCell<BTreeSet<String>>,
     /// The rounds in which a drained proxy had no clients, by token.
     idle: RefCell<BTreeMap<String, u32>>,
-    /// The rounds since the last answer of any proxy or server.
-    silent_rounds: Cell<u32>,
+    /// The rounds since the last answer of any proxy, and of any server.
+    rounds_without_proxies: Cell<u32>,
+    rounds_without_servers: Cell<u32>,
 }
 
 impl Observer {
@@ -84,6 +82,16 @@ impl Observer {
         read(&self.last.borrow())
     }
 
+    /// For how long no proxy has answered, at least.
+    pub(crate) fn proxies_silent_for(&self) -> Duration {
+        PERIOD * self.rounds_without_proxies.get().saturating_sub(1)
+    }
+
+    /// For how long no server has answered, at least.
+    pub(crate) fn servers_silent_for(&self) -> Duration {
+        PERIOD * self.rounds_without_servers.get().saturating_sub(1)
+    }
+
     /// Stores the last answers of the Sentinels.
     pub(crate) fn note_sentinels(&self, states: BTreeMap<String, Observed<SentinelState>>) {
         self.last.borrow_mut().sentinels = states;
@@ -102,10 +110,9 @@ impl Observer {
             });
             self.forget(&proxies, &servers);
             control.losses.retain(&servers);
-            if proxies.is_empty() {
-                self.silent_rounds.set(0);
+            for rounds in [&self.rounds_without_proxies, &self.rounds_without_servers] {
+                rounds.set(rounds.get().saturating_add(1));
             }
-            self.resign_if_isolated(&control).await;
             for proxy in proxies {
                 if self.asked.borrow_mut().insert(proxy.token.clone()) {
                     let (observer, task) = (Rc::clone(&self), Rc::clone(&control));
@@ -128,23 +135,6 @@ impl Observer {
         }
     }
 
-    /// INVARIANT F-10. The limit is the same as for a leader that has crashed.
-    async fn resign_if_isolated(&self, control: &Control) {
-        let rounds = self.silent_rounds.get();
-        self.silent_rounds.set(rounds.saturating_add(1));
-        if PERIOD * rounds < control.settings.timeouts.session {
-            return;
-        }
-        let dashboards = control.store.dashboards().await.unwrap_or_default();
-        if dashboards.iter().any(|one| one.admin_addr != control.settings.model.admin_addr) {
-            warn!(
-                control.log,
-                "this dashboard resigns as the leader: no proxy and no server answers it"
-            );
-            control.resign();
-        }
-    }
-
     /// Updates the state of a server.
     pub(crate) async fn ask_server(&self, control: &Control, addr: &str) {
         let seen = Instant::now();
@@ -155,7 +145,7 @@ impl Observer {
         }
         if let Ok(info) = &answer {
             control.losses.observe(addr, seen, info);
-            self.silent_rounds.set(0);
+            self.rounds_without_servers.set(0);
         }
         servers.insert(addr.to_owned(), Observed { answer, at: now(), seen });
     }
@@ -186,7 +176,7 @@ impl Observer {
         let seen = Instant::now();
         let answer = control.proxies.stats(proxy).await;
         if answer.is_ok() {
-            self.silent_rounds.set(0);
+            self.rounds_without_proxies.set(0);
         }
         let is_waiting = answer.as_ref().is_ok_and(|stats| !stats.online && !stats.closed);
         let is_online = answer.as_ref().is_ok_and(|stats| stats.online);

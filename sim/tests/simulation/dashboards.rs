@@ -37,7 +37,7 @@ use admin::{Front, admin_addr};
 pub(crate) use course::{Course, Defect};
 use link::Link;
 use partition::Partition;
-use process::{Dashboard, FIRST};
+use process::{Dashboard, FIRST, Lost};
 pub(crate) use scenarios::Scenario;
 
 const PRODUCT: &str = "sim";
@@ -320,14 +320,16 @@ impl Site {
                 0..40 => dashboard.crash(),
                 40..60 => dashboard.suspend(true),
                 60..80 => dashboard.join_coordinator(false),
-                _ => dashboard.join_others(false),
+                80..92 => dashboard.lose(Lost::All),
+                92..96 => dashboard.lose(Lost::Proxies),
+                _ => dashboard.lose(Lost::Servers),
             }
             pause(ms).await;
             match kind {
                 0..40 => dashboard.start(),
                 40..60 => dashboard.suspend(false),
                 60..80 => dashboard.join_coordinator(true),
-                _ => dashboard.join_others(true),
+                _ => dashboard.lose(Lost::Nothing),
             }
         });
     }
@@ -380,7 +382,7 @@ impl Site {
             server.become_unreachable(false);
         }
         for dashboard in &self.dashboards {
-            dashboard.has_lost_others.set(false);
+            dashboard.lost.set(Lost::Nothing);
             dashboard.suspend(false);
         }
         self.end_partition();

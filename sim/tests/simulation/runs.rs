@@ -263,6 +263,21 @@ fn an_isolated_leader_that_does_not_resign_is_detected() {
     expect_needed(Rule::UnknownDashboards, Scenario::IsolatedLeader, "answers");
 }
 
+#[test]
+fn a_leader_without_proxies_that_does_not_resign_is_detected() {
+    expect_needed(Rule::UnknownDashboards, Scenario::LeaderWithoutProxies, "end");
+}
+
+#[test]
+fn a_leader_without_servers_that_does_not_resign_is_detected() {
+    expect_needed(Rule::UnknownDashboards, Scenario::LeaderWithoutServers, "end");
+}
+
+#[test]
+fn the_leader_stays_while_all_proxies_are_stopped() {
+    dashboards::run(0, Faults::Fixed(Scenario::StoppedProxies), None).expect_clean();
+}
+
 /// Checks that a scenario breaks this rule with the defect, and no rule without it.
 fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
     expect_found(rule, |seed, is_broken| lead(seed, Faults::Fixed(scenario), is_broken, defect));

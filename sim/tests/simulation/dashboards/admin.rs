@@ -22,7 +22,7 @@ use routing::KeySpace;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use super::process::{Dashboard, FIRST};
+use super::process::{Dashboard, FIRST, Lost};
 use super::{Defect, LATE_MS_MAX, PASSWORD, PRODUCT, Site};
 use crate::proxy::running;
 use crate::world::pause;
@@ -77,7 +77,7 @@ impl Site {
     ) {
         let (world, proxies) = (&self.stage.world, &self.stage.proxies);
         world.delay().await;
-        if self.dashboards[from].has_lost_others.get() {
+        if self.dashboards[from].has_lost(Lost::All) {
             // No packet arrives.
             return pause(LATE_MS_MAX).await;
         }
@@ -87,7 +87,7 @@ impl Site {
         }
         let index = (0..proxies.len()).find(|index| admin_addr(*index) == request.addr);
         let Some(index) = index.filter(|index| proxies[*index].is_started()) else { return };
-        if self.is_isolated(index) {
+        if !self.reaches_proxy(from, index) {
             return pause(LATE_MS_MAX).await;
         }
         let lives = proxies[index].lives();
@@ -113,7 +113,7 @@ impl Site {
             world.event(format_args!("{name}: {} {text}, lost: {is_unheard}", response.status));
         }
         world.delay().await;
-        let is_cut = self.dashboards[from].has_lost_others.get() || self.is_isolated(index);
+        let is_cut = !self.reaches_proxy(from, index);
         if is_unheard || is_cut {
             return pause(LATE_MS_MAX).await;
         }
@@ -181,7 +181,7 @@ impl Site {
             request.addr == dashboard_addr(dashboard.index) && request.path == LIVENESS_PATH
         };
         let dashboard = self.dashboards.iter().find(is_addressed)?;
-        if !dashboard.responds() || dashboard.has_lost_others.get() {
+        if !dashboard.responds() || dashboard.has_lost(Lost::All) {
             pause(LATE_MS_MAX).await;
         }
         Some(json(&self.liveness(FIRST + dashboard.index, request).await))
@@ -198,16 +198,27 @@ impl Site {
             return LivenessReport { silent };
         }
         for _ in 0..10 {
-            silent.retain(|addr, _| {
-                let server = self.network.server(addr).expect("a known server");
-                !server.answers() || !self.reaches(process, server.index)
-            });
+            silent.retain(|addr, _| !self.answers(addr, process));
             if silent.is_empty() {
                 break;
             }
             pause(100).await;
         }
         LivenessReport { silent }
+    }
+
+    /// Whether a server, or the admin API of a proxy, answers a process.
+    fn answers(&self, addr: &str, process: usize) -> bool {
+        if let Some(server) = self.network.server(addr) {
+            return server.answers() && self.reaches(process, server.index);
+        }
+        let mut proxies = self.stage.proxies.iter();
+        let proxy = proxies.find(|one| admin_addr(one.index) == addr).expect("a known address");
+        proxy.is_started() && self.reaches_proxy(process - FIRST, proxy.index)
+    }
+
+    fn reaches_proxy(&self, dashboard: usize, proxy: usize) -> bool {
+        !self.dashboards[dashboard].has_lost(Lost::Proxies) && !self.is_isolated(proxy)
     }
 
     /// Updates slots like the real admin server.

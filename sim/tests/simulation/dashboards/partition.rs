@@ -13,7 +13,7 @@ use std::time::Duration;
 use coordinator::{Coordinator, Timeouts};
 use discovery::coordination::Connecting;
 
-use super::process::FIRST;
+use super::process::{FIRST, Lost};
 use super::{Site, link};
 use crate::world::pause;
 
@@ -32,7 +32,7 @@ impl Site {
     pub(super) fn reaches(&self, process: usize, server: usize) -> bool {
         let dashboard = process.checked_sub(FIRST).and_then(|index| self.dashboards.get(index));
         let is_hidden = self.hidden.get() == Some(server);
-        if dashboard.is_some_and(|dashboard| is_hidden || dashboard.has_lost_others.get()) {
+        if dashboard.is_some_and(|dashboard| is_hidden || dashboard.has_lost(Lost::Servers)) {
             return false;
         }
         let is_isolated =

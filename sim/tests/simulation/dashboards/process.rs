@@ -46,8 +46,19 @@ pub(super) struct Dashboard {
     pub(super) session: RefCell<Weak<Memory>>,
     /// The coordinator is not reachable.
     pub(super) has_lost_coordinator: Cell<bool>,
-    /// Proxies and servers are not reachable.
-    pub(super) has_lost_others: Cell<bool>,
+    /// What else is not reachable.
+    pub(super) lost: Cell<Lost>,
+}
+
+/// The processes that a dashboard does not reach.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Lost {
+    #[default]
+    Nothing,
+    Proxies,
+    Servers,
+    /// Proxies, servers and other dashboards.
+    All,
 }
 
 struct Life {
@@ -94,7 +105,7 @@ impl Dashboard {
             lives: Cell::default(),
             session: RefCell::default(),
             has_lost_coordinator: Cell::default(),
-            has_lost_others: Cell::default(),
+            lost: Cell::default(),
         })
     }
 
@@ -178,10 +189,14 @@ impl Dashboard {
         }
     }
 
-    /// Cuts or restores the connections to proxies, servers and other dashboards.
-    pub(super) fn join_others(&self, is_connected: bool) {
-        self.world.event(format_args!("dashboard {} reaches others: {is_connected}", self.index));
-        self.has_lost_others.set(!is_connected);
+    /// Cuts these connections, and restores all others.
+    pub(super) fn lose(&self, lost: Lost) {
+        self.world.event(format_args!("dashboard {} does not reach: {lost:?}", self.index));
+        self.lost.set(lost);
+    }
+
+    pub(super) fn has_lost(&self, part: Lost) -> bool {
+        [part, Lost::All].contains(&self.lost.get())
     }
 
     /// Whether the process runs and is not suspended.

@@ -8,6 +8,7 @@ use dashboard::stored::ActionState;
 use dashboard::{Order, ProductOverview};
 
 use super::partition::Partition;
+use super::process::Lost;
 use super::{Site, operator};
 use crate::client::Client;
 use crate::history::{Action, KeyIndex};
@@ -32,6 +33,9 @@ const SYNC_MS: u64 = 1000;
 /// Longer than a replica may have had no connection when its primary dies.
 const DISCONNECTED_MS: u64 = 13_000;
 
+/// Longer than an isolated leader needs to resign.
+const RESIGN_MS: u64 = 10_000;
+
 const POLL_MS: u64 = 50;
 
 /// See the module.
@@ -55,6 +59,12 @@ pub(crate) enum Scenario {
     LateMigrateOfOldSource,
     /// The leader has locked slots, and then only reaches the coordinator (F-10).
     IsolatedLeader,
+    /// A primary dies while the leader reaches the servers, but no proxy (F-10).
+    LeaderWithoutProxies,
+    /// A primary dies while the leader reaches the proxies, but no server (F-10).
+    LeaderWithoutServers,
+    /// All proxies stop, so another leader would not help (F-10).
+    StoppedProxies,
 }
 
 impl Site {
@@ -72,6 +82,9 @@ impl Site {
             Scenario::LateMigrateToOldTarget => self.delay_migrate_to_target().await,
             Scenario::LateMigrateOfOldSource => self.delay_migrate_of_source().await,
             Scenario::IsolatedLeader => self.isolate_leader().await,
+            Scenario::LeaderWithoutProxies => self.lose_primary_and(Lost::Proxies).await,
+            Scenario::LeaderWithoutServers => self.lose_primary_and(Lost::Servers).await,
+            Scenario::StoppedProxies => self.stop_proxies().await,
         }
     }
 
@@ -152,12 +165,30 @@ impl Site {
         for _ in 0..SYNC_MS {
             let table = self.stage.proxies[0].slots().await.expect("the proxy is running");
             if table.assignment(self.slots[0]).is_locked {
-                leader.join_others(false);
+                leader.lose(Lost::All);
                 return self.request(0, "GET", Action::Read).await;
             }
             pause(1).await;
         }
         panic!("the slot was not locked");
+    }
+
+    async fn lose_primary_and(&self, lost: Lost) {
+        let (actor, _) = operator::leader(self).await.expect("a dashboard leads");
+        let mut dashboards = self.dashboards.iter();
+        dashboards.find(|one| one.actor().as_ref() == Some(&actor)).unwrap().lose(lost);
+        self.server(PRIMARY).become_frozen(true);
+        pause(RESIGN_MS).await;
+        self.wait_for_primary_other_than(PRIMARY).await;
+    }
+
+    async fn stop_proxies(&self) {
+        let leader = self.leader.get();
+        self.stage.proxies.iter().for_each(|proxy| proxy.crash());
+        pause(RESIGN_MS).await;
+        if self.leader.get() != leader {
+            self.stage.world.violate("choice", format_args!("the leader has resigned"));
+        }
     }
 
     /// Lets the primary die after a write that its first replica has not received, and waits for the failover.
