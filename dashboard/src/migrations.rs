@@ -36,7 +36,7 @@ use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{Batch, KEY_SPACE, batch_with_source_user};
 use crate::source_users;
-use checks::{estimate_keys, is_current, prepare};
+use checks::{estimate_keys, is_current, prepare, replaced};
 pub use running::BatchProgress;
 use running::Running;
 
@@ -346,10 +346,12 @@ impl Migrations {
                 } else {
                     admitted.map_err(of_server)?;
                 }
-                if transfer.move_keys().await.map_err(of_server)? == Transferred::Interrupted {
-                    continue;
-                }
-                let left = transfer.check_source().await.map_err(of_server)?;
+                let left = tokio::select! {
+                    biased;
+                    left = move_and_check(&transfer) => left.map_err(of_server)?,
+                    // A server that hangs would delay the batch until its request times out.
+                    () = replaced(control, batch, &transfer) => continue,
+                };
                 // The replica of the source may have keys that its old primary has sent.
                 let is_replaced =
                     running.waits_for_promotion() || !is_current(control, batch, &transfer);
@@ -418,6 +420,14 @@ impl Migrations {
         let has_user =
             control.read(|product| batch_with_source_user(product, batch.target)).is_some();
         Ok(Some(KeyTransfer::new(request, context, observer).with_source_user(has_user)))
+    }
+}
+
+/// Moves the keys, and returns what the source still has.
+async fn move_and_check(transfer: &KeyTransfer) -> Result<Remaining, TransferError> {
+    match transfer.move_keys().await? {
+        Transferred::Interrupted => Ok(Remaining::Interrupted),
+        Transferred::Finished => transfer.check_source().await,
     }
 }
 

@@ -32,6 +32,13 @@ pub(super) fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfe
     primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
 }
 
+/// Returns when one of the servers of a transfer has been replaced.
+pub(super) async fn replaced(control: &Control, batch: &Batch, transfer: &KeyTransfer) {
+    while is_current(control, batch, transfer) {
+        control.changed.notified().await;
+    }
+}
+
 /// The share of the source's keys that belongs to a batch. 0 if the source does not answer.
 pub(super) async fn estimate_keys(control: &Control, batch: &Batch) -> u64 {
     let addr = control.read(|product| product.primary(batch.source).map(str::to_owned));

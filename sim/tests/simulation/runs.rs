@@ -278,6 +278,11 @@ fn the_leader_stays_while_all_proxies_are_stopped() {
     dashboards::run(0, Faults::Fixed(Scenario::StoppedProxies), None).expect_clean();
 }
 
+#[test]
+fn a_migration_continues_as_soon_as_its_hanging_source_is_replaced() {
+    dashboards::run(0, Faults::Fixed(Scenario::HangingSource), None).expect_clean();
+}
+
 /// Checks that a scenario breaks this rule with the defect, and no rule without it.
 fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
     expect_found(rule, |seed, is_broken| lead(seed, Faults::Fixed(scenario), is_broken, defect));

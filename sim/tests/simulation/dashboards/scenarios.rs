@@ -65,6 +65,8 @@ pub(crate) enum Scenario {
     LeaderWithoutServers,
     /// All proxies stop, so another leader would not help (F-10).
     StoppedProxies,
+    /// A source hangs in a `MIGRATE` of the dashboard, and is replaced.
+    HangingSource,
 }
 
 impl Site {
@@ -85,6 +87,7 @@ impl Site {
             Scenario::LeaderWithoutProxies => self.lose_primary_and(Lost::Proxies).await,
             Scenario::LeaderWithoutServers => self.lose_primary_and(Lost::Servers).await,
             Scenario::StoppedProxies => self.stop_proxies().await,
+            Scenario::HangingSource => self.replace_hanging_source().await,
         }
     }
 
@@ -188,6 +191,18 @@ impl Site {
         pause(RESIGN_MS).await;
         if self.leader.get() != leader {
             self.stage.world.violate("choice", format_args!("the leader has resigned"));
+        }
+    }
+
+    async fn replace_hanging_source(self: &Rc<Self>) {
+        let slot = self.slots[0];
+        self.server(PRIMARY).hangs_in_migrate.set(true);
+        operator::insist(self, Order::Migrate { slots: vec![(slot.number(), 2)] }).await;
+        self.wait_for_primary_other_than(PRIMARY).await;
+        pause(2 * SYNC_MS).await;
+        let (_, overview) = operator::leader(self).await.expect("a dashboard leads");
+        if overview.product.slots()[slot.index()].group_id != 2 {
+            self.stage.world.violate("end", format_args!("the migration waits for the old source"));
         }
     }
 
