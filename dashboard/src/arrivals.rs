@@ -56,6 +56,10 @@ pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<(), D
 ///
 /// INVARIANT D-6.
 pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<(), DashboardError> {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::ContinuedDepartures) {
+        return Ok(());
+    }
     let targets: Vec<u16> = control.read(|product| {
         let groups = product.groups().map(|group| group.id);
         groups.filter(|target| sources_of(product, *target).contains(&source)).collect()

@@ -93,6 +93,10 @@ impl Leases {
 
     /// Whether a proxy sends no requests without a lease.
     pub(crate) fn is_bound(&self, token: &str) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::AssumedLease) {
+            return true;
+        }
         self.source.is_some() && self.bindings.borrow().get(token) == Some(&Binding::Bound)
     }
 

@@ -126,6 +126,10 @@ impl Losses {
 
     /// Whether the promotion of a group may continue without its primary (INVARIANT F-8).
     pub(crate) fn is_accepted(&self, group: u16) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::AcceptedLoss) {
+            return true;
+        }
         self.records.borrow().iter().any(|record| record.is_pending_for(group))
     }
 }

@@ -79,5 +79,9 @@ pub(crate) async fn ask_observers(
             answers.silent.entry(addr).or_default().push(observer.clone());
         }
     }
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::MajorityOfResponses) {
+        answers.known = answers.responding;
+    }
     answers
 }

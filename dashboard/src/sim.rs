@@ -1,9 +1,9 @@
-//! Hooks for the simulation (`sim/`): the coordinator and the clock. Only the feature `sim` includes them; the
+//! Hooks for the simulation (`sim/`): the coordinator, the clock and defects. Only the feature `sim` includes them; the
 //! dashboard is never built with it. Requests to proxies and servers are simulated by `admin_api` and `net`.
 //!
 //! A simulation sets one [`Environment`] for its thread. All dashboards of that thread then use it.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -18,13 +18,44 @@ pub trait Environment {
     fn unix_time_ms(&self) -> u64;
 }
 
+/// A rule that is switched off, to prove that the simulation detects this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    /// Observers that do not respond are not counted (F-1).
+    MajorityOfResponses,
+    /// A server counts as silent while the leader is suspended (F-1).
+    CountedSuspension,
+    /// A promotion begins although the group has one already (F-5).
+    ConcurrentPromotions,
+    /// Every proxy counts as one that needs a lease (F-6).
+    AssumedLease,
+    /// The next leader completes a planned promotion without its primary (F-8).
+    AcceptedLoss,
+    /// Proxies read from an old primary before it is a replica (F-11).
+    EarlyReads,
+    /// Keys move while their source or target promotes a replica (D-6).
+    MovesDuringPromotion,
+    /// The transfers of a source continue while its offset is compared (D-6).
+    ContinuedDepartures,
+}
+
 thread_local! {
+    static DEFECT: Cell<Option<Defect>> = const { Cell::new(None) };
     static ENVIRONMENT: RefCell<Option<Rc<dyn Environment>>> = const { RefCell::new(None) };
 }
 
 /// Sets the environment of this thread; `None`: the operating system.
 pub fn set_environment(environment: Option<Rc<dyn Environment>>) {
     ENVIRONMENT.with(|current| current.replace(environment));
+}
+
+/// Adds a defect to the dashboards of this thread; `None` removes it.
+pub fn set_defect(defect: Option<Defect>) {
+    DEFECT.set(defect);
+}
+
+pub(crate) fn has_defect(defect: Defect) -> bool {
+    DEFECT.get() == Some(defect)
 }
 
 pub(crate) fn environment() -> Option<Rc<dyn Environment>> {

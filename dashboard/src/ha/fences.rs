@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use coordinator::{Coordinator, CoordinatorError, Kind, Timeouts, connect};
 use slog::{Logger, info, warn};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 use tokio::time::{sleep, timeout};
 
 use super::api::Api;
@@ -109,7 +109,8 @@ async fn is_dead(api: &Api, addr: &str) -> bool {
 async fn is_refused(addr: &str) -> bool {
     let Ok(resolved) = lookup_host(addr).await else { return false };
     for addr in resolved {
-        let connected = TcpStream::connect(addr).await;
+        let Ok(addr) = addr.to_string().parse() else { return false };
+        let connected = net::socket::connect(&addr, Duration::ZERO).await;
         if !connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
             return false;
         }

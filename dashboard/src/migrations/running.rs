@@ -89,6 +89,10 @@ impl Running {
     /// Whether one of the groups promotes a replica. Then no key moves: an old primary must not receive keys that its
     /// replica does not get any more.
     pub(super) fn waits_for_promotion(&self) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::MovesDuringPromotion) {
+            return false;
+        }
         let progress = self.progress.borrow();
         self.control.read(|product| {
             is_promoting(product, progress.source) || is_promoting(product, progress.target)

@@ -1,4 +1,6 @@
 //! The slots as a proxy receives them.
+//!
+//! Invariants: F-11 proxies read from an old primary only after it has become a replica.
 
 use admin_api::SlotForm;
 use coordinator::codis3::{
@@ -85,6 +87,11 @@ fn replica_groups(product: &Product, group: u16, proxy: &Proxy) -> Vec<Vec<Strin
     let host = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
     let mut nearest = [Vec::new(), Vec::new(), Vec::new()];
     let can_read = |(place, server): &(usize, &GroupServer)| {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::EarlyReads) {
+            return server.replica_group;
+        }
+        // INVARIANT F-11.
         let follows = matches!(server.action.state, SyncState::Nothing | SyncState::Synced);
         server.replica_group && (*place == 0 || follows)
     };

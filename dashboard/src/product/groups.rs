@@ -176,6 +176,11 @@ impl Product {
     /// A group without a promotion.
     pub(super) fn idle_group(&self, id: u16) -> Result<&Group, Refusal> {
         let group = self.existing_group(id)?;
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::ConcurrentPromotions) {
+            return Ok(group);
+        }
+        // INVARIANT F-5.
         if group.promoting.state != PromotingState::Nothing {
             let text = format!("group {id} promotes a replica: try again when it has finished");
             return Err(Refusal::new(text));

@@ -48,6 +48,8 @@ impl Silence {
     ) {
         let mut before = std::mem::take(&mut self.observers);
         let last = self.last_round.replace(sent);
+        #[cfg(feature = "sim")]
+        let last = last.filter(|_| !crate::sim::has_defect(crate::sim::Defect::CountedSuspension));
         if last.is_some_and(|last| sent.duration_since(last) > ROUND_MAX) {
             before.clear();
         }

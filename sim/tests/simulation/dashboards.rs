@@ -78,7 +78,11 @@ fn site() -> Option<Rc<Site>> {
 
 /// Runs a seed.
 pub(crate) fn run(seed: u64, course: Course, defect: Option<Defect>) -> Report {
+    if let Some(Defect::Skipped(rule)) = defect {
+        dashboard::sim::set_defect(Some(rule));
+    }
     let report = report_of(seed, async |world| Site::start(course, defect, world).run().await);
+    dashboard::sim::set_defect(None);
     dashboard::sim::set_environment(None);
     admin_api::sim::set_network(None);
     discovery::sim::set_coordinator(None);

@@ -28,6 +28,8 @@ mod driver;
 #[cfg(test)]
 mod fills;
 #[cfg(test)]
+mod ha;
+#[cfg(test)]
 mod history;
 #[cfg(test)]
 mod log;

@@ -1,13 +1,16 @@
 //! The tests: many seeds, one seed twice, and defects.
 
+mod scenarios;
+
 use std::ops::Range;
 
 use discovery::sim::Defect;
 
 use crate::cluster;
-use crate::dashboards::{self, Course as Faults, Defect as Rule, Scenario};
+use crate::dashboards::{self, Course as Faults, Defect as Rule};
 use crate::driver::{self, Broken, Report};
 use crate::fills;
+use crate::ha;
 use crate::movers::{self, Course};
 use crate::products;
 
@@ -191,6 +194,19 @@ fn rules_hold_while_primaries_are_disturbed() {
 }
 
 #[test]
+fn rules_hold_while_keyway_ha_finds_stale_fences() {
+    run_some(|seed| ha::run(seed, None));
+}
+
+#[test]
+fn removing_the_fence_of_a_proxy_that_may_run_is_detected() {
+    use ha::Defect::{TimeoutAsRefusal, UncheckedPort, UncheckedRegistration};
+    for defect in [UncheckedPort, TimeoutAsRefusal, UncheckedRegistration] {
+        expect_found("fences", |seed, is_broken| ha::run(seed, is_broken.then_some(defect)));
+    }
+}
+
+#[test]
 fn failovers_without_a_majority_are_detected() {
     expect_found("majority", |seed, is_broken| {
         lead(seed, Faults::Disturbances(1), is_broken, Rule::SingleObserver)
@@ -219,76 +235,6 @@ fn deleting_keys_before_a_replica_of_their_new_group_has_them_is_detected() {
 }
 
 #[test]
-fn replacing_a_primary_that_its_replica_reaches_is_detected() {
-    expect_needed(Rule::UnreportedContact, Scenario::HiddenPrimary, "choice");
-}
-
-#[test]
-fn promoting_an_outdated_replica_is_detected() {
-    expect_needed(Rule::UnreportedDisconnection, Scenario::OutdatedReplica, "choice");
-}
-
-#[test]
-fn promoting_a_replica_with_less_data_is_detected() {
-    expect_needed(Rule::UnawaitedReplica, Scenario::UnequalReplicas, "choice");
-}
-
-#[test]
-fn a_second_failover_without_a_pause_is_detected() {
-    expect_needed(Rule::NoPause, Scenario::TwoDeaths, "choice");
-}
-
-#[test]
-fn a_failover_before_a_lease_has_ended_is_detected() {
-    expect_needed(Rule::UnrevokedLease, Scenario::LeasedProxy, "primaries");
-}
-
-#[test]
-fn a_loss_that_the_next_leader_does_not_report_is_detected() {
-    expect_needed(Rule::UnstoredLoss, Scenario::ForgottenLoss, "loss");
-}
-
-#[test]
-fn replacing_a_target_before_its_source_has_finished_is_detected() {
-    expect_needed(Rule::UnawaitedSource, Scenario::LateMigrateToOldTarget, "history");
-}
-
-#[test]
-fn accepting_keys_of_a_replaced_source_is_detected() {
-    expect_needed(Rule::UncheckedSource, Scenario::LateMigrateOfOldSource, "history");
-}
-
-#[test]
-fn an_isolated_leader_that_does_not_resign_is_detected() {
-    expect_needed(Rule::UnknownDashboards, Scenario::IsolatedLeader, "answers");
-}
-
-#[test]
-fn a_leader_without_proxies_that_does_not_resign_is_detected() {
-    expect_needed(Rule::UnknownDashboards, Scenario::LeaderWithoutProxies, "end");
-}
-
-#[test]
-fn a_leader_without_servers_that_does_not_resign_is_detected() {
-    expect_needed(Rule::UnknownDashboards, Scenario::LeaderWithoutServers, "end");
-}
-
-#[test]
-fn the_leader_stays_while_all_proxies_are_stopped() {
-    dashboards::run(0, Faults::Fixed(Scenario::StoppedProxies), None).expect_clean();
-}
-
-#[test]
-fn a_migration_continues_as_soon_as_its_hanging_source_is_replaced() {
-    dashboards::run(0, Faults::Fixed(Scenario::HangingSource), None).expect_clean();
-}
-
-/// Checks that a scenario breaks this rule with the defect, and no rule without it.
-fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
-    expect_found(rule, |seed, is_broken| lead(seed, Faults::Fixed(scenario), is_broken, defect));
-}
-
-#[test]
 fn a_seed_always_has_the_same_events() {
     for seed in 0..4 {
         let hashes = [0; 2].map(|_| driver::run(seed, None).hash);
@@ -306,6 +252,7 @@ fn other_runs_with_the_same_seed_have_the_same_events() {
     assert_eq!(products::run(1, None).hash, products::run(1, None).hash);
     assert_eq!(fills::run(1, true).hash, fills::run(1, true).hash);
     assert_eq!(cluster::run(1, true, None).hash, cluster::run(1, true, None).hash);
+    assert_eq!(ha::run(1, None).hash, ha::run(1, None).hash);
     let hashes = [0; 2].map(|_| dashboards::run(1, Faults::All, None).hash);
     assert_eq!(hashes[0], hashes[1], "dashboards");
 }

@@ -162,6 +162,14 @@ pub(crate) struct Server {
     replaced_ms: Cell<Option<u64>>,
     /// It freezes when it begins to move the next key.
     pub(crate) hangs_in_migrate: Cell<bool>,
+    /// It freezes before it executes the next transaction, which changes its role.
+    pub(crate) hangs_in_exec: Cell<bool>,
+    /// As a replica, it stays connected, but receives no changes.
+    pub(crate) is_lagging: Cell<bool>,
+    /// It has a better `replica-priority` than the default.
+    pub(crate) is_preferred: Cell<bool>,
+    /// Proxies may not execute INFO.
+    pub(crate) hides_info: Cell<bool>,
     woken: Notify,
 }
 
@@ -211,6 +219,10 @@ impl Server {
             is_unreachable: Cell::default(),
             hides_lost_copies: Cell::default(),
             hangs_in_migrate: Cell::default(),
+            hangs_in_exec: Cell::default(),
+            is_lagging: Cell::default(),
+            is_preferred: Cell::default(),
+            hides_info: Cell::default(),
             is_isolated: Cell::default(),
             replaced_ms: Cell::default(),
             woken: Notify::new(),

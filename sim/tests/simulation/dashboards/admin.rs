@@ -23,7 +23,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use super::process::{Dashboard, FIRST, Lost};
-use super::{Defect, LATE_MS_MAX, PASSWORD, PRODUCT, Site};
+use super::{Course, Defect, LATE_MS_MAX, PASSWORD, PRODUCT, Scenario, Site};
 use crate::proxy::running;
 use crate::world::pause;
 
@@ -145,6 +145,9 @@ impl Site {
                 json(&"OK")
             }
             "liveness" => json(&self.liveness(index, request).await),
+            "lease" if index == 0 && self.course == Course::Fixed(Scenario::UnleasedProxy) => {
+                Response { status: 404, body: Vec::new().into() }
+            }
             "lease" => {
                 let form: Option<LeaseForm> = serde_json::from_slice(&request.body).unwrap();
                 let terms = form.map(|form| {

@@ -66,7 +66,7 @@ pub(crate) enum Defect {
     SingleCheck,
     /// Replicas do not report their last contact with the primary.
     UnreportedContact,
-    /// Replicas report that they have lost their connection a second ago.
+    /// Replicas report that they have lost their connection a second ago, even if they never had one.
     UnreportedDisconnection,
     /// There is no pause between two failovers of a group.
     NoPause,
@@ -80,4 +80,10 @@ pub(crate) enum Defect {
     UncheckedSource,
     /// The coordinator lists no dashboards, so a leader has no reason to resign.
     UnknownDashboards,
+    /// Replicas do not report their priority.
+    UnreportedPriority,
+    /// The operator does not name the data center of a replica.
+    UnknownDatacenter,
+    /// The code of the dashboards skips the rule.
+    Skipped(dashboard::sim::Defect),
 }

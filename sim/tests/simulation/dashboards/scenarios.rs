@@ -2,23 +2,27 @@
 //!
 //! Each scenario uses one key of the first group. The seed only determines the delays of messages.
 
+mod observers;
+mod promotions;
+
 use std::rc::Rc;
 
 use dashboard::stored::ActionState;
 use dashboard::{Order, ProductOverview};
 
 use super::partition::Partition;
-use super::process::Lost;
+use super::process::{Dashboard, Lost};
 use super::{Site, operator};
 use crate::client::Client;
 use crate::history::{Action, KeyIndex};
 use crate::server::Server;
 use crate::world::pause;
 
-/// The servers of the first group, the primary of the second one, and the server without a group.
+/// The servers of the first group, those of the second one, and the server without a group.
 const PRIMARY: usize = 0;
 const REPLICA: usize = 2;
 const TARGET: usize = 1;
+const TARGET_REPLICA: usize = 3;
 const SPARE: usize = 4;
 
 /// A string in the first slot.
@@ -32,9 +36,6 @@ const SYNC_MS: u64 = 1000;
 
 /// Longer than a replica may have had no connection when its primary dies.
 const DISCONNECTED_MS: u64 = 13_000;
-
-/// Longer than an isolated leader needs to resign.
-const RESIGN_MS: u64 = 10_000;
 
 const POLL_MS: u64 = 50;
 
@@ -67,6 +68,28 @@ pub(crate) enum Scenario {
     StoppedProxies,
     /// A source hangs in a `MIGRATE` of the dashboard, and is replaced.
     HangingSource,
+    /// The only replica has never had the data (F-3).
+    EmptyReplica,
+    /// Two replicas have all data, and the second one has the better priority.
+    PreferredReplica,
+    /// Two replicas have all data, and the second one is in the data center of the primary.
+    NearReplica,
+    /// An operator promotes two replicas at once. The second one lacks a write (F-5).
+    TwoPromotions,
+    /// The leader crashes while a promotion waits for the replica. The next one does not reach the primary (F-8).
+    InterruptedPromotion,
+    /// A replaced primary that serves reads returns, and only the proxies reach it (F-11).
+    ReturnedPrimary,
+    /// A source continues during its failover, and has not deleted a copied key yet (D-6).
+    ReturnedSource,
+    /// An operator resumes a migration while its source is being replaced (D-6).
+    ResumedMigration,
+    /// No proxy responds, and no dashboard reaches the primary (F-1).
+    HalfOfObservers,
+    /// The primary answers while the leader is suspended, and hangs before and afterwards (F-1).
+    SuspendedLeader,
+    /// A proxy that supports no lease is isolated together with the primary (F-6).
+    UnleasedProxy,
 }
 
 impl Site {
@@ -88,6 +111,17 @@ impl Site {
             Scenario::LeaderWithoutServers => self.lose_primary_and(Lost::Servers).await,
             Scenario::StoppedProxies => self.stop_proxies().await,
             Scenario::HangingSource => self.replace_hanging_source().await,
+            Scenario::EmptyReplica => self.leave_empty_replica().await,
+            Scenario::PreferredReplica => self.prefer_by_priority().await,
+            Scenario::NearReplica => self.prefer_by_datacenter().await,
+            Scenario::TwoPromotions => self.promote_two_replicas().await,
+            Scenario::InterruptedPromotion => self.interrupt_promotion().await,
+            Scenario::ReturnedPrimary => self.return_old_primary().await,
+            Scenario::ReturnedSource => self.return_source_in_transfer().await,
+            Scenario::ResumedMigration => self.resume_in_promotion().await,
+            Scenario::HalfOfObservers => self.leave_half_of_the_observers().await,
+            Scenario::SuspendedLeader => self.suspend_leader().await,
+            Scenario::UnleasedProxy => self.isolate_unleased_proxy().await,
         }
     }
 
@@ -106,10 +140,12 @@ impl Site {
     }
 
     async fn delay_one_replica(self: &Rc<Self>) {
-        let (addr, datacenter) = (self.server(SPARE).addr.to_string(), String::new());
-        operator::insist(self, Order::AddReplica { group: 1, addr, datacenter }).await;
-        pause(SYNC_MS).await;
+        self.add_replica(SPARE, "").await;
         self.lose_primary_before_replication().await;
+        self.expect_spare_promoted();
+    }
+
+    fn expect_spare_promoted(&self) {
         if self.server(SPARE).is_replica() {
             self.stage.world.violate("choice", format_args!("the best replica was not promoted"));
         }
@@ -130,6 +166,16 @@ impl Site {
         self.begin_partition(Partition { server: PRIMARY, proxy: Some(0) });
         let session = self.leases[0].borrow().upgrade().expect("the proxy has a lease");
         self.store.reconnect(&session);
+        self.read_on_both_sides().await;
+    }
+
+    async fn isolate_unleased_proxy(&self) {
+        self.begin_partition(Partition { server: PRIMARY, proxy: Some(0) });
+        self.read_on_both_sides().await;
+    }
+
+    /// After the time of a failover, reads through a connected proxy and through the isolated one.
+    async fn read_on_both_sides(&self) {
         pause(FAILOVER_MS).await;
         for proxy in [1, 0] {
             self.request(proxy, "GET", Action::Read).await;
@@ -157,41 +203,6 @@ impl Site {
         self.hang_in_migrate().await;
         self.wait_for_primary_other_than(PRIMARY).await;
         self.request(0, "DEL", Action::Delete).await;
-    }
-
-    async fn isolate_leader(self: &Rc<Self>) {
-        let (actor, _) = operator::leader(self).await.expect("a dashboard leads");
-        let mut dashboards = self.dashboards.iter();
-        let leader = dashboards.find(|one| one.actor().as_ref() == Some(&actor)).unwrap();
-        let order = Order::Promote { group: 1, addr: self.server(REPLICA).addr.to_string() };
-        self.stage.world.spawn(operator::send(Rc::clone(self), actor, order));
-        for _ in 0..SYNC_MS {
-            let table = self.stage.proxies[0].slots().await.expect("the proxy is running");
-            if table.assignment(self.slots[0]).is_locked {
-                leader.lose(Lost::All);
-                return self.request(0, "GET", Action::Read).await;
-            }
-            pause(1).await;
-        }
-        panic!("the slot was not locked");
-    }
-
-    async fn lose_primary_and(&self, lost: Lost) {
-        let (actor, _) = operator::leader(self).await.expect("a dashboard leads");
-        let mut dashboards = self.dashboards.iter();
-        dashboards.find(|one| one.actor().as_ref() == Some(&actor)).unwrap().lose(lost);
-        self.server(PRIMARY).become_frozen(true);
-        pause(RESIGN_MS).await;
-        self.wait_for_primary_other_than(PRIMARY).await;
-    }
-
-    async fn stop_proxies(&self) {
-        let leader = self.leader.get();
-        self.stage.proxies.iter().for_each(|proxy| proxy.crash());
-        pause(RESIGN_MS).await;
-        if self.leader.get() != leader {
-            self.stage.world.violate("choice", format_args!("the leader has resigned"));
-        }
     }
 
     async fn replace_hanging_source(self: &Rc<Self>) {
@@ -233,6 +244,24 @@ impl Site {
         self.server(PRIMARY).hangs_in_migrate.set(true);
         self.request(0, "GET", Action::Read).await;
         assert!(!self.server(PRIMARY).answers(), "the key has moved before");
+    }
+
+    async fn add_replica(self: &Rc<Self>, server: usize, datacenter: &str) {
+        let (addr, datacenter) = (self.server(server).addr.to_string(), datacenter.to_owned());
+        operator::insist(self, Order::AddReplica { group: 1, addr, datacenter }).await;
+        pause(SYNC_MS).await;
+    }
+
+    /// Requests a promotion, without waiting for its result.
+    async fn begin_promotion(self: &Rc<Self>, replica: usize) {
+        let (actor, _) = operator::leader(self).await.expect("a dashboard leads");
+        let order = Order::Promote { group: 1, addr: self.server(replica).addr.to_string() };
+        self.stage.world.spawn(operator::send(Rc::clone(self), actor, order));
+    }
+
+    async fn leading_dashboard(&self) -> &Dashboard {
+        let (actor, _) = operator::leader(self).await.expect("a dashboard leads");
+        self.dashboards.iter().find(|one| one.actor().as_ref() == Some(&actor)).unwrap()
     }
 
     async fn forbid_takeover(&self, reason: &str) {

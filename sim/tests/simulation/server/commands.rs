@@ -18,6 +18,10 @@ impl Server {
         if let Some(queued) = self.queue(conn, &name, request) {
             return Some(queued);
         }
+        if name == "EXEC" && self.hangs_in_exec.take() {
+            self.become_frozen(true);
+            self.wait_while_frozen().await;
+        }
         let is_known = self.knows(&name);
         if is_write(&name) && self.is_replica() {
             return Some(Reply::error("READONLY You can't write against a read only replica."));
@@ -36,6 +40,9 @@ impl Server {
                     entry.database = request[1].parse().unwrap();
                 }
                 Reply::ok()
+            }
+            "INFO" if self.hides_info.get() && self.is_of_proxy(conn) => {
+                Reply::error("NOPERM no permissions")
             }
             "INFO" => Reply::bulk(&self.info()),
             "COMMAND" => Reply::Array(Some(request[2..].iter().map(|n| self.about(n)).collect())),

@@ -127,7 +127,7 @@ impl Server {
     }
 
     /// `SLAVEOF host port` and `SLAVEOF NO ONE`.
-    pub(super) fn follow(self: &Rc<Self>, host: &str, port: &str) -> Reply {
+    pub(crate) fn follow(self: &Rc<Self>, host: &str, port: &str) -> Reply {
         let network = self.network.upgrade().expect("the network exists during a run");
         let primary = network.server(&format!("{host}:{port}")).cloned();
         self.replaced_ms.set(None);
@@ -172,7 +172,7 @@ impl Server {
             pause(1 + self.world.random.below(SYNC_MS_MAX)).await;
             let is_cut = || primary.is_isolated.get() != self.is_isolated.get();
             while has_role() && !primary.is_unreachable.get() && !is_cut() {
-                if self.is_frozen.get() || primary.is_frozen.get() {
+                if self.is_frozen.get() || primary.is_frozen.get() || self.is_lagging.get() {
                     pause(POLL_MS).await;
                     continue;
                 }
@@ -260,11 +260,16 @@ impl Server {
         self.state.borrow().replication.complete_at >= event
     }
 
+    pub(super) fn is_of_proxy(&self, conn: u64) -> bool {
+        let state = self.state.borrow();
+        let process = state.conns.get(&conn).and_then(|conn| number_of(&conn.peer));
+        process.is_some_and(|process| process < PROXIES_MAX)
+    }
+
     /// Notes that a key has left this server for a request of a client.
     pub(super) fn note_arrival(&self, conn: u64, place: &Place) {
-        let peer = self.state.borrow().conns.get(&conn).map(|conn| conn.peer.clone());
         let network = self.network.upgrade().expect("the network exists during a run");
-        let is_proxy = number_of(&peer.unwrap_or_default()).is_some_and(|one| one < PROXIES_MAX);
+        let is_proxy = self.is_of_proxy(conn);
         let has_key = |server: &&Rc<Self>| server.index != self.index && server.has(place);
         for server in network.servers.iter().filter(has_key).filter(|_| is_proxy) {
             let (server, place, at) = (server.index, place.clone(), self.world.position());
@@ -321,15 +326,16 @@ impl Server {
         let down =
             |seconds: &str| ("down", format!("master_link_down_since_seconds:{seconds}\r\n"));
         let (status, since) = match state.replication.link {
+            Link::New | Link::Down if self.has_defect(Defect::UnreportedDisconnection) => down("1"),
             Link::New => down("-1"),
-            Link::Down if self.has_defect(Defect::UnreportedDisconnection) => down("1"),
             Link::Down => down(&seconds.to_string()),
             Link::Up if self.has_defect(Defect::UnreportedContact) => ("up", String::new()),
             Link::Up => ("up", format!("master_last_io_seconds_ago:{seconds}\r\n")),
         };
+        let priority = if self.is_preferred.get() { 10 } else { 100 };
         format!(
             "role:slave\r\nmaster_host:{}\r\nmaster_port:{}\r\nmaster_link_status:{status}\r\n{since}\
-             slave_repl_offset:{offset}\r\nmaster_repl_offset:{offset}\r\n{id}",
+             slave_priority:{priority}\r\nslave_repl_offset:{offset}\r\nmaster_repl_offset:{offset}\r\n{id}",
             primary.host(),
             primary.port(),
         )
