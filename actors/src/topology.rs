@@ -24,7 +24,7 @@
 //! A failed primary may hang instead of closing its connections. Then a round closes them (`CutOff`)
 //! after the time that the fill allows, or after [`SWITCH_DRAIN_TIMEOUT`] when primaries are switched.
 //! Their requests fail. Otherwise one hung request would delay the new primary until
-//! `backend_recv_timeout`.
+//! `backend_recv_timeout`. These limits also apply to earlier rounds that wait for the same primaries.
 //!
 //! Supervision: started by wiring, runs as long as the process.
 //!
@@ -41,6 +41,7 @@
 //! even an aborted one, increases the epoch by one.
 
 mod begin;
+mod cut_off;
 mod plan;
 mod replacement;
 mod round;
@@ -62,9 +63,8 @@ use self::begin::Reversing;
 use self::plan::Plan;
 use self::replacement::Frozen;
 pub use self::replacement::{Freeze, Predecessor, Thaw};
-use self::round::{ask_all, run_round, save_slots};
+use self::round::{run_round, save_slots};
 use crate::router::RouterActor;
-use crate::router::fill::CutOff;
 
 /// The maximum number of fills that wait for the current one.
 pub const FILLS_WAITING_MAX: usize = 64;
@@ -325,6 +325,7 @@ impl Handler<FillSlots> for TopologyActor {
     type Result = ResponseFuture<Result<Filled, FillError>>;
 
     fn handle(&mut self, fill: FillSlots, ctx: &mut Self::Context) -> Self::Result {
+        self.limit_round_before(&fill);
         self.take(Order::Fill(fill), ctx)
     }
 }
@@ -333,7 +334,9 @@ impl Handler<SwitchPrimaries> for TopologyActor {
     type Result = ResponseFuture<Result<Filled, FillError>>;
 
     fn handle(&mut self, switch: SwitchPrimaries, ctx: &mut Self::Context) -> Self::Result {
-        self.limit_current_round(&switch.0);
+        // The current round may be waiting for the primaries that are being replaced.
+        let replaced = switch.0.iter().map(|switch| switch.old.clone());
+        self.limit_current_round(replaced.collect(), SWITCH_DRAIN_TIMEOUT);
         self.take(Order::Switch(switch.0), ctx)
     }
 }
@@ -399,22 +402,6 @@ impl TopologyActor {
         Box::pin(async move { answered.await.unwrap_or(Err(FillError::Stopping)) })
     }
 
-    /// The current round may be waiting for the primaries that are being replaced. It then waits no
-    /// longer for them than a switch would.
-    fn limit_current_round(&self, switches: &[PrimarySwitch]) {
-        if !self.is_filling {
-            return;
-        }
-        let only = switches.iter().map(|switch| switch.old.clone()).collect();
-        let cut = CutOff { epoch: self.epoch, only: Some(only) };
-        let routers = self.routers.clone();
-        actix_rt::spawn(async move {
-            tokio::time::sleep(SWITCH_DRAIN_TIMEOUT).await;
-            // INVARIANT F-2: routers ignore this if the round has ended.
-            ask_all(&routers, cut).await;
-        });
-    }
-
     /// Begins the next round if there is none.
     fn next_round(&mut self, ctx: &Context<Self>) {
         while !self.is_filling
@@ -443,6 +430,7 @@ impl TopologyActor {
     ) {
         self.is_filling = true;
         self.epoch += 1;
+        self.limit_new_round();
         self.held = plan.changes.iter().map(|(slot, _)| *slot).collect();
         let mut table = self.table.clone();
         // Newer than the table's: rounds run one at a time (T-4).

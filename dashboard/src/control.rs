@@ -28,6 +28,7 @@ use tokio::time::timeout;
 
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
+use crate::hanging;
 use crate::leases::Leases;
 use crate::losses::Losses;
 use crate::maintenance::MaintainedServers;
@@ -186,7 +187,7 @@ impl Control {
         for proxy in proxies {
             let (client, leases) = (Rc::clone(&self.proxies), Rc::clone(&self.leases));
             let (product, sent) = (Rc::clone(&self.product), Rc::clone(&self.updates));
-            let (slots, epoch) = (slots.to_vec(), self.epoch());
+            let (slots, epoch, failover) = (slots.to_vec(), self.epoch(), self.settings.failover);
             let filling = self.filling(&proxy.token);
             updates.spawn_local(async move {
                 // ORDER: the slots are read, and leases revoked, while no other update of the proxy is in progress.
@@ -205,7 +206,7 @@ impl Control {
                 let next_number = || (epoch, next(&sent));
                 let filled = tokio::select! {
                     biased;
-                    filled = client.fill(&proxy, &forms, next_number, patience) => filled,
+                    filled = hanging::fill(&client, &proxy, &forms, next_number, patience, failover) => filled,
                     true = leases.revoke_later(&proxy.token, patience, lease_limit) => {
                         Err("no response".to_owned())
                     }

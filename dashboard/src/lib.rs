@@ -17,6 +17,7 @@
 //! | `product.rs`     | the state of a product, and all rules; no I/O                   |
 //! | `store.rs`       | the product in the coordinator                                  |
 //! | `control.rs`     | changes of the product, and updates of all proxies              |
+//! | `hanging.rs`     | slot updates that wait for a primary that hangs                 |
 //! | `orders.rs`      | the requests of operators                                       |
 //! | `new_servers.rs` | adds servers with their replicas, and gives slots to them       |
 //! | `old_product.rs` | reads a product of Codis 1.9, Codis 2.0 or RebornDB             |
@@ -50,6 +51,7 @@ mod error;
 mod events;
 mod failover;
 mod ha;
+mod hanging;
 mod isolation;
 mod leases;
 mod losses;

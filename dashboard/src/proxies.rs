@@ -246,7 +246,7 @@ impl Proxies {
     }
 }
 
-fn late(limit: Duration) -> String {
+pub(crate) fn late(limit: Duration) -> String {
     format!("no response within {}", config::duration_text(limit))
 }
 

@@ -37,6 +37,8 @@ pub enum Defect {
     MovesDuringPromotion,
     /// The transfers of a source continue while its offset is compared (D-6).
     ContinuedDepartures,
+    /// Slot updates wait for a primary that hangs.
+    AwaitedPrimary,
 }
 
 thread_local! {

@@ -148,6 +148,9 @@ impl Site {
         dashboard::sim::set_environment(Some(Rc::new(Machines(Rc::clone(&world)))));
         let has_faults = course != Course::Quiet;
         let (stage, slots) = stage_of(world, PROXIES, has_faults, true, CLIENT_PAUSE_MS);
+        if course == Course::Fixed(Scenario::BlockedUpdate) {
+            stage.proxies.iter().for_each(|proxy| scenarios::use_default_timeouts(proxy));
+        }
         let site = Rc::new(Self {
             stage,
             network,

@@ -71,7 +71,8 @@ pub(crate) struct StateParts {
 /// See the module.
 pub(crate) struct Proxy {
     pub(crate) index: usize,
-    config: Config,
+    /// Used at the next start.
+    pub(crate) config: RefCell<Config>,
     world: Rc<World>,
     life: RefCell<Option<Life>>,
     lives: Cell<u64>,
@@ -140,6 +141,7 @@ impl Proxy {
 
     /// A proxy with these settings, which include the number of workers.
     pub(crate) fn with_config(index: usize, world: Rc<World>, config: Config) -> Rc<Self> {
+        let config = RefCell::new(config);
         Rc::new(Self { index, config, world, life: RefCell::default(), lives: Cell::default() })
     }
 
@@ -173,7 +175,7 @@ impl Proxy {
         let doors = Rc::new(RefCell::new(None));
         let opened = Rc::clone(&doors);
         let (index, world) = (self.index, Rc::clone(&self.world));
-        let config = self.config.clone();
+        let config = self.config.borrow().clone();
         tasks.spawn_local(async move {
             let doors = start_actors(config, table, state).await;
             let mover = doors.mover.clone();

@@ -7,6 +7,7 @@ mod promotions;
 
 use std::rc::Rc;
 
+use config::Config;
 use dashboard::stored::ActionState;
 use dashboard::{Order, ProductOverview};
 
@@ -15,6 +16,7 @@ use super::process::{Dashboard, Lost};
 use super::{Site, operator};
 use crate::client::Client;
 use crate::history::{Action, KeyIndex};
+use crate::proxy::Proxy;
 use crate::server::Server;
 use crate::world::pause;
 
@@ -68,6 +70,8 @@ pub(crate) enum Scenario {
     StoppedProxies,
     /// A source hangs in a `MIGRATE` of the dashboard, and is replaced.
     HangingSource,
+    /// A primary hangs with a request in flight, and a slot update waits for this request.
+    BlockedUpdate,
     /// The only replica has never had the data (F-3).
     EmptyReplica,
     /// Two replicas have all data, and the second one has the better priority.
@@ -92,6 +96,14 @@ pub(crate) enum Scenario {
     UnleasedProxy,
 }
 
+/// Lets a proxy wait for servers for much longer than a failover takes, as in production.
+pub(super) fn use_default_timeouts(proxy: &Proxy) {
+    let (mut config, default) = (proxy.config.borrow_mut(), Config::default());
+    config.fill_timeout = default.fill_timeout;
+    config.backend_recv_timeout = default.backend_recv_timeout;
+    config.backend_connect_timeout = default.backend_connect_timeout;
+}
+
 impl Site {
     /// Causes the faults of a scenario.
     pub(super) async fn play(self: &Rc<Self>, scenario: Scenario) {
@@ -111,6 +123,7 @@ impl Site {
             Scenario::LeaderWithoutServers => self.lose_primary_and(Lost::Servers).await,
             Scenario::StoppedProxies => self.stop_proxies().await,
             Scenario::HangingSource => self.replace_hanging_source().await,
+            Scenario::BlockedUpdate => self.block_update().await,
             Scenario::EmptyReplica => self.leave_empty_replica().await,
             Scenario::PreferredReplica => self.prefer_by_priority().await,
             Scenario::NearReplica => self.prefer_by_datacenter().await,
@@ -215,6 +228,17 @@ impl Site {
         if overview.product.slots()[slot.index()].group_id != 2 {
             self.stage.world.violate("end", format_args!("the migration waits for the old source"));
         }
+    }
+
+    async fn block_update(self: &Rc<Self>) {
+        let (actor, _) = operator::leader(self).await.expect("a dashboard leads");
+        self.server(PRIMARY).become_frozen(true);
+        let update = async {
+            pause(SYNC_MS).await;
+            operator::send(Rc::clone(self), actor, Order::Resend { group: None }).await;
+        };
+        let read = async |proxy| self.request(proxy, "GET", Action::Read).await;
+        tokio::join!(read(0), read(0), update, self.wait_for_primary_other_than(PRIMARY));
     }
 
     /// Lets the primary die after a write that its first replica has not received, and waits for the failover.

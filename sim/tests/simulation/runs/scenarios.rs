@@ -66,6 +66,11 @@ fn the_leader_stays_while_all_proxies_are_stopped() {
 }
 
 #[test]
+fn an_update_that_blocks_the_failover_of_a_hanging_primary_is_detected() {
+    expect_needed(Rule::Skipped(Defect::AwaitedPrimary), Scenario::BlockedUpdate, "end");
+}
+
+#[test]
 fn a_migration_continues_as_soon_as_its_hanging_source_is_replaced() {
     dashboards::run(0, Faults::Fixed(Scenario::HangingSource), None).expect_clean();
 }

@@ -1,0 +1,76 @@
+//! Slot updates that wait for a primary that hangs.
+//!
+//! A proxy completes an update when the requests of its slots have their replies. A primary that hangs would delay it until
+//! `backend_recv_timeout`, and with it all later updates, also that for its own failover. So with `failover = "on"`, these
+//! requests end with an error when the primary has not answered for `failover_after`.
+//!
+//! Bounds: the time limit of the update; one PING at a time for each of its primaries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use admin_api::SlotForm;
+use config::FailoverMode;
+use coordinator::codis3::Proxy;
+use net::liveness::silent_servers;
+use tokio::time::{sleep, timeout};
+
+use crate::product::Cause;
+use crate::proxies::{Patience, Proxies, late};
+use crate::settings::FailoverSettings;
+
+/// The primaries are only checked if an update takes longer.
+const CHECK_DELAY: Duration = Duration::from_millis(500);
+
+/// Fills slots like [`Proxies::fill`], without waiting for primaries that hang.
+pub(crate) async fn fill(
+    client: &Proxies,
+    proxy: &Proxy,
+    forms: &[SlotForm],
+    next_number: impl Fn() -> (u64, u64),
+    patience: Patience,
+    failover: FailoverSettings,
+) -> Result<(), String> {
+    if failover.mode != FailoverMode::On || patience.cut_off_after.is_some() {
+        return client.fill(proxy, forms, next_number, patience).await;
+    }
+    let filled = async {
+        let silent = tokio::select! {
+            biased;
+            filled = client.fill(proxy, forms, &next_number, patience) => return filled,
+            silent = silent_primaries(forms, failover.after) => silent,
+        };
+        // Separately, because the proxy closes its connections to all servers of an update.
+        let is_blocked = |form: &SlotForm| primaries(form).any(|addr| silent.contains_key(addr));
+        let (blocked, others): (Vec<_>, Vec<_>) = forms.iter().cloned().partition(is_blocked);
+        let cutting = Patience { cut_off_after: Cause::Dead.cut_off_after(), ..patience };
+        client.fill(proxy, &blocked, &next_number, cutting).await?;
+        if others.is_empty() {
+            return Ok(());
+        }
+        client.fill(proxy, &others, &next_number, patience).await
+    };
+    timeout(patience.limit, filled).await.unwrap_or_else(|_| Err(late(patience.limit)))
+}
+
+/// Returns when primaries of these slots have not answered for so long.
+async fn silent_primaries(forms: &[SlotForm], after: Duration) -> BTreeMap<String, String> {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::AwaitedPrimary) {
+        return std::future::pending().await;
+    }
+    loop {
+        sleep(CHECK_DELAY).await;
+        let addrs: BTreeSet<&String> = forms.iter().flat_map(primaries).collect();
+        let addrs: Vec<String> = addrs.into_iter().cloned().collect();
+        // A connection may be refused at once.
+        let (silent, ()) = tokio::join!(silent_servers(&addrs, after), sleep(after));
+        if !silent.is_empty() {
+            return silent;
+        }
+    }
+}
+
+fn primaries(form: &SlotForm) -> impl Iterator<Item = &String> {
+    [&form.backend_addr, &form.migrate_from].into_iter().filter(|addr| !addr.is_empty())
+}
