@@ -22,7 +22,7 @@ use integration::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::failover::{ROUNDS_PER_HISTORY, print, rounds};
+use crate::failover::{ROUNDS_PER_HISTORY, print, rounds, wait_confirmed};
 use crate::scene::{PATIENCE, proxy_of};
 
 const SESSION: &str = "3s";
@@ -234,6 +234,9 @@ impl Scene {
             failed.push((primary(&product, round % GROUPS), fault));
             if company == Company::Primary {
                 failed.push((primary(&product, (round + 1) % GROUPS), Fault::Killed));
+            }
+            for (addr, _) in &failed {
+                wait_confirmed(&self.member(addr).server, SERVERS_PER_GROUP - 1);
             }
             let begun = Deadline::after(RECOVERY);
             failed.iter().for_each(|(addr, fault)| self.member(addr).fail(*fault));

@@ -75,7 +75,7 @@ impl Scene {
     fn lose_primary(&mut self, workload: &Workload, is_killed: bool) -> Duration {
         let old = self.primary();
         workload.while_idle(|| {
-            self.wait_followed();
+            self.wait_replicated();
             match is_killed {
                 true => self.server(&old).kill(),
                 false => self.server(&old).freeze(),
@@ -115,6 +115,13 @@ impl Scene {
         });
     }
 
+    /// The same before a primary fails.
+    fn wait_replicated(&mut self) {
+        self.wait_followed();
+        let (primary, replicas) = (self.primary(), self.servers.len() - 1);
+        wait_confirmed(self.server(&primary), replicas);
+    }
+
     fn primary(&self) -> String {
         primary(&self.product().expect("a dashboard answers"))
     }
@@ -145,6 +152,17 @@ impl Scene {
     fn end(mut self) {
         self.proxies.iter_mut().for_each(KeywayProxy::crash);
     }
+}
+
+/// Waits until replicas confirm all writes of their primary. The lag that a dashboard reports may be a second old.
+pub(crate) fn wait_confirmed(primary: &RedisServer, replicas: usize) {
+    let (mut client, count) = (primary.client(), replicas.to_string());
+    // WAIT is about the last command of its connection that was replicated.
+    assert_eq!(client.text(&["PUBLISH", "replicated", ""]), ":0\r\n");
+    wait_until("the replicas confirm all writes", PATIENCE, || {
+        let reply = client.text(&["WAIT", &count, "1000"]);
+        if reply == format!(":{count}\r\n") { Ok(()) } else { Err(reply) }
+    });
 }
 
 fn servers(product: &Value) -> Vec<Value> {
@@ -208,7 +226,7 @@ fn a_proxy_that_does_not_answer_never_uses_the_old_primary_again() {
         workload.wait_requests(300);
         let old = scene.primary();
         workload.while_idle(|| {
-            scene.wait_followed();
+            scene.wait_replicated();
             scene.server(&old).freeze();
             scene.proxies[0].freeze();
         });
@@ -235,7 +253,7 @@ fn the_next_leader_replaces_a_primary_that_died_together_with_the_first_one() {
         let old = scene.primary();
         let leader = scene.dashboards.iter().position(KeywayDashboard::is_leader);
         workload.while_idle(|| {
-            scene.wait_followed();
+            scene.wait_replicated();
             scene.server(&old).kill();
             scene.dashboards.remove(leader.expect("there is a leader")).kill();
         });
