@@ -411,6 +411,10 @@ pub(crate) async fn release(control: &Control, group: u16) -> Result<(), Dashboa
 
 /// Why the dashboard does not replace primaries; `None` if it does.
 pub(crate) fn responsible(control: &Control) -> Option<String> {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::IgnoredSentinels) {
+        return None;
+    }
     let has_sentinels = control.read(|product| !product.sentinels().servers.is_empty());
     has_sentinels.then(|| {
         "the Redis Sentinels of the product replace its primaries: remove them from the product if the dashboard shall \

@@ -39,6 +39,8 @@ pub enum Defect {
     ContinuedDepartures,
     /// Slot updates wait for a primary that hangs.
     AwaitedPrimary,
+    /// The dashboard replaces primaries although the product has Sentinels.
+    IgnoredSentinels,
 }
 
 thread_local! {

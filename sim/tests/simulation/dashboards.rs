@@ -145,6 +145,10 @@ impl Site {
         let dashboards =
             (0..DASHBOARDS).map(|index| Dashboard::new(index, &world, &store, failover));
         let dashboards: Vec<_> = dashboards.collect();
+        if course == Course::Fixed(Scenario::DirectClient) && defect != Some(Defect::NoMinReplicas)
+        {
+            dashboards.iter().for_each(|dashboard| dashboard.min_replicas_to_write.set(1));
+        }
         dashboard::sim::set_environment(Some(Rc::new(Machines(Rc::clone(&world)))));
         let has_faults = course != Course::Quiet;
         let (stage, slots) = stage_of(world, PROXIES, has_faults, true, CLIENT_PAUSE_MS);

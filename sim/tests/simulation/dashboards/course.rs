@@ -84,6 +84,8 @@ pub(crate) enum Defect {
     UnreportedPriority,
     /// The operator does not name the data center of a replica.
     UnknownDatacenter,
+    /// Primaries accept writes without replicas.
+    NoMinReplicas,
     /// The code of the dashboards skips the rule.
     Skipped(dashboard::sim::Defect),
 }

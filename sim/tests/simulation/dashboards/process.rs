@@ -40,6 +40,8 @@ pub(super) struct Dashboard {
     world: Rc<World>,
     store: MemoryStore,
     failover: FailoverSettings,
+    /// The setting, for the next start.
+    pub(super) min_replicas_to_write: Cell<usize>,
     life: RefCell<Option<Life>>,
     pub(super) lives: Cell<u64>,
     /// The latest session.
@@ -101,6 +103,7 @@ impl Dashboard {
             world: Rc::clone(world),
             store: store.clone(),
             failover,
+            min_replicas_to_write: Cell::default(),
             life: RefCell::default(),
             lives: Cell::default(),
             session: RefCell::default(),
@@ -129,9 +132,12 @@ impl Dashboard {
             slots_at_once: 3,
             batches_max: 2,
             promotion_timeout: Duration::from_secs(2),
-            min_replicas_to_write: 0,
+            min_replicas_to_write: self.min_replicas_to_write.get(),
             failover: self.failover,
-            sentinels: SentinelSettings::default(),
+            sentinels: SentinelSettings {
+                client_timeout: TIMEOUTS.call,
+                ..SentinelSettings::default()
+            },
             timeouts: TIMEOUTS,
         };
         let actor = Rc::new(RefCell::new(None));

@@ -94,6 +94,10 @@ pub(crate) enum Scenario {
     SuspendedLeader,
     /// A proxy that supports no lease is isolated together with the primary (F-6).
     UnleasedProxy,
+    /// A client without a proxy writes to an isolated primary that was replaced.
+    DirectClient,
+    /// A primary dies in a product with a Sentinel.
+    Sentinel,
 }
 
 /// Lets a proxy wait for servers for much longer than a failover takes, as in production.
@@ -135,6 +139,8 @@ impl Site {
             Scenario::HalfOfObservers => self.leave_half_of_the_observers().await,
             Scenario::SuspendedLeader => self.suspend_leader().await,
             Scenario::UnleasedProxy => self.isolate_unleased_proxy().await,
+            Scenario::DirectClient => self.write_without_proxy().await,
+            Scenario::Sentinel => self.leave_primary_to_sentinel().await,
         }
     }
 

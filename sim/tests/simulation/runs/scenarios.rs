@@ -130,6 +130,16 @@ fn a_failover_despite_an_unreachable_proxy_without_a_lease_is_detected() {
     expect_needed(Rule::Skipped(Defect::AssumedLease), Scenario::UnleasedProxy, "primaries");
 }
 
+#[test]
+fn an_isolated_primary_that_accepts_writes_is_detected() {
+    expect_needed(Rule::NoMinReplicas, Scenario::DirectClient, "primaries");
+}
+
+#[test]
+fn a_failover_in_a_product_with_sentinels_is_detected() {
+    expect_needed(Rule::Skipped(Defect::IgnoredSentinels), Scenario::Sentinel, "choice");
+}
+
 /// Checks that a scenario breaks this rule with the defect, and no rule without it.
 fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
     expect_found(rule, |seed, is_broken| lead(seed, Faults::Fixed(scenario), is_broken, defect));

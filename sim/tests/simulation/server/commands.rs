@@ -26,13 +26,19 @@ impl Server {
         if is_write(&name) && self.is_replica() {
             return Some(Reply::error("READONLY You can't write against a read only replica."));
         }
+        if is_write(&name) && self.lacks_replicas() {
+            return Some(Reply::error("NOREPLICAS Not enough good replicas to write."));
+        }
         Some(match name.as_str() {
             "PING" => Reply::Status("PONG".to_owned()),
             "AUTH" | "READONLY" | "ASKING" => Reply::ok(),
             "CLUSTER" => self.cluster(request),
             "CLIENT" => self.client(conn, request),
             "ACL" => self.acl(request),
-            "CONFIG" => Reply::ok(),
+            "CONFIG" => self.configure(request),
+            // A Sentinel that never monitors anything.
+            "SENTINEL" if request[1] == "MASTERS" => Reply::Array(Some(Vec::new())),
+            "SENTINEL" => Reply::ok(),
             "EXEC" => self.execute_queued(conn),
             "SLAVEOF" => self.follow(&request[1], &request[2]),
             "SELECT" => {

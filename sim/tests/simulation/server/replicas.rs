@@ -52,6 +52,8 @@ pub(super) struct Replication {
     complete_at: u64,
     /// When it has last had contact with its primary, in milliseconds.
     contact_ms: u64,
+    /// `min-replicas-to-write`, until the next change of its role.
+    replicas_min: usize,
 }
 
 /// A replica that has become a primary.
@@ -246,6 +248,21 @@ impl Server {
         self.network.upgrade()?.servers.last().filter(|_| is_dashboard && is_replaced).cloned()
     }
 
+    /// `CONFIG`: only `min-replicas-to-write` has an effect.
+    pub(super) fn configure(&self, request: &[String]) -> Reply {
+        if let [_, _, name, value] = request
+            && name == "min-slaves-to-write"
+        {
+            self.state.borrow_mut().replication.replicas_min = value.parse().unwrap();
+        }
+        Reply::ok()
+    }
+
+    /// Whether too few replicas are connected for a write.
+    pub(super) fn lacks_replicas(&self) -> bool {
+        self.replicas().count() < self.state.borrow().replication.replicas_min
+    }
+
     /// The connected replicas.
     fn replicas(&self) -> impl Iterator<Item = Rc<Self>> {
         let network = self.network.upgrade().expect("the network exists during a run");
@@ -313,8 +330,11 @@ impl Server {
         let id = format!("master_replid:{server}-{role}\r\n");
         let Some(primary) = &state.replication.primary else {
             let replicas = self.replicas().count();
+            let online: Vec<_> =
+                (0..replicas).map(|at| format!("slave{at}:state=online\r\n")).collect();
+            let online = online.concat();
             return format!(
-                "role:master\r\nconnected_slaves:{replicas}\r\nmaster_repl_offset:{offset}\r\n{id}"
+                "role:master\r\nconnected_slaves:{replicas}\r\n{online}master_repl_offset:{offset}\r\n{id}"
             );
         };
         if self.has_defect(Defect::UnawaitedReplica) {

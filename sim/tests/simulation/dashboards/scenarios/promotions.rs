@@ -6,8 +6,11 @@ use dashboard::stored::PromotingState;
 use dashboard::{Order, ProductOverview};
 
 use super::{FAILOVER_MS, PRIMARY, REPLICA, SPARE, SYNC_MS, TARGET_REPLICA};
+use crate::dashboards::partition::Partition;
 use crate::dashboards::{Defect, Site, operator};
 use crate::history::Action;
+use crate::server::Talk;
+use crate::wire::Reply;
 use crate::world::pause;
 
 /// Shorter than the time for which a dashboard waits for a server.
@@ -39,6 +42,25 @@ impl Site {
         self.server(PRIMARY).become_frozen(true);
         self.wait_for_primary_other_than(PRIMARY).await;
         self.expect_spare_promoted();
+    }
+
+    pub(super) async fn leave_primary_to_sentinel(self: &Rc<Self>) {
+        let addrs = vec![self.server(SPARE).addr.to_string()];
+        operator::insist(self, Order::AddSentinels { addrs }).await;
+        self.server(PRIMARY).become_frozen(true);
+        self.forbid_takeover("the Sentinels are responsible").await;
+    }
+
+    pub(super) async fn write_without_proxy(self: &Rc<Self>) {
+        self.add_replica(SPARE, "").await;
+        // The leader notices the replica, and then sets the limit.
+        pause(3 * SYNC_MS).await;
+        self.begin_partition(Partition { server: PRIMARY, proxy: None });
+        self.wait_for_primary_other_than(PRIMARY).await;
+        let mut client = Talk::with(&self.network.servers[PRIMARY]).await.expect("it is running");
+        if client.ask(&["SET", "direct", "1"]).await == Some(Reply::ok()) {
+            self.stage.world.violate("primaries", format_args!("the old primary accepts writes"));
+        }
     }
 
     pub(super) async fn promote_two_replicas(self: &Rc<Self>) {
