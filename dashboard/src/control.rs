@@ -313,7 +313,7 @@ impl Control {
                 (form.id, form.locked, form.backend_addr.clone(), source)
             };
             let differs = !slots.iter().map(key).eq(expected.iter().map(key));
-            if is_open && !differs {
+            if !differs && (is_open || self.leases.may_be_revoked(&proxy.token)) {
                 self.leases.allow(&proxy.token).await.map_err(|error| error.to_string())?;
             }
             differs || self.is_outdated(&proxy.token)

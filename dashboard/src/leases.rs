@@ -71,6 +71,8 @@ pub(crate) struct Leases {
     informed: RefCell<BTreeSet<String>>,
     /// Proxies whose lease was revoked.
     revoked: RefCell<BTreeSet<String>>,
+    /// Proxies for which this leader has sent a revocation. One without an answer may be executed at any later time.
+    targeted: RefCell<BTreeSet<String>>,
     /// Why proxies have no lease.
     missing: RefCell<BTreeMap<String, String>>,
 }
@@ -87,8 +89,8 @@ impl Leases {
         let bindings = RefCell::new(serde_json::from_slice(stored).unwrap_or_default());
         let (saving, informed, revoked) =
             (Mutex::default(), RefCell::default(), RefCell::default());
-        let missing = RefCell::default();
-        Self { store, proxies, source, bindings, saving, informed, revoked, missing }
+        let (targeted, missing) = (RefCell::default(), RefCell::default());
+        Self { store, proxies, source, bindings, saving, informed, revoked, targeted, missing }
     }
 
     /// Whether a proxy sends no requests without a lease.
@@ -103,6 +105,15 @@ impl Leases {
     /// Whether a proxy has no lease, and gets none before its slots are current.
     pub(crate) fn is_revoked(&self, token: &str) -> bool {
         self.revoked.borrow().contains(token)
+    }
+
+    /// Whether a late revocation may have ended the permission of a proxy to have a lease.
+    pub(crate) fn may_be_revoked(&self, token: &str) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::UnnoticedRevocation) {
+            return false;
+        }
+        self.targeted.borrow().contains(token)
     }
 
     /// Whether a proxy has to receive an order.
@@ -179,6 +190,7 @@ impl Leases {
         if !self.is_bound(token) {
             return false;
         }
+        self.targeted.borrow_mut().insert(token.to_owned());
         let deadline = Instant::now() + limit;
         loop {
             let revoked = self.store.revoke_lease(token).await;
@@ -210,6 +222,7 @@ impl Leases {
     /// A proxy does not belong to the product any more.
     pub(crate) async fn forget(&self, token: &str) -> Result<(), CoordinatorError> {
         self.revoke(token, Duration::ZERO).await;
+        self.targeted.borrow_mut().remove(token);
         self.bind(token, None).await
     }
 

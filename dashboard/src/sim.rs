@@ -41,6 +41,8 @@ pub enum Defect {
     AwaitedPrimary,
     /// The dashboard replaces primaries although the product has Sentinels.
     IgnoredSentinels,
+    /// A lease is not allowed again after a revocation that was executed late.
+    UnnoticedRevocation,
 }
 
 thread_local! {

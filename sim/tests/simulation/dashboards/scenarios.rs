@@ -98,6 +98,8 @@ pub(crate) enum Scenario {
     DirectClient,
     /// A primary dies in a product with a Sentinel.
     Sentinel,
+    /// The coordinator executes a revocation long after the leader has given it up.
+    LateRevocation,
 }
 
 /// Lets a proxy wait for servers for much longer than a failover takes, as in production.
@@ -141,6 +143,7 @@ impl Site {
             Scenario::UnleasedProxy => self.isolate_unleased_proxy().await,
             Scenario::DirectClient => self.write_without_proxy().await,
             Scenario::Sentinel => self.leave_primary_to_sentinel().await,
+            Scenario::LateRevocation => self.revoke_late().await,
         }
     }
 

@@ -140,6 +140,11 @@ fn a_failover_in_a_product_with_sentinels_is_detected() {
     expect_needed(Rule::Skipped(Defect::IgnoredSentinels), Scenario::Sentinel, "choice");
 }
 
+#[test]
+fn a_proxy_that_stays_without_a_lease_after_a_late_revocation_is_detected() {
+    expect_needed(Rule::Skipped(Defect::UnnoticedRevocation), Scenario::LateRevocation, "errors");
+}
+
 /// Checks that a scenario breaks this rule with the defect, and no rule without it.
 fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
     expect_found(rule, |seed, is_broken| lead(seed, Faults::Fixed(scenario), is_broken, defect));

@@ -2,10 +2,13 @@
 
 use std::rc::Rc;
 
-use super::{PRIMARY, REPLICA, SYNC_MS};
-use crate::dashboards::Site;
+use coordinator::{Change, Coordinator, NodePath};
+use dashboard::Order;
+
+use super::{FAILOVER_MS, PRIMARY, REPLICA, SPARE, SYNC_MS};
 use crate::dashboards::partition::Partition;
 use crate::dashboards::process::Lost;
+use crate::dashboards::{Site, operator};
 use crate::history::Action;
 use crate::world::pause;
 
@@ -47,6 +50,25 @@ impl Site {
         self.stage.proxies.iter().for_each(|proxy| proxy.crash());
         self.begin_partition(Partition { server: PRIMARY, proxy: None });
         self.forbid_takeover("only half of the observers report the primary").await;
+    }
+
+    pub(super) async fn revoke_late(self: &Rc<Self>) {
+        let partition = Partition { server: SPARE, proxy: Some(0) };
+        // The leader tries to revoke the lease, but the proxy returns before its session ends.
+        self.begin_partition(partition);
+        let returns = async {
+            pause(SYNC_MS).await;
+            self.end_partition();
+        };
+        tokio::join!(operator::insist(self, Order::Resend { group: None }), returns);
+        pause(FAILOVER_MS).await;
+        self.begin_partition(partition);
+        pause(FAILOVER_MS).await;
+        let lease = NodePath::new("/codis3/sim/leases/p0").unwrap();
+        self.server
+            .multi(&[Change::Delete { path: lease, version: None }])
+            .await
+            .expect("the session has ended");
     }
 
     /// The primary hangs twice for 2.8 seconds. The leader is suspended while it answers in between.
