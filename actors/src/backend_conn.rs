@@ -37,7 +37,7 @@ mod misses;
 mod redirection;
 mod refused;
 mod replies;
-mod request;
+pub(crate) mod request;
 mod status;
 mod tracking;
 mod waiting;

@@ -9,11 +9,6 @@ use std::cell::{Cell, RefCell};
 
 use smallvec::SmallVec;
 
-use crate::backend_conn::ForwardRequest;
-use crate::reply::ReplySpan;
-use crate::route_batch::RouteRequest;
-use crate::session::window::WindowSpares;
-
 /// The most memory in the lists of one type. Further lists are freed.
 const BYTES_MAX: usize = 256 * 1024;
 
@@ -22,15 +17,6 @@ const LIST_BYTES_MAX: usize = 16 * 1024;
 
 /// A batch may wait for a long time, so it gets no list with more than this multiple of the room that it needs.
 const ROOM_FACTOR_MAX: usize = 8;
-
-/// The spare lists of a worker.
-#[derive(Debug, Default)]
-pub(crate) struct Spares {
-    pub(crate) routed: SpareLists<RouteRequest>,
-    pub(crate) forwarded: SpareLists<ForwardRequest>,
-    pub(crate) replies: SpareLists<ReplySpan>,
-    pub(crate) window: WindowSpares,
-}
 
 /// The spare lists of one type.
 #[derive(Debug)]

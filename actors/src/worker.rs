@@ -13,6 +13,7 @@ mod lease;
 mod lifecycle;
 pub(crate) mod load;
 mod pause;
+mod spares;
 mod thresholds;
 
 use std::cell::{Cell, RefCell};
@@ -54,7 +55,6 @@ use crate::session::failed_logins::FailedLogins;
 use crate::session::window::WindowLimits;
 use crate::slot_owners::SlotOwners;
 use crate::slow_log::{BackendNames, SlowLog};
-use crate::spare_lists::Spares;
 use crate::subscribers::totals::Totals;
 use crate::tracking::TrackingClients;
 use crate::users::ClientUsers;
@@ -293,7 +293,7 @@ pub(crate) struct Worker {
     pub(crate) arena: RefCell<ReadArena>,
     pub(crate) pipes: Pipes,
     pub(crate) out_pool: RefCell<OutPool>,
-    pub(crate) spares: Spares,
+    pub(crate) spares: spares::Spares,
     /// Ends the delays of writes to clients.
     pub(crate) write_timer: WriteTimer,
     /// The buffer for the positions of the arguments of a request.
@@ -344,7 +344,7 @@ impl Worker {
             arena: RefCell::default(),
             pipes: Pipes::default(),
             out_pool: RefCell::default(),
-            spares: Spares::default(),
+            spares: spares::Spares::default(),
             write_timer: WriteTimer::default(),
             spans: RefCell::default(),
             forwarded: ForwardedCommands::default(),
