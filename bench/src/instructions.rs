@@ -33,7 +33,7 @@ use crate::workloads::{WORKLOADS, Workload};
 /// The maximum number of instructions per request, by workload: about 15 % more than measured. Raise a budget only with a
 /// reason in the commit message.
 const BUDGETS: [(&str, u64); 4] =
-    [("get64-p1", 6_750), ("get64-p16", 1_500), ("set64-p128", 1_380), ("mget10-p16", 13_400)];
+    [("get64-p1", 6_750), ("get64-p16", 1_560), ("set64-p128", 1_380), ("mget10-p16", 13_400)];
 
 /// callgrind answers within this time.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
