@@ -325,7 +325,7 @@ fn no_write_is_lost_in_many_failovers_and_promotions() {
 /// The duration of the disturbances: `KEYWAY_DISTURBANCE` minutes in long runs.
 fn disturbance() -> Duration {
     let minutes = std::env::var("KEYWAY_DISTURBANCE").ok().and_then(|text| text.parse().ok());
-    minutes.map_or(Duration::from_secs(20), |minutes: u64| Duration::from_secs(60 * minutes))
+    minutes.map_or(Duration::from_secs(45), |minutes: u64| Duration::from_secs(60 * minutes))
 }
 
 /// Suspends a random process, or holds or cuts the connections of a server, for one to four seconds.
