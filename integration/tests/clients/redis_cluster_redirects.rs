@@ -1,7 +1,5 @@
 //! Requests that need more than being sent again when a node of a Redis Cluster redirects them.
 
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
-
 use integration::RawClient;
 use integration::raw_client::encode;
 use integration::redis_cluster::RedisCluster;
