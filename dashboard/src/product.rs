@@ -45,6 +45,7 @@ pub use batches::{
 };
 pub use candidates::{Candidate, Loss, Lost, Offsets, choose_replica};
 pub use import::plan_import;
+pub(crate) use promotion::undo_promotion;
 pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion, switch_primary};
 pub use rebalance::{RebalancePlan, plan_rebalance};
 pub use silence::Silence;

@@ -28,6 +28,7 @@ use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{
     Cause, Product, ProductChange, Refusal, abort_promotion, begin_promotion, continue_promotion,
+    undo_promotion,
 };
 use crate::{losses, sentinels, source_users};
 
@@ -253,12 +254,8 @@ async fn finish(control: &Control, group: u16) -> Result<(), DashboardError> {
 /// The old primary stays. The replica may still become a primary when it answers again. No proxy uses it, and it follows
 /// then.
 async fn give_back(control: &Control, group: u16) -> Result<(), DashboardError> {
-    let replica = control.read(|product| promoted_replica(product, group));
-    abort(control, group).await?;
-    if let Some(addr) = replica {
-        control.change(|product| Ok(vec![product.request_sync(&addr)?])).await?;
-    }
-    Ok(())
+    let undone = |product: &Product| Ok(undo_promotion(product, group).into_iter().collect());
+    control.change(undone).await.map(drop)
 }
 
 /// The replica that a group promotes.

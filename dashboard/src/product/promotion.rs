@@ -143,6 +143,22 @@ pub fn abort_promotion(product: &Product, id: u16) -> Option<ProductChange> {
     Some(ProductChange::Group(group))
 }
 
+/// Ends a promotion whose replica may have stopped following its primary, and requests its synchronization. Both are one change:
+/// otherwise, a leader that fails in between would leave the group without this replica.
+#[must_use]
+pub(crate) fn undo_promotion(product: &Product, id: u16) -> Option<ProductChange> {
+    let mut group = product.group(id)?.clone();
+    let promoting = std::mem::take(&mut group.promoting);
+    if promoting.state == PromotingState::Prepared
+        && let Some(replica) = group.servers.get_mut(usize::try_from(promoting.index).ok()?)
+    {
+        let last = product.groups().flat_map(|group| &group.servers);
+        let index = last.map(|server| server.action.index).max().unwrap_or(0) + 1;
+        replica.action = SyncAction { index, state: SyncState::Pending };
+    }
+    Some(ProductChange::Group(group))
+}
+
 /// Makes another server the primary, because Redis Sentinels have done so. The old one has to follow it when it
 /// returns. `None`: the group does not have the server, or it is the primary already.
 #[must_use]

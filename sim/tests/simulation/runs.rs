@@ -180,6 +180,12 @@ fn rules_hold_while_dead_primaries_are_replaced() {
     run_some(|seed| dashboards::run(seed, dashboards::Course::Failovers, None));
 }
 
+/// The leader fails while it gives up a promotion whose replica is a primary already.
+#[test]
+fn a_replica_follows_again_after_a_promotion_was_given_up() {
+    dashboards::run(7984, dashboards::Course::Failovers, None).expect_clean();
+}
+
 #[test]
 fn rules_hold_while_dead_primaries_are_replaced_and_slots_migrate() {
     run_some(|seed| dashboards::run(seed, Faults::MovingFailovers, None));
