@@ -144,8 +144,7 @@ impl Product {
         let group = self.group_of_server(addr);
         let group = group.ok_or_else(|| Refusal::new(format!("no group has the server {addr}")))?;
         let mut group = self.idle_group(group.id)?.clone();
-        let last = self.groups().flat_map(|group| &group.servers);
-        let index = last.map(|server| server.action.index).max().unwrap_or(0) + 1;
+        let index = last_sync_index(self) + 1;
         for server in group.servers.iter_mut().filter(|server| server.addr == addr) {
             if server.action.state == SyncState::Pending {
                 return Err(Refusal::new(format!("{addr} already waits for its synchronization")));
@@ -187,6 +186,12 @@ impl Product {
         }
         Ok(group)
     }
+}
+
+/// The index of the latest request for a synchronization; 0 if there is none.
+pub(super) fn last_sync_index(product: &Product) -> u32 {
+    let servers = product.groups().flat_map(|group| &group.servers);
+    servers.map(|server| server.action.index).max().unwrap_or(0)
 }
 
 /// INVARIANT D-2.

@@ -13,7 +13,7 @@ use coordinator::codis3::{
     ActionState, GroupServer, Promoting, PromotingState, Slot, SyncAction, SyncState,
 };
 
-use super::groups::place_of;
+use super::groups::{last_sync_index, place_of};
 use super::{Product, ProductChange, Refusal};
 
 /// Why a replica is promoted.
@@ -111,8 +111,7 @@ pub fn continue_promotion(product: &Product, id: u16) -> Result<ProductChange, R
     group.promoting = match state {
         PromotingState::Nothing => Promoting::default(),
         PromotingState::Finished => {
-            let last = product.groups().flat_map(|group| &group.servers);
-            let last = last.map(|server| server.action.index).max().unwrap_or(0);
+            let last = last_sync_index(product);
             for (server, index) in group.servers.iter_mut().skip(1).zip(last + 1..) {
                 server.action = SyncAction { index, state: SyncState::Pending };
             }
@@ -152,8 +151,7 @@ pub(crate) fn undo_promotion(product: &Product, id: u16) -> Option<ProductChange
     if promoting.state == PromotingState::Prepared
         && let Some(replica) = group.servers.get_mut(usize::try_from(promoting.index).ok()?)
     {
-        let last = product.groups().flat_map(|group| &group.servers);
-        let index = last.map(|server| server.action.index).max().unwrap_or(0) + 1;
+        let index = last_sync_index(product) + 1;
         replica.action = SyncAction { index, state: SyncState::Pending };
     }
     Some(ProductChange::Group(group))
@@ -167,8 +165,7 @@ pub fn switch_primary(product: &Product, id: u16, addr: &str) -> Option<ProductC
     let place = place_of(&group, addr).ok().filter(|place| *place > 0)?;
     let new = group.servers.remove(place);
     let mut old = group.servers.remove(0);
-    let last = product.groups().flat_map(|group| &group.servers);
-    let index = last.map(|server| server.action.index).max().unwrap_or(0) + 1;
+    let index = last_sync_index(product) + 1;
     old.action = SyncAction { index, state: SyncState::Pending };
     group.servers.insert(0, GroupServer { action: SyncAction::default(), ..new });
     group.servers.push(old);
