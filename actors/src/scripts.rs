@@ -96,6 +96,11 @@ impl ScriptDigest {
 }
 
 impl ScriptStore {
+    /// Whether the proxy has no scripts. Needs no lock.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len.load(Ordering::Relaxed) == 0
+    }
+
     /// Keeps a script under the digest that a server has returned.
     pub(crate) fn insert(&self, digest: ScriptDigest, script: &[u8]) {
         if script.len() > SCRIPTS_BYTES_MAX {
@@ -127,7 +132,7 @@ impl ScriptStore {
 
     /// A script, if a client has loaded it through this proxy.
     pub(crate) fn get(&self, digest: ScriptDigest) -> Option<Bytes> {
-        if self.len.load(Ordering::Relaxed) == 0 {
+        if self.is_empty() {
             return None;
         }
         let scripts = self.scripts.read().unwrap_or_else(PoisonError::into_inner);
@@ -149,7 +154,7 @@ impl LoadedScripts {
     }
 
     fn try_check(&self, store: &ScriptStore, server: BackendId, digest: &[u8]) -> Option<Known> {
-        if store.len.load(Ordering::Relaxed) == 0 {
+        if store.is_empty() {
             return None;
         }
         let digest = ScriptDigest::parse(digest)?;

@@ -146,6 +146,9 @@ fn is_script(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardReque
 /// Sends the scripts for EVALSHA in a batch that this server may not have (`crate::scripts`).
 #[cold]
 pub(super) fn load_scripts(conn: &mut BackendConnActor, batch: &ForwardBatch) {
+    if conn.worker.shared.scripts.is_empty() {
+        return;
+    }
     let worker = Rc::clone(&conn.worker);
     for request in &batch.requests {
         let known = worker.with_args(request.bytes(&batch.data, &batch.parts), |args| {
