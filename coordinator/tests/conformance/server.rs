@@ -23,9 +23,19 @@ impl Server {
         }
     }
 
-    /// Suspends the process, which keeps its connections.
+    /// Suspends the process, which keeps its connections. Its threads can still answer for a moment after the signal, so this
+    /// waits until all have stopped.
     pub(super) fn freeze(&self) {
         self.signal("-STOP");
+        let (pid, started) = (self.0.id().to_string(), std::time::Instant::now());
+        loop {
+            let listed = Command::new("ps").args(["-L", "-o", "state=", "-p", &pid]).output();
+            let states = String::from_utf8(listed.unwrap().stdout).unwrap();
+            if states.lines().all(|state| state.trim() == "T") {
+                return;
+            }
+            assert!(started.elapsed() < super::PATIENCE, "the server does not stop: {states}");
+        }
     }
 
     /// Resumes the process.
