@@ -27,7 +27,7 @@ impl Server {
     /// waits until all have stopped.
     pub(super) fn freeze(&self) {
         self.signal("-STOP");
-        let (pid, started) = (self.0.id().to_string(), std::time::Instant::now());
+        let (pid, started) = (self.0.id().to_string(), tokio::time::Instant::now());
         loop {
             let listed = Command::new("ps").args(["-L", "-o", "state=", "-p", &pid]).output();
             let states = String::from_utf8(listed.unwrap().stdout).unwrap();
