@@ -34,7 +34,7 @@ use crate::arrivals::context;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::product::{Batch, KEY_SPACE, batch_with_source_user};
+use crate::product::{Batch, KEY_SPACE, Refusal, batch_with_source_user};
 use crate::source_users;
 use checks::{estimate_keys, is_current, prepare, replaced};
 pub use running::BatchProgress;
@@ -118,6 +118,27 @@ impl Migrations {
         };
         let found = running.values().filter(has_one).filter(|found| !found.is_final.get());
         found.inspect(|found| found.is_cancelled.set(true)).count() > 0
+    }
+
+    /// Lets the waiting batches whose slots are all among these delete the stray keys of their target.
+    pub(crate) fn delete_stray_keys(
+        &self,
+        control: &Control,
+        slots: &[u16],
+    ) -> Result<(), Refusal> {
+        let is_waiting = |slot: &u16| {
+            let state =
+                control.read(|product| Some(product.slots().get(usize::from(*slot))?.action.state));
+            slots.contains(slot) && state == Some(ActionState::Pending)
+        };
+        let running = self.running.borrow();
+        let found =
+            running.values().filter(|one| one.progress.borrow().slots.iter().all(is_waiting));
+        if found.inspect(|found| found.deletes_stray_keys.set(true)).count() == 0 {
+            let text = "no migration waits with only these slots; `keyway admin status` shows the command for each one";
+            return Err(Refusal::new(text));
+        }
+        Ok(())
     }
 
     /// The running batches.
@@ -407,7 +428,9 @@ impl Migrations {
         }
         let (source, target): (BackendAddr, BackendAddr) =
             (addr(batch.source)?, addr(batch.target)?);
-        let options = MoveOptions { stray: StrayKeys::Refuse, ..self.options.borrow().clone() };
+        let stray =
+            if running.deletes_stray_keys.get() { StrayKeys::Delete } else { StrayKeys::Refuse };
+        let options = MoveOptions { stray, ..self.options.borrow().clone() };
         let request = TransferRequest {
             source,
             target,
@@ -425,10 +448,15 @@ impl Migrations {
 
 /// Moves the keys, and returns what the source still has.
 async fn move_and_check(transfer: &KeyTransfer) -> Result<Remaining, TransferError> {
-    match transfer.move_keys().await? {
-        Transferred::Interrupted => Ok(Remaining::Interrupted),
-        Transferred::Finished => transfer.check_source().await,
+    let left = match transfer.move_keys().await? {
+        Transferred::Interrupted => Remaining::Interrupted,
+        Transferred::Finished => transfer.check_source().await?,
+    };
+    // INVARIANT D-8.
+    if left == Remaining::Nothing && !transfer.confirm_deletions().await? {
+        return Ok(Remaining::Interrupted);
     }
+    Ok(left)
 }
 
 /// Called after the state of a batch has changed. An error must not repeat the earlier step: some proxies use the new state

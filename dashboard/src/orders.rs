@@ -73,6 +73,8 @@ pub enum Order {
     /// Cancels the migrations of slots. If they have begun, their keys return, also those of slots that migrate
     /// together with them.
     CancelMigrations { slots: Vec<u16> },
+    /// Lets a migration that waits because of stray keys delete them: the keys that its target has in these slots.
+    DeleteStrayKeys { slots: Vec<u16> },
     /// Pauses or resumes all migrations.
     PauseMigrations { is_paused: bool },
     /// Limits the keys and bytes per second of each migration; 0: no limit.
@@ -151,6 +153,9 @@ impl fmt::Display for Order {
             }
             Self::CancelMigrations { slots } => {
                 write!(f, "cancel the migration of slots {}", slot_set(slots))
+            }
+            Self::DeleteStrayKeys { slots } => {
+                write!(f, "delete the stray keys of slots {}", slot_set(slots))
             }
             Self::PauseMigrations { is_paused: true } => write!(f, "pause all migrations"),
             Self::PauseMigrations { is_paused: false } => write!(f, "resume all migrations"),
@@ -282,6 +287,7 @@ async fn execute_for_slots(
                 return Err(Refusal::new(text).into());
             }
         }
+        Order::DeleteStrayKeys { slots } => migrations.delete_stray_keys(control, &slots)?,
         Order::PauseMigrations { is_paused } => {
             migrations.set_paused(is_paused);
             control.store_document(Document::Migrations, migrations.encode()).await?;

@@ -37,6 +37,8 @@ pub enum Defect {
     MovesDuringPromotion,
     /// The transfers of a source continue while its offset is compared (D-6).
     ContinuedDepartures,
+    /// A migration finishes before a replica of its source has deleted the keys (D-8).
+    UnconfirmedDeletions,
     /// Slot updates wait for a primary that hangs.
     AwaitedPrimary,
     /// The dashboard replaces primaries although the product has Sentinels.

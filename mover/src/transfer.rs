@@ -15,7 +15,7 @@
 //! | `stray.rs`           | keys on the target that it should not have                           |
 //! | `functions.rs`       | copies function libraries to the target                              |
 //! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
-//! | `confirm.rs`         | waits until a replica of the target has the keys                     |
+//! | `confirm.rs`         | waits for a replica of the target or of the source                   |
 //! | `source_user.rs`     | lets the target refuse late keys of a replaced source                |
 //! | `codis.rs`           | moves keys between Codis servers                                     |
 //! | `compare.rs`         | compares keys on both servers                                        |
@@ -116,6 +116,11 @@ pub trait TransferObserver {
         None
     }
 
+    /// The replicas of the source, if one of them may take over by itself.
+    fn source_replicas(&self) -> Option<Rc<Replicas>> {
+        None
+    }
+
     /// A key was compared after it had moved.
     fn compared(&self, slot: SlotId, database: u32, key: &str, result: ComparedKey) {
         let _ = (slot, database, key, result);
@@ -200,6 +205,8 @@ pub struct KeyTransfer {
     has_source_user: bool,
     /// The target has no slots yet.
     is_target_new: bool,
+    /// Tells an operator what to do about stray keys.
+    stray_advice: String,
 }
 
 impl KeyTransfer {
@@ -219,6 +226,7 @@ impl KeyTransfer {
             is_rollback: false,
             has_source_user: false,
             is_target_new: false,
+            stray_advice: stray::ADVICE.to_owned(),
         }
     }
 
@@ -244,6 +252,12 @@ impl KeyTransfer {
     #[must_use]
     pub fn with_new_target(self, is_target_new: bool) -> Self {
         Self { is_target_new, ..self }
+    }
+
+    /// Sets the end of the error for stray keys, for a driver that has other commands than `slots move`.
+    #[must_use]
+    pub fn with_stray_advice(self, stray_advice: String) -> Self {
+        Self { stray_advice, ..self }
     }
 
     /// Marks the transfer as a rollback, with source and target exchanged. If the configured method is not
@@ -316,6 +330,18 @@ impl KeyTransfer {
     /// The source does not answer or refuses a request.
     pub async fn check_source(&self) -> Result<Remaining, TransferError> {
         Ok(look::check_source(self).await?)
+    }
+
+    /// Waits until one of [`TransferObserver::source_replicas`] has deleted the keys that have moved. False if the
+    /// transfer must stop before.
+    ///
+    /// # Errors
+    /// The source does not answer or refuses a request.
+    pub async fn confirm_deletions(&self) -> Result<bool, TransferError> {
+        let Some(replicas) = self.observer.source_replicas() else { return Ok(true) };
+        let is_expected = || self.observer.source_replicas().is_some();
+        let mut source = self.connect(&self.request.source).await?;
+        Ok(replicas.have_all(&mut source, self, is_expected).await?)
     }
 
     /// Counts the keys of the slots on the source. `None` if it was interrupted.

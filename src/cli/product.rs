@@ -177,6 +177,12 @@ pub(crate) enum MigrationsCommand {
         #[arg(value_parser = slots)]
         slots: SlotSet,
     },
+    /// Delete the keys that prevent a migration: those that its target already has in the slots
+    DeleteStray {
+        /// All slots of the migration, as `status` names them
+        #[arg(value_parser = slots)]
+        slots: SlotSet,
+    },
     /// Limit the rate of each migration; 0: no limit
     Limit {
         /// Keys per second

@@ -199,6 +199,9 @@ async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order
             MigrationsCommand::Cancel { slots } => {
                 Order::CancelMigrations { slots: slots.iter().map(SlotId::number).collect() }
             }
+            MigrationsCommand::DeleteStray { slots } => {
+                Order::DeleteStrayKeys { slots: slots.iter().map(SlotId::number).collect() }
+            }
             MigrationsCommand::Limit { keys_per_second, bytes_per_second } => {
                 let (keys_per_second, bytes_per_second) = (*keys_per_second, *bytes_per_second);
                 Order::LimitMigrations { keys_per_second, bytes_per_second }

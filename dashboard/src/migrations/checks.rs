@@ -17,8 +17,12 @@ pub(super) async fn prepare(
     let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
     let is_new =
         control.read(|product| product.slots().iter().all(|slot| slot.group_id != batch.target));
+    let advice = format!(
+        "delete them with `keyway admin migrations delete-stray {}`",
+        transfer.request().slots
+    );
     let mover::Prepared { forward_method, keeps_target } =
-        transfer.with_new_target(is_new).prepare().await?;
+        transfer.with_new_target(is_new).with_stray_advice(advice).prepare().await?;
     // Other sources are not replaced during a migration.
     let has_source_user =
         keeps_target && source_users::create(control, (batch.source, batch.target)).await?;

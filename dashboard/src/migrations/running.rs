@@ -48,6 +48,8 @@ pub(super) struct Running {
     pub(super) is_final: Cell<bool>,
     /// The transfer has to use new limits.
     pub(super) has_new_rates: Cell<bool>,
+    /// Before it begins, the target deletes the keys that it has in the slots.
+    pub(super) deletes_stray_keys: Cell<bool>,
     /// The first large keys that have moved, with their size.
     large_keys: RefCell<BTreeMap<String, u64>>,
     control: Rc<Control>,
@@ -71,6 +73,7 @@ impl Running {
             is_cancelled: Cell::new(false),
             is_final: Cell::new(batch.state == ActionState::Finished),
             has_new_rates: Cell::new(false),
+            deletes_stray_keys: Cell::new(false),
             large_keys: RefCell::default(),
             control: Rc::clone(control),
         }
@@ -98,6 +101,14 @@ impl Running {
             is_promoting(product, progress.source) || is_promoting(product, progress.target)
         })
     }
+
+    /// The replicas of a group, if one may take over by itself.
+    fn replicas_of(&self, group: u16) -> Option<Rc<Replicas>> {
+        let may_take_over = self.control.settings.failover.mode == FailoverMode::On
+            && self.control.read(|product| has_replica(product, group));
+        let replicas = || Rc::clone(self.control.replicas.borrow_mut().entry(group).or_default());
+        may_take_over.then(replicas)
+    }
 }
 
 impl TransferObserver for Running {
@@ -109,11 +120,15 @@ impl TransferObserver for Running {
     }
 
     fn replicas(&self) -> Option<Rc<Replicas>> {
-        let target = self.progress.borrow().target;
-        let may_take_over = self.control.settings.failover.mode == FailoverMode::On
-            && self.control.read(|product| has_replica(product, target));
-        let replicas = || Rc::clone(self.control.replicas.borrow_mut().entry(target).or_default());
-        may_take_over.then(replicas)
+        self.replicas_of(self.progress.borrow().target)
+    }
+
+    fn source_replicas(&self) -> Option<Rc<Replicas>> {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::UnconfirmedDeletions) {
+            return None;
+        }
+        self.replicas_of(self.progress.borrow().source)
     }
 
     fn moved(&self, keys: u64, bytes: u64) {

@@ -24,6 +24,7 @@
 //!     the source has executed all commands that it has received. Otherwise it could send keys to the old primary and
 //!     delete them.
 //! D-7 a target refuses the keys of a source that has been replaced, if the batch has a source user.
+//! D-8 with automatic failovers, `finished` is only stored when a replica of the source has deleted the keys, too.
 
 use std::collections::BTreeSet;
 

@@ -117,3 +117,26 @@ fn a_proxy_with_another_password_than_the_dashboard_moves_large_keys() {
         assert!(direct.text(&["ACL", "LOG"]).contains("keyway-source-"), "{key}");
     }
 }
+
+#[test]
+fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
+    let scene = Scene::start(2, 1, 1);
+    scene.dashboard.add_servers(&[scene.servers[1].addr()]);
+    let mut client = scene.proxies[0].client();
+    client.command(&["SET", "{t}current", "1"]);
+    scene.servers[1].client().command(&["SET", "{t}outdated", "1"]);
+    let slot = routing::slot_of(b"t").number();
+    let delete = json!({"order": "delete_stray_keys", "slots": [slot]});
+    scene.dashboard.expect(&json!({"order": "migrate", "slots": [[slot, 2]]}));
+    let advice = format!("`keyway admin migrations delete-stray {slot}`");
+    scene.dashboard.wait_product("the migration names the key", PATIENCE, |product| {
+        let error = product["migrations"][0]["error"].as_str().unwrap_or_default();
+        error.contains("`{t}outdated`") && error.contains(&advice)
+    });
+    scene.dashboard.expect(&delete);
+    scene.dashboard.wait_product("the slot has migrated", PATIENCE, |product| {
+        is_idle(product) && sizes(product) == [1023, 1]
+    });
+    assert_eq!(client.text(&["EXISTS", "{t}outdated"]), ":0\r\n");
+    assert_eq!(client.text(&["EXISTS", "{t}current"]), ":1\r\n");
+}

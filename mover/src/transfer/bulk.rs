@@ -209,8 +209,10 @@ impl Bulk<'_> {
     /// Deletes keys at the source: the target's copies are newer or equal. False if the transfer must stop while it
     /// waits for a replica of the target.
     async fn release(&mut self, batch: &[Sized]) -> Result<bool, ServerError> {
+        let transfer = self.transfer;
+        let is_expected = || transfer.observer.replicas().is_some();
         if let Some(replicas) = self.replicas.clone()
-            && !replicas.have_all(&mut self.target, self.transfer).await?
+            && !replicas.have_all(&mut self.target, transfer, is_expected).await?
         {
             return Ok(false);
         }

@@ -1,9 +1,9 @@
-//! Waits until a replica of the target has the keys that have arrived there.
+//! Waits until a replica has all changes of its primary: the keys that a target has received, or a source has deleted.
 //!
 //! Without this, keys that the target has received in its last moment would be lost with it, however old they are:
-//! the source has deleted them already.
+//! the source has deleted them already. And the replica of a source would take over with keys of slots that have left.
 //!
-//! A replica that has had no connection to the target for longer than [`MISSING_MAX`] takes over only if an operator
+//! A replica that has had no connection to its primary for longer than [`MISSING_MAX`] takes over only if an operator
 //! requests it. So keys move without a replica then.
 
 use std::cell::Cell;
@@ -23,7 +23,7 @@ const MISSING_MAX: Duration = Duration::from_secs(75);
 /// How long one `WAIT` may last, in milliseconds. Then the transfer checks whether it must stop.
 const WAIT_MS: &[u8] = b"500";
 
-/// The replicas of a group that receives keys. Its driver keeps this for all transfers to the group.
+/// The replicas of a group. The driver keeps this for all transfers from and to the group.
 #[derive(Debug, Default)]
 pub struct Replicas {
     /// Since when none is connected.
@@ -31,31 +31,32 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Returns when a replica has all keys that the target has received, or none is expected. False if the transfer must
-    /// stop before.
+    /// Returns when a replica has all changes of the primary, or none is expected. False if the transfer must stop before.
     pub(super) async fn have_all(
         &self,
-        target: &mut ServerConn,
+        primary: &mut ServerConn,
         transfer: &KeyTransfer,
+        is_expected: impl Fn() -> bool,
     ) -> Result<bool, ServerError> {
-        while transfer.observer.replicas().is_some() {
+        while is_expected() {
             let missing = self.missing_since.get().map(|since| since.elapsed());
-            if missing.is_some_and(|missing| missing >= MISSING_MAX) && !has_replica(target).await?
+            if missing.is_some_and(|missing| missing >= MISSING_MAX)
+                && !has_replica(primary).await?
             {
                 return Ok(true);
             }
             // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
-            target.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
-            let answer = target.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
+            primary.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
+            let answer = primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
             if matches!(answer, Value::Integer(1..)) {
                 self.missing_since.set(None);
                 return Ok(true);
             }
-            if has_replica(target).await? {
+            if has_replica(primary).await? {
                 self.missing_since.set(None);
             } else if self.missing_since.get().is_none() {
                 self.missing_since.set(Some(Instant::now()));
-                warn!(transfer.context.log, "keys wait for a replica of their new group"; "target" => %target.addr(),
+                warn!(transfer.context.log, "a migration waits for a replica"; "primary" => %primary.addr(),
                     "timeout" => ?MISSING_MAX);
             }
             if transfer.must_stop() {
@@ -66,7 +67,7 @@ impl Replicas {
     }
 }
 
-async fn has_replica(target: &mut ServerConn) -> Result<bool, ServerError> {
-    let info = target.info("replication").await?;
+async fn has_replica(primary: &mut ServerConn) -> Result<bool, ServerError> {
+    let info = primary.info("replication").await?;
     Ok(info_field(&info, "connected_slaves") != Some("0"))
 }

@@ -24,6 +24,10 @@ const NAMED_MAX: usize = 10;
 /// Time limit for the search before a move is accepted. The search before each batch has none.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// What an operator can do about stray keys.
+pub(super) const ADVICE: &str = "order it with `--stray delete` to delete them first, or with `--stray keep` to keep \
+    those that the source does not have";
+
 /// The error for stray keys, if there are any and the request does not say what to do with them.
 pub(crate) async fn refusal(
     target: &mut ServerConn,
@@ -36,7 +40,7 @@ pub(crate) async fn refusal(
     }
     let found = timeout(SEARCH_TIMEOUT, find(target, key_space, slots)).await;
     let found = found.unwrap_or(Ok(Vec::new()))?;
-    Ok((!found.is_empty()).then(|| text(target, &found)))
+    Ok((!found.is_empty()).then(|| text(target, &found, ADVICE)))
 }
 
 /// Whether the target has no key of the slots. Deletes stray keys first if the request says so.
@@ -63,7 +67,7 @@ pub(crate) async fn is_clean(
         return Ok(true);
     }
     if request.options.stray == StrayKeys::Refuse {
-        return Err(TransferError::Unfit { text: text(&target, &found) });
+        return Err(TransferError::Unfit { text: text(&target, &found, &transfer.stray_advice) });
     }
     warn!(log, "the target keeps stray keys; where the source has the same key, the source's \
         replaces it"; "target" => %request.target, "slots" => %slots,
@@ -71,13 +75,11 @@ pub(crate) async fn is_clean(
     Ok(false)
 }
 
-fn text(target: &ServerConn, found: &[Vec<u8>]) -> String {
+fn text(target: &ServerConn, found: &[Vec<u8>], advice: &str) -> String {
     let names: Vec<String> = found.iter().map(|key| format!("`{}`", key_text(key))).collect();
     let more = if found.len() < NAMED_MAX { "" } else { " and perhaps more" };
     format!(
-        "{} has keys of slots that it does not serve: {}{more}. Clients would find them after the move: \
-         order it with `--stray delete` to delete them first, or with `--stray keep` to keep those that \
-         the source does not have",
+        "{} has keys of slots that it does not serve: {}{more}. Clients would find them after the move: {advice}",
         target.addr(),
         names.join(", ")
     )

@@ -88,6 +88,8 @@ pub(crate) enum Scenario {
     ReturnedSource,
     /// An operator resumes a migration while its source is being replaced (D-6).
     ResumedMigration,
+    /// A source dies just after its last key has moved. Then the slot migrates back (D-8).
+    DeadSourceAfterMigration,
     /// No proxy responds, and no dashboard reaches the primary (F-1).
     HalfOfObservers,
     /// The primary answers while the leader is suspended, and hangs before and afterwards (F-1).
@@ -130,6 +132,7 @@ impl Site {
             Scenario::StoppedProxies => self.stop_proxies().await,
             Scenario::HangingSource => self.replace_hanging_source().await,
             Scenario::BlockedUpdate => self.block_update().await,
+            Scenario::DeadSourceAfterMigration => self.migrate_back_after_failover().await,
             Scenario::EmptyReplica => self.leave_empty_replica().await,
             Scenario::PreferredReplica => self.prefer_by_priority().await,
             Scenario::NearReplica => self.prefer_by_datacenter().await,

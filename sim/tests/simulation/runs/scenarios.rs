@@ -116,6 +116,12 @@ fn moving_keys_during_a_promotion_is_detected() {
 }
 
 #[test]
+fn finishing_a_migration_before_a_replica_has_deleted_its_keys_is_detected() {
+    let defect = Rule::Skipped(Defect::UnconfirmedDeletions);
+    expect_needed(defect, Scenario::DeadSourceAfterMigration, "end");
+}
+
+#[test]
 fn counting_only_observers_that_respond_is_detected() {
     expect_needed(Rule::Skipped(Defect::MajorityOfResponses), Scenario::HalfOfObservers, "choice");
 }

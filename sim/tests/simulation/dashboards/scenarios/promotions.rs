@@ -124,6 +124,23 @@ impl Site {
         self.server(REPLICA).become_frozen(false);
     }
 
+    pub(super) async fn migrate_back_after_failover(self: &Rc<Self>) {
+        let slot = self.slots[0];
+        self.server(REPLICA).is_lagging.set(true);
+        operator::insist(self, Order::Migrate { slots: vec![(slot.number(), 2)] }).await;
+        pause(SYNC_MS).await;
+        self.server(PRIMARY).become_frozen(true);
+        self.wait_for_primary_other_than(PRIMARY).await;
+        self.server(REPLICA).is_lagging.set(false);
+        // Its old primary becomes the replica that confirms the deletion.
+        self.server(PRIMARY).become_frozen(false);
+        self.wait_for_product("the slot has migrated", |overview| {
+            overview.product.slots()[slot.index()].group_id == 2
+        })
+        .await;
+        operator::insist(self, Order::Migrate { slots: vec![(slot.number(), 1)] }).await;
+    }
+
     /// Lets the primary continue when its failover has begun. Returns when the offsets are equal, and the replica hangs
     /// just before it takes over.
     async fn return_primary_and_delay_takeover(&self) {
