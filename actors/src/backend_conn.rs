@@ -56,7 +56,7 @@ use smallvec::smallvec;
 pub use crate::conn_mode::ConnMode;
 pub(crate) use failing::RetryBatch;
 pub use redirection::Redirection;
-pub(crate) use redirection::{Elsewhere, Refusal, ScriptError};
+pub(crate) use redirection::{ASKING, Elsewhere, Refusal, ScriptError, exists_request};
 pub(crate) use refused::Overtaken;
 pub(crate) use request::Before;
 pub use request::{ForwardBatch, ForwardRequest};
@@ -76,7 +76,7 @@ use failing::suspect_slots;
 use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
-use redirection::load_scripts;
+use redirection::prepare_repeated;
 use refused::Refused;
 use replies::ReplyReader;
 pub(crate) use status::ConnStatus;
@@ -87,8 +87,6 @@ use waiting::{Waiter, Waiting};
 const STALE_CHECK_MS: u64 = 1000;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-
-const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 
 /// A read that no server refuses except while it is loading or has lost its primary.
 const EXISTS: &[u8] = b"*2\r\n$6\r\nEXISTS\r\n$6\r\nkeyway\r\n";
@@ -131,6 +129,8 @@ pub struct BackendConnActor {
     replies: ReplyReader,
     /// Requests that this node of a cluster has redirected.
     refused: Refused,
+    /// The last EXISTS of the connection itself was executed.
+    has_accepted_keys: bool,
     /// Reads for which this replica may lack the key are repeated on the primary.
     checks_misses: bool,
     /// Set if clients use RESP3 and the server does not, or while that is unknown.
@@ -176,6 +176,7 @@ impl BackendConnActor {
             waiting,
             replies: ReplyReader::default(),
             refused: Refused::default(),
+            has_accepted_keys: false,
             conversion,
             tracking,
             backoff,
@@ -361,11 +362,7 @@ impl BackendConnActor {
         match batch.before {
             Before::Nothing => {}
             Before::Caching => tracking::mark_next(self),
-            Before::Scripts => load_scripts(self, &batch),
-            Before::Asking => {
-                load_scripts(self, &batch);
-                self.send_own(ASKING, self.worker.clock.now_ms());
-            }
+            Before::Scripts | Before::Asking => prepare_repeated(self, &batch),
         }
         self.out.acquire(&mut self.worker.out_pool.borrow_mut());
         request::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);

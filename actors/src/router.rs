@@ -412,6 +412,7 @@ fn ready_replica(
     route: RouteIndex,
     mode: ConnMode,
 ) -> Option<BackendIndex> {
+    let now_us = router.worker.clock.now_us();
     for group in 0..router.routes.replica_groups(route).len() {
         let replicas = router.routes.replica_groups(route).get(group).map_or(0, Vec::len);
         for offset in 0..replicas {
@@ -419,7 +420,7 @@ fn ready_replica(
             if let Some(replica) = router.routes.replica(route, group, place)
                 && router
                     .conn(replica, mode, ReplyClass::Small)
-                    .is_some_and(|conn| conn.status.is_ready())
+                    .is_some_and(|conn| conn.serves_reads(now_us))
             {
                 return Some(replica);
             }

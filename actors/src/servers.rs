@@ -35,7 +35,7 @@ use routing::{BackendAddr, SlotId};
 use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, sleep};
 
-use crate::backend_conn::ConnMode;
+use crate::backend_conn::{ASKING, ConnMode};
 use crate::client_error::RequestFailure;
 use crate::expected_reply::ExpectedReply;
 use crate::reply::Ticket;
@@ -190,6 +190,15 @@ impl Servers {
         debug_assert!(self.mode.tracking.is_some(), "other connections are shared");
         let (servers, more) = (std::slice::from_ref(server), requests_len.saturating_sub(1));
         self.ask_in_mode(self.mode, servers, requests, more).await.pop().unwrap_or_default()
+    }
+
+    /// Sends ASKING and an encoded request to a node of a Redis Cluster. Returns both replies, or one error.
+    pub(crate) async fn ask_importing(&self, node: &BackendAddr, request: &[u8]) -> Bytes {
+        let (mode, requests) = (ConnMode::own(0), [ASKING, request].concat().into());
+        self.ask_in_mode(mode, std::slice::from_ref(node), &requests, 1)
+            .await
+            .pop()
+            .unwrap_or_default()
     }
 
     /// Whether a node of a Redis Cluster has refused a request because another one has its slot. Then waits for

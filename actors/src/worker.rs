@@ -13,6 +13,7 @@ mod lease;
 mod lifecycle;
 pub(crate) mod load;
 mod pause;
+mod replica_leases;
 mod spares;
 mod thresholds;
 
@@ -66,6 +67,7 @@ pub use self::counters::{CommandCounters, WorkerCounters};
 pub use self::lease::Lease;
 pub use self::lifecycle::Lifecycle;
 pub(crate) use self::pause::{Pause, PauseOrder};
+pub use self::replica_leases::ReplicaLeases;
 pub use self::thresholds::Thresholds;
 
 /// The period of a worker's clock and timer.
@@ -167,6 +169,8 @@ pub struct Shared {
     pub users: ClientUsers,
     /// The nodes of a Redis Cluster.
     pub redirects: Redirects,
+    /// How long its replicas may serve reads.
+    pub replica_leases: ReplicaLeases,
     /// The clients that have enabled tracking.
     pub(crate) tracking_clients: AtomicUsize,
     pub(crate) scripts: ScriptStore,
@@ -241,6 +245,7 @@ impl Shared {
             subscriptions: Totals::default(),
             monitors: Monitors::default(),
             redirects: Redirects::default(),
+            replica_leases: ReplicaLeases::new(started),
             tracking_clients: AtomicUsize::default(),
             scripts: ScriptStore::default(),
             next_client_id: AtomicU64::new(1),

@@ -31,7 +31,7 @@ use net::{ClientError, RedisClient};
 use resp::value::Value;
 use routing::{BackendAddr, KeySpace, SlotAssignment, SlotId, SlotTable};
 use slog::{Logger, debug, info, warn};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::checks::Checks;
 use self::nodes::Group;
@@ -95,7 +95,7 @@ impl ClusterWatch {
                 query.known = nodes_of(&table);
             }
             let has_checks = settings.config.cluster_reads != ClusterReads::Primary;
-            let mut checks = has_checks.then(|| Checks::new(Arc::clone(settings)));
+            let mut checks = has_checks.then(|| Checks::new(Arc::clone(&shared)));
             let period = if has_checks { CHECK_PERIOD } else { QUERY_PERIOD };
             loop {
                 let started = Instant::now();
@@ -105,17 +105,23 @@ impl ClusterWatch {
                 }
                 let groups = query.run().await;
                 let period = if groups.is_some() { period } else { RETRY_PERIOD };
-                if let Some(groups) = groups {
+                if let Some(groups) = &groups {
                     shared.redirects.set_nodes(query.known.clone());
                     let readers = match &mut checks {
-                        Some(checks) => checks.run(&groups).await,
+                        Some(checks) => checks.run(groups).await,
                         None => Readers::default(),
                     };
-                    let changes = nodes::assignments(&groups, &readers);
+                    let changes = nodes::assignments(groups, &readers);
                     apply(&topology, changes, &query).await;
                 }
-                sleep_until(started + QUERY_PERIOD_MIN).await;
-                let _ = timeout(period, shared.redirects.suspected()).await;
+                let next_query = async {
+                    sleep_until(started + QUERY_PERIOD_MIN).await;
+                    let _ = timeout_at(started + period, shared.redirects.suspected()).await;
+                };
+                match checks.as_mut().zip(groups) {
+                    Some((checks, groups)) => checks.repeat_until(next_query, &groups).await,
+                    None => next_query.await,
+                }
             }
         }))
     }

@@ -205,7 +205,7 @@ pub struct KeyTransfer {
     has_source_user: bool,
     /// The target has no slots yet.
     is_target_new: bool,
-    /// Tells an operator what to do about stray keys.
+    /// What an operator can do about stray keys.
     stray_advice: String,
 }
 

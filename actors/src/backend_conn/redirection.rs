@@ -23,6 +23,10 @@ use super::refused::{KeyHashes, Overtaken, hashes};
 use super::{BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, Run};
 use crate::reply::{Piece, ReplyTo};
 use crate::scripts::{Known, load_request};
+use crate::worker::Worker;
+
+/// Lets a node execute the next request for a slot that it imports.
+pub(crate) const ASKING: &[u8] = b"*1\r\n$6\r\nASKING\r\n";
 
 /// Where a request is sent next.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,7 +110,8 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         return None;
     }
     let redirection = Redirection::parse(reply, request.slot, &conn.status.target.addr)?;
-    let is_script = is_script(conn, run, request);
+    let (data, parts) = run.source.as_ref()?;
+    let is_script = runs_script(&conn.worker, request.bytes(data, parts));
     if is_script && !has_text_of_node(&redirection, reply) {
         return None;
     }
@@ -118,7 +123,8 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         _ => Overtaken::default(),
     };
     let target = &conn.status.target;
-    let script_error = (target.role == BackendRole::Primary && is_script)
+    let may_have_run = is_script && (request.redirections == 0 || conn.has_accepted_keys);
+    let script_error = (target.role == BackendRole::Primary && may_have_run)
         .then(|| ScriptError { node: target.addr.clone(), reply: Bytes::copy_from_slice(reply) });
     let refusal = Refusal { redirection, conn: conn.me.clone()?, overtaken, script_error };
     Some(Elsewhere::Node(Box::new(refusal)))
@@ -136,16 +142,48 @@ fn has_text_of_node(redirection: &Redirection, reply: &[u8]) -> bool {
     }
 }
 
-fn is_script(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardRequest) -> bool {
-    let Some((data, parts)) = &run.source else { return false };
-    let (worker, frame) = (&conn.worker, request.bytes(data, parts));
+fn runs_script(worker: &Worker, frame: &[u8]) -> bool {
     let command = worker.with_args(frame, |args| worker.commands.lookup(args.get(0)?));
     command.flatten().is_some_and(Command::runs_script)
 }
 
-/// Sends the scripts for EVALSHA in a batch that this server may not have (`crate::scripts`).
+/// Sends what requests need that have waited or were redirected.
 #[cold]
-pub(super) fn load_scripts(conn: &mut BackendConnActor, batch: &ForwardBatch) {
+pub(super) fn prepare_repeated(conn: &mut BackendConnActor, batch: &ForwardBatch) {
+    load_scripts(conn, batch);
+    let now_ms = conn.worker.clock.now_ms();
+    let ask = |conn: &mut BackendConnActor| {
+        if batch.before == Before::Asking {
+            conn.send_own(ASKING, now_ms);
+        }
+    };
+    // A redirected request is sent alone.
+    if let Some(request) = batch.requests.first().filter(|first| first.redirections > 0) {
+        let frame = request.bytes(&batch.data, &batch.parts);
+        if runs_script(&conn.worker, frame)
+            && let Some(exists) = exists_request(&conn.worker, frame)
+        {
+            ask(conn);
+            conn.send_own(&exists, now_ms);
+        }
+    }
+    ask(conn);
+}
+
+/// EXISTS with the keys of a request. `None` if it has no keys.
+pub(crate) fn exists_request(worker: &Worker, frame: &[u8]) -> Option<Vec<u8>> {
+    let exists = worker.with_args(frame, |args| {
+        let mut words = worker.commands.request_keys(args);
+        words.insert(0, b"EXISTS");
+        let mut request = Vec::new();
+        resp::encode::request(&mut request, &words);
+        (words.len() > 1).then_some(request)
+    });
+    exists.flatten()
+}
+
+/// Sends the scripts for EVALSHA in a batch that this server may not have (`crate::scripts`).
+fn load_scripts(conn: &mut BackendConnActor, batch: &ForwardBatch) {
     if conn.worker.shared.scripts.is_empty() {
         return;
     }

@@ -302,8 +302,12 @@ impl BackendConnActor {
         }
     }
 
-    /// Handles the reply to a keepalive or to the read that checks a stale replica.
-    fn take_own_reply(&self, reply: &[u8]) {
+    /// Handles the reply to a request of the connection itself, such as the read that checks a stale replica.
+    fn take_own_reply(&mut self, reply: &[u8]) {
+        // The reply to ASKING comes between those to EXISTS and to the script.
+        if !reply.starts_with(b"+") {
+            self.has_accepted_keys = reply.starts_with(b":");
+        }
         if self.status.state() == ConnState::Stale && !is_read_refusal(reply) {
             info!(self.worker.log, "replica serves reads again";
                 "backend" => %self.status.target.addr, "worker" => self.worker.index);

@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use actix::prelude::*;
 use command::Protocol;
@@ -22,7 +23,7 @@ use crate::backend_conn::{
 use crate::conn_mode::TrackingId;
 use crate::expected_reply::ReplyClass;
 use crate::local_queue::LocalQueue;
-use crate::worker::Worker;
+use crate::worker::{Lease, Worker};
 
 /// A connection and its status.
 pub(super) struct Conn {
@@ -30,6 +31,15 @@ pub(super) struct Conn {
     /// For its requests.
     pub(super) batches: Rc<LocalQueue<ForwardBatch>>,
     pub(super) status: Rc<ConnStatus>,
+    /// Only for a replica of a Redis Cluster.
+    lease: Option<Arc<Lease>>,
+}
+
+impl Conn {
+    /// Whether a read may use it now, instead of the primary.
+    pub(super) fn serves_reads(&self, now_us: u64) -> bool {
+        self.status.is_ready() && self.lease.as_ref().is_none_or(|lease| !lease.is_over(now_us))
+    }
 }
 
 /// A backend and its connections.
@@ -127,13 +137,15 @@ impl Backends {
         if usize::from(mode.database) >= worker.settings.config.backend_number_databases {
             return None;
         }
-        let open = |target| {
+        let open = |target: Target| {
+            let has_lease = worker.is_cluster && target.role == BackendRole::Replica;
+            let lease = has_lease.then(|| worker.shared.replica_leases.of(&target.addr));
             let status = Rc::new(ConnStatus::new(target));
             let batches = Rc::new(LocalQueue::default());
             let (worker, retry_to) = (Rc::clone(worker), retry_to.clone());
             let actor =
                 BackendConnActor::new(worker, retry_to, Rc::clone(&status), Rc::clone(&batches));
-            Conn { addr: actor.start(), batches, status }
+            Conn { addr: actor.start(), batches, status, lease }
         };
         if mode.tracking.is_some() {
             return entry.tracking_conn(mode, open);

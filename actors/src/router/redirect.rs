@@ -124,9 +124,6 @@ pub(super) fn redirect(
         overtaken,
         ..Refused::new(batch, request, router.worker.clock.now_ms())
     };
-    // Another node may have got the slot between the script and the check.
-    let script_error =
-        script_error.filter(|it| is_first || refused.owner.as_ref() == Some(&it.node));
     let checks = usize::from(script_error.is_some());
     if let Some(error) = script_error {
         scripts::check(router, session, &mut refused, error, ctx);

@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 use super::requests::{Batch, as_u32};
 use super::window::Tag;
-use super::{SessionActor, hot_keys, key_order};
+use super::{SessionActor, hot_keys, key_order, replica_reads};
 use crate::route_batch::RouteRequest;
 use crate::slow_log::wrapped;
 use crate::worker::Worker;
@@ -63,11 +63,15 @@ fn enter_series(
     let access = session.client.access(command.access(), worker.clock.now_ms());
     let reply = session.reply_sizes.expected(tag.may_be_large);
     let (key_space, mut count) = (worker.commands.key_space(), 0);
+    let orders_reads = worker.is_cluster && worker.settings.config.uses_cluster_replicas();
     loop {
         let (start, bytes) = (as_u32(position), as_u32(len));
         let args = Args::new(rest, spans);
         let key = args.get(known.key).unwrap_or_default();
         let slot = key_space.slot_of(key);
+        if orders_reads && replica_reads::must_wait_for_slots(session, &[slot], command.access()) {
+            break;
+        }
         let ticket = session.window.enter(bytes, false, tag);
         session.window.record(data, position..position + len, &args, command);
         if worker.sampler.borrow_mut().is_due() {
@@ -92,7 +96,7 @@ fn enter_series(
     }
     worker.counters.count_calls(Some(command), count);
     session.client.record.last_command.set(Some(command.id()));
-    Some(position)
+    (count > 0).then_some(position)
 }
 
 /// Reserves memory for a pipeline of `bytes`, whose first request has `first_bytes`. Returns the list for its batch.

@@ -97,7 +97,6 @@ pub(super) fn must_wait(
 pub(super) fn allows_single_keys(session: &SessionActor) -> bool {
     !session.worker.is_cluster
         || (session.keys_in_flight.is_none()
-            && !session.worker.settings.config.uses_cluster_replicas()
             && !session.worker.settings.config.cluster_strict_order)
 }
 

@@ -38,9 +38,6 @@ impl ReadsInFlight {
 /// Whether a request must wait for the replies to all earlier ones. If not, it counts as sent.
 #[inline(never)]
 pub(super) fn must_wait(session: &mut SessionActor, planned: &Planned<'_>) -> bool {
-    if session.window.is_empty() {
-        session.reads_in_flight = ReadsInFlight::default();
-    }
     let (slots, access): (SmallVec<[SlotId; 16]>, _) = match &planned.plan {
         Plan::Forward { slot, access } => (smallvec![*slot], *access),
         Plan::EvalSha { slot, .. } => (smallvec![*slot], Access::Write),
@@ -48,14 +45,27 @@ pub(super) fn must_wait(session: &mut SessionActor, planned: &Planned<'_>) -> bo
             (keys.slots().collect(), planned.command.map_or(Access::Write, |known| known.access()))
         }
         Plan::Local(_) | Plan::Publish { .. } | Plan::NamedBackend | Plan::Reject(_) => {
-            return false;
+            return must_wait_for_slots(session, &[], Access::Read);
         }
     };
+    must_wait_for_slots(session, &slots, access)
+}
+
+/// The same for a request with these slots.
+#[inline(never)]
+pub(super) fn must_wait_for_slots(
+    session: &mut SessionActor,
+    slots: &[SlotId],
+    access: Access,
+) -> bool {
+    if session.window.is_empty() {
+        session.reads_in_flight = ReadsInFlight::default();
+    }
     if access == Access::Read {
-        session.reads_in_flight.add(&slots);
+        session.reads_in_flight.add(slots);
         return false;
     }
-    session.reads_in_flight.may_see_write_to(&slots)
+    session.reads_in_flight.may_see_write_to(slots)
 }
 
 /// Whether a read must not use a replica. CLIENT CACHING would not be repeated with it.

@@ -1,4 +1,4 @@
-//! The time until which slots from a coordinator may be used.
+//! The time until which slots from a coordinator, or a replica (`replica_leases`), may be used.
 //!
 //! The session with the coordinator expires by the proxy's own clock. A task that watches the clock
 //! can be too late: a suspended process continues with the requests that clients have sent in the

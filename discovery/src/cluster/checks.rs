@@ -2,28 +2,36 @@
 //!
 //! Every node reports its replication, and the primaries the slots that migrate. The time of a PING is its
 //! latency. A replica is usable while it is connected to its primary and at most `replica_lag_max` behind.
-//! The lag is measured in time: when did the primary have the offset that the replica has now?
+//! The lag is measured in time: when did the primary last have no more data than the replica has now? Each check sets the
+//! lease of a replica to `replica_lag_max` after that time (`actors::worker::ReplicaLeases`).
 //!
 //! Bounds: one connection per node. Each check has [`ANSWER_TIMEOUT`]. [`OFFSETS_MAX`] offsets per primary.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::worker::Settings;
+use actors::worker::{Lease, Settings, Shared};
 use net::client::{info_field, within};
 use net::{ClientError, RedisClient};
 use routing::{BackendAddr, SlotId};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::nodes::{Group, migrating};
 use super::reads::{Readers, Suitability, readers};
 use super::resharding::Resharding;
 use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX};
 
-/// The offsets of a primary that are kept: one per second for an hour.
+/// The most offsets of a primary that are kept.
 const OFFSETS_MAX: usize = 3600;
+
+/// The checks during `replica_lag_max`. While clients write, a lease is extended by the check after the next one.
+const CHECKS_PER_LAG: u32 = 4;
+
+/// The least time between two checks.
+const CHECK_PERIOD_MIN: Duration = Duration::from_millis(25);
 
 /// A node is near up to this multiple of the lowest latency, plus [`NEAR_MARGIN`].
 const NEAR_FACTOR: u32 = 2;
@@ -40,10 +48,12 @@ const LOWER_LATENCY_WEIGHT: u32 = 2;
 
 /// See the module.
 pub(super) struct Checks {
-    settings: Arc<Settings>,
+    shared: Arc<Shared>,
     nodes: BTreeMap<BackendAddr, Node>,
     offsets: BTreeMap<BackendAddr, Offsets>,
     reshardings: BTreeMap<BackendAddr, Resharding>,
+    /// Those of the replicas that are usable.
+    leases: BTreeMap<BackendAddr, Arc<Lease>>,
 }
 
 /// What is known about a node.
@@ -68,9 +78,10 @@ struct Report {
 }
 
 impl Checks {
-    pub(super) fn new(settings: Arc<Settings>) -> Self {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
         Self {
-            settings,
+            shared,
+            leases: BTreeMap::new(),
             nodes: BTreeMap::new(),
             offsets: BTreeMap::new(),
             reshardings: BTreeMap::new(),
@@ -79,13 +90,13 @@ impl Checks {
 
     /// Checks all nodes, and returns those that serve reads.
     pub(super) async fn run(&mut self, groups: &[Group]) -> Readers {
-        let mut running = JoinSet::new();
+        let (started, mut running) = (Instant::now(), JoinSet::new());
         for group in groups {
             let replicas = group.replicas.iter().map(|addr| (addr, false));
             for (addr, is_primary) in group.primary.iter().map(|addr| (addr, true)).chain(replicas)
             {
                 let (mut node, addr) = (self.nodes.remove(addr).unwrap_or_default(), addr.clone());
-                let settings = Arc::clone(&self.settings);
+                let settings = Arc::clone(&self.shared.settings);
                 running.spawn(async move {
                     node.check(&settings, &addr, is_primary).await;
                     (addr, node)
@@ -97,6 +108,7 @@ impl Checks {
         self.offsets.retain(|addr, _| primaries.clone().any(|primary| primary == addr));
         self.reshardings.retain(|addr, _| self.offsets.contains_key(addr));
         let now = Instant::now();
+        self.renew_leases(groups, started, now);
         let by_primary = groups.iter().filter_map(|group| {
             let primary = group.primary.as_ref()?;
             Some((primary.clone(), self.readers_of(group, primary, now)))
@@ -107,35 +119,63 @@ impl Checks {
         Readers { by_primary, migrating }
     }
 
+    /// Checks the nodes often enough for a short `replica_lag_max`, until `end` is ready.
+    pub(super) async fn repeat_until(&mut self, end: impl Future<Output = ()>, groups: &[Group]) {
+        let lag_max = self.shared.settings.config.replica_lag_max;
+        if lag_max.is_zero() {
+            return end.await;
+        }
+        let period = (lag_max / CHECKS_PER_LAG).max(CHECK_PERIOD_MIN);
+        let mut end = pin!(end);
+        while timeout(period, &mut end).await.is_err() {
+            self.run(groups).await;
+        }
+    }
+
+    /// Sets the leases of all replicas from the answers to the check that began at `asked`.
+    fn renew_leases(&mut self, groups: &[Group], asked: Instant, now: Instant) {
+        let lag_max = self.shared.settings.config.replica_lag_max;
+        let report = |addr| self.nodes.get(addr).and_then(|node: &Node| node.report.as_ref());
+        let mut old = std::mem::take(&mut self.leases);
+        for group in groups {
+            let Some(primary) = &group.primary else { continue };
+            let offsets = self.offsets.entry(primary.clone()).or_default();
+            if let Some(report) = report(primary) {
+                offsets.add(asked, report.offset);
+            }
+            for addr in &group.replicas {
+                let Some(report) = report(addr).filter(|report| report.is_linked) else { continue };
+                let lease = self.shared.replica_leases.of(addr);
+                match offsets.complete_until(report.offset).map(|time| time.checked_add(lag_max)) {
+                    _ if lag_max.is_zero() => lease.set_endless(),
+                    Some(None) => lease.set_endless(),
+                    Some(Some(end)) if end > now => lease.set_end(end),
+                    _ => continue,
+                }
+                old.remove(addr);
+                self.leases.insert(addr.clone(), lease);
+            }
+        }
+        old.values().for_each(|lease| lease.end());
+    }
+
     fn readers_of(
         &mut self,
         group: &Group,
         primary: &BackendAddr,
         now: Instant,
     ) -> Vec<Vec<BackendAddr>> {
-        let offsets = self.offsets.entry(primary.clone()).or_default();
         let report = self.nodes.get(primary).and_then(|node| node.report.as_ref());
-        if let Some(report) = report {
-            offsets.add(now, report.offset);
-        }
         let resharding = self.reshardings.entry(primary.clone());
         let resharding = resharding.or_insert_with(|| Resharding::new(&group.ranges));
-        // If the primary does not answer, only its replicas can serve reads.
         if report.is_some_and(|report| resharding.update(&group.ranges, &report.migrating, now)) {
             return Vec::new();
         }
         let members: Vec<&BackendAddr> = group.replicas.iter().chain([primary]).collect();
         update_near(&mut self.nodes, &members);
-        let config = &self.settings.config;
-        readers(config, group, |addr| {
-            let Some(node) = self.nodes.get(addr) else { return Suitability::default() };
-            let is_recent = |report: &Report| {
-                let lag_max = config.replica_lag_max;
-                lag_max.is_zero() || offsets.lag(report.offset, now) <= lag_max
-            };
-            let is_usable =
-                node.report.as_ref().is_some_and(|report| report.is_linked && is_recent(report));
-            Suitability { is_usable, is_near: node.is_near }
+        readers(&self.shared.settings.config, group, |addr| Suitability {
+            is_usable: self.leases.contains_key(addr),
+            is_near: self.nodes.get(addr).is_some_and(|node| node.is_near),
         })
     }
 }
@@ -206,28 +246,27 @@ impl Report {
     }
 }
 
-/// When a primary had which offset.
+/// The offsets of a primary, each with the last time at which it had no more data.
 #[derive(Debug, Default)]
 struct Offsets(VecDeque<(Instant, u64)>);
 
 impl Offsets {
-    fn add(&mut self, now: Instant, offset: u64) {
+    /// Adds the answer to a request that was sent at `asked` or later.
+    fn add(&mut self, asked: Instant, offset: u64) {
         // After a restart, the primary counts from the beginning.
         if self.0.back().is_some_and(|(_, last)| *last > offset) {
             self.0.clear();
         }
-        if self.0.back().is_none_or(|(_, last)| *last < offset) {
-            self.0.push_back((now, offset));
-        }
+        self.0.pop_back_if(|(_, last)| *last == offset);
+        self.0.push_back((asked, offset));
         if self.0.len() > OFFSETS_MAX {
             self.0.pop_front();
         }
     }
 
-    /// How long ago the primary had data that a replica with this offset does not have.
-    fn lag(&self, offset: u64, now: Instant) -> Duration {
-        let missing = self.0.iter().find(|(_, known)| *known > offset);
-        missing.map_or(Duration::ZERO, |(since, _)| now.duration_since(*since))
+    /// The time until which a replica with this offset certainly has all writes.
+    fn complete_until(&self, offset: u64) -> Option<Instant> {
+        self.0.iter().rfind(|(_, known)| *known <= offset).map(|(time, _)| *time)
     }
 }
 
@@ -240,14 +279,14 @@ mod tests {
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let mut offsets = Offsets::default();
-        assert_eq!(offsets.lag(0, at(0)), Duration::ZERO);
+        assert_eq!(offsets.complete_until(0), None);
         for (seconds, offset) in [(0, 100), (1, 100), (2, 200), (3, 300)] {
             offsets.add(at(seconds), offset);
         }
-        let lags = [300, 250, 150, 50].map(|offset| offsets.lag(offset, at(4)).as_secs());
-        assert_eq!(lags, [0, 1, 2, 4]);
+        let times = [350, 300, 250, 150, 50].map(|offset| offsets.complete_until(offset));
+        assert_eq!(times, [Some(at(3)), Some(at(3)), Some(at(2)), Some(at(1)), None]);
         offsets.add(at(5), 10);
-        assert_eq!(offsets.lag(10, at(9)), Duration::ZERO, "the primary has restarted");
+        assert_eq!(offsets.complete_until(10), Some(at(5)), "the primary has restarted");
     }
 
     #[test]

@@ -2,9 +2,11 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use std::time::Duration;
+
 use integration::raw_client::encode;
 use integration::redis_cluster::RedisCluster;
-use integration::wait::{DEADLINE, wait_until};
+use integration::wait::{DEADLINE, Deadline, wait_until};
 use integration::{KeywayProxy, RawClient, RedisServer};
 
 use crate::redis_cluster::proxy;
@@ -128,4 +130,29 @@ fn only_a_primary_can_say_that_a_key_is_missing() {
     assert_eq!(source.client().text(&["MIGRATE", "127.0.0.1", &port, "b", "0", "5000"]), "+OK\r\n");
     cluster.replicas[0].wait_for_writes_of(source);
     assert_eq!(client.text(&["GET", "b"]), "$1\r\n1\r\n");
+}
+
+#[test]
+fn no_read_misses_a_write_that_is_older_than_the_lag_limit() {
+    const LAG_MAX: Duration = Duration::from_millis(500);
+    let cluster = RedisCluster::start();
+    let proxy =
+        proxy(&cluster).config("cluster_reads = 'replica'\nreplica_lag_max = '500ms'").start();
+    let mut client = reader(&proxy, &cluster);
+    // The replica stays connected and answers reads, but executes no write.
+    assert_eq!(
+        cluster.replicas[0].client().text(&["CLIENT", "PAUSE", "20000", "WRITE"]),
+        "+OK\r\n"
+    );
+    client.text(&["SET", "b", "2"]);
+    let written = Deadline::after(LAG_MAX);
+    loop {
+        let age = written.elapsed();
+        if client.text(&["GET", "b"]) == "$1\r\n2\r\n" {
+            break;
+        }
+        assert!(age <= LAG_MAX, "the old value was read after {age:?}");
+    }
+    cluster.replicas[0].client().text(&["CLIENT", "UNPAUSE"]);
+    reader(&proxy, &cluster);
 }

@@ -49,6 +49,16 @@ fn scripts_caches_and_time_limits_work_while_a_slot_migrates() {
     let script = "redis.call('INCR', KEYS[1]) return redis.error_reply('TRYAGAIN rate limited')";
     assert_eq!(client.text(&["EVAL", script, "1", "{b}runs"]), "-TRYAGAIN rate limited\r\n");
     assert_eq!(client.text(&["GET", "{b}runs"]), "$1\r\n1\r\n");
+    let script = "redis.call('INCR', KEYS[1]) return redis.error_reply(ARGV[1])";
+    let imitations = [
+        format!("MOVED {SLOT} {}", source.addr()),
+        format!("ASK {SLOT} {}", source.addr()),
+        "TRYAGAIN Multiple keys request during rehashing of slot".to_owned(),
+    ];
+    for (error, runs) in imitations.iter().zip(2..) {
+        assert_eq!(client.text(&["EVAL", script, "1", "{b}runs", error]), format!("-{error}\r\n"));
+        assert_eq!(client.text(&["GET", "{b}runs"]), format!("$1\r\n{runs}\r\n"));
+    }
     assert_eq!(client.text(&["BLPOP", "{b}list", "0.01"]), "*-1\r\n");
     assert_eq!(client.text(&["WATCH", "b"]), "+OK\r\n");
     client.text(&["MULTI"]);

@@ -4,17 +4,19 @@
 //! is not sent again: the node has run it, unless it has begun to serve the keys in between. That is only likely after ASK, when a
 //! migration is cancelled.
 //!
-//! Bounds: one EXISTS per refused script.
+//! A script that is sent again often meets a node that is just getting the slot or its keys. So the connection sends EXISTS before
+//! it, too, and it has only run if the node accepts both.
+//!
+//! Bounds: two EXISTS per attempt of a script.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
 
 use actix::prelude::*;
-use bytes::Bytes;
 
 use super::queues::Refused;
 use super::send_next;
-use crate::backend_conn::ScriptError;
+use crate::backend_conn::{ScriptError, exists_request};
 use crate::client_error::RequestFailure;
 use crate::reply::{Piece, Reply, ReplyBatch, ReplySpan, ReplyTo};
 use crate::router::RouterActor;
@@ -31,21 +33,17 @@ pub(super) fn check(
     ctx: &mut Context<RouterActor>,
 ) {
     let worker = &router.worker;
-    let exists = worker.with_args(&refused.frame, |args| {
-        let mut words = worker.commands.request_keys(args);
-        words.insert(0, b"EXISTS");
-        let mut request = Vec::new();
-        resp::encode::request(&mut request, &words);
-        (words.len() > 1).then(|| Bytes::from(request))
-    });
+    let exists = exists_request(worker, &refused.frame);
+    let is_repeated = refused.request.redirections > 0;
     let servers = Servers::new(worker, &ctx.address(), refused.mode);
     let own_reply = Rc::new(OnceCell::new());
     refused.own_reply = Some(Rc::clone(&own_reply));
     let checked = async move {
-        let has_run = match exists.flatten() {
-            Some(exists) => {
-                servers.ask_all(&[node], &exists).await.iter().any(|it| it.starts_with(b":"))
+        let has_run = match exists {
+            Some(exists) if is_repeated => {
+                servers.ask_importing(&node, &exists).await.starts_with(b"+OK\r\n:")
             }
+            Some(exists) => servers.ask(&node, &exists.into()).await.starts_with(b":"),
             // Requests without keys are never refused.
             None => true,
         };
@@ -68,7 +66,7 @@ pub(super) fn pass_on(worker: &Worker, refused: &Refused, reply_to: &ReplyTo) ->
     };
     let (ticket, part) = (refused.request.ticket, refused.request.part);
     let stamps = Stamps::unsent(worker.clock.now_us());
-    if data.starts_with(b"-ASK ") {
+    if data.starts_with(b"-ASK ") && refused.request.redirections == 0 {
         reply_to.fail(vec![(ticket, part, RequestFailure::ScriptAsked)], stamps);
         return true;
     }
