@@ -166,8 +166,8 @@ pub struct SessionActor {
     /// An EVALSHA that is repeated if the server does not have the script.
     sent_script: Option<Box<evalsha::Sent>>,
     replica_link: Option<Box<replica_link::ReplicaLink>>,
-    /// The request whose cost is measured for the hot keys.
-    measured: Option<hot_keys::Measured>,
+    /// The requests whose cost is measured for the hot keys.
+    measured: hot_keys::MeasuredRequests,
     /// Receives the client when another process replaces this one.
     successor: Option<ClientReceiver>,
     joined: JoinedReplies,
@@ -233,7 +233,7 @@ impl SessionActor {
             cancellable: None,
             sent_script: None,
             replica_link: None,
-            measured: None,
+            measured: hot_keys::MeasuredRequests::new(),
             successor: None,
             joined: JoinedReplies::default(),
         }

@@ -1,15 +1,23 @@
 //! Counts the requests of a client for the hot keys.
 //!
-//! The worker's sampler chooses the requests. The cost of at most one of them is measured at a time, when its
-//! reply arrives.
+//! The worker's sampler chooses the requests. The cost of those with one key is measured when their replies arrive.
+//!
+//! Bounds: [`MEASURED_MAX`] requests per client.
 
 use command::{Access, Args, Command, command_keys};
 use hot_keys::{Cost, Hit, Key, KeyId};
 use routing::SlotId;
+use smallvec::SmallVec;
 
 use super::SessionActor;
 use crate::reply::{Piece, ReplySpan, Ticket};
 use crate::slow_log::Stamps;
+
+/// The most requests of a client that are measured at the same time.
+const MEASURED_MAX: usize = 64;
+
+/// The counted requests without a reply.
+pub(super) type MeasuredRequests = SmallVec<[Measured; 1]>;
 
 /// A counted request whose reply has not arrived.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +51,7 @@ pub(super) fn count(
     }
 }
 
-/// Counts a request with one key, and measures its cost unless another request is being measured.
+/// Counts a request with one key, and measures its cost.
 #[cold]
 pub(super) fn count_only_key(
     session: &mut SessionActor,
@@ -53,8 +61,12 @@ pub(super) fn count_only_key(
     len: u32,
 ) {
     let key = Key::new(key);
-    if session.measured.as_ref().is_none_or(|measured| session.window.is_sent(measured.ticket)) {
-        session.measured = Some(Measured { ticket, key: key.id(), bytes: len.into() });
+    let (new, all) = (Measured { ticket, key: key.id(), bytes: len.into() }, &mut session.measured);
+    if all.len() < MEASURED_MAX {
+        all.push(new);
+    } else if let Some(old) = all.get_mut(fastrand::usize(..2 * MEASURED_MAX)) {
+        // Otherwise, the end of a long pipeline would never be measured.
+        *old = new;
     }
     session.worker.sampler.borrow_mut().record(key, hit(command, slot));
 }
@@ -65,20 +77,26 @@ fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
     Hit { access, slot: slot.number() }
 }
 
-/// Adds the cost of the measured request if these are replies to it.
+/// Adds the cost of the measured requests that these replies complete. The replies are in the order of their requests.
 #[cold]
 pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps: Stamps) {
-    let Some(measured) = &mut session.measured else { return };
-    for reply in replies.iter().filter(|reply| reply.ticket == measured.ticket) {
-        measured.bytes += u64::from(reply.len);
-        if reply.piece != Piece::More {
-            let server_us = stamps.read_us.wrapping_sub(stamps.written_us);
-            // The requests of a batch have run one after the other.
-            let server_us = u64::from(server_us) / (replies.len() as u64).max(1);
-            let cost = Cost { bytes: measured.bytes, server_us };
-            session.worker.sampler.borrow_mut().measure(measured.key, cost);
-            session.measured = None;
-            return;
+    let Some(first) = replies.first() else { return };
+    let place = |ticket: Ticket| ticket.number().wrapping_sub(first.ticket.number());
+    // The requests of a batch have run one after the other.
+    let server_us =
+        u64::from(stamps.read_us.wrapping_sub(stamps.written_us)) / replies.len() as u64;
+    let (window, mut sampler) = (&session.window, session.worker.sampler.borrow_mut());
+    session.measured.retain(|measured| {
+        let start = replies.partition_point(|reply| place(reply.ticket) < place(measured.ticket));
+        for reply in replies.iter().skip(start).take_while(|reply| reply.ticket == measured.ticket)
+        {
+            measured.bytes += u64::from(reply.len);
+            if reply.piece != Piece::More {
+                sampler.measure(measured.key, Cost { bytes: measured.bytes, server_us });
+                return false;
+            }
         }
-    }
+        // It may have failed.
+        !window.is_sent(measured.ticket)
+    });
 }

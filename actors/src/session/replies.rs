@@ -90,7 +90,7 @@ fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
         return;
     }
     session.out.acquire(&mut session.worker.out_pool.borrow_mut());
-    if session.measured.is_some() {
+    if !session.measured.is_empty() {
         hot_keys::measure(session, &batch.replies, batch.stamps);
     }
     let maybe_large = session.window.maybe_large();

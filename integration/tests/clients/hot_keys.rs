@@ -55,6 +55,25 @@ fn the_hottest_keys_come_first() {
 }
 
 #[test]
+fn the_bytes_of_all_keys_of_a_pipeline_are_measured() {
+    let groups = TwoGroups::start();
+    let mut client = groups.client();
+    client.text(&["SET", "big", &"v".repeat(1000)]);
+    for _ in 0..100 {
+        client.send("GET a\r\nINCR b\r\nGET big\r\nGET big\r\n");
+        client.read_replies(4);
+    }
+    client.text(&["HELLO", "3"]);
+    let reply = client.text(&["HOTKEYS", "1"]);
+    let rate = |name: &str| {
+        let value = reply.lines().skip_while(|line| *line != name).nth(1).expect("a field");
+        value.trim_start_matches(',').parse::<f64>().expect("a number")
+    };
+    let bytes = rate("bytes_per_second") / rate("requests_per_second");
+    assert!((1000.0..1100.0).contains(&bytes), "{reply}");
+}
+
+#[test]
 fn a_period_can_be_recorded_as_in_redis_8() {
     let groups = TwoGroups::start();
     let mut client = groups.client();
