@@ -95,6 +95,9 @@ const EXISTS: &[u8] = b"*2\r\n$6\r\nEXISTS\r\n$6\r\nkeyway\r\n";
 /// own deadline, `backend_recv_timeout`.
 const UNRESPONSIVE_MS: u64 = 5000;
 
+/// The time limit for a reply of a replica whose lease has ended.
+const UNLEASED_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Puts a fence behind all earlier requests.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -403,7 +406,10 @@ impl BackendConnActor {
             self.in_flight.oldest_ms().is_some_and(|ms| is_late(ms, config.backend_recv_timeout));
         let is_write_late =
             !self.out.is_empty() && is_late(self.last_io_ms, config.backend_send_timeout);
-        is_reply_late || is_write_late
+        // Its reads are repeated on the primary.
+        let is_hanging_replica = self.status.is_lease_over(self.worker.clock.now_us())
+            && self.in_flight.oldest_ms().is_some_and(|ms| is_late(ms, UNLEASED_REPLY_TIMEOUT));
+        is_reply_late || is_write_late || is_hanging_replica
     }
 
     /// Sends a request if the connection has been idle for a while: a keepalive, or for a stale replica

@@ -23,7 +23,7 @@ pub enum RequestFailure {
     ClusterDown,
     /// A node of a Redis Cluster refused the request, and then executed a later one with the same key.
     Overtaken,
-    /// A node of a Redis Cluster serves the keys of a script whose reply was ASK.
+    /// It is unknown whether a redirection is that of a node of a Redis Cluster, or the reply of a script.
     ScriptAsked,
     /// The slots of a read were assigned to different backends before it was retried.
     SlotsParted,
@@ -179,7 +179,7 @@ impl RequestFailure {
                  the request was not executed"
             }
             Self::ScriptAsked => {
-                "ERR a migration was cancelled or the script has returned a redirection, the \
+                "ERR the slot has just changed or the script has returned a redirection, the \
                  request may have been executed"
             }
             Self::SlotsParted => "TRYAGAIN slots of the request were changed while it was served",

@@ -35,6 +35,7 @@ mod idle_clients;
 mod idle_conns;
 mod io;
 pub mod latency;
+mod lease;
 pub mod listener;
 mod local_queue;
 mod log_limit;

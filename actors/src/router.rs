@@ -418,9 +418,9 @@ fn ready_replica(
         for offset in 0..replicas {
             let place = (router.turn + offset) % replicas;
             if let Some(replica) = router.routes.replica(route, group, place)
-                && router
-                    .conn(replica, mode, ReplyClass::Small)
-                    .is_some_and(|conn| conn.serves_reads(now_us))
+                && router.conn(replica, mode, ReplyClass::Small).is_some_and(|conn| {
+                    conn.status.is_ready() && !conn.status.is_lease_over(now_us)
+                })
             {
                 return Some(replica);
             }

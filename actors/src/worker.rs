@@ -9,7 +9,6 @@
 mod buffer_gauge;
 mod command_counts;
 mod counters;
-mod lease;
 mod lifecycle;
 pub(crate) mod load;
 mod pause;
@@ -64,11 +63,11 @@ use crate::value_codec::ValueCodec;
 pub use self::buffer_gauge::BufferGauge;
 pub use self::command_counts::CommandCounts;
 pub use self::counters::{CommandCounters, WorkerCounters};
-pub use self::lease::Lease;
 pub use self::lifecycle::Lifecycle;
 pub(crate) use self::pause::{Pause, PauseOrder};
 pub use self::replica_leases::ReplicaLeases;
 pub use self::thresholds::Thresholds;
+pub use crate::lease::Lease;
 
 /// The period of a worker's clock and timer.
 pub(crate) const TICK: Duration = Duration::from_millis(50);

@@ -16,6 +16,7 @@
 mod checks;
 pub mod nodes;
 mod reads;
+mod replicas;
 mod resharding;
 
 use std::sync::Arc;
@@ -114,14 +115,8 @@ impl ClusterWatch {
                     let changes = nodes::assignments(groups, &readers);
                     apply(&topology, changes, &query).await;
                 }
-                let next_query = async {
-                    sleep_until(started + QUERY_PERIOD_MIN).await;
-                    let _ = timeout_at(started + period, shared.redirects.suspected()).await;
-                };
-                match checks.as_mut().zip(groups) {
-                    Some((checks, groups)) => checks.repeat_until(next_query, &groups).await,
-                    None => next_query.await,
-                }
+                sleep_until(started + QUERY_PERIOD_MIN).await;
+                let _ = timeout_at(started + period, shared.redirects.suspected()).await;
             }
         }))
     }

@@ -13,12 +13,14 @@
 //! ```
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
 use routing::BackendAddr;
 use serde::Serialize;
 
 use crate::conn_mode::ConnMode;
 use crate::latency::{Histogram, Snapshot};
+use crate::lease::Lease;
 
 /// The reason why a backend with an open connection is reported as down.
 const UNRESPONSIVE: &str = "connected, but does not answer";
@@ -120,6 +122,8 @@ pub struct BackendStatus {
 #[derive(Debug)]
 pub(crate) struct ConnStatus {
     pub(crate) target: Target,
+    /// Only for a replica of a Redis Cluster.
+    lease: Option<Arc<Lease>>,
     state: Cell<ConnState>,
     /// The backend has not replied for some seconds. It still gets requests.
     pub(super) is_unresponsive: Cell<bool>,
@@ -142,6 +146,7 @@ impl ConnStatus {
     pub(crate) fn new(target: Target) -> Self {
         Self {
             target,
+            lease: None,
             state: Cell::new(ConnState::Connecting),
             is_unresponsive: Cell::default(),
             is_late: Cell::default(),
@@ -156,6 +161,17 @@ impl ConnStatus {
             is_converting: Cell::default(),
             latency: Histogram::default(),
         }
+    }
+
+    /// Sets the time until which a replica may serve reads.
+    pub(crate) fn with_lease(self, lease: Option<Arc<Lease>>) -> Self {
+        Self { lease, ..self }
+    }
+
+    /// Whether it is a replica that may be too far behind, or does not answer its checks.
+    #[inline]
+    pub(crate) fn is_lease_over(&self, now_us: u64) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.is_over(now_us))
     }
 
     pub(crate) fn state(&self) -> ConnState {

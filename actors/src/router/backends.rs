@@ -8,7 +8,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use actix::prelude::*;
 use command::Protocol;
@@ -23,7 +22,7 @@ use crate::backend_conn::{
 use crate::conn_mode::TrackingId;
 use crate::expected_reply::ReplyClass;
 use crate::local_queue::LocalQueue;
-use crate::worker::{Lease, Worker};
+use crate::worker::Worker;
 
 /// A connection and its status.
 pub(super) struct Conn {
@@ -31,15 +30,6 @@ pub(super) struct Conn {
     /// For its requests.
     pub(super) batches: Rc<LocalQueue<ForwardBatch>>,
     pub(super) status: Rc<ConnStatus>,
-    /// Only for a replica of a Redis Cluster.
-    lease: Option<Arc<Lease>>,
-}
-
-impl Conn {
-    /// Whether a read may use it now, instead of the primary.
-    pub(super) fn serves_reads(&self, now_us: u64) -> bool {
-        self.status.is_ready() && self.lease.as_ref().is_none_or(|lease| !lease.is_over(now_us))
-    }
 }
 
 /// A backend and its connections.
@@ -140,12 +130,12 @@ impl Backends {
         let open = |target: Target| {
             let has_lease = worker.is_cluster && target.role == BackendRole::Replica;
             let lease = has_lease.then(|| worker.shared.replica_leases.of(&target.addr));
-            let status = Rc::new(ConnStatus::new(target));
+            let status = Rc::new(ConnStatus::new(target).with_lease(lease));
             let batches = Rc::new(LocalQueue::default());
             let (worker, retry_to) = (Rc::clone(worker), retry_to.clone());
             let actor =
                 BackendConnActor::new(worker, retry_to, Rc::clone(&status), Rc::clone(&batches));
-            Conn { addr: actor.start(), batches, status, lease }
+            Conn { addr: actor.start(), batches, status }
         };
         if mode.tracking.is_some() {
             return entry.tracking_conn(mode, open);

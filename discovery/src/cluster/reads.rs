@@ -41,7 +41,7 @@ impl Readers {
 /// What the checks know about a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Suitability {
-    /// It answers, and has recent data.
+    /// It answers, and is connected to its primary.
     pub(super) is_usable: bool,
     /// It is one of the nodes with the lowest latency.
     pub(super) is_near: bool,

@@ -156,3 +156,22 @@ fn no_read_misses_a_write_that_is_older_than_the_lag_limit() {
     cluster.replicas[0].client().text(&["CLIENT", "UNPAUSE"]);
     reader(&proxy, &cluster);
 }
+
+#[test]
+fn a_replica_that_hangs_does_not_stop_reads_on_other_replicas() {
+    let mut cluster = RedisCluster::start();
+    let proxy = proxy(&cluster).config("cluster_reads = 'replica'\nreplica_lag_max = '400ms'");
+    let proxy = proxy.allow_log("backend").allow_log("node of the cluster").start();
+    let mut client = reader(&proxy, &cluster);
+    cluster.replicas[1].freeze();
+    let (before, end) =
+        (cluster.primaries[0].calls("get"), Deadline::after(Duration::from_secs(2)));
+    let mut reads = 0;
+    while end.remaining().is_some() {
+        assert_eq!(client.text(&["GET", "b"]), "$1\r\n1\r\n");
+        reads += 1;
+    }
+    let on_primary = cluster.primaries[0].calls("get") - before;
+    assert!(on_primary < reads / 2, "{on_primary} of {reads}");
+    cluster.replicas[1].thaw();
+}

@@ -72,11 +72,20 @@ pub(super) struct Refused {
     /// The primary of its slot in the table when it was refused.
     pub(super) owner: Option<BackendAddr>,
     pub(super) overtaken: Overtaken,
-    /// Only for a script. Set if the refusal was its own reply.
-    pub(super) own_reply: Option<Rc<OnceCell<Bytes>>>,
+    /// Only for a script. Set if it must not be sent again.
+    pub(super) script: Option<Rc<OnceCell<ScriptOutcome>>>,
     pub(super) mode: ConnMode,
     pub(super) frame: Bytes,
     pub(super) request: ForwardRequest,
+}
+
+/// What has happened to a script whose reply looks like a refusal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum ScriptOutcome {
+    /// It has run, and has returned this error.
+    Returned(Bytes),
+    /// It may have run.
+    Unknown,
 }
 
 impl Redirected {
@@ -167,7 +176,7 @@ impl Refused {
             redirection: None,
             owner: None,
             overtaken: Overtaken::default(),
-            own_reply: None,
+            script: None,
             mode: batch.mode,
             frame,
             request,

@@ -13,8 +13,9 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use actix::prelude::*;
+use bytes::Bytes;
 
-use super::queues::Refused;
+use super::queues::{Refused, ScriptOutcome};
 use super::send_next;
 use crate::backend_conn::{ScriptError, exists_request};
 use crate::client_error::RequestFailure;
@@ -36,19 +37,20 @@ pub(super) fn check(
     let exists = exists_request(worker, &refused.frame);
     let is_repeated = refused.request.redirections > 0;
     let servers = Servers::new(worker, &ctx.address(), refused.mode);
-    let own_reply = Rc::new(OnceCell::new());
-    refused.own_reply = Some(Rc::clone(&own_reply));
+    let outcome = Rc::new(OnceCell::new());
+    refused.script = Some(Rc::clone(&outcome));
     let checked = async move {
-        let has_run = match exists {
+        let found = match exists {
             Some(exists) if is_repeated => {
-                servers.ask_importing(&node, &exists).await.starts_with(b"+OK\r\n:")
+                let replies = servers.ask_importing(&node, &exists).await;
+                decide(reply, replies.strip_prefix(b"+OK\r\n").unwrap_or_default(), true)
             }
-            Some(exists) => servers.ask(&node, &exists.into()).await.starts_with(b":"),
+            Some(exists) => decide(reply, &servers.ask(&node, &exists.into()).await, false),
             // Requests without keys are never refused.
-            None => true,
+            None => Some(ScriptOutcome::Returned(reply)),
         };
-        if has_run {
-            own_reply.get_or_init(|| reply);
+        if let Some(found) = found {
+            outcome.get_or_init(|| found);
         }
     };
     ctx.spawn(checked.into_actor(router).map(move |(), router, _| {
@@ -59,19 +61,52 @@ pub(super) fn check(
     }));
 }
 
-/// Sends the error to the client if the script has returned it. Returns whether it has.
+/// Decides about the error of a script from the reply to EXISTS. `None`: the node has refused the script.
+fn decide(error: Bytes, exists: &[u8], was_accepted_before: bool) -> Option<ScriptOutcome> {
+    if exists.starts_with(b":") {
+        let may_be_cancelled = error.starts_with(b"-ASK ") && !was_accepted_before;
+        return Some(if may_be_cancelled {
+            ScriptOutcome::Unknown
+        } else {
+            ScriptOutcome::Returned(error)
+        });
+    }
+    // Either the script has named the wrong node, or the slot has moved twice.
+    let is_moved = |reply: &[u8]| reply.starts_with(b"-MOVED ");
+    (is_moved(&error) && is_moved(exists) && error != exists).then_some(ScriptOutcome::Unknown)
+}
+
+/// Sends an error to the client if the script may have run. Returns whether it has done so.
 pub(super) fn pass_on(worker: &Worker, refused: &Refused, reply_to: &ReplyTo) -> bool {
-    let Some(data) = refused.own_reply.as_ref().and_then(|reply| reply.get()).cloned() else {
+    let Some(outcome) = refused.script.as_ref().and_then(|outcome| outcome.get()).cloned() else {
         return false;
     };
     let (ticket, part) = (refused.request.ticket, refused.request.part);
     let stamps = Stamps::unsent(worker.clock.now_us());
-    if data.starts_with(b"-ASK ") && refused.request.redirections == 0 {
+    let ScriptOutcome::Returned(data) = outcome else {
         reply_to.fail(vec![(ticket, part, RequestFailure::ScriptAsked)], stamps);
         return true;
-    }
+    };
     let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
     let replies = smallvec::smallvec![ReplySpan { ticket, part, piece: Piece::Whole, len }];
     reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps }));
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_script_is_only_repeated_if_the_node_still_refuses_its_keys() {
+        let [moved, ask] = [&b"-MOVED 1 a:1\r\n"[..], b"-ASK 1 a:1\r\n"].map(Bytes::from_static);
+        let returned = |error: &Bytes| Some(ScriptOutcome::Returned(error.clone()));
+        assert_eq!(decide(moved.clone(), b":0\r\n", false), returned(&moved));
+        assert_eq!(decide(ask.clone(), b":0\r\n", true), returned(&ask));
+        assert_eq!(decide(ask.clone(), b":0\r\n", false), Some(ScriptOutcome::Unknown));
+        assert_eq!(decide(moved.clone(), b"-MOVED 1 b:1\r\n", false), Some(ScriptOutcome::Unknown));
+        assert_eq!(decide(moved.clone(), &moved, false), None);
+        assert_eq!(decide(ask, &moved, false), None);
+        assert_eq!(decide(moved, b"-ERR backend is down\r\n", false), None);
+    }
 }

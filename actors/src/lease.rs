@@ -40,6 +40,11 @@ impl Lease {
         self.end_us.store(0, Ordering::Relaxed);
     }
 
+    /// Whether an end was set.
+    pub(crate) fn has_end(&self) -> bool {
+        self.end_us.load(Ordering::Relaxed) != u64::MAX
+    }
+
     /// Whether the lease has expired at this time of a worker's clock.
     #[must_use]
     pub fn is_over(&self, now_us: u64) -> bool {
