@@ -152,7 +152,8 @@ settings! {
     dashboard_addr: Text = String::new();
     /// Maximum time that a request waits for a slot whose migration is about to start, or whose
     /// assignment is outdated because the session has expired. After that, the client gets a
-    /// TRYAGAIN error. Has no effect if `topology` is `codis3`. 0: no limit.
+    /// TRYAGAIN error. If `topology` is `codis3`, it applies to all locked slots, but only
+    /// while the dashboard replaces dead primaries. 0: no limit.
     pre_migrate_timeout: Period = Duration::from_secs(30);
 
     ["Registration for Jodis clients"]

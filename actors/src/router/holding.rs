@@ -3,7 +3,8 @@
 //! `parking` decides how many requests wait and in which order. They wait as long as the slot is
 //! held; a dashboard is responsible for that. If the slots come from a coordinator, requests wait
 //! for at most `pre_migrate_timeout`, because such a slot stays held until a dashboard writes its
-//! node. If a slot migration has locked slots on several proxies, requests wait for at most
+//! node. The same limit applies with automatic failovers, which may keep slots locked while several servers fail.
+//! If a slot migration has locked slots on several proxies, requests wait for at most
 //! [`LOCKED_WAIT_MAX`], because the end of the lock may depend on a proxy that cannot be reached. The same is true
 //! while the proxy has no lease.
 
@@ -87,7 +88,11 @@ impl RouterActor {
         }
         let depends_on_others = self.has_leased_lock || self.is_lease_over;
         let leased_ms = depends_on_others.then_some(milliseconds(LOCKED_WAIT_MAX));
-        let Some(limit_ms) = self.worker.settings.parked_ms_max().or(leased_ms) else { return };
+        let limit_ms = self
+            .worker
+            .settings
+            .parked_ms_max(self.worker.shared.lease.has_end() && !depends_on_others);
+        let Some(limit_ms) = limit_ms.or(leased_ms) else { return };
         let before_ms = self.worker.clock.now_ms().saturating_sub(limit_ms);
         let failure = match self.is_lease_over {
             true => RequestFailure::CoordinatorLost,
@@ -112,11 +117,11 @@ fn milliseconds(time: Duration) -> u64 {
 
 impl Settings {
     /// How long a request may wait for a held slot, in milliseconds; `None`: without limit.
-    fn parked_ms_max(&self) -> Option<u64> {
+    fn parked_ms_max(&self, has_lease: bool) -> Option<u64> {
         if !self.config.cluster.is_empty() {
             return Some(REDIRECTED_MS_MAX);
         }
         let limit = milliseconds(self.config.pre_migrate_timeout);
-        (self.config.topology.is_in_coordinator() && limit > 0).then_some(limit)
+        ((self.config.topology.is_in_coordinator() || has_lease) && limit > 0).then_some(limit)
     }
 }

@@ -346,6 +346,7 @@ pub(crate) fn config() -> Config {
         backend_retry_delay_min: Duration::from_millis(10),
         backend_retry_delay_max: Duration::from_millis(200),
         backend_ping_period: Duration::from_millis(700),
+        pre_migrate_timeout: Duration::from_secs(20),
         migration_timeout: Duration::from_millis(200),
         migration_retry_timeout: Duration::from_millis(400),
         ..Config::default()
