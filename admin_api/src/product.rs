@@ -211,4 +211,7 @@ pub struct FailoverReport {
     pub lost_bytes: u64,
     /// The time in which these writes were made, in milliseconds.
     pub lost_ms: u64,
+    /// No dashboard had reached the old primary, so the two amounts are 0 although writes may be lost.
+    #[serde(default)]
+    pub is_loss_unknown: bool,
 }

@@ -447,7 +447,7 @@ impl State {
             failover: Rc::default(),
             control: Rc::clone(&control),
         });
-        leader.failover.inherit(standby.end());
+        leader.failover.inherit(standby.end(&control.losses));
         control.spawn(Rc::clone(&leader.observer).run(Rc::clone(&control)));
         control.spawn(Rc::clone(&leader.migrations).run(Rc::clone(&control)));
         control.spawn(replication::run(Rc::clone(&control)));

@@ -50,6 +50,8 @@ pub struct FailoverRecord {
     pub is_manual: bool,
     /// Identifies the process of the old primary; `None`: the leader has never reached it.
     run_id: Option<String>,
+    /// The replication id that the new primary had as a replica. The old one keeps it until it restarts.
+    history: Option<String>,
     stage: Stage,
 }
 
@@ -63,6 +65,12 @@ enum Stage {
 }
 
 impl FailoverRecord {
+    /// Whether anything is known about the amount of the loss.
+    #[must_use]
+    pub fn is_loss_known(&self) -> bool {
+        self.run_id.is_some()
+    }
+
     fn is_pending_for(&self, group: u16) -> bool {
         self.group == group && self.stage == Stage::Pending
     }
@@ -89,6 +97,11 @@ impl Losses {
     /// Continues with the records of earlier leaders. Damaged ones are ignored.
     pub(crate) fn restore(&self, stored: &[u8]) {
         self.records.replace(serde_json::from_slice(stored).unwrap_or_default());
+    }
+
+    /// Continues with the offsets that this dashboard has read before it became the leader.
+    pub(crate) fn inherit(&self, earlier: &Self) {
+        self.primaries.replace(earlier.primaries.take());
     }
 
     /// The last failovers, the oldest one first.
@@ -162,6 +175,7 @@ pub(crate) async fn begin(
         lost_ms: loss.ms,
         is_manual: cause == Cause::Lost,
         run_id,
+        history: info.get("master_replid").cloned(),
         stage: Stage::Pending,
     };
     change(control, |records| records.push(record)).await
@@ -213,7 +227,14 @@ pub(crate) async fn correct(control: &Control, addr: &str) -> Result<(), Dashboa
     let corrected = change(control, |records| {
         let record = records.iter_mut().rev().find(|record| is_open(record))?;
         record.stage = Stage::Corrected;
-        let offset = primary_offset(&info).filter(|_| record.run_id == Some(run_id(&info)))?;
+        let is_same_process = match &record.run_id {
+            Some(known) => *known == run_id(&info),
+            None => {
+                record.history.is_some() && record.history.as_ref() == info.get("master_replid")
+            }
+        };
+        let offset = primary_offset(&info).filter(|_| is_same_process)?;
+        record.run_id = Some(run_id(&info));
         record.lost_bytes = offset.saturating_sub(record.offset);
         Some(record.lost_bytes)
     });

@@ -20,7 +20,7 @@ use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::observer::Observer;
 use crate::orders;
-use crate::product::{Lost, Product, Refusal, choose_replica};
+use crate::product::{Lost, Product, Refusal, choose_replica, followers};
 use crate::replication;
 use crate::store::Document;
 
@@ -80,9 +80,23 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     let serves_reads = serves_reads || known.unwrap_or_default();
     control.maintained.borrow_mut().insert(addr.to_owned(), Maintained { run_id, serves_reads });
     control.store_document(Document::Maintenance, encoded(control)).await?;
+    let warning = match has_other_replica(control, group.id, addr).await {
+        true => String::new(),
+        false => {
+            format!(". Warning: until then, group {} has no replica that can take over", group.id)
+        }
+    };
     Ok(format!(
-        "{addr} can be stopped now: no proxy uses it. When it has restarted, it follows its primary again"
+        "{addr} can be stopped now: no proxy uses it. When it has restarted, it follows its primary again{warning}"
     ))
+}
+
+/// Whether another replica of the group answers.
+async fn has_other_replica(control: &Control, group: u16, addr: &str) -> bool {
+    let others: Vec<String> = control.read(|product| {
+        followers(product, group).filter(|other| *other != addr).map(str::to_owned).collect()
+    });
+    control.servers.silent(&others, PERIOD).await.len() < others.len()
 }
 
 /// Another server of the group that is in maintenance. With two, the group might have no replica left.

@@ -13,6 +13,7 @@
 
 mod checks;
 mod running;
+mod stray_keys;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,7 @@ use crate::arrivals::context;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::product::{Batch, KEY_SPACE, Refusal, batch_with_source_user};
+use crate::product::{Batch, KEY_SPACE, batch_with_source_user};
 use crate::source_users;
 use checks::{estimate_keys, is_current, prepare, replaced};
 pub use running::BatchProgress;
@@ -118,27 +119,6 @@ impl Migrations {
         };
         let found = running.values().filter(has_one).filter(|found| !found.is_final.get());
         found.inspect(|found| found.is_cancelled.set(true)).count() > 0
-    }
-
-    /// Lets the waiting batches whose slots are all among these delete the stray keys of their target.
-    pub(crate) fn delete_stray_keys(
-        &self,
-        control: &Control,
-        slots: &[u16],
-    ) -> Result<(), Refusal> {
-        let is_waiting = |slot: &u16| {
-            let state =
-                control.read(|product| Some(product.slots().get(usize::from(*slot))?.action.state));
-            slots.contains(slot) && state == Some(ActionState::Pending)
-        };
-        let running = self.running.borrow();
-        let found =
-            running.values().filter(|one| one.progress.borrow().slots.iter().all(is_waiting));
-        if found.inspect(|found| found.deletes_stray_keys.set(true)).count() == 0 {
-            let text = "no migration waits with only these slots; `keyway admin status` shows the command for each one";
-            return Err(Refusal::new(text));
-        }
-        Ok(())
     }
 
     /// The running batches.
@@ -234,6 +214,9 @@ impl Migrations {
                 Ok(None)
             }
             ActionState::Pending => {
+                if let Some(transfer) = &transfer {
+                    self.handle_stray_keys(control, transfer, running).await?;
+                }
                 let method = prepare(control, batch, transfer).await.map_err(of_server)?;
                 let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
                 if begun.is_empty() && method.has_source_user {
@@ -428,9 +411,7 @@ impl Migrations {
         }
         let (source, target): (BackendAddr, BackendAddr) =
             (addr(batch.source)?, addr(batch.target)?);
-        let stray =
-            if running.deletes_stray_keys.get() { StrayKeys::Delete } else { StrayKeys::Refuse };
-        let options = MoveOptions { stray, ..self.options.borrow().clone() };
+        let options = MoveOptions { stray: StrayKeys::Refuse, ..self.options.borrow().clone() };
         let request = TransferRequest {
             source,
             target,

@@ -41,7 +41,7 @@ mod slots;
 mod weighted;
 
 pub use batches::{
-    Batch, BatchMethod, batch_with_source_user, has_replica, is_promoting, sources_of,
+    Batch, BatchMethod, batch_with_source_user, followers, is_promoting, sources_of,
 };
 pub use candidates::{Candidate, Loss, Lost, Offsets, choose_replica};
 pub use import::plan_import;

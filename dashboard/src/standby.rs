@@ -1,9 +1,9 @@
 //! Watches the primaries while another dashboard leads.
 //!
 //! If a leader dies together with a primary, the next one knows since when the primary is silent. So it does not have to
-//! wait for the whole `failover_after` again.
+//! wait for the whole `failover_after` again. It also knows the last offsets of the primary, to report the loss.
 //!
-//! Bounds: those of `failover.rs`; an entry for each silent primary.
+//! Bounds: those of `failover.rs`; an entry for each primary.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +17,7 @@ use coordinator::{Coordinator, CoordinatorError, NodePath};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use crate::losses::Losses;
 use crate::observers::{ALARMED_PAUSE, CALM_PAUSE, Observers, SUSPICION_TIMEOUT, ask_observers};
 use crate::product::Silence;
 use crate::proxies::Proxies;
@@ -26,6 +27,9 @@ use crate::store::read_dashboards;
 
 /// How often the groups, proxies and dashboards are read.
 const MEMBERS_PERIOD: Duration = Duration::from_secs(3);
+
+/// How often the offset of a primary is read.
+const OFFSETS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Silent primaries, by address.
 pub(crate) type Silences = BTreeMap<String, Silence>;
@@ -43,6 +47,7 @@ struct Watch {
     proxies: Rc<Proxies>,
     members: RefCell<Members>,
     silences: RefCell<Silences>,
+    losses: Losses,
 }
 
 /// What the coordinator has of the product.
@@ -68,18 +73,21 @@ impl Standby {
             proxies: Rc::clone(proxies),
             members: RefCell::default(),
             silences: RefCell::default(),
+            losses: Losses::default(),
         });
         let mut tasks = JoinSet::new();
         if settings.failover.mode == FailoverMode::On {
             tasks.spawn_local(Rc::clone(&watch).follow_members());
             tasks.spawn_local(Rc::clone(&watch).run());
+            tasks.spawn_local(Rc::clone(&watch).follow_offsets());
         }
         Self { watch, tasks }
     }
 
     /// Ends the watch, because this dashboard leads.
-    pub(crate) fn end(mut self) -> Silences {
+    pub(crate) fn end(mut self, losses: &Losses) -> Silences {
         self.tasks.abort_all();
+        losses.inherit(&self.watch.losses);
         self.watch.silences.take()
     }
 }
@@ -92,6 +100,30 @@ impl Watch {
                 self.members.replace(members);
             }
             sleep(MEMBERS_PERIOD).await;
+        }
+    }
+
+    async fn follow_offsets(self: Rc<Self>) {
+        let servers = Rc::new(Servers::new(self.settings.credentials.clone(), false));
+        let (mut requests, asked) = (JoinSet::new(), Rc::new(RefCell::new(BTreeSet::new())));
+        loop {
+            let primaries: Vec<String> = self.members.borrow().primaries.iter().cloned().collect();
+            self.losses.retain(&primaries);
+            // A primary that hangs does not delay the others.
+            for addr in primaries.into_iter().filter(|addr| asked.borrow_mut().insert(addr.clone()))
+            {
+                let (watch, servers, asked) =
+                    (Rc::clone(&self), Rc::clone(&servers), Rc::clone(&asked));
+                requests.spawn_local(async move {
+                    let seen = Instant::now();
+                    if let Ok(info) = servers.info(&addr).await {
+                        watch.losses.observe(&addr, seen, &info);
+                    }
+                    asked.borrow_mut().remove(&addr);
+                });
+            }
+            sleep(OFFSETS_PERIOD).await;
+            while requests.try_join_next().is_some() {}
         }
     }
 

@@ -41,6 +41,13 @@ groups:
           summary: "The failover of group {{ $labels.group }} has lost {{ $value }} bytes of the replication stream"
           description: "`keyway admin --dashboard ADDR events` has the offset and the time of the lost writes."
 
+      - alert: KeywayFailoverLossUnknown
+        expr: time() - keyway_product_failover_timestamp_seconds < 3600 unless keyway_product_failover_lost_bytes
+        labels: { severity: warning }
+        annotations:
+          summary: "The failover of group {{ $labels.group }} may have lost writes"
+          description: "No dashboard had reached the old primary. `keyway admin --dashboard ADDR events` has the offset after which writes are lost."
+
       - alert: KeywayReplicaDown
         expr: keyway_product_server_up{role="replica"} == 0
         for: 2m

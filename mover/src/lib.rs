@@ -66,6 +66,7 @@ pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};
 pub use transfer::server::CredentialsOf;
 pub use transfer::{
-    ComparedKey, KeyTransfer, Prepared, Remaining, Replicas, SourceUser, TransferContext,
-    TransferError, TransferLimits, TransferObserver, TransferRequest, Transferred, fence,
+    ComparedKey, KeyTransfer, Prepared, Remaining, Replicas, SourceUser, StrayDeletion,
+    TransferContext, TransferError, TransferLimits, TransferObserver, TransferRequest, Transferred,
+    fence,
 };

@@ -56,6 +56,7 @@ pub use confirm::Replicas;
 pub use rate_limiter::TransferLimits;
 use server::{CredentialsOf, ServerConn, ServerError};
 pub use source_user::SourceUser;
+pub use stray::StrayDeletion;
 
 use prepare::Method;
 
@@ -119,6 +120,11 @@ pub trait TransferObserver {
     /// The replicas of the source, if one of them may take over by itself.
     fn source_replicas(&self) -> Option<Rc<Replicas>> {
         None
+    }
+
+    /// The transfer makes no progress for this reason; `None`: it continues.
+    fn waits(&self, reason: Option<String>) {
+        let _ = reason;
     }
 
     /// A key was compared after it had moved.
@@ -330,18 +336,6 @@ impl KeyTransfer {
     /// The source does not answer or refuses a request.
     pub async fn check_source(&self) -> Result<Remaining, TransferError> {
         Ok(look::check_source(self).await?)
-    }
-
-    /// Waits until one of [`TransferObserver::source_replicas`] has deleted the keys that have moved. False if the
-    /// transfer must stop before.
-    ///
-    /// # Errors
-    /// The source does not answer or refuses a request.
-    pub async fn confirm_deletions(&self) -> Result<bool, TransferError> {
-        let Some(replicas) = self.observer.source_replicas() else { return Ok(true) };
-        let is_expected = || self.observer.source_replicas().is_some();
-        let mut source = self.connect(&self.request.source).await?;
-        Ok(replicas.have_all(&mut source, self, is_expected).await?)
     }
 
     /// Counts the keys of the slots on the source. `None` if it was interrupted.

@@ -105,8 +105,10 @@ impl Servers {
 #[tokio::test]
 async fn keys_leave_their_source_when_a_replica_of_the_target_has_them() {
     let servers = Servers::start();
-    servers.recorder.replicas.replace(Some(Rc::default()));
     let mut replica = RedisServer::options().replica_of(&servers.target).start();
+    let replicas = Rc::new(Replicas::default());
+    replicas.set_candidates(vec![replica.addr().to_string().parse().unwrap()]);
+    servers.recorder.replicas.replace(Some(replicas));
     let transfer = servers.transfer(MoveOptions::default());
     replica.freeze();
     let moved = tokio::time::timeout(Duration::from_secs(2), transfer.move_keys()).await;

@@ -18,7 +18,8 @@ pub(super) async fn prepare(
     let is_new =
         control.read(|product| product.slots().iter().all(|slot| slot.group_id != batch.target));
     let advice = format!(
-        "delete them with `keyway admin migrations delete-stray {}`",
+        "delete them with `keyway admin --dashboard {} migrations delete-stray {}`",
+        control.settings.model.admin_addr,
         transfer.request().slots
     );
     let mover::Prepared { forward_method, keeps_target } =

@@ -11,7 +11,7 @@ use routing::SlotId;
 use tokio::time::Instant;
 
 use crate::control::Control;
-use crate::product::{Batch, has_replica, is_promoting};
+use crate::product::{Batch, followers, is_promoting};
 
 /// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
 const LARGE_KEY_BYTES: u64 = 10 << 20;
@@ -104,10 +104,18 @@ impl Running {
 
     /// The replicas of a group, if one may take over by itself.
     fn replicas_of(&self, group: u16) -> Option<Rc<Replicas>> {
-        let may_take_over = self.control.settings.failover.mode == FailoverMode::On
-            && self.control.read(|product| has_replica(product, group));
-        let replicas = || Rc::clone(self.control.replicas.borrow_mut().entry(group).or_default());
-        may_take_over.then(replicas)
+        if self.control.settings.failover.mode != FailoverMode::On {
+            return None;
+        }
+        let candidates: Vec<_> = self.control.read(|product| {
+            followers(product, group).filter_map(|addr| addr.parse().ok()).collect()
+        });
+        if candidates.is_empty() {
+            return None;
+        }
+        let replicas = Rc::clone(self.control.replicas.borrow_mut().entry(group).or_default());
+        replicas.set_candidates(candidates);
+        Some(replicas)
     }
 }
 
@@ -129,6 +137,10 @@ impl TransferObserver for Running {
             return None;
         }
         self.replicas_of(self.progress.borrow().source)
+    }
+
+    fn waits(&self, reason: Option<String>) {
+        self.progress.borrow_mut().error = reason;
     }
 
     fn moved(&self, keys: u64, bytes: u64) {

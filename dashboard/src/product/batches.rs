@@ -87,12 +87,12 @@ pub fn is_promoting(product: &Product, group: u16) -> bool {
     product.group(group).is_some_and(|one| one.promoting.state != PromotingState::Nothing)
 }
 
-/// Whether a group has a replica that can take over. An old primary that does not follow the new one cannot.
-#[must_use]
-pub fn has_replica(product: &Product, group: u16) -> bool {
+/// The replicas of a group that can take over. An old primary that does not follow the new one cannot.
+pub fn followers(product: &Product, group: u16) -> impl Iterator<Item = &str> {
     let replicas = product.group(group).into_iter().flat_map(|one| one.servers.iter().skip(1));
-    let mut states = replicas.map(|replica| replica.action.state);
-    states.any(|state| matches!(state, SyncState::Nothing | SyncState::Synced))
+    let following =
+        replicas.filter(|one| matches!(one.action.state, SyncState::Nothing | SyncState::Synced));
+    following.map(|replica| replica.addr.as_str())
 }
 
 /// The groups whose servers may send keys to this one.

@@ -252,6 +252,12 @@ fn the_next_leader_replaces_a_primary_that_died_together_with_the_first_one() {
         workload.wait_requests(300);
         let old = scene.primary();
         let leader = scene.dashboards.iter().position(KeywayDashboard::is_leader);
+        // Each dashboard reads the state once per second, the followers after up to four seconds.
+        let reads = scene.server(&old).calls("config|get");
+        wait_until("all dashboards know the offset", PATIENCE, || {
+            let new = scene.server(&old).calls("config|get") - reads;
+            if new >= 15 { Ok(()) } else { Err(new) }
+        });
         workload.while_idle(|| {
             scene.wait_replicated();
             scene.server(&old).kill();
@@ -263,6 +269,9 @@ fn the_next_leader_replaces_a_primary_that_died_together_with_the_first_one() {
     });
     report.history.merge(workload.read_all());
     assert_eq!(report.history.check(), Ok(()));
+    scene.wait("the next leader knows the loss", |product| {
+        product["failovers"][0]["is_loss_unknown"] == false
+    });
     scene.end();
 }
 

@@ -128,7 +128,7 @@ fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
     let slot = routing::slot_of(b"t").number();
     let delete = json!({"order": "delete_stray_keys", "slots": [slot]});
     scene.dashboard.expect(&json!({"order": "migrate", "slots": [[slot, 2]]}));
-    let advice = format!("`keyway admin migrations delete-stray {slot}`");
+    let advice = format!("--dashboard {} migrations delete-stray {slot}`", scene.dashboard.addr());
     scene.dashboard.wait_product("the migration names the key", PATIENCE, |product| {
         let error = product["migrations"][0]["error"].as_str().unwrap_or_default();
         error.contains("`{t}outdated`") && error.contains(&advice)

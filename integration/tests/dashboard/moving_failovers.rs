@@ -126,6 +126,26 @@ fn a_dead_target_is_replaced_during_a_migration() {
 }
 
 #[test]
+fn a_replica_outside_the_product_confirms_no_keys() {
+    let mut scene = Migrating::start(KEYS_PER_SECOND);
+    let backup = RedisServer::options().replica_of(&scene.primaries[1]).start();
+    backup.wait_for_writes_of(&scene.primaries[1]);
+    scene.replicas[1].client().command(&["CLIENT", "PAUSE", "60000", "WRITE"]);
+    scene.dashboard.wait_product("the migration waits", PATIENCE, |product| {
+        product["migrations"][0]["error"]
+            .as_str()
+            .is_some_and(|text| text.contains("has caught up"))
+    });
+    scene.primaries[1].kill();
+    // Without this, the replica would execute the writes in its socket.
+    scene.replicas[1].client().command(&["CLIENT", "KILL", "TYPE", "master"]);
+    scene.replicas[1].client().command(&["CLIENT", "UNPAUSE"]);
+    scene.wait_replaced(1);
+    scene.finish();
+    scene.expect_all("GET", "$5\r\nvalue\r\n");
+}
+
+#[test]
 fn a_replaced_source_cannot_restore_deleted_keys() {
     let mut scene = Migrating::start(1);
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));

@@ -3,19 +3,22 @@
 //! Without this, keys that the target has received in its last moment would be lost with it, however old they are:
 //! the source has deleted them already. And the replica of a source would take over with keys of slots that have left.
 //!
+//! WAIT is not sufficient, because it also counts replicas that cannot take over, such as one for backups. So the offset of a
+//! candidate is compared, too.
+//!
 //! A replica that has had no connection to its primary for longer than [`MISSING_MAX`] takes over only if an operator
 //! requests it. So keys move without a replica then.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use net::client::info_field;
-use resp::value::Value;
+use routing::BackendAddr;
 use slog::warn;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::KeyTransfer;
 use super::server::{ServerConn, ServerError};
+use super::{KeyTransfer, TransferError};
 
 /// Longer than a replica may have had no connection when it takes over by itself.
 const MISSING_MAX: Duration = Duration::from_secs(75);
@@ -23,51 +26,170 @@ const MISSING_MAX: Duration = Duration::from_secs(75);
 /// How long one `WAIT` may last, in milliseconds. Then the transfer checks whether it must stop.
 const WAIT_MS: &[u8] = b"500";
 
+/// The time limit for the answer of a replica.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A longer wait is reported.
+const REPORTED_AFTER: Duration = Duration::from_secs(1);
+
+/// The longest pause between two comparisons.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
 /// The replicas of a group. The driver keeps this for all transfers from and to the group.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Replicas {
-    /// Since when none is connected.
+    /// Those that the driver may promote.
+    candidates: RefCell<Vec<BackendAddr>>,
+    /// The connection to the one that has confirmed the last changes.
+    last: Cell<Option<ServerConn>>,
+    /// Since when none is connected to the primary.
     missing_since: Cell<Option<Instant>>,
 }
 
+/// The state of a candidate. The best one of a group counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    /// It has the priority 0.
+    Excluded,
+    /// It does not answer, or is not connected to the primary.
+    Missing,
+    Behind,
+    Complete,
+}
+
 impl Replicas {
-    /// Returns when a replica has all changes of the primary, or none is expected. False if the transfer must stop before.
+    /// Sets the replicas that may take over.
+    pub fn set_candidates(&self, candidates: Vec<BackendAddr>) {
+        self.candidates.replace(candidates);
+    }
+
+    /// Returns when a candidate has all changes of the primary, or none is expected. False if the transfer must stop before.
     pub(super) async fn have_all(
         &self,
         primary: &mut ServerConn,
         transfer: &KeyTransfer,
         is_expected: impl Fn() -> bool,
     ) -> Result<bool, ServerError> {
-        while is_expected() {
-            let missing = self.missing_since.get().map(|since| since.elapsed());
-            if missing.is_some_and(|missing| missing >= MISSING_MAX)
-                && !has_replica(primary).await?
-            {
-                return Ok(true);
-            }
+        let (begun, mut info) = (Instant::now(), primary.info("replication").await?);
+        let missing = self.missing_since.get().map(|since| since.elapsed());
+        if missing >= Some(MISSING_MAX) && info_field(&info, "connected_slaves") == Some("0") {
+            return Ok(true);
+        }
+        if missing.is_none() {
             // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
             primary.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
-            let answer = primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
-            if matches!(answer, Value::Integer(1..)) {
-                self.missing_since.set(None);
-                return Ok(true);
-            }
-            if has_replica(primary).await? {
-                self.missing_since.set(None);
-            } else if self.missing_since.get().is_none() {
-                self.missing_since.set(Some(Instant::now()));
-                warn!(transfer.context.log, "a migration waits for a replica"; "primary" => %primary.addr(),
-                    "timeout" => ?MISSING_MAX);
+            primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
+        }
+        let mut is_reported = false;
+        let is_confirmed = loop {
+            let state = self.best_state(transfer, &info).await;
+            let since = self.missing_since.get().unwrap_or(begun);
+            self.missing_since.set((state == State::Missing).then_some(since));
+            let is_over = state == State::Missing && since.elapsed() >= MISSING_MAX;
+            if matches!(state, State::Complete | State::Excluded) || is_over || !is_expected() {
+                break true;
             }
             if transfer.must_stop() {
-                return Ok(false);
+                break false;
+            }
+            if begun.elapsed() >= REPORTED_AFTER {
+                if !std::mem::replace(&mut is_reported, true) {
+                    warn!(transfer.context.log, "a migration waits for a replica"; "primary" => %primary.addr());
+                }
+                transfer.observer.waits(Some(reason(primary.addr(), state, since)));
+            }
+            sleep(begun.elapsed().min(PAUSE_MAX)).await;
+            if state == State::Missing {
+                // A primary begins a new history for its first replica.
+                info = primary.info("replication").await?;
+            }
+        };
+        if is_reported {
+            transfer.observer.waits(None);
+        }
+        Ok(is_confirmed)
+    }
+
+    /// Compares the candidates with the INFO of their primary.
+    async fn best_state(&self, transfer: &KeyTransfer, primary: &str) -> State {
+        let (mut last, mut candidates) = (self.last.take(), self.candidates.borrow().clone());
+        candidates.sort_by_key(|addr| last.as_ref().is_none_or(|last| last.addr() != addr));
+        let mut best = State::Excluded;
+        for addr in candidates {
+            let asked = timeout(REPLICA_TIMEOUT, async {
+                let mut conn = match last.take().filter(|last| *last.addr() == addr) {
+                    Some(conn) => conn,
+                    None => transfer.connect(&addr).await.ok()?,
+                };
+                Some((state_of(&conn.info("replication").await.ok()?, primary), conn))
+            });
+            match asked.await.ok().flatten() {
+                Some((State::Complete, conn)) => {
+                    self.last.set(Some(conn));
+                    return State::Complete;
+                }
+                answer => best = best.max(answer.map_or(State::Missing, |(state, _)| state)),
             }
         }
-        Ok(true)
+        best
     }
 }
 
-async fn has_replica(primary: &mut ServerConn) -> Result<bool, ServerError> {
-    let info = primary.info("replication").await?;
-    Ok(info_field(&info, "connected_slaves") != Some("0"))
+impl KeyTransfer {
+    /// Waits until one of [`source_replicas`](super::TransferObserver::source_replicas) has deleted the keys that have moved.
+    /// False if the transfer must stop before.
+    ///
+    /// # Errors
+    /// The source does not answer or refuses a request.
+    pub async fn confirm_deletions(&self) -> Result<bool, TransferError> {
+        let Some(replicas) = self.observer.source_replicas() else { return Ok(true) };
+        let is_expected = || self.observer.source_replicas().is_some();
+        let mut source = self.connect(&self.request.source).await?;
+        Ok(replicas.have_all(&mut source, self, is_expected).await?)
+    }
+}
+
+/// The state of a replica, from its INFO and an earlier one of the primary.
+fn state_of(replica: &str, primary: &str) -> State {
+    let offset = |info, name| info_field(info, name).and_then(|text| text.parse::<u64>().ok());
+    let field = |name| info_field(replica, name);
+    let history = info_field(primary, "master_replid");
+    if field("slave_priority") == Some("0") {
+        State::Excluded
+    } else if field("master_link_status") != Some("up") || field("master_replid") != history {
+        State::Missing
+    } else if offset(replica, "slave_repl_offset") < offset(primary, "master_repl_offset") {
+        State::Behind
+    } else {
+        State::Complete
+    }
+}
+
+/// Why a transfer waits, for an operator.
+fn reason(primary: &BackendAddr, state: State, missing_since: Instant) -> String {
+    if state == State::Behind {
+        return format!("it waits until a replica of {primary} has caught up");
+    }
+    let left = MISSING_MAX.saturating_sub(missing_since.elapsed()).as_secs();
+    format!(
+        "it waits for {left} s more, because no replica of {primary} that can take over is connected: start the replica, \
+         or remove it from its group"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replica_that_can_take_over_confirms_changes() {
+        let primary = "master_replid:a\r\nmaster_repl_offset:10\r\n";
+        let replica = "master_link_status:up\r\nslave_priority:100\r\nslave_repl_offset:10\r\nmaster_replid:a\r\n";
+        let changed = |old, new| state_of(&replica.replace(old, new), primary);
+        assert_eq!(state_of(replica, primary), State::Complete);
+        assert_eq!(changed("offset:10", "offset:9"), State::Behind);
+        assert_eq!(changed("up", "down"), State::Missing);
+        assert_eq!(changed("replid:a", "replid:b"), State::Missing);
+        assert_eq!(changed("priority:100", "priority:0"), State::Excluded);
+    }
 }

@@ -28,6 +28,49 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const ADVICE: &str = "order it with `--stray delete` to delete them first, or with `--stray keep` to keep \
     those that the source does not have";
 
+/// The name of the connection of a [`StrayDeletion`].
+const DELETION_NAME: &str = "keyway-stray-keys";
+
+/// The deletion of stray keys by a driver that can be replaced while it is suspended.
+///
+/// A late deletion would remove keys that have migrated in the meantime. So every driver calls [`Self::fence`] before it locks
+/// slots. One that deletes keys checks that it is still responsible after [`Self::connect`].
+pub struct StrayDeletion<'t> {
+    transfer: &'t KeyTransfer,
+    target: ServerConn,
+}
+
+impl<'t> StrayDeletion<'t> {
+    /// Ends all deletions on the target.
+    ///
+    /// # Errors
+    /// The target does not answer or refuses a request.
+    pub async fn fence(transfer: &KeyTransfer) -> Result<(), TransferError> {
+        Ok(transfer.connect(&transfer.request.target).await?.fence(DELETION_NAME).await?)
+    }
+
+    /// Connects to the target.
+    ///
+    /// # Errors
+    /// The target does not answer or refuses a request.
+    pub async fn connect(transfer: &'t KeyTransfer) -> Result<Self, TransferError> {
+        let addr = &transfer.request.target;
+        let credentials = (transfer.context.credentials_of)(addr);
+        Ok(Self {
+            transfer,
+            target: ServerConn::connect(addr, &credentials, Some(DELETION_NAME)).await?,
+        })
+    }
+
+    /// Deletes the keys of the slots on the target.
+    ///
+    /// # Errors
+    /// The target does not answer or refuses a request, or another driver has ended the deletion.
+    pub async fn run(mut self) -> Result<(), TransferError> {
+        Ok(delete(&mut self.target, self.transfer, &self.transfer.request.slots).await?)
+    }
+}
+
 /// The error for stray keys, if there are any and the request does not say what to do with them.
 pub(crate) async fn refusal(
     target: &mut ServerConn,
@@ -55,11 +98,7 @@ pub(crate) async fn is_clean(
     let (key_space, log) = (context.key_space, &context.log);
     let mut target = transfer.connect(&request.target).await?;
     if request.options.stray == StrayKeys::Delete {
-        let deleted = delete(&mut target, key_space, slots).await?;
-        if deleted > 0 {
-            info!(log, "stray keys are deleted on the target"; "target" => %request.target,
-                "slots" => %slots, "keys" => deleted);
-        }
+        delete(&mut target, transfer, slots).await?;
         return Ok(true);
     }
     let found = find(&mut target, key_space, slots).await?;
@@ -109,10 +148,10 @@ async fn find(
 /// Deletes all keys of some slots. No client uses them on this server, so one scan finds all.
 async fn delete(
     conn: &mut ServerConn,
-    key_space: KeySpace,
+    transfer: &KeyTransfer,
     slots: &SlotSet,
-) -> Result<u64, ServerError> {
-    let mut deleted = 0;
+) -> Result<(), ServerError> {
+    let (key_space, mut deleted) = (transfer.context.key_space, 0);
     for database in conn.databases().await? {
         conn.select(database).await?;
         let mut scan = Scan::new(key_space);
@@ -132,5 +171,9 @@ async fn delete(
             }
         }
     }
-    Ok(deleted)
+    if deleted > 0 {
+        info!(transfer.context.log, "stray keys are deleted on the target"; "target" => %conn.addr(),
+            "slots" => %slots, "keys" => deleted);
+    }
+    Ok(())
 }

@@ -164,6 +164,8 @@ pub(crate) struct Server {
     pub(crate) hangs_in_migrate: Cell<bool>,
     /// It freezes before it executes the next transaction, which changes its role.
     pub(crate) hangs_in_exec: Cell<bool>,
+    /// It has answered a `WAIT` without waiting, and no replica has been asked since.
+    has_skipped_wait: Cell<bool>,
     /// As a replica, it stays connected, but receives no changes.
     pub(crate) is_lagging: Cell<bool>,
     /// It has a better `replica-priority` than the default.
@@ -220,6 +222,7 @@ impl Server {
             hides_lost_copies: Cell::default(),
             hangs_in_migrate: Cell::default(),
             hangs_in_exec: Cell::default(),
+            has_skipped_wait: Cell::default(),
             is_lagging: Cell::default(),
             is_preferred: Cell::default(),
             hides_info: Cell::default(),

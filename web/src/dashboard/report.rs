@@ -166,6 +166,7 @@ fn failover(record: &FailoverRecord) -> FailoverReport {
         offset: record.offset,
         lost_bytes: record.lost_bytes,
         lost_ms: record.lost_ms,
+        is_loss_unknown: !record.is_loss_known(),
     }
 }
 

@@ -29,7 +29,7 @@ metrics! {
     PROXY_ONLINE: Gauge, "keyway_product_proxy_online", ["proxy"], "1 if the proxy accepts clients.";
     PRIMARY_DEAD: Gauge, "keyway_product_primary_dead", ["group", "server"], "1 if most dashboards and proxies have had no answer from the primary for failover_after. Absent with failover = \"off\" and while it answers.";
     FAILOVER_TIME: Gauge, "keyway_product_failover_timestamp_seconds", ["group"], "When a replica last replaced a dead primary, in seconds since 1970.";
-    FAILOVER_LOSS: Gauge, "keyway_product_failover_lost_bytes", ["group"], "Bytes of the replication stream that the new primary had not received in this failover, as far as they are known.";
+    FAILOVER_LOSS: Gauge, "keyway_product_failover_lost_bytes", ["group"], "Bytes of the replication stream that the new primary had not received in this failover, as far as they are known. Absent if no dashboard had reached the old primary.";
     FAILOVER_LOST_TIME: Gauge, "keyway_product_failover_lost_seconds", ["group"], "Time in which the old primary had accepted these writes, as far as it is known.";
     PAUSED: Gauge, "keyway_product_migrations_paused", [], "1 while migrations are paused.";
     MIGRATED_KEYS: Gauge, "keyway_product_migration_keys", ["source", "target"], "Keys that a running migration has moved, without those that requests have moved.";
@@ -143,6 +143,7 @@ fn failovers(text: &mut Exposition, product: &ProductReport) {
     for (group, failover) in &last {
         times.sample(&[&group.to_string()], failover.time);
     }
+    last.retain(|_, failover| !failover.is_loss_unknown);
     let mut losses = text.family(&FAILOVER_LOSS);
     for (group, failover) in &last {
         losses.sample(&[&group.to_string()], failover.lost_bytes);

@@ -47,7 +47,7 @@ fn accepting_keys_of_a_replaced_source_is_detected() {
 
 #[test]
 fn an_isolated_leader_that_does_not_resign_is_detected() {
-    expect_needed(Rule::UnknownDashboards, Scenario::IsolatedLeader, "answers");
+    expect_needed(Rule::UnknownDashboards, Scenario::IsolatedLeader, "errors");
 }
 
 #[test]

@@ -226,6 +226,7 @@ impl Server {
                 }
                 pause(POLL_MS).await;
             };
+            server.has_skipped_wait.set(server.has_defect(Defect::UnconfirmedKeys));
             server.reply(conn, &request, &Reply::count(count));
             server.hang_sometimes(count).await;
         });
@@ -337,10 +338,10 @@ impl Server {
                 "role:master\r\nconnected_slaves:{replicas}\r\n{online}master_repl_offset:{offset}\r\n{id}"
             );
         };
-        if self.has_defect(Defect::UnawaitedReplica) {
-            let network = self.network.upgrade().expect("the network exists during a run");
-            let primary = network.server(primary.as_str()).expect("a known server");
-            offset = primary.look(|store| store.changes());
+        let network = self.network.upgrade().expect("the network exists during a run");
+        let followed = network.server(primary.as_str()).expect("a known server");
+        if self.has_defect(Defect::UnawaitedReplica) || followed.has_skipped_wait.take() {
+            offset = followed.look(|store| store.changes());
         }
         let seconds = self.world.elapsed_ms().saturating_sub(state.replication.contact_ms) / 1000;
         let down =

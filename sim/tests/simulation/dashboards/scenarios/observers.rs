@@ -23,6 +23,8 @@ impl Site {
             let table = self.stage.proxies[0].slots().await.expect("the proxy is running");
             if table.assignment(self.slots[0]).is_locked {
                 leader.lose(Lost::All);
+                // The request must not reach its time limit.
+                self.stage.has_faults.set(false);
                 return self.request(0, "GET", Action::Read).await;
             }
             pause(1).await;
