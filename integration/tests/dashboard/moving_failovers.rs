@@ -126,6 +126,18 @@ fn a_dead_target_is_replaced_during_a_migration() {
 }
 
 #[test]
+fn a_migration_waits_for_a_dead_replica_until_it_is_removed() {
+    let mut scene = Migrating::start(KEYS_PER_SECOND);
+    scene.replicas[1].kill();
+    scene.dashboard.wait_product("the migration waits", PATIENCE, |product| {
+        product["migrations"][0]["error"].as_str().is_some_and(|text| text.contains("start one"))
+    });
+    let addr = scene.replicas[1].addr().to_string();
+    scene.dashboard.expect(&json!({"order": "remove_server", "group": 2, "addr": addr}));
+    scene.finish();
+}
+
+#[test]
 fn a_replica_outside_the_product_confirms_no_keys() {
     let mut scene = Migrating::start(KEYS_PER_SECOND);
     let backup = RedisServer::options().replica_of(&scene.primaries[1]).start();

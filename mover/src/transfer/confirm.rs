@@ -6,8 +6,8 @@
 //! WAIT is not sufficient, because it also counts replicas that cannot take over, such as one for backups. So the offset of a
 //! candidate is compared, too.
 //!
-//! A replica that has had no connection to its primary for longer than [`MISSING_MAX`] takes over only if an operator
-//! requests it. So keys move without a replica then.
+//! A transfer does not continue without a candidate that is missing, because it may return and take over at any time. It waits,
+//! without a lock, until the driver stops it or removes the candidate, and reports why.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -19,9 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::server::{ServerConn, ServerError};
 use super::{KeyTransfer, TransferError};
-
-/// Longer than a replica may have had no connection when it takes over by itself.
-const MISSING_MAX: Duration = Duration::from_secs(75);
 
 /// How long one `WAIT` may last, in milliseconds. Then the transfer checks whether it must stop.
 const WAIT_MS: &[u8] = b"500";
@@ -42,14 +39,12 @@ pub struct Replicas {
     candidates: RefCell<Vec<BackendAddr>>,
     /// The connection to the one that has confirmed the last changes.
     last: Cell<Option<ServerConn>>,
-    /// Since when none is connected to the primary.
-    missing_since: Cell<Option<Instant>>,
 }
 
 /// The state of a candidate. The best one of a group counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
-    /// It has the priority 0.
+    /// It has the priority 0, or is not a replica.
     Excluded,
     /// It does not answer, or is not connected to the primary.
     Missing,
@@ -71,11 +66,7 @@ impl Replicas {
         is_expected: impl Fn() -> bool,
     ) -> Result<bool, ServerError> {
         let (begun, mut info) = (Instant::now(), primary.info("replication").await?);
-        let missing = self.missing_since.get().map(|since| since.elapsed());
-        if missing >= Some(MISSING_MAX) && info_field(&info, "connected_slaves") == Some("0") {
-            return Ok(true);
-        }
-        if missing.is_none() {
+        if info_field(&info, "connected_slaves") != Some("0") {
             // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
             primary.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
             primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
@@ -83,10 +74,7 @@ impl Replicas {
         let mut is_reported = false;
         let is_confirmed = loop {
             let state = self.best_state(transfer, &info).await;
-            let since = self.missing_since.get().unwrap_or(begun);
-            self.missing_since.set((state == State::Missing).then_some(since));
-            let is_over = state == State::Missing && since.elapsed() >= MISSING_MAX;
-            if matches!(state, State::Complete | State::Excluded) || is_over || !is_expected() {
+            if matches!(state, State::Complete | State::Excluded) || !is_expected() {
                 break true;
             }
             if transfer.must_stop() {
@@ -96,7 +84,7 @@ impl Replicas {
                 if !std::mem::replace(&mut is_reported, true) {
                     warn!(transfer.context.log, "a migration waits for a replica"; "primary" => %primary.addr());
                 }
-                transfer.observer.waits(Some(reason(primary.addr(), state, since)));
+                transfer.observer.waits(Some(reason(primary.addr(), state)));
             }
             sleep(begun.elapsed().min(PAUSE_MAX)).await;
             if state == State::Missing {
@@ -154,7 +142,7 @@ fn state_of(replica: &str, primary: &str) -> State {
     let offset = |info, name| info_field(info, name).and_then(|text| text.parse::<u64>().ok());
     let field = |name| info_field(replica, name);
     let history = info_field(primary, "master_replid");
-    if field("slave_priority") == Some("0") {
+    if field("slave_priority") == Some("0") || field("role") != Some("slave") {
         State::Excluded
     } else if field("master_link_status") != Some("up") || field("master_replid") != history {
         State::Missing
@@ -166,14 +154,12 @@ fn state_of(replica: &str, primary: &str) -> State {
 }
 
 /// Why a transfer waits, for an operator.
-fn reason(primary: &BackendAddr, state: State, missing_since: Instant) -> String {
+fn reason(primary: &BackendAddr, state: State) -> String {
     if state == State::Behind {
         return format!("it waits until a replica of {primary} has caught up");
     }
-    let left = MISSING_MAX.saturating_sub(missing_since.elapsed()).as_secs();
     format!(
-        "it waits for {left} s more, because no replica of {primary} that can take over is connected: start the replica, \
-         or remove it from its group"
+        "it waits for a replica of {primary}: start one, or remove those that are down from their group"
     )
 }
 
@@ -184,12 +170,13 @@ mod tests {
     #[test]
     fn only_a_replica_that_can_take_over_confirms_changes() {
         let primary = "master_replid:a\r\nmaster_repl_offset:10\r\n";
-        let replica = "master_link_status:up\r\nslave_priority:100\r\nslave_repl_offset:10\r\nmaster_replid:a\r\n";
+        let replica = "role:slave\r\nmaster_link_status:up\r\nslave_priority:100\r\nslave_repl_offset:10\r\nmaster_replid:a\r\n";
         let changed = |old, new| state_of(&replica.replace(old, new), primary);
         assert_eq!(state_of(replica, primary), State::Complete);
         assert_eq!(changed("offset:10", "offset:9"), State::Behind);
         assert_eq!(changed("up", "down"), State::Missing);
         assert_eq!(changed("replid:a", "replid:b"), State::Missing);
+        assert_eq!(changed("role:slave", "role:master"), State::Excluded);
         assert_eq!(changed("priority:100", "priority:0"), State::Excluded);
     }
 }

@@ -34,7 +34,7 @@ metrics! {
     PAUSED: Gauge, "keyway_product_migrations_paused", [], "1 while migrations are paused.";
     MIGRATED_KEYS: Gauge, "keyway_product_migration_keys", ["source", "target"], "Keys that a running migration has moved, without those that requests have moved.";
     MIGRATION_KEYS: Gauge, "keyway_product_migration_keys_expected", ["source", "target"], "Estimated number of keys of a running migration.";
-    MIGRATION_STUCK: Gauge, "keyway_product_migration_stuck", ["source", "target"], "1 if the last step of a migration has failed. It is tried again.";
+    MIGRATION_STUCK: Gauge, "keyway_product_migration_stuck", ["source", "target"], "1 if the last step of a migration has failed and is tried again, or if it waits for a replica.";
 }
 
 /// The state of a leader.
