@@ -38,6 +38,7 @@ mod redirection;
 mod refused;
 mod replies;
 pub(crate) mod request;
+mod scripts;
 mod status;
 mod tracking;
 mod waiting;
@@ -76,7 +77,7 @@ use failing::suspect_slots;
 use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
-use redirection::prepare_repeated;
+use redirection::{needs_transactions, prepare_repeated};
 use refused::Refused;
 use replies::ReplyReader;
 pub(crate) use status::ConnStatus;
@@ -134,6 +135,8 @@ pub struct BackendConnActor {
     refused: Refused,
     /// The last EXISTS of the connection itself was executed.
     has_accepted_keys: bool,
+    /// When this node of a cluster last refused the transaction around a script.
+    transaction_refused_ms: Option<u64>,
     /// Reads for which this replica may lack the key are repeated on the primary.
     checks_misses: bool,
     /// Set if clients use RESP3 and the server does not, or while that is unknown.
@@ -180,6 +183,7 @@ impl BackendConnActor {
             replies: ReplyReader::default(),
             refused: Refused::default(),
             has_accepted_keys: false,
+            transaction_refused_ms: None,
             conversion,
             tracking,
             backoff,
@@ -368,7 +372,12 @@ impl BackendConnActor {
             Before::Scripts | Before::Asking => prepare_repeated(self, &batch),
         }
         self.out.acquire(&mut self.worker.out_pool.borrow_mut());
-        request::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);
+        let has_transactions = needs_transactions(self, &batch);
+        if has_transactions {
+            scripts::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);
+        } else {
+            request::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);
+        }
         self.expect_shapes(&batch);
         let now_us = self.worker.clock.now_us();
         let is_replica = self.status.target.role == BackendRole::Replica;
@@ -376,6 +385,7 @@ impl BackendConnActor {
         let reply_bytes = batch.reply_bytes(self.worker.first_replies.bytes());
         let mut run = Run::new(Some(batch.reply_to), batch.requests, now_us);
         run.reply_bytes = reply_bytes;
+        run.has_transactions = has_transactions;
         if may_be_rerouted {
             run.source = Some((batch.data, batch.parts));
         }

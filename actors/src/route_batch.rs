@@ -34,6 +34,8 @@ pub(crate) struct RouteRequest {
     pub(crate) slot: SlotId,
     /// Whether a replica may serve it.
     pub(crate) access: Access,
+    /// Whether it runs a script or a function.
+    pub(crate) is_script: bool,
     /// The expected size of its reply.
     pub(crate) reply: ExpectedReply,
     /// The keys, if they are in several slots.

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use bytes::Bytes;
-use command::Access;
+use command::{Access, Command};
 use net::ClientError;
 use routing::{BackendAddr, SlotId};
 use smallvec::{SmallVec, smallvec};
@@ -114,6 +114,7 @@ impl Servers {
                     slot,
                     access,
                     reply: ExpectedReply::FIRST,
+                    is_script: false,
                     fan_out: None,
                 }
             })
@@ -139,6 +140,8 @@ impl Servers {
     ) -> Bytes {
         let (reply_to, answers) = Answers::collect(1, self.answer_limits());
         let request_len = u32::try_from(request.len()).unwrap_or(u32::MAX);
+        let commands = &self.worker.commands;
+        let command = self.worker.with_args(&request, |args| commands.lookup(args.get(0)?));
         self.worker.batches.send(RouteBatch {
             reply_to,
             mode,
@@ -149,6 +152,7 @@ impl Servers {
                 len: request_len,
                 slot,
                 access,
+                is_script: command.flatten().is_some_and(Command::runs_script),
                 reply: ExpectedReply::FIRST,
                 fan_out: None,
             }],

@@ -257,6 +257,9 @@ settings! {
     /// same key. Then no request fails because a node begins to serve its slot in the middle of a
     /// pipeline. Pipelines that repeat a key become slower.
     cluster_strict_order: Switch = false;
+    /// Send each script to the cluster between MULTI and EXEC. Then an error that it returns is never
+    /// taken for a redirection. `false` saves the nodes two commands per script.
+    cluster_script_transactions: Switch = true;
     /// Store large values of strings and hashes compressed: `snappy` (as Samaritan) or `zstd`
     /// (smaller, but more CPU time). `read` only expands values that are compressed already. All
     /// proxies need the same setting. Scripts and commands for parts of a value are refused.

@@ -28,6 +28,7 @@ use smallvec::SmallVec;
 
 use super::ForwardRequest;
 use super::fence::FenceToken;
+use super::scripts::TRANSACTION_BYTES;
 
 /// The requests of one batch.
 #[derive(Debug)]
@@ -47,6 +48,8 @@ pub(super) struct Run<S> {
     /// The bytes of the requests (`data` and `parts` of the batch), kept only if another backend may
     /// answer them.
     pub(super) source: Option<(Bytes, Bytes)>,
+    /// Each script was written between MULTI and EXEC.
+    pub(super) has_transactions: bool,
 }
 
 impl<S> Run<S> {
@@ -64,12 +67,23 @@ impl<S> Run<S> {
             written_us,
             reply_bytes: 0,
             source: None,
+            has_transactions: false,
         }
     }
 
     /// The requests without a reply.
     pub(super) fn unanswered(&self) -> &[ForwardRequest] {
         self.requests.get(self.answered..).unwrap_or_default()
+    }
+
+    /// The bytes that some of its requests have in the output buffer.
+    #[inline(always)]
+    fn bytes_of(&self, requests: &[ForwardRequest]) -> usize {
+        let bytes = requests.iter().map(|request| request.len as usize).sum();
+        if !self.has_transactions {
+            return bytes;
+        }
+        bytes + requests.iter().filter(|request| request.is_script).count() * TRANSACTION_BYTES
     }
 }
 
@@ -124,7 +138,7 @@ impl<S> InFlight<S> {
         }
         self.requests += run.requests.len();
         self.reply_bytes += run.reply_bytes;
-        self.bytes += run.requests.iter().map(|request| request.len as usize).sum::<usize>();
+        self.bytes += run.bytes_of(&run.requests);
         self.entries.push_back(Entry::Run(run));
     }
 
@@ -144,8 +158,7 @@ impl<S> InFlight<S> {
             if unwritten == 0 {
                 return;
             }
-            let bytes = run.unanswered().iter().map(|request| request.len as usize).sum::<usize>();
-            unwritten = unwritten.saturating_sub(bytes);
+            unwritten = unwritten.saturating_sub(run.bytes_of(run.unanswered()));
             run.written_us = now_us;
         }
     }
@@ -171,7 +184,7 @@ impl<S> InFlight<S> {
         };
         let answered = run.requests.get(run.answered..run.answered + count)?;
         self.requests -= count;
-        self.bytes -= answered.iter().map(|request| request.len as usize).sum::<usize>();
+        self.bytes -= run.bytes_of(answered);
         run.answered += count;
         if run.answered < run.requests.len() {
             return None;
@@ -206,7 +219,7 @@ impl<S> InFlight<S> {
                 if self.bytes <= unwritten {
                     break;
                 }
-                self.bytes -= request.len as usize;
+                self.bytes -= run.bytes_of(std::slice::from_ref(request));
                 self.requests -= 1;
                 written += 1;
             }
@@ -220,6 +233,7 @@ impl<S> InFlight<S> {
                     written_us: run.written_us,
                     reply_bytes: std::mem::take(&mut run.reply_bytes),
                     source: run.source.clone(),
+                    has_transactions: run.has_transactions,
                 }));
             }
             self.reply_bytes -= run.reply_bytes;

@@ -8,18 +8,21 @@
 //! | `CLUSTERDOWN`           | no node has the slot, often for a moment   | later, for a shorter time            |
 //!
 //! The slot must be that of the request, and the router only accepts known nodes and a limited number of redirections. A script
-//! can return an error with the same text: see `router/redirect/scripts.rs`.
+//! can return an error with the same text: see `scripts.rs`, and for scripts without a transaction `router/redirect/scripts.rs`.
 
 use std::rc::Rc;
 
 use actix::Addr;
 use bytes::Bytes;
-use command::{Command, Policy};
+use command::Policy;
 use routing::{BackendAddr, SlotId};
+use slog::warn;
 use smallvec::smallvec;
 
+use super::loss::Loss;
 use super::misses::may_be_miss;
 use super::refused::{KeyHashes, Overtaken, hashes};
+use super::scripts::{self, Next, Origin, PAUSE_MS, Stage};
 use super::{BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, Run};
 use crate::reply::{Piece, ReplyTo};
 use crate::scripts::{Known, load_request};
@@ -48,7 +51,7 @@ pub(crate) struct Refusal {
     /// The connection, which may have later requests of the client.
     pub(crate) conn: Addr<BackendConnActor>,
     pub(crate) overtaken: Overtaken,
-    /// Set if the request is a script, which may have returned the error itself.
+    /// Set if the request is a script without a transaction, which may have returned the error itself.
     pub(crate) script_error: Option<ScriptError>,
 }
 
@@ -102,19 +105,31 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         conn.worker.scripts.note_missing(conn.id, conn.worker.clock.now_ms());
     }
     let is_refused = conn.note_replica_refusal(reply);
-    let (run, request) = conn.in_flight.front().filter(|(run, _)| run.source.is_some())?;
+    let (_, &request) = conn.in_flight.front().filter(|(run, _)| run.source.is_some())?;
     if is_refused {
         return Some(Elsewhere::Primary);
     }
-    if !conn.worker.is_cluster {
+    let origin = conn.replies.stage.origin();
+    if !conn.worker.is_cluster || origin == Some(Origin::Script) {
         return None;
     }
-    let redirection = Redirection::parse(reply, request.slot, &conn.status.target.addr)?;
-    let (data, parts) = run.source.as_ref()?;
-    let is_script = runs_script(&conn.worker, request.bytes(data, parts));
-    if is_script && !has_text_of_node(&redirection, reply) {
+    let redirection = match Redirection::parse(reply, request.slot, &conn.status.target.addr) {
+        Some(redirection) => redirection,
+        None if scripts::refuses_transaction(origin?, reply) => {
+            pause_transactions(conn, reply);
+            Redirection::Moved(conn.status.target.addr.clone())
+        }
+        None => return None,
+    };
+    let may_have_run = match origin {
+        // See `prepare_repeated`.
+        None => request.is_script && (request.redirections == 0 || conn.has_accepted_keys),
+        Some(origin) => origin == Origin::Unknown,
+    };
+    if request.is_script && !has_text_of_node(&redirection, reply) {
         return None;
     }
+    let (run, request) = conn.in_flight.front()?;
     let overtaken = match request.redirections {
         0 => {
             conn.refused.add((run.reply_to.as_ref()?.id(), request.slot), keys(conn, run, request))
@@ -123,7 +138,6 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         _ => Overtaken::default(),
     };
     let target = &conn.status.target;
-    let may_have_run = is_script && (request.redirections == 0 || conn.has_accepted_keys);
     let script_error = (target.role == BackendRole::Primary && may_have_run)
         .then(|| ScriptError { node: target.addr.clone(), reply: Bytes::copy_from_slice(reply) });
     let refusal = Refusal { redirection, conn: conn.me.clone()?, overtaken, script_error };
@@ -142,9 +156,42 @@ fn has_text_of_node(redirection: &Redirection, reply: &[u8]) -> bool {
     }
 }
 
-fn runs_script(worker: &Worker, frame: &[u8]) -> bool {
-    let command = worker.with_args(frame, |args| worker.commands.lookup(args.get(0)?));
-    command.flatten().is_some_and(Command::runs_script)
+/// Whether a batch has scripts that are sent in transactions.
+#[inline]
+pub(super) fn needs_transactions(conn: &BackendConnActor, batch: &ForwardBatch) -> bool {
+    conn.worker.is_cluster
+        && batch.requests.iter().any(|request| request.is_script)
+        && conn.worker.settings.config.cluster_script_transactions
+        // A replica only runs scripts that read, which may be repeated.
+        && conn.status.target.role == BackendRole::Primary
+        && conn.transaction_refused_ms.is_none_or(|ms| conn.worker.clock.now_ms() >= ms + PAUSE_MS)
+}
+
+/// Decides about the beginning of `rest`, where a reply or a push message begins.
+///
+/// # Errors
+/// See [`Stage::read`].
+pub(super) fn read_transaction(conn: &mut BackendConnActor, rest: &[u8]) -> Result<Next, Loss> {
+    let front = conn.in_flight.front();
+    let is_in_transaction = front.is_some_and(|(run, it)| run.has_transactions && it.is_script);
+    if !is_in_transaction && conn.replies.stage != Stage::Aborted {
+        return Ok(Next::Reply);
+    }
+    let next = conn.replies.stage.read(rest)?;
+    if let (Next::Skip(len), Stage::Reply(Origin::Unknown)) = (next, conn.replies.stage) {
+        pause_transactions(conn, rest.get(..len).unwrap_or_default());
+    }
+    Ok(next)
+}
+
+/// Sends scripts alone for a while.
+fn pause_transactions(conn: &mut BackendConnActor, error: &[u8]) {
+    if conn.transaction_refused_ms.replace(conn.worker.clock.now_ms()).is_none() {
+        warn!(conn.worker.log, "node refuses transactions, sending scripts without them";
+            "backend" => %conn.status.target.addr, "worker" => conn.worker.index,
+            "error" => %String::from_utf8_lossy(error.trim_ascii_end()),
+            "hint" => "allow MULTI and EXEC and free memory, or set cluster_script_transactions = false");
+    }
 }
 
 /// Sends what requests need that have waited or were redirected.
@@ -160,7 +207,8 @@ pub(super) fn prepare_repeated(conn: &mut BackendConnActor, batch: &ForwardBatch
     // A redirected request is sent alone.
     if let Some(request) = batch.requests.first().filter(|first| first.redirections > 0) {
         let frame = request.bytes(&batch.data, &batch.parts);
-        if runs_script(&conn.worker, frame)
+        if request.is_script
+            && !needs_transactions(conn, batch)
             && let Some(exists) = exists_request(&conn.worker, frame)
         {
             ask(conn);

@@ -24,7 +24,8 @@ use smallvec::{SmallVec, smallvec};
 use tokio_util::io::poll_read_buf;
 
 use super::connect::refuses_reads;
-use super::redirection::{Elsewhere, end_redirection, take_reply};
+use super::redirection::{Elsewhere, end_redirection, read_transaction, take_reply};
+use super::scripts::{Next, Stage};
 use super::tracking::take_message;
 use super::{
     BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Run,
@@ -52,6 +53,8 @@ pub(super) struct ReplyReader {
     further: u16,
     /// The current message is a push message.
     is_push: bool,
+    /// The position in the replies to the transaction around a script.
+    pub(super) stage: Stage,
 }
 
 impl ReplyReader {
@@ -151,6 +154,16 @@ impl BackendConnActor {
                     *position = *start;
                     continue;
                 }
+                match read_transaction(self, rest)? {
+                    Next::Skip(len) => {
+                        self.flush_collected(data, collected);
+                        *start += len;
+                        *position = *start;
+                        continue;
+                    }
+                    Next::Incomplete => break,
+                    Next::Reply => {}
+                }
             }
             let scanned = self.replies.framer.scan(rest);
             match scanned.map_err(|error| Loss::Garbled(error.to_string()))? {
@@ -236,6 +249,7 @@ impl BackendConnActor {
             return Ok(());
         }
         self.replies.further = 0;
+        self.replies.stage.answer_front();
         self.backoff.reset();
         ConnStatus::count(&self.status.replies_total, 1);
         if let Some(conversion) = &mut self.conversion {
@@ -334,6 +348,9 @@ fn take_short(
 ) -> usize {
     let is_plain = conn.conversion.is_none() && !conn.checks_misses && conn.refused.is_empty();
     let Some(run) = conn.in_flight.front_run().filter(|_| is_plain) else { return 0 };
+    if run.has_transactions || conn.replies.stage != Stage::Multi {
+        return 0;
+    }
     let Some(reply_to) = &run.reply_to else { return 0 };
     let requests = run.unanswered();
     if collected.replies.is_empty() {

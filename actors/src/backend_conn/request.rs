@@ -58,6 +58,8 @@ pub struct ForwardRequest {
     pub is_in_parts: bool,
     /// Whether only this backend may answer it, because the client has named it.
     pub is_for_backend: bool,
+    /// Whether it runs a script or a function.
+    pub is_script: bool,
     /// The number of further replies, if its bytes contain several requests. Their sender receives all
     /// replies as one.
     pub more_replies: u16,
@@ -101,6 +103,7 @@ impl ForwardRequest {
             part: 0,
             is_in_parts: false,
             is_for_backend: false,
+            is_script: false,
             more_replies: 0,
             redirections: 0,
             reply: ExpectedReply::default(),

@@ -103,6 +103,7 @@ impl RouteRequest {
             part: 0,
             is_in_parts: false,
             is_for_backend: false,
+            is_script: self.is_script,
             reply: self.reply,
             slot: self.slot,
             start: self.start,

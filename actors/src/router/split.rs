@@ -96,6 +96,7 @@ impl RouteRequest {
         // Offsets fit: the parts are hardly larger than the batch, whose size fits.
         let offset = |position: usize| u32::try_from(position).unwrap_or(u32::MAX);
         ForwardRequest {
+            is_script: false,
             more_replies: 0,
             part: number,
             is_in_parts: true,

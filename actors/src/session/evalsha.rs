@@ -66,6 +66,7 @@ pub(super) fn prepare(
         len,
         slot,
         access: Access::Write,
+        is_script: false,
         reply: session.reply_sizes.expected(false),
         fan_out: None,
     });

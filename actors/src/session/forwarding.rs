@@ -83,6 +83,8 @@ fn enter_series(
             len: bytes,
             slot,
             access,
+            // The keys of scripts have no fixed position.
+            is_script: false,
             reply,
             fan_out: None,
         });

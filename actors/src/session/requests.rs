@@ -213,13 +213,11 @@ impl SessionActor {
         batch: &mut Batch,
     ) {
         let (start, len) = (as_u32(frame.start), as_u32(frame.len()));
-        // A refused request may contain anything, such as a password in the wrong place.
-        if let (Some(command), false) = (planned.command, matches!(planned.plan, Plan::Reject(_))) {
-            if is_exec(&planned.plan) {
-                queueing::record_exec(self, data, frame, args, command);
-            } else {
-                self.window.record(data, frame, args, command);
-            }
+        match (planned.command, &planned.plan) {
+            // A refused request may contain anything, such as a password in the wrong place.
+            (None, _) | (_, Plan::Reject(_)) => {}
+            (Some(it), plan) if is_exec(plan) => queueing::record_exec(self, data, frame, args, it),
+            (Some(command), _) => self.window.record(data, frame, args, command),
         }
         let is_sent = !matches!(planned.plan, Plan::Local(_) | Plan::Reject(_));
         if is_sent && self.worker.sampler.borrow_mut().is_due() {
@@ -227,12 +225,14 @@ impl SessionActor {
         }
         let reply = self.reply_sizes.expected(tag.may_be_large);
         let needs_primary = needs_primary(self, &planned, args);
+        let is_script = planned.command.is_some_and(Command::runs_script);
         let request = |slot, access, fan_out| RouteRequest {
             ticket,
             start,
             len,
             slot,
             access: if needs_primary && access == Access::Read { Access::Write } else { access },
+            is_script,
             reply,
             fan_out,
         };

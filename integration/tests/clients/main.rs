@@ -38,6 +38,7 @@ mod redis_cli;
 mod redis_cluster;
 mod redis_cluster_reads;
 mod redis_cluster_redirects;
+mod redis_cluster_scripts;
 mod reloads;
 mod replacement;
 mod replicas;

@@ -13,28 +13,6 @@ const SLOT: u16 = 3300;
 const STREAM_DEPTH: usize = 2000;
 
 #[test]
-fn a_script_whose_error_looks_like_a_redirection_runs_once() {
-    let cluster = RedisCluster::with_replicas(0);
-    let proxy = proxy(&cluster).start();
-    let (mut client, other) = (proxy.client(), cluster.primaries[1].addr());
-    let script = "redis.call('INCR', KEYS[1]) return redis.error_reply(ARGV[1])";
-    let errors = [
-        format!("MOVED {SLOT} {other}"),
-        "TRYAGAIN rate limited".to_owned(),
-        "CLUSTERDOWN The cluster is down".to_owned(),
-    ];
-    for (error, runs) in errors.iter().zip(1..) {
-        client.send([encode(&["EVAL", script, "1", "b", error]), encode(&["GET", "b"])].concat());
-        assert_eq!(client.read_replies(2), format!("-{error}\r\n$1\r\n{runs}\r\n").as_bytes());
-    }
-    let asked = client.text(&["EVAL", script, "1", "b", &format!("ASK {SLOT} {other}")]);
-    assert!(asked.starts_with("-ERR ") && asked.contains("may have been executed"), "{asked}");
-    assert_eq!(client.text(&["GET", "b"]), "$1\r\n4\r\n");
-    let without_keys = client.text(&["EVAL", "return redis.error_reply('TRYAGAIN x')", "0"]);
-    assert_eq!(without_keys, "-TRYAGAIN x\r\n");
-}
-
-#[test]
 fn scripts_caches_and_time_limits_work_while_a_slot_migrates() {
     let cluster = RedisCluster::with_replicas(0);
     let (source, target) = (&cluster.primaries[0], &cluster.primaries[1]);

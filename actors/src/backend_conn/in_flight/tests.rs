@@ -13,6 +13,7 @@ fn request(len: u32) -> ForwardRequest {
         part: 0,
         is_in_parts: false,
         is_for_backend: false,
+        is_script: len.is_multiple_of(3),
         reply: ExpectedReply::default(),
         slot: routing::SlotId::default(),
         start: 0,
@@ -32,13 +33,19 @@ proptest! {
         let mut in_flight = InFlight::default();
         let mut requests = Vec::new();
         let mut end = 0_usize;
+        let bytes_of = |session: usize, request: &ForwardRequest| {
+            let has_transaction = session.is_multiple_of(2) && request.is_script;
+            request.len as usize + if has_transaction { TRANSACTION_BYTES } else { 0 }
+        };
         for (session, run) in lens.iter().enumerate() {
             for len in run {
-                end += *len as usize;
-                requests.push((session, end, *len as usize));
+                let len = bytes_of(session, &request(*len));
+                end += len;
+                requests.push((session, end, len));
             }
             let run = run.iter().map(|len| request(*len)).collect();
-            in_flight.push(Run::new(Some(session), run, 0));
+            let has_transactions = session.is_multiple_of(2);
+            in_flight.push(Run { has_transactions, ..Run::new(Some(session), run, 0) });
         }
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::cast_precision_loss,
             reason = "a share of a small number")]
@@ -54,22 +61,22 @@ proptest! {
         prop_assert_eq!(in_flight.len(), requests.len() - answered);
 
         let (failed, dropped) = in_flight.fail_written(end - written);
-        let failed: Vec<_> = failed
-            .iter()
-            .flat_map(|run| run.unanswered().iter().map(|r| (run.reply_to.unwrap(), r.len as usize)))
-            .collect();
+        let unanswered = |runs: Vec<Run<usize>>| -> Vec<_> {
+            let all = runs.iter().flat_map(|run| run.unanswered().iter().map(|r| (run.reply_to.unwrap(), r)));
+            all.map(|(session, request)| (session, bytes_of(session, request))).collect()
+        };
         let expected: Vec<_> = requests
             .iter()
             .skip(answered)
             .filter(|(_, end, len)| end - len < written)
             .map(|(session, _, len)| (*session, *len))
             .collect();
-        prop_assert_eq!(failed, expected);
+        prop_assert_eq!(unanswered(failed), expected);
 
         let kept: usize = requests.iter().filter(|(_, end, len)| end - len >= written).map(|r| r.2).sum();
         prop_assert_eq!(end - written - dropped, kept, "B-2");
         let rest = in_flight.fail_all();
-        prop_assert_eq!(rest.iter().flat_map(|run| run.unanswered()).map(|r| r.len as usize).sum::<usize>(), kept);
+        prop_assert_eq!(unanswered(rest).iter().map(|(_, len)| len).sum::<usize>(), kept);
         prop_assert!(in_flight.is_empty());
     }
 }

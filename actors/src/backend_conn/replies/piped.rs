@@ -7,6 +7,7 @@
 use net::pipe::peek;
 use resp::reply::{Item, ReplyFramer, header};
 
+use crate::backend_conn::scripts::Stage;
 use crate::backend_conn::{BackendConnActor, ConnStatus};
 use crate::reply::{Piece, PipedReply, Reply, ReplySpan};
 
@@ -21,7 +22,8 @@ pub(super) fn pass_on(conn: &mut BackendConnActor) -> Option<()> {
     let (run, request) = conn.in_flight.front()?;
     let is_expected = request.reply.bytes(0) >= PIPED_BYTES_MIN;
     let is_simple = !request.is_in_parts && request.more_replies == 0 && request.redirections == 0;
-    if !is_expected || !is_simple || !is_possible(conn) {
+    // In a transaction, the reply of a script is read like an ordinary one.
+    if !is_expected || !is_simple || run.has_transactions || !is_possible(conn) {
         return None;
     }
     let reply_to = run.reply_to.as_ref().filter(|reply_to| reply_to.is_session())?;
@@ -58,6 +60,7 @@ fn is_possible(conn: &BackendConnActor) -> bool {
     conn.worker.settings.config.backend_splice
         && conn.conversion.is_none()
         && conn.worker.value_codec.is_none()
+        && conn.replies.stage == Stage::Multi
         && conn.replies.carried.is_empty()
 }
 

@@ -15,6 +15,7 @@ fn batch(lens: &[u32]) -> ForwardBatch {
         part: 0,
         is_in_parts: false,
         is_for_backend: false,
+        is_script: false,
         reply: ExpectedReply::default(),
         slot: routing::SlotId::default(),
         start: 0,

@@ -12,6 +12,7 @@ fn parked(session: usize, order: u32, is_fan_out: bool, len: usize) -> Parked<(u
         slot: SlotId::default(),
         access: command::Access::Write,
         reply: ExpectedReply::default(),
+        is_script: false,
         fan_out: None,
     };
     if is_fan_out {

@@ -1,5 +1,7 @@
 //! Decides whether a script was refused, or has returned an error that looks like a redirection.
 //!
+//! This is only necessary for a script that was sent without a transaction (`backend_conn/scripts.rs`).
+//!
 //! The bytes can be the same. But a node that refuses a script also refuses EXISTS with its keys. If it accepts that, the script
 //! is not sent again: the node has run it, unless it has begun to serve the keys in between. That is only likely after ASK, when a
 //! migration is cancelled.

@@ -1,0 +1,215 @@
+//! Sends each script to a primary of a Redis Cluster in a transaction of its own, and takes its reply out of the transaction.
+//!
+//! A script can return the same bytes as a node that refuses it. In a transaction, the two arrive at different positions:
+//!
+//! | MULTI  | script    | EXEC         | meaning                                              |
+//! |--------|-----------|--------------|------------------------------------------------------|
+//! | `+OK`  | `+QUEUED` | `*1`, reply  | the script has run                                   |
+//! | `+OK`  | error     | `-EXECABORT` | the node has refused the script                      |
+//! | `+OK`  | `+QUEUED` | error        | the node has refused it when it was about to run it  |
+//! | error  | reply     | error        | there was no transaction: both are possible          |
+//!
+//! A node may refuse the transaction although it would run the script: its user lacks the permission, or it is out of memory.
+//! The script is then sent again alone, as are all others for [`PAUSE_MS`]. See `docs/adr/0014-scripts-run-in-transactions.md`.
+//!
+//! Pure. Bounds: [`LINE_BYTES_MAX`] for each reply that is not that of the script.
+
+use bytes::Bytes;
+
+use super::loss::Loss;
+use super::request::{self, ForwardRequest};
+use crate::io::OutBuffer;
+
+const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
+const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+
+/// The bytes that a transaction adds to a script.
+pub(super) const TRANSACTION_BYTES: usize = MULTI.len() + EXEC.len();
+
+/// How long scripts are sent alone after the node has refused a transaction.
+pub(super) const PAUSE_MS: u64 = 60_000;
+
+/// The limit for a reply to MULTI or EXEC, without the reply of the script.
+const LINE_BYTES_MAX: usize = 4096;
+
+/// What the connection reads next, for the script at the front of its requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// The reply to MULTI. Also the stage of all other requests.
+    #[default]
+    Multi,
+    /// The reply to the script in the transaction.
+    Queued,
+    /// The first line of the reply to EXEC.
+    Exec,
+    /// The reply that counts as that of the request.
+    Reply(Origin),
+    /// The error for EXEC. The request has its reply already.
+    Aborted,
+}
+
+/// Who has made the reply to a script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// The script.
+    Script,
+    /// The node, which has not queued the script.
+    Queueing,
+    /// The node, which has refused EXEC.
+    Exec,
+    /// One of them: the node has refused MULTI.
+    Unknown,
+}
+
+/// What to do with the bytes at the beginning of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Drop this many bytes.
+    Skip(usize),
+    /// Wait for more.
+    Incomplete,
+    /// Read them as a reply or a push message.
+    Reply,
+}
+
+impl Stage {
+    /// Reads the beginning of `rest`, where a reply or a push message begins.
+    ///
+    /// # Errors
+    /// The reply is not possible here, or the connection may still be in the transaction.
+    pub(super) fn read(&mut self, rest: &[u8]) -> Result<Next, Loss> {
+        if matches!(self, Self::Reply(_)) || rest.starts_with(b">") {
+            return Ok(Next::Reply);
+        }
+        let end = rest.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n');
+        let line = match end {
+            Some(end) => rest.get(..=end).unwrap_or_default(),
+            None if rest.len() < LINE_BYTES_MAX => return Ok(Next::Incomplete),
+            None => return Err(Loss::Garbled("a long line in a transaction".to_owned())),
+        };
+        let skip = Next::Skip(line.len());
+        let (stage, next) = match (*self, line) {
+            (Self::Multi, b"+OK\r\n") => (Self::Queued, skip),
+            (Self::Multi, [b'-', ..]) => (Self::Reply(Origin::Unknown), skip),
+            (Self::Queued, b"+QUEUED\r\n") => (Self::Exec, skip),
+            (Self::Queued, [b'-', ..]) => (Self::Reply(Origin::Queueing), Next::Reply),
+            (Self::Exec, b"*1\r\n") => (Self::Reply(Origin::Script), skip),
+            (Self::Exec, _) if ends_transaction(line) => (Self::Reply(Origin::Exec), Next::Reply),
+            (Self::Aborted, _) if ends_transaction(line) => (Self::Multi, skip),
+            _ => {
+                let line = line.trim_ascii_end().escape_ascii();
+                return Err(Loss::Garbled(format!("\"{line}\" in the transaction of a script")));
+            }
+        };
+        *self = stage;
+        Ok(next)
+    }
+
+    /// Called when the front request has its whole reply.
+    #[inline]
+    pub(super) fn answer_front(&mut self) {
+        *self = match self {
+            Self::Reply(Origin::Queueing | Origin::Unknown) => Self::Aborted,
+            _ => Self::Multi,
+        };
+    }
+
+    /// Who has made the reply that is being read. `None` if its request is not in a transaction.
+    pub(super) fn origin(self) -> Option<Origin> {
+        match self {
+            Self::Reply(origin) => Some(origin),
+            _ => None,
+        }
+    }
+}
+
+/// Whether a reply to EXEC is an error after which the connection is not in a transaction. Redis 5 refuses EXEC without ending the
+/// transaction, for example with BUSY, and would queue the requests of other clients.
+fn ends_transaction(line: &[u8]) -> bool {
+    const CODES: [&[u8]; 6] = [
+        b"-EXECABORT ",
+        b"-MOVED ",
+        b"-ASK ",
+        b"-TRYAGAIN ",
+        b"-CLUSTERDOWN ",
+        b"-ERR EXEC without",
+    ];
+    CODES.iter().any(|code| line.starts_with(code))
+}
+
+/// Appends the bytes of requests, with a transaction around each script.
+#[inline(never)]
+pub(super) fn write(requests: &[ForwardRequest], data: &Bytes, parts: &Bytes, out: &mut OutBuffer) {
+    for series in requests.chunk_by(|first, second| !first.is_script && !second.is_script) {
+        let is_script = series.iter().any(|request| request.is_script);
+        if is_script {
+            out.extend(MULTI);
+        }
+        request::write(series, data, parts, out);
+        if is_script {
+            out.extend(EXEC);
+        }
+    }
+}
+
+/// Whether an error for a script in a transaction may be caused by the transaction. It is no redirection.
+pub(super) fn refuses_transaction(origin: Origin, error: &[u8]) -> bool {
+    // Up to Redis 7.2, a node without free memory queues nothing, but runs scripts that free memory.
+    origin == Origin::Exec || (origin == Origin::Queueing && error.starts_with(b"-OOM "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOVED: &str = "-MOVED 1 a:1\r\n";
+
+    /// Reads the replies to one transaction, which arrive byte by byte. Returns the reply of the request and its origin.
+    fn reply_of(replies: &str) -> Result<(String, Origin), Loss> {
+        let (mut stage, mut rest, mut found) = (Stage::default(), Vec::new(), None);
+        for byte in replies.bytes() {
+            rest.push(byte);
+            match stage.read(&rest)? {
+                Next::Skip(len) => assert_eq!(std::mem::take(&mut rest).len(), len),
+                Next::Reply if byte == b'\n' => {
+                    let reply = String::from_utf8(std::mem::take(&mut rest)).unwrap();
+                    if !reply.starts_with('>') {
+                        assert_eq!(found.replace((reply, stage.origin().unwrap())), None);
+                        stage.answer_front();
+                    }
+                }
+                Next::Reply | Next::Incomplete => {}
+            }
+        }
+        assert_eq!((stage, rest.len()), (Stage::Multi, 0));
+        Ok(found.unwrap())
+    }
+
+    #[test]
+    fn the_position_of_a_reply_shows_its_origin() {
+        for (before, after, origin) in [
+            ("+OK\r\n+QUEUED\r\n*1\r\n", "", Origin::Script),
+            (">0\r\n+OK\r\n>0\r\n+QUEUED\r\n>0\r\n*1\r\n", ">0\r\n", Origin::Script),
+            ("+OK\r\n", ">0\r\n-EXECABORT Transaction discarded\r\n", Origin::Queueing),
+            ("+OK\r\n", MOVED, Origin::Queueing),
+            ("+OK\r\n+QUEUED\r\n", "", Origin::Exec),
+            ("-NOPERM multi\r\n", "-ERR EXEC without MULTI\r\n", Origin::Unknown),
+        ] {
+            let found = reply_of(&[before, MOVED, after].concat()).unwrap();
+            assert_eq!(found, (MOVED.to_owned(), origin), "{before:?}");
+        }
+    }
+
+    #[test]
+    fn a_connection_that_may_still_be_in_the_transaction_is_closed() {
+        for replies in [
+            "+OK\r\n+QUEUED\r\n-BUSY Redis is busy\r\n",
+            "+OK\r\n-BUSY Redis is busy\r\n-BUSY Redis is busy\r\n",
+            "+OK\r\n+QUEUED\r\n*2\r\n",
+            "+QUEUED\r\n",
+            &"-".repeat(LINE_BYTES_MAX),
+        ] {
+            assert!(reply_of(replies).is_err(), "{replies:?}");
+        }
+    }
+}
