@@ -15,6 +15,12 @@ const E: u64 = 0xb7e1_5162_8aed_2a6b;
 pub struct KeyId(pub(crate) u64);
 
 impl KeyId {
+    /// The id of a whole key.
+    #[inline]
+    pub(crate) fn of(key: &[u8]) -> Self {
+        Self(hash(key))
+    }
+
     /// Whether it belongs to a part of the keys: one of `ratio`.
     #[must_use]
     pub fn is_one_of(self, ratio: u64) -> bool {

@@ -35,6 +35,9 @@ const CANDIDATES_PER_HOT_KEY: usize = 4;
 /// The number of candidates in a set. Their hashes fill a cache line.
 const SET_LEN: usize = 8;
 
+/// This many requests of a candidate are measured in each interval, and then one of this many.
+const MEASURED: u8 = 16;
+
 /// What a request does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyUse {
@@ -102,22 +105,23 @@ impl Sketch {
         Self { sets: vec![CandidateSet::EMPTY; sets], cells: Box::new(Cells::new()) }
     }
 
-    /// Counts a request.
+    /// Counts a request. Returns the id of its key if its cost should be measured.
     #[inline]
-    pub fn record(&mut self, key: Key, hit: Hit) {
-        let hash = key.hash();
+    pub fn record(&mut self, key: &[u8], hit: Hit) -> Option<KeyId> {
+        let id @ KeyId(hash) = KeyId::of(key);
         let set = hash & (self.sets.len() as u64 - 1);
-        let set = usize::try_from(set).ok().and_then(|set| self.sets.get_mut(set));
-        let Some(set) = set else { return };
-        if set.count(hash, hit) {
-            return;
+        let set = self.sets.get_mut(usize::try_from(set).ok()?)?;
+        if let Some(measured) = set.count(hash, hit) {
+            return (measured < MEASURED.into() || fastrand::u8(..MEASURED) == 0).then_some(id);
         }
         let requests = self.cells.count(hash);
-        if requests > set.lowest() {
-            self.cells.remove(hash);
-            let (hash, requests) = set.replace_coldest(key, requests, hit);
-            self.cells.restore(hash, requests);
+        if requests <= set.lowest() {
+            return None;
         }
+        self.cells.remove(hash);
+        let (hash, requests) = set.replace_coldest(Key::new(key), requests, hit);
+        self.cells.restore(hash, requests);
+        Some(id)
     }
 
     /// Adds the cost of a recorded request.
@@ -183,17 +187,16 @@ impl CandidateSet {
         candidates: [Candidate::EMPTY; SET_LEN],
     };
 
-    /// Counts a request if its key is a candidate.
+    /// Counts a request if its key is a candidate. Returns how many of its requests have been measured.
     #[inline]
-    fn count(&mut self, hash: u64, hit: Hit) -> bool {
-        let Some(place) = self.hashes.iter().position(|known| *known == hash) else { return false };
+    fn count(&mut self, hash: u64, hit: Hit) -> Option<u32> {
+        let place = self.hashes.iter().position(|known| *known == hash)?;
         if let Some(requests) = self.requests.get_mut(place) {
             *requests = requests.saturating_add(1);
         }
-        if let Some(candidate) = self.candidates.get_mut(place) {
-            candidate.count(hit);
-        }
-        true
+        let candidate = self.candidates.get_mut(place)?;
+        candidate.count(hit);
+        Some(candidate.measured)
     }
 
     /// The requests of the coldest candidate.

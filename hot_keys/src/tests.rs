@@ -1,17 +1,19 @@
-//! The accuracy of the sketches and the windows together, compared with exact counts.
-//!
-//! The streams are shorter than real ones, to keep the tests fast without optimization. More requests
-//! would only make the counts of the hot keys easier to distinguish.
+//! The accuracy of the samplers, their sketches and the windows together, compared with exact counts.
 
 use std::cmp::Reverse;
 
 use crate::*;
 
 const KEYS: usize = 1_000_000;
-const WORKERS: usize = 3;
 
-/// The requests per window of 10 s.
-const REQUESTS: usize = 100_000;
+/// The number of workers, and the requests per second of all of them.
+type Load = (usize, usize);
+
+/// All requests are counted.
+const LOW: Load = (3, 10_000);
+
+/// Few requests are counted. One worker is the worst case, because each one has its own sample.
+const HIGH: Load = (1, 300_000);
 
 const HIT: Hit = Hit { access: KeyUse::Read, slot: 7 };
 
@@ -39,29 +41,38 @@ impl Zipf {
 
 /// Workers that record requests and end their intervals every second.
 struct Proxy {
-    sketches: Vec<Sketch>,
+    samplers: Vec<Sampler>,
+    rate: usize,
     windows: Windows,
     now_ms: u64,
 }
 
 impl Proxy {
-    fn new() -> Self {
-        let sketches = (0..WORKERS).map(|_| Sketch::new(HOT_KEYS)).collect();
-        Self { sketches, windows: Windows::new(WORKERS, 0), now_ms: 0 }
+    fn new((workers, rate): Load) -> Self {
+        // The samplers use the generator of the thread.
+        fastrand::seed(1);
+        let samplers = (0..workers).map(|_| Sampler::default()).collect();
+        Self { samplers, rate, windows: Windows::new(workers, 0), now_ms: 0 }
     }
 
-    /// Records requests for 10 seconds, and returns their exact counts.
+    /// Records requests for 10 seconds, and returns their exact counts; only for the first [`KEYS`] keys.
     fn run_window(&mut self, mut next: impl FnMut() -> usize) -> Vec<u32> {
         let mut exact = vec![0; KEYS];
         for _second in 0..10 {
-            for request in 0..REQUESTS / 10 {
+            for request in 0..self.rate {
                 let key = next();
-                exact[key] += 1;
-                self.sketches[request % WORKERS].record(Key::new(&name(key)), HIT);
+                if let Some(count) = exact.get_mut(key) {
+                    *count += 1;
+                }
+                let worker = request % self.samplers.len();
+                if self.samplers[worker].is_due() {
+                    let now_ms = self.now_ms + (request * 1000 / self.rate) as u64;
+                    self.samplers[worker].record(&name(key), HIT, now_ms);
+                }
             }
             self.now_ms += 1000;
-            for (worker, sketch) in self.sketches.iter_mut().enumerate() {
-                self.windows.add(worker, &sketch.take(), self.now_ms);
+            for (worker, sampler) in self.samplers.iter_mut().enumerate() {
+                self.windows.add(worker, &sampler.take(), self.now_ms);
             }
         }
         exact
@@ -103,7 +114,7 @@ fn finds_the_hot_keys_of_a_zipf_distribution() {
     for (exponent, recall_min, error_max) in
         [(0.8, 0.94, 0.05), (0.99, 0.98, 0.01), (1.2, 0.98, 0.01)]
     {
-        let (mut zipf, mut proxy) = (Zipf::new(exponent), Proxy::new());
+        let (mut zipf, mut proxy) = (Zipf::new(exponent), Proxy::new(LOW));
         let exact = proxy.run_window(|| zipf.next());
         let found = proxy.top_50();
         let recalls = (recall(&exact, &found[..10]), recall(&exact, &found));
@@ -114,21 +125,38 @@ fn finds_the_hot_keys_of_a_zipf_distribution() {
     }
 }
 
+/// Neighbors at rank 50 differ by 2 %, so a sample sometimes swaps them. The result is the mean of ten windows.
+#[test]
+fn finds_the_hot_keys_in_a_sample_of_a_zipf_distribution() {
+    let (mut zipf, mut proxy) = (Zipf::new(0.99), Proxy::new(HIGH));
+    let (mut mean_recall, mut mean_error) = (0.0, 0.0);
+    for _ in 0..10 {
+        let exact = proxy.run_window(|| zipf.next());
+        let found = proxy.top_50();
+        mean_recall += recall(&exact, &found) / 10.0;
+        mean_error += rate_error(&exact, &found) / 10.0;
+    }
+    println!("recall of 50 keys {mean_recall:.3}, rate error {mean_error:.5}");
+    assert!(mean_recall >= 0.98 && mean_error <= 0.03);
+}
+
 #[test]
 fn new_hot_keys_replace_the_old_ones() {
-    let (mut zipf, mut proxy) = (Zipf::new(0.99), Proxy::new());
-    let _ = proxy.run_window(|| zipf.next());
-    let recalls = [(); 2].map(|()| {
-        let exact = proxy.run_window(|| KEYS - 1 - zipf.next());
-        recall(&exact, &proxy.top_50())
-    });
-    println!("recall after the change: {recalls:?}");
-    assert!(recalls[1] >= 0.98);
+    for (load, recall_min) in [(LOW, 0.98), (HIGH, 0.9)] {
+        let (mut zipf, mut proxy) = (Zipf::new(0.99), Proxy::new(load));
+        let _ = proxy.run_window(|| zipf.next());
+        let recalls = [(); 2].map(|()| {
+            let exact = proxy.run_window(|| KEYS - 1 - zipf.next());
+            recall(&exact, &proxy.top_50())
+        });
+        println!("{load:?}: recall after the change: {recalls:?}");
+        assert!(recalls[1] >= recall_min);
+    }
 }
 
 #[test]
 fn a_key_without_requests_leaves_the_list_while_others_are_busy() {
-    let mut proxy = Proxy::new();
+    let mut proxy = Proxy::new(LOW);
     let mut rng = fastrand::Rng::with_seed(1);
     let _ = proxy.run_window(|| rng.usize(..20));
     assert!(proxy.top_50().iter().any(|rate| key_of(&rate.key) == 0));
@@ -152,7 +180,7 @@ fn finds_hot_keys_in_a_flood_of_cold_ones() {
             *count += 1;
         }
         let key = name(if hot < 50 { hot } else { 50 + request });
-        sketch.record(Key::new(&key), HIT);
+        sketch.record(&key, HIT);
     }
     let found = sketch.take();
     assert_eq!(found.len(), 512);
@@ -160,4 +188,19 @@ fn finds_hot_keys_in_a_flood_of_cold_ones() {
         let exact = exact[key_of(&hot.key)];
         assert!((exact * 9 / 10..=exact).contains(&hot.requests()), "{exact}: {hot:?}");
     }
+}
+
+/// The same with ten million requests, of which few are counted.
+#[test]
+fn finds_hot_keys_in_a_sample_of_a_flood() {
+    let mut proxy = Proxy::new((1, 1_000_000));
+    let (mut rng, mut cold) = (fastrand::Rng::with_seed(1), KEYS);
+    let exact = proxy.run_window(|| {
+        cold += 1;
+        Some(rng.usize(..2000)).filter(|hot| *hot < 50).unwrap_or(cold)
+    });
+    let found = proxy.top_50();
+    assert_eq!(found.iter().filter(|rate| key_of(&rate.key) < 50).count(), 50);
+    let error = rate_error(&exact, &found);
+    assert!(error < 0.1, "{error}");
 }

@@ -1,11 +1,11 @@
 //! Counts the requests of a client for the hot keys.
 //!
-//! The worker's sampler chooses the requests. The cost of those with one key is measured when their replies arrive.
+//! The worker's sampler chooses the requests. The cost of some of those with one key is measured when their replies arrive.
 //!
 //! Bounds: [`MEASURED_MAX`] requests per client.
 
 use command::{Access, Args, Command, command_keys};
-use hot_keys::{Cost, Hit, Key, KeyId};
+use hot_keys::{Cost, Hit, KeyId};
 use routing::SlotId;
 use smallvec::SmallVec;
 
@@ -47,11 +47,11 @@ pub(super) fn count(
     }
     let mut sampler = worker.sampler.borrow_mut();
     for key in &keys {
-        sampler.record(Key::new(key), hit(command, key_space.slot_of(key)));
+        sampler.record(key, hit(command, key_space.slot_of(key)), worker.clock.now_ms());
     }
 }
 
-/// Counts a request with one key, and measures its cost.
+/// Counts a request with one key, and measures its cost if the sampler asks for it.
 #[cold]
 pub(super) fn count_only_key(
     session: &mut SessionActor,
@@ -60,15 +60,17 @@ pub(super) fn count_only_key(
     ticket: Ticket,
     len: u32,
 ) {
-    let key = Key::new(key);
-    let (new, all) = (Measured { ticket, key: key.id(), bytes: len.into() }, &mut session.measured);
+    let (worker, hit) = (&session.worker, hit(command, slot));
+    let Some(key) = worker.sampler.borrow_mut().record(key, hit, worker.clock.now_ms()) else {
+        return;
+    };
+    let (new, all) = (Measured { ticket, key, bytes: len.into() }, &mut session.measured);
     if all.len() < MEASURED_MAX {
         all.push(new);
     } else if let Some(old) = all.get_mut(fastrand::usize(..2 * MEASURED_MAX)) {
         // Otherwise, the end of a long pipeline would never be measured.
         *old = new;
     }
-    session.worker.sampler.borrow_mut().record(key, hit(command, slot));
 }
 
 fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
