@@ -28,7 +28,7 @@ mod windows;
 
 pub use key::{KEPT_BYTES_MAX, Key, KeyId};
 pub use sampler::Sampler;
-pub use sketch::{Cost, HOT_KEYS, HOT_KEYS_MAX, Hit, HotKey, KeyUse, Sketch};
+pub use sketch::{Cost, HOT_KEYS, HOT_KEYS_MAX, Hit, HotKey, KeyUse, Measurement, Sketch};
 pub use windows::{HotKeyRate, KEYS_MAX, Window, Windows};
 
 #[cfg(test)]

@@ -5,8 +5,7 @@
 //! depends on the keys of the last interval, and grows earlier if they arrive much faster. A request that is not
 //! counted costs a decrement.
 
-use crate::key::KeyId;
-use crate::sketch::{Cost, HOT_KEYS, Hit, HotKey, Sketch};
+use crate::sketch::{Cost, HOT_KEYS, Hit, HotKey, Measurement, Sketch};
 
 /// About this number of keys is counted per interval. With fewer, the 50 hottest of a million keys are not found reliably within
 /// ten intervals.
@@ -21,6 +20,10 @@ const CHECKED_MS_MIN: u64 = 100;
 /// The distance is multiplied by this if the rate is too high.
 const GROWTH: u32 = 4;
 
+/// The cost of this many requests per interval is measured, and then that of one of [`MEASURED_RATIO`].
+const MEASURED_PER_INTERVAL: u32 = 3_000;
+const MEASURED_RATIO: u8 = 16;
+
 /// The hot keys of one worker, from a sample of its requests.
 #[derive(Debug)]
 pub struct Sampler {
@@ -33,9 +36,12 @@ pub struct Sampler {
     seen: u32,
     /// The keys that were counted since the last check of the rate.
     counted: u32,
-    /// When the first and the last of them were counted.
+    /// When the first of them was counted.
     first_ms: u64,
-    last_ms: u64,
+    /// The next request is chosen with a larger distance. The keys of the current one still count with this one.
+    is_growing: bool,
+    /// The measured requests of this interval.
+    measured: u32,
     /// The hot keys of this interval that were counted with smaller distances.
     earlier: Vec<HotKey>,
 }
@@ -43,7 +49,17 @@ pub struct Sampler {
 impl Default for Sampler {
     fn default() -> Self {
         let (sketch, earlier) = (Sketch::new(HOT_KEYS), Vec::new());
-        Self { sketch, distance: 1, left: 1, seen: 0, counted: 0, first_ms: 0, last_ms: 0, earlier }
+        Self {
+            sketch,
+            distance: 1,
+            left: 1,
+            seen: 0,
+            counted: 0,
+            first_ms: 0,
+            is_growing: false,
+            measured: 0,
+            earlier,
+        }
     }
 }
 
@@ -53,30 +69,34 @@ impl Sampler {
     pub fn is_due(&mut self) -> bool {
         self.left -= 1;
         if self.left == 0 {
-            if self.counted >= CHECKED_SAMPLES {
-                self.check_rate();
+            if self.is_growing {
+                self.count_fewer();
             }
-            self.choose_next();
+            self.left = next_distance(self.distance);
             return true;
         }
         false
     }
 
-    /// Counts a key of a request for which [`Self::is_due`] was true. Returns its id if the cost of the request should be
+    /// Counts a key of a request for which [`Self::is_due`] was true. Returns a value if the cost of the request should be
     /// measured.
-    pub fn record(&mut self, key: &[u8], hit: Hit, now_ms: u64) -> Option<KeyId> {
+    pub fn record(&mut self, key: &[u8], hit: Hit, now_ms: u64) -> Option<Measurement> {
         if self.counted == 0 {
             self.first_ms = now_ms;
         }
-        self.last_ms = now_ms;
         self.counted += 1;
+        if self.counted == CHECKED_SAMPLES {
+            self.check_rate(now_ms);
+        }
         self.seen = self.seen.saturating_add(self.distance);
-        self.sketch.record(key, hit)
+        let ratio = if self.measured < MEASURED_PER_INTERVAL { 1 } else { MEASURED_RATIO };
+        self.sketch.record(key, hit, ratio)
     }
 
     /// Adds the cost of a recorded request.
-    pub fn measure(&mut self, key: KeyId, cost: Cost) {
-        self.sketch.measure(key, cost);
+    pub fn measure(&mut self, request: Measurement, cost: Cost) {
+        self.measured = self.measured.saturating_add(1);
+        self.sketch.measure(request, cost);
     }
 
     /// Ends the interval, and returns its hot keys as if every request had been counted. A key can occur several
@@ -85,22 +105,30 @@ impl Sampler {
         let mut hot_keys = self.take_counted();
         hot_keys.append(&mut self.earlier);
         self.distance = std::mem::take(&mut self.seen).div_ceil(SAMPLES_PER_INTERVAL).max(1);
-        self.choose_next();
+        self.left = next_distance(self.distance);
+        self.measured = 0;
         hot_keys
     }
 
     #[cold]
-    fn check_rate(&mut self) {
+    fn check_rate(&mut self, now_ms: u64) {
         self.counted = 0;
-        if self.last_ms.saturating_sub(self.first_ms) < CHECKED_MS_MIN {
-            let hot_keys = self.take_counted();
-            self.earlier.extend(hot_keys);
-            self.distance = self.distance.saturating_mul(GROWTH);
+        if now_ms.saturating_sub(self.first_ms) < CHECKED_MS_MIN {
+            self.is_growing = true;
+            self.left = next_distance(self.distance.saturating_mul(GROWTH));
         }
+    }
+
+    #[cold]
+    fn count_fewer(&mut self) {
+        let hot_keys = self.take_counted();
+        self.earlier.extend(hot_keys);
+        self.distance = self.distance.saturating_mul(GROWTH);
     }
 
     fn take_counted(&mut self) -> Vec<HotKey> {
         self.counted = 0;
+        self.is_growing = false;
         let mut hot_keys = self.sketch.take();
         for hot in &mut hot_keys {
             hot.reads = hot.reads.saturating_mul(self.distance);
@@ -110,10 +138,11 @@ impl Sampler {
         }
         hot_keys
     }
+}
 
-    fn choose_next(&mut self) {
-        self.left = if self.distance == 1 { 1 } else { fastrand::u32(1..2 * self.distance) };
-    }
+/// The requests until the next counted one, including it.
+fn next_distance(mean: u32) -> u32 {
+    if mean == 1 { 1 } else { fastrand::u32(1..mean.saturating_mul(2)) }
 }
 
 #[cfg(test)]
@@ -140,6 +169,33 @@ mod tests {
             let hot_keys = sampler.take();
             let reads: u32 = hot_keys.iter().map(|hot| hot.reads).sum();
             assert!((850_000..1_150_000).contains(&reads), "{reads}");
+        }
+    }
+
+    #[test]
+    fn the_request_that_ends_a_burst_counts_once() {
+        let mut sampler = Sampler::default();
+        assert!(sampler.is_due());
+        for _ in 0..2 * CHECKED_SAMPLES {
+            sampler.record(b"a", HIT, 0);
+        }
+        assert_eq!(sampler.take()[0].reads, 2 * CHECKED_SAMPLES);
+    }
+
+    #[test]
+    fn a_rare_large_request_has_its_share_of_the_bytes() {
+        for (requests, large) in [(300, 0), (300, 299), (30_000, 0)] {
+            let mut sampler = Sampler::default();
+            for request in 0..requests {
+                assert!(sampler.is_due());
+                if let Some(measured) = sampler.record(b"a", HIT, request / 30) {
+                    let bytes = if request == large { 100_000 } else { 1 };
+                    sampler.measure(measured, Cost { bytes, server_us: 0 });
+                }
+            }
+            let (bytes, exact) = (sampler.take()[0].cost.bytes, 100_000 + requests - 1);
+            let error_max = if requests < MEASURED_PER_INTERVAL.into() { 0 } else { exact / 5 };
+            assert!(bytes.abs_diff(exact) <= error_max, "{bytes} instead of {exact}");
         }
     }
 

@@ -35,8 +35,8 @@ const CANDIDATES_PER_HOT_KEY: usize = 4;
 /// The number of candidates in a set. Their hashes fill a cache line.
 const SET_LEN: usize = 8;
 
-/// This many requests of a candidate are measured in each interval, and then one of this many.
-const MEASURED: u8 = 16;
+/// This many requests of a candidate are always measured in each interval.
+const MEASURED_MIN: u32 = 4;
 
 /// What a request does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +63,14 @@ pub struct Cost {
     pub bytes: u64,
     /// The time until the server has replied, in microseconds.
     pub server_us: u64,
+}
+
+/// A request whose cost should be measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Measurement {
+    key: KeyId,
+    /// The number of requests for which it stands.
+    weight: u8,
 }
 
 /// A key and its requests in an interval.
@@ -105,14 +113,15 @@ impl Sketch {
         Self { sets: vec![CandidateSet::EMPTY; sets], cells: Box::new(Cells::new()) }
     }
 
-    /// Counts a request. Returns the id of its key if its cost should be measured.
+    /// Counts a request. If its key is a candidate, the cost of one of `ratio` requests should be measured.
     #[inline]
-    pub fn record(&mut self, key: &[u8], hit: Hit) -> Option<KeyId> {
+    pub fn record(&mut self, key: &[u8], hit: Hit, ratio: u8) -> Option<Measurement> {
         let id @ KeyId(hash) = KeyId::of(key);
         let set = hash & (self.sets.len() as u64 - 1);
         let set = self.sets.get_mut(usize::try_from(set).ok()?)?;
-        if let Some(measured) = set.count(hash, hit) {
-            return (measured < MEASURED.into() || fastrand::u8(..MEASURED) == 0).then_some(id);
+        if let Some(counted) = set.count(hash, hit) {
+            let weight = if counted <= MEASURED_MIN { 1 } else { ratio.max(1) };
+            return (fastrand::u8(..weight) == 0).then_some(Measurement { key: id, weight });
         }
         let requests = self.cells.count(hash);
         if requests <= set.lowest() {
@@ -121,20 +130,21 @@ impl Sketch {
         self.cells.remove(hash);
         let (hash, requests) = set.replace_coldest(Key::new(key), requests, hit);
         self.cells.restore(hash, requests);
-        Some(id)
+        Some(Measurement { key: id, weight: 1 })
     }
 
     /// Adds the cost of a recorded request.
-    pub fn measure(&mut self, key: KeyId, cost: Cost) {
+    pub fn measure(&mut self, Measurement { key, weight }: Measurement, cost: Cost) {
         let set = key.0 & (self.sets.len() as u64 - 1);
         let set = usize::try_from(set).ok().and_then(|set| self.sets.get_mut(set));
         if let Some(set) = set
             && let Some(place) = set.hashes.iter().position(|known| *known == key.0)
             && let Some(candidate) = set.candidates.get_mut(place)
         {
-            candidate.measured = candidate.measured.saturating_add(1);
-            candidate.cost.bytes = candidate.cost.bytes.saturating_add(cost.bytes);
-            candidate.cost.server_us = candidate.cost.server_us.saturating_add(cost.server_us);
+            let add = |sum: u64, part: u64| sum.saturating_add(part.saturating_mul(weight.into()));
+            candidate.measured = candidate.measured.saturating_add(weight.into());
+            candidate.cost.bytes = add(candidate.cost.bytes, cost.bytes);
+            candidate.cost.server_us = add(candidate.cost.server_us, cost.server_us);
         }
     }
 
@@ -173,7 +183,7 @@ struct CandidateSet {
 struct Candidate {
     reads: u32,
     writes: u32,
-    /// The number of requests in `cost`.
+    /// The number of requests for which `cost` stands.
     measured: u32,
     cost: Cost,
     slot: u16,
@@ -187,7 +197,7 @@ impl CandidateSet {
         candidates: [Candidate::EMPTY; SET_LEN],
     };
 
-    /// Counts a request if its key is a candidate. Returns how many of its requests have been measured.
+    /// Counts a request if its key is a candidate. Returns the number of its requests as a candidate.
     #[inline]
     fn count(&mut self, hash: u64, hit: Hit) -> Option<u32> {
         let place = self.hashes.iter().position(|known| *known == hash)?;
@@ -196,7 +206,7 @@ impl CandidateSet {
         }
         let candidate = self.candidates.get_mut(place)?;
         candidate.count(hit);
-        Some(candidate.measured)
+        Some(candidate.reads.saturating_add(candidate.writes))
     }
 
     /// The requests of the coldest candidate.

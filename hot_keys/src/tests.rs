@@ -180,7 +180,7 @@ fn finds_hot_keys_in_a_flood_of_cold_ones() {
             *count += 1;
         }
         let key = name(if hot < 50 { hot } else { 50 + request });
-        sketch.record(&key, HIT);
+        sketch.record(&key, HIT, 1);
     }
     let found = sketch.take();
     assert_eq!(found.len(), 512);

@@ -5,7 +5,7 @@
 //! Bounds: [`MEASURED_MAX`] requests per client.
 
 use command::{Access, Args, Command, command_keys};
-use hot_keys::{Cost, Hit, KeyId};
+use hot_keys::{Cost, Hit, Measurement};
 use routing::SlotId;
 use smallvec::SmallVec;
 
@@ -23,7 +23,7 @@ pub(super) type MeasuredRequests = SmallVec<[Measured; 1]>;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Measured {
     ticket: Ticket,
-    key: KeyId,
+    request: Measurement,
     bytes: u64,
 }
 
@@ -61,10 +61,10 @@ pub(super) fn count_only_key(
     len: u32,
 ) {
     let (worker, hit) = (&session.worker, hit(command, slot));
-    let Some(key) = worker.sampler.borrow_mut().record(key, hit, worker.clock.now_ms()) else {
+    let Some(request) = worker.sampler.borrow_mut().record(key, hit, worker.clock.now_ms()) else {
         return;
     };
-    let (new, all) = (Measured { ticket, key, bytes: len.into() }, &mut session.measured);
+    let (new, all) = (Measured { ticket, request, bytes: len.into() }, &mut session.measured);
     if all.len() < MEASURED_MAX {
         all.push(new);
     } else if let Some(old) = all.get_mut(fastrand::usize(..2 * MEASURED_MAX)) {
@@ -94,7 +94,7 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
         {
             measured.bytes += u64::from(reply.len);
             if reply.piece != Piece::More {
-                sampler.measure(measured.key, Cost { bytes: measured.bytes, server_us });
+                sampler.measure(measured.request, Cost { bytes: measured.bytes, server_us });
                 return false;
             }
         }

@@ -13,13 +13,12 @@ const WRITE: Hit = Hit { access: KeyUse::Write, slot: 7 };
 #[test]
 fn counts_reads_writes_bytes_and_time() {
     let mut sketch = Sketch::new(HOT_KEYS);
-    for hit in [READ, READ, READ, WRITE] {
-        sketch.record(b"a", hit);
-    }
+    let measured = [READ, READ, READ, WRITE].map(|hit| sketch.record(b"a", hit, 1).unwrap());
     // One of four requests is measured.
-    sketch.measure(Key::new(b"a").id(), Cost { bytes: 100, server_us: 5 });
-    sketch.measure(Key::new(b"unknown").id(), Cost { bytes: 1, server_us: 1 });
-    sketch.record(b"", READ);
+    sketch.measure(measured[0], Cost { bytes: 100, server_us: 5 });
+    let unknown = Measurement { key: KeyId::of(b"unknown"), weight: 1 };
+    sketch.measure(unknown, Cost { bytes: 1, server_us: 1 });
+    sketch.record(b"", READ, 1);
     let [a, empty] = sketch.take().try_into().unwrap();
     assert_eq!((a.key.bytes(), a.reads, a.writes), (&b"a"[..], 3, 1));
     assert_eq!((a.slot, a.cost), (7, Cost { bytes: 400, server_us: 20 }));
@@ -31,11 +30,11 @@ fn counts_reads_writes_bytes_and_time() {
 fn few_requests_of_a_hot_key_are_measured() {
     let (mut sketch, mut measured) = (Sketch::new(HOT_KEYS), 0);
     for request in 1..=16_000 {
-        if let Some(id) = sketch.record(b"a", READ) {
+        if let Some(id) = sketch.record(b"a", READ, 16) {
             sketch.measure(id, Cost { bytes: 100, server_us: 5 });
             measured += 1;
         }
-        assert!(measured >= request.min(MEASURED.into()));
+        assert!(measured >= request.min(MEASURED_MIN));
     }
     assert!((700..1300).contains(&measured), "{measured}");
     assert_eq!(sketch.take()[0].cost, Cost { bytes: 1_600_000, server_us: 80_000 });
@@ -46,10 +45,10 @@ fn few_requests_of_a_hot_key_are_measured() {
 fn long_keys_are_truncated_but_not_confused() {
     let mut sketch = Sketch::new(HOT_KEYS);
     let mut long = vec![b'k'; 1 << 20];
-    sketch.record(&long, READ);
-    sketch.record(&long, READ);
+    sketch.record(&long, READ, 1);
+    sketch.record(&long, READ, 1);
     *long.last_mut().unwrap() = b'l';
-    sketch.record(&long, READ);
+    sketch.record(&long, READ, 1);
     let found = sketch.take();
     assert_eq!(found.iter().map(HotKey::requests).collect::<Vec<_>>(), [2, 1]);
     for hot in found {
@@ -92,7 +91,7 @@ proptest! {
         let mut exact: HashMap<Vec<u8>, u32> = HashMap::new();
         for (a, b, is_write) in &keys {
             let key = a.min(b).to_string().into_bytes();
-            sketch.record(&key, if *is_write { WRITE } else { READ });
+            sketch.record(&key, if *is_write { WRITE } else { READ }, 1);
             *exact.entry(key).or_default() += 1;
         }
         let found = sketch.take();
@@ -108,7 +107,7 @@ proptest! {
         let mut sketch = Sketch::new(HOT_KEYS);
         let mut exact: HashMap<&[u8], u32> = HashMap::new();
         for key in keys.iter().chain(&keys) {
-            sketch.record(key, READ);
+            sketch.record(key, READ, 1);
             *exact.entry(key).or_default() += 1;
         }
         let found = sketch.take();
