@@ -9,7 +9,8 @@
 //! MSET over several servers need no special treatment. `command::stored_values` knows where the values are,
 //! the crate `compression` their format.
 //!
-//! Bounds: the size of an expanded value is at most `session_request_bytes_max`, as for a request.
+//! Bounds: the size of an expanded value is at most `session_request_bytes_max`, as for a request. That of a reply is at
+//! most `session_output_bytes_max`. Replies stay compressed while their client has `session_output_pause_bytes` to read.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -25,9 +26,13 @@ use resp::request::Span;
 
 use crate::counter::Counter;
 
-/// The reply if a value would exceed the limit.
-const TOO_LARGE: &str =
+/// The reply if a value would exceed its limit.
+const VALUE_TOO_LARGE: &str =
     "ERR the value is larger than `session_request_bytes_max` when it is expanded";
+
+/// The reply if all values together would.
+const REPLY_TOO_LARGE: &str = "ERR the reply is larger than `session_output_bytes_max` when it is \
+                               expanded, read fewer values at once";
 
 /// The compressed values of a worker.
 #[derive(Debug, Default)]
@@ -44,6 +49,8 @@ pub(crate) struct ValueCodec {
     /// Values of at least this size are compressed.
     threshold: usize,
     expanded_max: usize,
+    reply_max: usize,
+    pause_bytes: usize,
     compressor: RefCell<Compressor>,
     counts: Arc<CompressionCounts>,
 }
@@ -62,8 +69,14 @@ pub(crate) struct Change {
     pub(crate) read: Option<ReadValues>,
 }
 
-/// A value would exceed the limit.
-struct TooLarge;
+/// A part of a reply.
+#[derive(Clone, Copy)]
+enum Part<'r> {
+    /// An element in the place of a value.
+    Value(&'r [u8]),
+    /// Other bytes.
+    Other(&'r [u8]),
+}
 
 impl ValueCodec {
     /// `None` without the setting.
@@ -79,6 +92,8 @@ impl ValueCodec {
             algorithm,
             threshold,
             expanded_max: config.session_request_bytes_max,
+            reply_max: config.session_output_bytes_max,
+            pause_bytes: config.session_output_pause_bytes,
             compressor: RefCell::default(),
             counts: Arc::clone(counts),
         }))
@@ -129,69 +144,79 @@ impl ValueCodec {
         Some(stored)
     }
 
-    /// Expands the values in the reply that begins at `start`.
+    /// Whether replies should stay compressed until a client has read this many bytes.
+    pub(crate) fn must_wait(&self, unsent_bytes: usize) -> bool {
+        unsent_bytes >= self.pause_bytes.max(1)
+    }
+
+    /// Expands the values in the reply that begins at `start`. Earlier bytes count for its limit.
     pub(crate) fn expand(&self, values: ReadValues, out: &mut Vec<u8>, start: usize) {
         let reply = out.split_off(start.min(out.len()));
-        if self.write(values, &reply, out).is_err() {
-            out.truncate(start);
-            encode::error(out, TOO_LARGE);
+        if values == ReadValues::Length {
+            return write_length(&reply, out);
+        }
+        // The sizes are known before any value is expanded.
+        let (mut largest, mut sum) = (0, out.len());
+        for_each_part(values, &reply, &mut |part| {
+            let len = match part {
+                Part::Value(element) => content(element).map_or(0, compression::expanded_len),
+                Part::Other(_) => 0,
+            };
+            (largest, sum) = (largest.max(len), sum.saturating_add(len));
+        });
+        if largest > self.expanded_max && largest > reply.len() {
+            return encode::error(out, VALUE_TOO_LARGE);
+        }
+        if sum > self.reply_max && sum > out.len() + reply.len() {
+            return encode::error(out, REPLY_TOO_LARGE);
+        }
+        let mut compressor = self.compressor.borrow_mut();
+        for_each_part(values, &reply, &mut |part| match part {
+            Part::Value(element)
+                if let Some(stored) = content(element)
+                    && let Decompressed::Expanded(value) =
+                        compressor.decompress(stored, largest) =>
+            {
+                encode::bulk(out, &value);
+            }
+            Part::Value(bytes) | Part::Other(bytes) => out.extend_from_slice(bytes),
+        });
+    }
+}
+
+/// Calls `take` for all parts of a reply, in their order.
+fn for_each_part(values: ReadValues, reply: &[u8], take: &mut impl FnMut(Part<'_>)) {
+    if matches!(values, ReadValues::Whole | ReadValues::Length) {
+        return take(Part::Value(reply));
+    }
+    let Ok(elements) = reply::elements_or_pairs(reply) else {
+        // An error, or null.
+        return take(Part::Other(reply));
+    };
+    let header = reply.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    take(Part::Other(reply.get(..header).unwrap_or_default()));
+    for (index, element) in elements.map_while(Result::ok).enumerate() {
+        let is_pair = element.starts_with(b"*");
+        match values {
+            ReadValues::Scanned if index == 1 => {
+                for_each_part(ReadValues::EverySecond, element, take);
+            }
+            // HRANDFIELD with RESP3 returns pairs.
+            ReadValues::EverySecond if is_pair => for_each_part(values, element, take),
+            ReadValues::EverySecond if index % 2 == 1 => take(Part::Value(element)),
+            ReadValues::Sorted(patterns) if patterns.is_value(index) => take(Part::Value(element)),
+            ReadValues::All => take(Part::Value(element)),
+            _ => take(Part::Other(element)),
         }
     }
+}
 
-    fn write(&self, values: ReadValues, reply: &[u8], out: &mut Vec<u8>) -> Result<(), TooLarge> {
-        if matches!(values, ReadValues::Whole | ReadValues::Length) {
-            return self.write_value(reply, values == ReadValues::Length, out);
-        }
-        let Ok(elements) = reply::elements_or_pairs(reply) else {
-            // An error, or null.
-            out.extend_from_slice(reply);
-            return Ok(());
-        };
-        let header = reply.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        out.extend_from_slice(reply.get(..header).unwrap_or_default());
-        for (index, element) in elements.map_while(Result::ok).enumerate() {
-            let is_pair = element.starts_with(b"*");
-            match values {
-                ReadValues::Scanned if index == 1 => {
-                    self.write(ReadValues::EverySecond, element, out)?;
-                }
-                // HRANDFIELD with RESP3 returns pairs.
-                ReadValues::EverySecond if is_pair => self.write(values, element, out)?,
-                ReadValues::EverySecond if index % 2 == 1 => {
-                    self.write_value(element, false, out)?;
-                }
-                ReadValues::All => self.write_value(element, false, out)?,
-                _ => out.extend_from_slice(element),
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes a value or its length. Everything but a string is unchanged.
-    fn write_value(
-        &self,
-        reply: &[u8],
-        is_length: bool,
-        out: &mut Vec<u8>,
-    ) -> Result<(), TooLarge> {
-        let Some(stored) = content(reply) else {
-            match is_length && matches!(reply, b"$-1\r\n" | b"_\r\n") {
-                true => encode::integer(out, 0),
-                false => out.extend_from_slice(reply),
-            }
-            return Ok(());
-        };
-        if is_length {
-            let len = compression::expanded_len(stored);
-            encode::integer(out, i64::try_from(len).unwrap_or(i64::MAX));
-            return Ok(());
-        }
-        match self.compressor.borrow_mut().decompress(stored, self.expanded_max) {
-            Decompressed::Unchanged => out.extend_from_slice(reply),
-            Decompressed::Expanded(value) => encode::bulk(out, &value),
-            Decompressed::TooLarge => return Err(TooLarge),
-        }
-        Ok(())
+/// Writes the length of a value. An error is unchanged.
+fn write_length(reply: &[u8], out: &mut Vec<u8>) {
+    match content(reply).map(compression::expanded_len) {
+        Some(len) => encode::integer(out, i64::try_from(len).unwrap_or(i64::MAX)),
+        None if matches!(reply, b"$-1\r\n" | b"_\r\n") => encode::integer(out, 0),
+        None => out.extend_from_slice(reply),
     }
 }
 

@@ -218,7 +218,11 @@ impl Shared {
             refuses_scripts: !config.session_scripts,
             allows_operators: config.operator_commands,
             is_cluster_node: config.cluster_clients,
-            compresses_values: config.compression != Compression::Off,
+            compresses_values: match config.compression {
+                Compression::Off => false,
+                Compression::Read => config.compression_strict,
+                Compression::Snappy | Compression::Zstd => true,
+            },
             key_space: key_space(config),
         });
         Self {

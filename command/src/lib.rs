@@ -77,5 +77,5 @@ pub use policy::TrackingCommand;
 pub use policy::TransactionCommand;
 pub use rejection::Rejection;
 pub use resp::request::Span;
-pub use stored_values::{ReadValues, StoredValues, WrittenValues, stored_values};
+pub use stored_values::{ReadValues, SortPatterns, StoredValues, WrittenValues, stored_values};
 pub use table::{CommandRules, CommandTable};

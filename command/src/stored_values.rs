@@ -5,6 +5,7 @@
 //! refused, see [`is_incompatible`].
 
 use crate::Args;
+use crate::sort::{self, SortOption};
 
 /// Where the values are in a request and in its reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +40,40 @@ pub enum ReadValues {
     Scanned,
     /// The reply is a value, but the client wants its length.
     Length,
+    /// Those that the GET options of SORT have read from other keys.
+    Sorted(SortPatterns),
+}
+
+/// The GET options of SORT. The reply has one element for each of them and each sorted element.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SortPatterns {
+    len: usize,
+    /// A bit for each `#` among the first 64 patterns. It returns the sorted element, which is never compressed.
+    elements: u64,
+}
+
+impl SortPatterns {
+    fn of(args: &Args<'_>) -> Self {
+        let mut patterns = Self::default();
+        for option in sort::options(args) {
+            if let SortOption::Get(pattern) = option {
+                patterns.elements |= if pattern == b"#" { bit(patterns.len) } else { 0 };
+                patterns.len += 1;
+            }
+        }
+        patterns
+    }
+
+    /// Whether the element of the reply with this index is the value of a key.
+    #[must_use]
+    pub fn is_value(self, index: usize) -> bool {
+        index.checked_rem(self.len).is_some_and(|pattern| self.elements & bit(pattern) == 0)
+    }
+}
+
+/// 0 beyond the last bit.
+fn bit(index: usize) -> u64 {
+    u32::try_from(index).ok().and_then(|index| 1_u64.checked_shl(index)).unwrap_or(0)
 }
 
 /// These commands do not work with compressed values.
@@ -64,7 +99,7 @@ pub(crate) fn compares_stored_value(args: &Args<'_>) -> bool {
 /// Finds the values in a request and its reply.
 #[must_use]
 pub fn stored_values(args: &Args<'_>) -> StoredValues {
-    use ReadValues::{All, EverySecond, Length, Scanned, Whole};
+    use ReadValues::{All, EverySecond, Length, Scanned, Sorted, Whole};
     use WrittenValues::{At, EverySecondFrom};
     let mut name = [0; 12];
     let given = args.get(0).unwrap_or_default();
@@ -85,7 +120,7 @@ pub fn stored_values(args: &Args<'_>) -> StoredValues {
         b"hgetall" => reads(EverySecond),
         b"hrandfield" if has_option("WITHVALUES") => reads(EverySecond),
         b"hscan" => reads(Scanned),
-        b"sort" | b"sort_ro" if has_option("GET") => reads(All),
+        b"sort" | b"sort_ro" if has_option("GET") => reads(Sorted(SortPatterns::of(args))),
         b"strlen" => StoredValues { replacement: Some("GET"), ..reads(Length) },
         b"hstrlen" => StoredValues { replacement: Some("HGET"), ..reads(Length) },
         _ => StoredValues::default(),
@@ -140,7 +175,9 @@ mod tests {
         check("hgetall k", &[], Some(ReadValues::EverySecond));
         check("HRANDFIELD k 2", &[], None);
         check("HRANDFIELD k 2 withvalues", &[], Some(ReadValues::EverySecond));
-        check("sort k by w_* get #", &[], Some(ReadValues::All));
+        let patterns = SortPatterns { len: 2, elements: 1 };
+        check("sort k by w_* get # get v_*", &[], Some(ReadValues::Sorted(patterns)));
+        assert_eq!([0, 1, 2, 3].map(|index| patterns.is_value(index)), [false, true, false, true]);
         check("lpush k v", &[], None);
         check("a-very-long-name k", &[], None);
     }

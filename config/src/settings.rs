@@ -266,6 +266,9 @@ settings! {
     compression: Compression = Compression::Off;
     /// Values of at least this size are compressed.
     compression_threshold: ByteCount = KB;
+    /// With `compression = "read"`, refuse scripts and commands for parts of a value. With `false`
+    /// they are allowed, and see the stored bytes of values that are still compressed.
+    compression_strict: Switch = true;
     /// Start even if some of these servers have keys of slots that another one would get. Clients
     /// cannot access such keys. The servers are only checked while no slots are saved in
     /// `state_dir`.

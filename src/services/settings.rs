@@ -220,6 +220,8 @@ fn config_of(
             Some(compression) if compression.enable => Compression::Snappy,
             Some(_) => Compression::Read,
         },
+        // Samaritan only refuses commands while it compresses.
+        compression_strict: false,
         compression_threshold: option
             .compression
             .and_then(|compression| usize::try_from(compression.threshold).ok())

@@ -15,7 +15,7 @@ use tokio_util::io::poll_read_buf;
 
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
 use super::record::ClientRecord;
-use super::window::{SlowRecorder, is_within_read};
+use super::window::{SlowRecorder, continue_expanding, is_within_read, waits_for_client};
 use super::{Phase, SessionActor, handover, replica_link, replies, tracking};
 use crate::client_error::CloseReason;
 use crate::slow_log::{self, Parts, Slow, wrapped};
@@ -132,7 +132,17 @@ impl SessionActor {
             self.worker.counters.client_bytes_out.add(written as u64);
             self.client.record.write_ms.set(self.worker.clock.now_ms());
         }
+        let is_expanding = waits_for_client(&self.window);
+        if is_expanding {
+            // The time limit for replies does not apply.
+            self.client.record.progress_ms.set(self.worker.clock.now_ms());
+        }
         match flushed {
+            Poll::Ready(Ok(())) if is_expanding => {
+                continue_expanding(&mut self.window, &mut self.out);
+                cx.waker().wake_by_ref();
+                Ok(())
+            }
             Poll::Ready(Ok(())) => {
                 self.out.release(&mut self.worker.out_pool.borrow_mut());
                 if self.window.is_empty() {

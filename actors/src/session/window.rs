@@ -48,6 +48,7 @@ use crate::io::{OutBuffer, detached};
 use crate::reply::{Piece, Ticket};
 use crate::slow_log::Stamps;
 use crate::value_codec::ValueCodec;
+pub(super) use compressed::{continue_expanding, waits_for_client};
 pub(crate) use entry::Settled;
 use entry::{Entry, EntryState, Merging, Segments};
 use held::HeldReplies;
@@ -182,8 +183,7 @@ impl ReplyWindow {
         self.request_bytes += request_bytes as usize;
         self.maybe_large += usize::from(tag.may_be_large);
         let state = EntryState::Waiting;
-        let (recorded_bytes, compressed) = (0, None);
-        let entry = Entry { request_bytes, is_muted, recorded_bytes, compressed, tag, state };
+        let entry = Entry { request_bytes, is_muted, recorded_bytes: 0, tag, state };
         self.entries.push_back(entry);
         ticket
     }
@@ -307,8 +307,14 @@ impl ReplyWindow {
     /// Merges the reply to a request from the replies to its parts.
     pub(crate) fn plan_merge(&mut self, ticket: Ticket, merge: Merge) {
         if let Some(entry) = self.entry(ticket) {
+            // The router may split a request whose reply is expanded.
+            let compressed = match &entry.state {
+                EntryState::Merging(earlier) => earlier.compressed,
+                _ => None,
+            };
             let merging = Merging {
                 merge,
+                compressed,
                 begun: Vec::new(),
                 len: 0,
                 is_whole: false,

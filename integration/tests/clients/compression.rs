@@ -145,3 +145,44 @@ fn without_the_setting_values_stay_as_they_are() {
     let reply = client.command(&["GET", &key]);
     assert!(reply.ends_with(&[SNAPPY, b"\r\n"].concat()));
 }
+
+#[test]
+fn commands_for_parts_of_values_can_be_allowed_after_compression() {
+    let servers = [RedisServer::start()];
+    servers[0].client().command(&[&b"SET"[..], b"old", SNAPPY]);
+    assert!(proxy("read", &servers).client().text(&["APPEND", "a", "x"]).starts_with("-ERR"));
+    let settings = "compression = \"read\"\ncompression_strict = false";
+    let proxy = KeywayProxy::options().config(settings).over(&servers).start();
+    let mut client = proxy.client();
+    assert_eq!(client.text(&["APPEND", "a", "x"]), ":1\r\n");
+    assert_eq!(client.text(&["GET", "old"]), bulk(&"0".repeat(94)));
+}
+
+#[test]
+fn sort_expands_the_values_of_keys_but_not_its_elements() {
+    let servers = [RedisServer::start()];
+    let proxy = proxy("snappy", &servers);
+    let (mut client, value) = (proxy.client(), "1".repeat(500));
+    client.command(&[&b"LPUSH"[..], b"{l}", SNAPPY]);
+    client.command(&[&b"SET"[..], &[b"{l}", SNAPPY].concat(), value.as_bytes()]);
+    let sorted = client.command(&["SORT", "{l}", "ALPHA", "GET", "#", "GET", "{l}*"]);
+    assert_eq!(sorted, encode(&[SNAPPY, value.as_bytes()]));
+}
+
+/// The server sends 200 replies of a few hundred bytes. Expanded, they have 800 MB.
+#[test]
+fn expanded_replies_stay_within_the_output_limit() {
+    let servers = [RedisServer::start()];
+    let settings = "compression = \"zstd\"\nsession_output_bytes_max = \"32mb\"";
+    let proxy = KeywayProxy::options().config(settings).over(&servers).start();
+    let (mut client, value) = (proxy.client(), "0".repeat(4 << 20));
+    client.text(&["SET", "z", &value]);
+    let mget: Vec<_> = ["MGET"].into_iter().chain(["z"; 200]).collect();
+    let refused = client.text(&mget);
+    assert!(refused.starts_with("-ERR the reply is larger than `session_output_bytes_max`"));
+    client.send([encode(&["GET", "z"]).repeat(200), encode(&["PING"])].concat());
+    client.read_pieces(200 * bulk(&value).len(), |_| {});
+    assert_eq!(client.read_reply(), b"+PONG\r\n");
+    let peak = proxy.memory_bytes("VmHWM");
+    assert!(peak < 200 << 20, "{peak}");
+}

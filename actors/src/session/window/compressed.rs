@@ -6,6 +6,7 @@ use command::{Merge, ReadValues};
 
 use super::ReplyWindow;
 use super::entry::EntryState;
+use crate::io::OutBuffer;
 use crate::reply::Ticket;
 use crate::value_codec::ValueCodec;
 
@@ -20,11 +21,30 @@ impl ReplyWindow {
     #[cold]
     pub(crate) fn expand(&mut self, ticket: Ticket, values: ReadValues) {
         let index = ticket.number().wrapping_sub(self.head) as usize;
-        if let Some(entry) = self.entries.get_mut(index)
-            && matches!(entry.state, EntryState::Waiting)
+        if !self.entries.get(index).is_some_and(|it| matches!(it.state, EntryState::Waiting)) {
+            return;
+        }
+        self.plan_merge(ticket, Merge::of_one());
+        if let Some(EntryState::Merging(merging)) =
+            self.entries.get_mut(index).map(|it| &mut it.state)
         {
-            entry.compressed = Some(values);
-            self.plan_merge(ticket, Merge::of_one());
+            merging.compressed = Some(values);
         }
     }
+}
+
+/// Whether the next reply has arrived, but stays compressed until the client has read the earlier ones.
+#[inline]
+pub(crate) fn waits_for_client(window: &ReplyWindow) -> bool {
+    window.codec.is_some()
+        && window
+            .entries
+            .front()
+            .is_some_and(|entry| matches!(&entry.state, EntryState::Merging(it) if it.is_whole))
+}
+
+/// Expands the next replies, after the client has read the earlier ones.
+#[cold]
+pub(crate) fn continue_expanding(window: &mut ReplyWindow, out: &mut OutBuffer) {
+    window.release(out);
 }

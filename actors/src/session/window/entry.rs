@@ -27,8 +27,6 @@ pub(super) struct Entry {
     pub(super) is_muted: bool,
     /// The bytes of the request in the recorder; 0 if the slow log does not show it.
     pub(super) recorded_bytes: u16,
-    /// Where the reply has values that may be compressed.
-    pub(super) compressed: Option<ReadValues>,
     pub(super) tag: Tag,
     pub(super) state: EntryState,
 }
@@ -61,6 +59,8 @@ pub(super) struct Segments {
 #[derive(Debug)]
 pub(super) struct Merging {
     pub(super) merge: Merge,
+    /// Where the merged reply has values that may be compressed.
+    pub(super) compressed: Option<ReadValues>,
     /// Incomplete replies, each with the number of its part.
     pub(super) begun: Vec<(u16, BytesMut)>,
     pub(super) len: usize,

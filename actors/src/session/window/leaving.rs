@@ -50,7 +50,8 @@ impl ReplyWindow {
                     (None, stamps)
                 }
                 EntryState::Merging(merging) => {
-                    if !merging.is_whole {
+                    let codec = self.codec.as_ref().zip(merging.compressed);
+                    if !merging.is_whole || codec.is_some_and(|(it, _)| it.must_wait(out.len())) {
                         break;
                     }
                     self.segment_bytes -= merging.len;
@@ -58,7 +59,7 @@ impl ReplyWindow {
                     let start = tail.len();
                     if !is_muted {
                         merging.merge.finish(tail);
-                        if let (Some(codec), Some(values)) = (&self.codec, entry.compressed) {
+                        if let Some((codec, values)) = codec {
                             codec.expand(values, tail, start);
                         }
                     }
