@@ -2,6 +2,8 @@
 
 use actors::worker::Settings;
 use admin_api::{SlotForm, slots};
+use std::sync::Arc;
+
 use anyhow::Context as _;
 use config::{BackendUrl, BackendUrlError, Config};
 use net::Credentials;
@@ -71,6 +73,7 @@ impl Slots {
             database_initial: 0,
             redis_version: String::new(),
             is_primary_only: config.backend_primary_only,
+            cluster_databases: Arc::default(),
             config,
         };
         let table = match self {
@@ -82,7 +85,6 @@ impl Slots {
             Self::Cluster(nodes) => {
                 addresses(&nodes, &mut settings)?;
                 settings.config.cluster = nodes;
-                settings.config.backend_number_databases = 1;
                 SlotTable::offline_in(KeySpace::Cluster)
             }
             Self::Offline => SlotTable::offline_in(KEY_SPACE),

@@ -61,6 +61,7 @@ pub(crate) use redirection::{ASKING, Elsewhere, Refusal, ScriptError, exists_req
 pub(crate) use refused::Overtaken;
 pub(crate) use request::Before;
 pub use request::{ForwardBatch, ForwardRequest};
+pub(crate) use scripts::DISCARDED;
 pub use status::{BackendRole, BackendStatus, ConnState, Target};
 pub(crate) use tracking::ChangeTracking;
 
@@ -77,7 +78,7 @@ use failing::suspect_slots;
 use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
-use redirection::{needs_transactions, prepare_repeated};
+use redirection::{prepare_repeated, uses_transactions};
 use refused::Refused;
 use replies::ReplyReader;
 pub(crate) use status::ConnStatus;
@@ -135,8 +136,10 @@ pub struct BackendConnActor {
     refused: Refused,
     /// The last EXISTS of the connection itself was executed.
     has_accepted_keys: bool,
-    /// When this node of a cluster last refused the transaction around a script.
-    transaction_refused_ms: Option<u64>,
+    /// Whether this node of a cluster accepts the transactions around scripts.
+    transactions: scripts::Support,
+    /// It has ever refused one, and that was logged.
+    has_refused_transaction: bool,
     /// Reads for which this replica may lack the key are repeated on the primary.
     checks_misses: bool,
     /// Set if clients use RESP3 and the server does not, or while that is unknown.
@@ -183,7 +186,8 @@ impl BackendConnActor {
             replies: ReplyReader::default(),
             refused: Refused::default(),
             has_accepted_keys: false,
-            transaction_refused_ms: None,
+            has_refused_transaction: false,
+            transactions: scripts::Support::default(),
             conversion,
             tracking,
             backoff,
@@ -366,13 +370,15 @@ impl BackendConnActor {
 
     #[inline(always)]
     fn accept(&mut self, batch: ForwardBatch) {
+        let has_scripts = self.worker.is_cluster && batch.requests.iter().any(|it| it.is_script);
+        // ORDER: it may send a request, which must not follow ASKING or CLIENT CACHING.
+        let has_transactions = has_scripts && uses_transactions(self);
         match batch.before {
             Before::Nothing => {}
             Before::Caching => tracking::mark_next(self),
-            Before::Scripts | Before::Asking => prepare_repeated(self, &batch),
+            Before::Scripts | Before::Asking => prepare_repeated(self, &batch, has_transactions),
         }
         self.out.acquire(&mut self.worker.out_pool.borrow_mut());
-        let has_transactions = needs_transactions(self, &batch);
         if has_transactions {
             scripts::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);
         } else {

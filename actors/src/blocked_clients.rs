@@ -47,6 +47,8 @@ pub(crate) struct Blocked {
     clients: BlockedClients,
     client: u64,
     unblocked: oneshot::Receiver<Unblock>,
+    /// What `unblocked` has received.
+    how: Option<Unblock>,
 }
 
 impl BlockedClients {
@@ -58,7 +60,7 @@ impl BlockedClients {
     pub(crate) fn add(&self, client: u64) -> Blocked {
         let (sender, unblocked) = oneshot::channel();
         self.entries().insert(client, Entry { sender, is_blocked: false });
-        Blocked { clients: self.clone(), client, unblocked }
+        Blocked { clients: self.clone(), client, unblocked, how: None }
     }
 
     /// Unblocks a client. Returns false if it runs no blocking command.
@@ -81,11 +83,14 @@ impl Blocked {
         }
     }
 
-    /// Waits until another client unblocks this one.
+    /// Waits until another client unblocks this one. Returns at once if that has happened.
     pub(crate) async fn unblocked(&mut self) -> Unblock {
-        match (&mut self.unblocked).await {
-            Ok(how) => how,
-            Err(_) => std::future::pending().await,
+        if !self.unblocked.is_terminated() {
+            self.how = (&mut self.unblocked).await.ok();
+        }
+        match self.how {
+            Some(how) => how,
+            None => std::future::pending().await,
         }
     }
 }

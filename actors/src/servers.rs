@@ -35,7 +35,7 @@ use routing::{BackendAddr, SlotId};
 use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, sleep};
 
-use crate::backend_conn::{ASKING, ConnMode};
+use crate::backend_conn::{ASKING, ConnMode, DISCARDED};
 use crate::client_error::RequestFailure;
 use crate::expected_reply::ExpectedReply;
 use crate::reply::Ticket;
@@ -62,11 +62,14 @@ const HELD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a request that a node of a Redis Cluster has refused is sent again.
 const REDIRECTED_PAUSE: Duration = Duration::from_millis(100);
 
-/// How often such a request is sent.
-pub(crate) const REDIRECTED_TRIES_MAX: usize = 100;
+/// The errors of a replica for requests without keys, which it does not redirect.
+const REPLICA_ERRORS: [&[u8]; 2] = [b"-READONLY ", b"-ERR WAIT cannot be used with replica"];
 
-/// The reply to EXEC if the server has refused a request of the transaction. The error of the request follows.
-pub(crate) const DISCARDED: &[u8] = b"-EXECABORT Transaction discarded because of: ";
+/// How many such pauses a request waits for the new primary after one of these errors.
+const FAILOVER_TRIES_MAX: usize = 30;
+
+/// How often a redirected request is sent.
+pub(crate) const REDIRECTED_TRIES_MAX: usize = 100;
 
 /// The errors of a node that does not have the slot, or not all of its keys.
 const REDIRECTIONS: [&[u8]; 3] = [b"MOVED ", b"ASK ", b"TRYAGAIN "];
@@ -198,7 +201,8 @@ impl Servers {
 
     /// Sends ASKING and an encoded request to a node of a Redis Cluster. Returns both replies, or one error.
     pub(crate) async fn ask_importing(&self, node: &BackendAddr, request: &[u8]) -> Bytes {
-        let (mode, requests) = (ConnMode::own(0), [ASKING, request].concat().into());
+        let (mode, requests) =
+            (ConnMode::own(self.mode.database), [ASKING, request].concat().into());
         self.ask_in_mode(mode, std::slice::from_ref(node), &requests, 1)
             .await
             .pop()
@@ -216,6 +220,22 @@ impl Servers {
             sleep(REDIRECTED_PAUSE).await;
         }
         is_redirected
+    }
+
+    /// If a reply says that a primary of a Redis Cluster has become a replica, waits until the servers differ from `list`. Returns
+    /// whether they do.
+    pub(crate) async fn follow_failover(&self, list: &ServerList, reply: &[u8]) -> bool {
+        if !self.worker.is_cluster || !REPLICA_ERRORS.iter().any(|text| reply.starts_with(text)) {
+            return false;
+        }
+        for _ in 0..FAILOVER_TRIES_MAX {
+            self.worker.shared.redirects.suspect();
+            sleep(REDIRECTED_PAUSE).await;
+            if self.list().await.is_ok_and(|new| new.digest != list.digest) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether the client has a connection of its own, because it has enabled tracking.

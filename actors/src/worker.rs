@@ -95,6 +95,8 @@ pub struct Settings {
     pub redis_version: String,
     /// Whether replicas serve no reads.
     pub is_primary_only: bool,
+    /// The number of databases of a Redis Cluster, once a node has answered. Clones share it.
+    pub cluster_databases: Arc<OnceLock<usize>>,
     /// The whole configuration, for limits and time limits.
     pub config: Config,
 }
@@ -109,6 +111,15 @@ impl Settings {
             inline_bytes_max: self.config.session_inline_bytes_max,
             request_bytes_max: self.config.session_request_bytes_max,
         }
+    }
+
+    /// The number of databases that clients can select.
+    #[must_use]
+    pub fn databases(&self) -> usize {
+        if self.config.cluster.is_empty() {
+            return self.config.backend_number_databases;
+        }
+        self.cluster_databases.get().copied().unwrap_or(1)
     }
 
     /// The limits of a session's window.

@@ -92,7 +92,8 @@ settings! {
     host_proxy: Text = String::new();
     /// Advertised address of the admin API. Empty: `admin_addr`.
     host_admin: Text = String::new();
-    /// Data center of this proxy. Only a label, which the admin API returns.
+    /// Data center of this proxy. The admin API returns it, and `cluster_reads = "datacenter"` prefers
+    /// its nodes.
     proxy_datacenter: Text = String::new();
 
     ["Process"]
@@ -322,6 +323,7 @@ settings! {
     /// whole key.
     migration_retry_timeout: Period = Duration::from_secs(30);
     /// Number of databases of the Redis servers. `SELECT` accepts 0 up to this number minus 1.
+    /// A Redis Cluster is asked for its number, and this is the limit.
     backend_number_databases: Count = 16;
     /// Compatibility with another proxy: its replies to PING, AUTH and SELECT, its error texts, and
     /// the commands that it refuses. `redis`: none, the proxy behaves like a Redis server. `codis`:

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Any reachable node is asked, not only the configured ones. The answer of a node that lags behind is not
-//! used. If no node answers, the last slots stay in effect. Until the next query, the workers follow the
+//! used, unless most of its primaries agree: then the cluster was created again. If no node answers, the last slots stay in effect. Until the next query, the workers follow the
 //! redirections of the nodes (`actors::redirects`).
 //!
 //! Bounds: one query at a time, at most one per [`QUERY_PERIOD_MIN`]. Each node has [`ANSWER_TIMEOUT`].
@@ -184,17 +184,15 @@ impl Query {
     async fn run(&mut self) -> Option<Vec<Group>> {
         let others = self.configured.iter().filter(|addr| !self.known.contains(addr));
         let all: Vec<BackendAddr> = self.known.iter().chain(others).cloned().collect();
+        let (mut has_answer, mut older) = (false, None::<View>);
         for addr in all {
             match within(ANSWER_TIMEOUT, self.ask(&addr)).await {
-                Ok(Some(view)) if view.epoch >= self.epoch => {
-                    self.epoch = view.epoch;
-                    let nodes = view.groups.iter();
-                    self.known = nodes
-                        .flat_map(|group| group.primary.iter().chain(&group.replicas).cloned())
-                        .collect();
-                    return Some(view.groups);
+                Ok(Some(view)) if view.epoch >= self.epoch => return Some(self.accept(view)),
+                Ok(view) => {
+                    debug!(self.log, "node lags behind its cluster"; "backend" => %addr);
+                    has_answer = true;
+                    older = older.into_iter().chain(view).max_by_key(|view| view.epoch);
                 }
-                Ok(_) => debug!(self.log, "node lags behind its cluster"; "backend" => %addr),
                 Err(error) => {
                     warn!(self.log, "node of the cluster does not answer"; "backend" => %addr,
                         "error" => %error);
@@ -207,8 +205,39 @@ impl Query {
                 }
             }
         }
-        warn!(self.log, "no node of the cluster answers: the slots stay as they are");
+        if let Some(older) = older
+            && let Some(view) = self.ask_majority(&older).await
+        {
+            info!(self.log, "most primaries of the cluster have a lower epoch, using their slots";
+                "epoch" => view.epoch, "before" => self.epoch);
+            return Some(self.accept(view));
+        }
+        if has_answer {
+            warn!(self.log, "no node of the cluster has current slots: they stay as they are");
+        } else {
+            warn!(self.log, "no node of the cluster answers: the slots stay as they are");
+        }
         None
+    }
+
+    fn accept(&mut self, view: View) -> Vec<Group> {
+        self.epoch = view.epoch;
+        let nodes =
+            view.groups.iter().flat_map(|group| group.primary.iter().chain(&group.replicas));
+        self.known = nodes.cloned().collect();
+        view.groups
+    }
+
+    /// Returns the newest view of the primaries in `older`, if most of them answer. A failover needs their votes, so they do not
+    /// all lag behind.
+    async fn ask_majority(&self, older: &View) -> Option<View> {
+        let voters = older.groups.iter().filter(|group| !group.ranges.is_empty());
+        let (voters, mut views) = (Vec::from_iter(voters), Vec::new());
+        for addr in voters.iter().filter_map(|group| group.primary.as_ref()) {
+            views.extend(within(ANSWER_TIMEOUT, self.ask(addr)).await.ok().flatten());
+        }
+        let is_majority = 2 * views.len() > voters.len();
+        views.into_iter().max_by_key(|view| view.epoch).filter(|_| is_majority)
     }
 
     /// Returns the view of a node. `None` if it is not usable.
@@ -229,6 +258,29 @@ impl Query {
             Value::Error(_) => nodes::from_slots(&slots, addr),
             groups => nodes::from_groups(&groups, &slots, addr),
         };
+        if has_others && self.settings.cluster_databases.get().is_none() {
+            let limit = self.settings.config.backend_number_databases;
+            let databases = count_databases(&mut client, limit).await?;
+            self.settings.cluster_databases.get_or_init(|| databases);
+        }
         Ok(groups.filter(|_| has_others).map(|groups| View { groups, epoch }))
     }
+}
+
+/// The number of databases of a node, at most `limit`. Only Valkey 9 and later can have more than one.
+async fn count_databases(client: &mut RedisClient, limit: usize) -> Result<usize, ClientError> {
+    let (mut exists, mut missing) = (0, limit);
+    while exists + 1 < missing {
+        // One request is sufficient for most clusters.
+        let database = if exists == 0 { 1 } else { exists.midpoint(missing) };
+        let number = database.to_string();
+        match client.request(&[b"SELECT", number.as_bytes()]).await? {
+            Value::Error(reply) if reply.starts_with("BUSY ") => {
+                return Err(ClientError::Refused { command: "SELECT".to_owned(), reply });
+            }
+            Value::Error(_) => missing = database,
+            _ => exists = database,
+        }
+    }
+    Ok(exists + 1)
 }

@@ -9,6 +9,7 @@ use routing::KeySpace;
 use crate::RedisServer;
 use crate::ports::free_port;
 use crate::raw_client::encode;
+use crate::redis_server::RedisOptions;
 use crate::value::Value;
 use crate::wait::{DEADLINE, wait_until};
 
@@ -40,23 +41,42 @@ impl RedisCluster {
     /// As [`Self::start`].
     #[must_use]
     pub fn with_replicas(count: usize) -> Self {
-        let primaries: Vec<_> = (0..3).map(|_| Self::node()).collect();
-        let replicas: Vec<_> = (0..count).map(|_| Self::node()).collect();
+        Self::with_options(count, |_| RedisServer::options())
+    }
+
+    /// The same with options for each node, by its position in [`Self::nodes`].
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn with_options(count: usize, options: impl Fn(usize) -> RedisOptions) -> Self {
+        let primaries = (0..3).map(|node| start_node(options(node))).collect();
+        let replicas = (3..3 + count).map(|node| start_node(options(node))).collect();
         let cluster = Self { primaries, replicas };
+        cluster.create();
+        cluster
+    }
+
+    /// Makes a cluster of the nodes, which are new or were reset.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    pub fn create(&self) {
+        let count = self.replicas.len();
         let last = u32::from(KeySpace::Cluster.slot_count());
-        for (index, primary) in (0_u32..).zip(&cluster.primaries) {
+        for (index, primary) in (0_u32..).zip(&self.primaries) {
             let (first, end) = (index * last / 3, (index + 1) * last / 3);
             let range = [first.to_string(), (end - 1).to_string()];
             expect_ok(primary, &["CLUSTER", "ADDSLOTSRANGE", &range[0], &range[1]]);
             expect_ok(primary, &["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]);
         }
-        cluster.nodes().skip(1).for_each(|node| cluster.meet(node));
-        cluster.nodes().for_each(|node| Self::wait_known(node, 3 + count));
-        for (primary, replica) in cluster.primaries.iter().zip(&cluster.replicas) {
+        self.nodes().skip(1).for_each(|node| self.meet(node));
+        self.nodes().for_each(|node| Self::wait_known(node, 3 + count));
+        for (primary, replica) in self.primaries.iter().zip(&self.replicas) {
             expect_ok(replica, &["CLUSTER", "REPLICATE", &id(primary)]);
         }
-        cluster.wait_for("cluster_state:ok");
-        for replica in &cluster.replicas {
+        self.wait_for("cluster_state:ok");
+        for replica in &self.replicas {
             wait_until("the replica is in sync", DEADLINE, || {
                 match replica.info("replication", "master_link_status") {
                     Some(status) if status == "up" => Ok(()),
@@ -64,17 +84,12 @@ impl RedisCluster {
                 }
             });
         }
-        cluster
     }
 
     /// A node that belongs to no cluster yet.
     #[must_use]
     pub fn node() -> RedisServer {
-        RedisServer::options()
-            .option("cluster-enabled", "yes")
-            .option("cluster-node-timeout", NODE_TIMEOUT_MS)
-            .option("cluster-port", &free_port().to_string())
-            .start()
+        start_node(RedisServer::options())
     }
 
     /// Adds a node.
@@ -178,8 +193,17 @@ impl RedisCluster {
     }
 }
 
+fn start_node(options: RedisOptions) -> RedisServer {
+    options
+        .option("cluster-enabled", "yes")
+        .option("cluster-node-timeout", NODE_TIMEOUT_MS)
+        .option("cluster-port", &free_port().to_string())
+        .start()
+}
+
 /// The id of a node.
-fn id(node: &RedisServer) -> String {
+#[must_use]
+pub fn id(node: &RedisServer) -> String {
     let reply = node.client().text(&["CLUSTER", "MYID"]);
     reply.split("\r\n").nth(1).unwrap_or_default().to_owned()
 }

@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 use actix::Addr;
 use bytes::Bytes;
-use command::Policy;
+use command::{Policy, ReplyShape};
 use routing::{BackendAddr, SlotId};
 use slog::warn;
 use smallvec::smallvec;
@@ -22,8 +22,10 @@ use smallvec::smallvec;
 use super::loss::Loss;
 use super::misses::may_be_miss;
 use super::refused::{KeyHashes, Overtaken, hashes};
-use super::scripts::{self, Next, Origin, PAUSE_MS, Stage};
-use super::{BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, Run};
+use super::scripts::{self, Next, Origin, Stage, Support};
+use super::{
+    BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, PING, Run,
+};
 use crate::reply::{Piece, ReplyTo};
 use crate::scripts::{Known, load_request};
 use crate::worker::Worker;
@@ -53,6 +55,8 @@ pub(crate) struct Refusal {
     pub(crate) overtaken: Overtaken,
     /// Set if the request is a script without a transaction, which may have returned the error itself.
     pub(crate) script_error: Option<ScriptError>,
+    /// The error of the node if it has only refused the transaction around a script. The client gets it if the script is overtaken.
+    pub(crate) transaction_error: Option<Bytes>,
 }
 
 /// The reply of a primary to a script.
@@ -104,6 +108,10 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     if reply.starts_with(b"-NOSCRIPT ") {
         conn.worker.scripts.note_missing(conn.id, conn.worker.clock.now_ms());
     }
+    if conn.worker.is_cluster && reply.starts_with(b"-READONLY ") {
+        // The node has become a replica. Only requests without keys are not redirected.
+        conn.worker.shared.redirects.suspect();
+    }
     let is_refused = conn.note_replica_refusal(reply);
     let (_, &request) = conn.in_flight.front().filter(|(run, _)| run.source.is_some())?;
     if is_refused {
@@ -113,13 +121,12 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     if !conn.worker.is_cluster || origin == Some(Origin::Script) {
         return None;
     }
-    let redirection = match Redirection::parse(reply, request.slot, &conn.status.target.addr) {
-        Some(redirection) => redirection,
-        None if scripts::refuses_transaction(origin?, reply) => {
-            pause_transactions(conn, reply);
-            Redirection::Moved(conn.status.target.addr.clone())
-        }
-        None => return None,
+    let is_transaction = origin.is_some_and(|origin| scripts::refuses_transaction(origin, reply));
+    let redirection = if is_transaction {
+        conn.transactions.note_refusal();
+        Redirection::Moved(conn.status.target.addr.clone())
+    } else {
+        Redirection::parse(reply, request.slot, &conn.status.target.addr)?
     };
     let may_have_run = match origin {
         // See `prepare_repeated`.
@@ -130,17 +137,19 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         return None;
     }
     let (run, request) = conn.in_flight.front()?;
+    let client = run.reply_to.as_ref()?.id();
     let overtaken = match request.redirections {
-        0 => {
-            conn.refused.add((run.reply_to.as_ref()?.id(), request.slot), keys(conn, run, request))
-        }
+        0 if is_transaction => conn.refused.add_before_all(client),
+        0 => conn.refused.add((client, request.slot), keys(conn, run, request)),
         // The later requests of the client wait in the router.
         _ => Overtaken::default(),
     };
     let target = &conn.status.target;
     let script_error = (target.role == BackendRole::Primary && may_have_run)
         .then(|| ScriptError { node: target.addr.clone(), reply: Bytes::copy_from_slice(reply) });
-    let refusal = Refusal { redirection, conn: conn.me.clone()?, overtaken, script_error };
+    let transaction_error = is_transaction.then(|| Bytes::copy_from_slice(reply));
+    let conn = conn.me.clone()?;
+    let refusal = Refusal { redirection, conn, overtaken, script_error, transaction_error };
     Some(Elsewhere::Node(Box::new(refusal)))
 }
 
@@ -156,15 +165,23 @@ fn has_text_of_node(redirection: &Redirection, reply: &[u8]) -> bool {
     }
 }
 
-/// Whether a batch has scripts that are sent in transactions.
-#[inline]
-pub(super) fn needs_transactions(conn: &BackendConnActor, batch: &ForwardBatch) -> bool {
-    conn.worker.is_cluster
-        && batch.requests.iter().any(|request| request.is_script)
+/// Whether scripts for this node of a cluster are sent in transactions now. If it has refused one, it may be checked again.
+pub(super) fn uses_transactions(conn: &mut BackendConnActor) -> bool {
+    if conn.transactions.begin_check(conn.worker.clock.now_ms()) {
+        let ping = ForwardRequest::own(u32::try_from(PING.len()).unwrap_or(0));
+        let ping = ForwardRequest { is_script: true, ..ping };
+        scripts::write(&[ping], &Bytes::from_static(PING), &Bytes::new(), &mut conn.out);
+        if let Some(conversion) = &mut conn.conversion {
+            conversion.push(&ReplyShape::Same);
+        }
+        let mut run = Run::new(None, smallvec![ping], conn.worker.clock.now_us());
+        run.has_transactions = true;
+        conn.in_flight.push(run);
+    }
+    conn.transactions == Support::Accepted
         && conn.worker.settings.config.cluster_script_transactions
         // A replica only runs scripts that read, which may be repeated.
         && conn.status.target.role == BackendRole::Primary
-        && conn.transaction_refused_ms.is_none_or(|ms| conn.worker.clock.now_ms() >= ms + PAUSE_MS)
 }
 
 /// Decides about the beginning of `rest`, where a reply or a push message begins.
@@ -172,31 +189,44 @@ pub(super) fn needs_transactions(conn: &BackendConnActor, batch: &ForwardBatch) 
 /// # Errors
 /// See [`Stage::read`].
 pub(super) fn read_transaction(conn: &mut BackendConnActor, rest: &[u8]) -> Result<Next, Loss> {
-    let front = conn.in_flight.front();
-    let is_in_transaction = front.is_some_and(|(run, it)| run.has_transactions && it.is_script);
-    if !is_in_transaction && conn.replies.stage != Stage::Aborted {
+    let front = conn.in_flight.front().filter(|(run, it)| run.has_transactions && it.is_script);
+    let is_check = front.is_some_and(|(run, _)| run.reply_to.is_none());
+    if front.is_none() && conn.replies.stage != Stage::Aborted {
         return Ok(Next::Reply);
     }
-    let next = conn.replies.stage.read(rest)?;
-    if let (Next::Skip(len), Stage::Reply(Origin::Unknown)) = (next, conn.replies.stage) {
-        pause_transactions(conn, rest.get(..len).unwrap_or_default());
+    let was_known = conn.replies.stage.origin().is_some();
+    let next = conn.replies.stage.read(rest);
+    match conn.replies.stage.origin().filter(|_| !was_known) {
+        Some(Origin::Script) if is_check => conn.transactions = Support::Accepted,
+        Some(_) if is_check => log_refused_transaction(conn, rest),
+        Some(Origin::Unknown) => conn.transactions.note_refusal(),
+        None if next.is_err() && rest.starts_with(b"-ERR unknown command") => {
+            conn.transactions = Support::Missing;
+            log_refused_transaction(conn, rest);
+        }
+        _ => {}
     }
-    Ok(next)
+    next
 }
 
-/// Sends scripts alone for a while.
-fn pause_transactions(conn: &mut BackendConnActor, error: &[u8]) {
-    if conn.transaction_refused_ms.replace(conn.worker.clock.now_ms()).is_none() {
+/// Logs the first refusal. `replies` begins with the error of the node.
+fn log_refused_transaction(conn: &mut BackendConnActor, replies: &[u8]) {
+    if !std::mem::replace(&mut conn.has_refused_transaction, true) {
+        let error = replies.split(|byte| *byte == b'\r').next().unwrap_or_default();
         warn!(conn.worker.log, "node refuses transactions, sending scripts without them";
             "backend" => %conn.status.target.addr, "worker" => conn.worker.index,
-            "error" => %String::from_utf8_lossy(error.trim_ascii_end()),
-            "hint" => "allow MULTI and EXEC and free memory, or set cluster_script_transactions = false");
+            "error" => %String::from_utf8_lossy(error),
+            "hint" => "remove the cause of the error, or set cluster_script_transactions = false");
     }
 }
 
 /// Sends what requests need that have waited or were redirected.
 #[cold]
-pub(super) fn prepare_repeated(conn: &mut BackendConnActor, batch: &ForwardBatch) {
+pub(super) fn prepare_repeated(
+    conn: &mut BackendConnActor,
+    batch: &ForwardBatch,
+    has_transactions: bool,
+) {
     load_scripts(conn, batch);
     let now_ms = conn.worker.clock.now_ms();
     let ask = |conn: &mut BackendConnActor| {
@@ -208,7 +238,7 @@ pub(super) fn prepare_repeated(conn: &mut BackendConnActor, batch: &ForwardBatch
     if let Some(request) = batch.requests.first().filter(|first| first.redirections > 0) {
         let frame = request.bytes(&batch.data, &batch.parts);
         if request.is_script
-            && !needs_transactions(conn, batch)
+            && !has_transactions
             && let Some(exists) = exists_request(&conn.worker, frame)
         {
             ask(conn);

@@ -30,9 +30,12 @@ impl Overtaken {
     }
 }
 
-/// See the module.
+/// See the module. By client and slot; without a slot if every later request overtakes.
 #[derive(Debug, Default)]
-pub(super) struct Refused(HashMap<ClientSlot, Vec<(KeyHashes, Weak<AtomicBool>)>>);
+pub(super) struct Refused(HashMap<(usize, Option<SlotId>), Vec<Watched>>);
+
+/// The keys of a refused request, and its [`Overtaken`].
+type Watched = (KeyHashes, Weak<AtomicBool>);
 
 impl Refused {
     #[inline]
@@ -41,23 +44,38 @@ impl Refused {
     }
 
     /// Watches a refused request.
-    pub(super) fn add(&mut self, sender: ClientSlot, keys: KeyHashes) -> Overtaken {
+    pub(super) fn add(&mut self, (client, slot): ClientSlot, keys: KeyHashes) -> Overtaken {
+        self.watch((client, Some(slot)), keys)
+    }
+
+    /// Watches a request that was refused although the node has its slot. Every later request of the client overtakes it.
+    pub(super) fn add_before_all(&mut self, client: usize) -> Overtaken {
+        self.watch((client, None), KeyHashes::new())
+    }
+
+    fn watch(&mut self, sender: (usize, Option<SlotId>), keys: KeyHashes) -> Overtaken {
         let overtaken = Overtaken::default();
         self.0.entry(sender).or_default().push((keys, Arc::downgrade(&overtaken.0)));
         overtaken
     }
 
     /// Notes a later request that the node may have executed.
-    pub(super) fn note_executed(&self, sender: ClientSlot, keys: impl FnOnce() -> KeyHashes) {
-        let Some(refused) = self.0.get(&sender) else { return };
-        let keys = keys();
-        let shares_key =
-            |earlier: &KeyHashes| earlier.iter().any(|key| keys.binary_search(key).is_ok());
-        for (_, overtaken) in refused.iter().filter(|(earlier, _)| shares_key(earlier)) {
+    pub(super) fn note_executed(
+        &self,
+        (client, slot): ClientSlot,
+        keys: impl FnOnce() -> KeyHashes,
+    ) {
+        let set = |(_, overtaken): &Watched| {
             if let Some(overtaken) = overtaken.upgrade() {
                 overtaken.store(true, Ordering::Relaxed);
             }
-        }
+        };
+        self.0.get(&(client, None)).into_iter().flatten().for_each(set);
+        let Some(refused) = self.0.get(&(client, Some(slot))) else { return };
+        let keys = keys();
+        let shares_key =
+            |earlier: &KeyHashes| earlier.iter().any(|key| keys.binary_search(key).is_ok());
+        refused.iter().filter(|(earlier, _)| shares_key(earlier)).for_each(set);
     }
 
     /// Removes the requests that have been sent again or have failed.
@@ -97,7 +115,13 @@ mod tests {
         refused.note_executed((1, slot), || hashes(&[b"d", b"e", b"b"]));
         assert!(first.is_set() && !second.is_set());
 
-        drop(first);
+        let third = refused.add_before_all(3);
+        refused.note_executed((1, slot), || hashes(&[]));
+        assert!(!third.is_set());
+        refused.note_executed((3, slot), || hashes(&[]));
+        assert!(third.is_set());
+
+        drop((first, third));
         refused.remove_finished();
         assert!(!refused.is_empty());
         drop(second);

@@ -161,6 +161,14 @@ impl BackendConnActor {
                         *position = *start;
                         continue;
                     }
+                    Next::Replace(len, error) => {
+                        self.flush_collected(data, collected);
+                        self.take_piece(&error, 0..error.len(), Piece::Whole, collected)?;
+                        self.flush_collected(&error, collected);
+                        *start += len;
+                        *position = *start;
+                        continue;
+                    }
                     Next::Incomplete => break,
                     Next::Reply => {}
                 }

@@ -10,7 +10,8 @@
 //! | error  | reply     | error        | there was no transaction: both are possible          |
 //!
 //! A node may refuse the transaction although it would run the script: its user lacks the permission, or it is out of memory.
-//! The script is then sent again alone, as are all others for [`PAUSE_MS`]. See `docs/adr/0014-scripts-run-in-transactions.md`.
+//! The script is then sent again alone, as are all others until the node accepts a transaction with PING ([`Support`]). See
+//! `docs/adr/0014-scripts-run-in-transactions.md`.
 //!
 //! Pure. Bounds: [`LINE_BYTES_MAX`] for each reply that is not that of the script.
 
@@ -26,11 +27,44 @@ const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 /// The bytes that a transaction adds to a script.
 pub(super) const TRANSACTION_BYTES: usize = MULTI.len() + EXEC.len();
 
-/// How long scripts are sent alone after the node has refused a transaction.
-pub(super) const PAUSE_MS: u64 = 60_000;
+/// The least time between two checks whether a node accepts transactions again.
+const CHECK_PERIOD_MS: u64 = 1000;
+
+/// The beginning of the reply to EXEC if the server has refused it, or a request of its transaction. The error follows.
+pub(crate) const DISCARDED: &[u8] = b"-EXECABORT Transaction discarded because of: ";
 
 /// The limit for a reply to MULTI or EXEC, without the reply of the script.
 const LINE_BYTES_MAX: usize = 4096;
+
+/// Whether a node accepts transactions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Support {
+    /// As far as the connection knows.
+    #[default]
+    Accepted,
+    /// It has refused one. The next check is due at this time.
+    Refused { check_ms: u64 },
+    /// It does not know EXEC, so a check would leave the connection in a transaction.
+    Missing,
+}
+
+impl Support {
+    /// The node may have refused a transaction. It is checked with the next script.
+    pub(super) fn note_refusal(&mut self) {
+        if *self == Self::Accepted {
+            *self = Self::Refused { check_ms: 0 };
+        }
+    }
+
+    /// Whether to check the node now.
+    pub(super) fn begin_check(&mut self, now_ms: u64) -> bool {
+        let is_due = matches!(*self, Self::Refused { check_ms } if now_ms >= check_ms);
+        if is_due {
+            *self = Self::Refused { check_ms: now_ms + CHECK_PERIOD_MS };
+        }
+        is_due
+    }
+}
 
 /// What the connection reads next, for the script at the front of its requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,10 +96,12 @@ pub(super) enum Origin {
 }
 
 /// What to do with the bytes at the beginning of a reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// Drop this many bytes.
     Skip(usize),
+    /// Drop this many bytes, and use this error as the reply.
+    Replace(usize, Bytes),
     /// Wait for more.
     Incomplete,
     /// Read them as a reply or a push message.
@@ -94,6 +130,11 @@ impl Stage {
             (Self::Queued, b"+QUEUED\r\n") => (Self::Exec, skip),
             (Self::Queued, [b'-', ..]) => (Self::Reply(Origin::Queueing), Next::Reply),
             (Self::Exec, b"*1\r\n") => (Self::Reply(Origin::Script), skip),
+            // The error that the script would have got without a transaction, such as BUSY.
+            (Self::Exec, _) if let Some(error) = line.strip_prefix(DISCARDED) => (
+                Self::Reply(Origin::Exec),
+                Next::Replace(line.len(), [b"-", error].concat().into()),
+            ),
             (Self::Exec, _) if ends_transaction(line) => (Self::Reply(Origin::Exec), Next::Reply),
             (Self::Aborted, _) if ends_transaction(line) => (Self::Multi, skip),
             _ => {
@@ -154,8 +195,12 @@ pub(super) fn write(requests: &[ForwardRequest], data: &Bytes, parts: &Bytes, ou
 
 /// Whether an error for a script in a transaction may be caused by the transaction. It is no redirection.
 pub(super) fn refuses_transaction(origin: Origin, error: &[u8]) -> bool {
-    // Up to Redis 7.2, a node without free memory queues nothing, but runs scripts that free memory.
-    origin == Origin::Exec || (origin == Origin::Queueing && error.starts_with(b"-OOM "))
+    match origin {
+        // Older nodes without free memory queue nothing, but run scripts that free memory.
+        Origin::Queueing => error.starts_with(b"-OOM "),
+        Origin::Exec => error.starts_with(b"-NOPERM "),
+        Origin::Script | Origin::Unknown => false,
+    }
 }
 
 #[cfg(test)]
@@ -171,6 +216,11 @@ mod tests {
             rest.push(byte);
             match stage.read(&rest)? {
                 Next::Skip(len) => assert_eq!(std::mem::take(&mut rest).len(), len),
+                Next::Replace(len, error) => {
+                    assert_eq!(std::mem::take(&mut rest).len(), len);
+                    found = String::from_utf8(error.into()).ok().zip(stage.origin());
+                    stage.answer_front();
+                }
                 Next::Reply if byte == b'\n' => {
                     let reply = String::from_utf8(std::mem::take(&mut rest)).unwrap();
                     if !reply.starts_with('>') {
@@ -198,6 +248,13 @@ mod tests {
             let found = reply_of(&[before, MOVED, after].concat()).unwrap();
             assert_eq!(found, (MOVED.to_owned(), origin), "{before:?}");
         }
+    }
+
+    #[test]
+    fn a_refused_exec_has_the_error_of_the_script() {
+        let replies = "+OK\r\n+QUEUED\r\n-EXECABORT Transaction discarded because of: BUSY x\r\n";
+        assert_eq!(reply_of(replies).unwrap(), ("-BUSY x\r\n".to_owned(), Origin::Exec));
+        assert!(!refuses_transaction(Origin::Exec, b"-BUSY x\r\n"));
     }
 
     #[test]

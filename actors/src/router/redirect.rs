@@ -106,7 +106,7 @@ pub(super) fn redirect(
     router: &mut RouterActor,
     batch: &mut BatchContext,
     request: ForwardRequest,
-    Refusal { redirection, conn, overtaken, script_error }: Refusal,
+    Refusal { redirection, conn, overtaken, script_error, transaction_error }: Refusal,
     ctx: &mut Context<RouterActor>,
 ) {
     router.worker.shared.redirects.suspect();
@@ -122,6 +122,7 @@ pub(super) fn redirect(
         redirection: Some(redirection),
         owner: owner(router, request.slot).cloned(),
         overtaken,
+        transaction_error,
         ..Refused::new(batch, request, router.worker.clock.now_ms())
     };
     let checks = usize::from(script_error.is_some());

@@ -155,7 +155,7 @@ impl ClientState {
         ReplyFormat {
             protocol: self.record.protocol.get(),
             dialect: worker.commands.dialect(),
-            databases: worker.settings.config.backend_number_databases,
+            databases: worker.settings.databases(),
         }
     }
 

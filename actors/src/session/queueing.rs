@@ -32,7 +32,7 @@ pub(super) fn queue(
     let limits = QueueLimits {
         has_one_server: session.worker.has_one_server.get(),
         databases: match DialectRules::of(commands.dialect()).databases {
-            Databases::Many => session.worker.settings.config.backend_number_databases,
+            Databases::Many => session.worker.settings.databases(),
             Databases::One | Databases::Ignored => 0,
         },
         bytes_max: session.worker.settings.config.session_request_bytes_max,

@@ -128,6 +128,7 @@ fn settings(config: Config) -> Settings {
         redis_version: "7.0.0".to_owned(),
         is_primary_only: false,
         config,
+        ..Settings::default()
     }
 }
 

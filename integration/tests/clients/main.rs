@@ -36,6 +36,8 @@ mod reconnects;
 mod redirect_storm;
 mod redis_cli;
 mod redis_cluster;
+mod redis_cluster_changes;
+mod redis_cluster_options;
 mod redis_cluster_reads;
 mod redis_cluster_redirects;
 mod redis_cluster_scripts;

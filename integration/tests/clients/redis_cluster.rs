@@ -17,7 +17,7 @@ use integration::{AdminClient, KeywayProxy, RawClient, RedisServer};
 use routing::KeySpace;
 
 /// The number of clients under load.
-const CLIENTS: usize = 8;
+pub(crate) const CLIENTS: usize = 8;
 
 pub(crate) fn proxy(cluster: &RedisCluster) -> ProxyOptions {
     let node = cluster.primaries[0].addr().to_string();
@@ -25,7 +25,7 @@ pub(crate) fn proxy(cluster: &RedisCluster) -> ProxyOptions {
 }
 
 /// Requests of many clients with a consistent history, while `happening` runs.
-fn under_load(proxy: &KeywayProxy, tags: &[&str], happening: impl FnOnce(&Workload)) {
+pub(crate) fn under_load(proxy: &KeywayProxy, tags: &[&str], happening: impl FnOnce(&Workload)) {
     let workload = Workload::new(vec![ProxyEndpoint::new(proxy.addr())], tags, 7).in_one_database();
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         workload.wait_requests(200);
@@ -69,7 +69,7 @@ fn clients_use_a_cluster_like_a_single_server() {
 }
 
 /// Waits until the proxy has noticed which node has a slot.
-fn wait_owner(admin: &mut AdminClient, slot: u16, node: &RedisServer) {
+pub(crate) fn wait_owner(admin: &mut AdminClient, slot: u16, node: &RedisServer) {
     let expected = node.addr().to_string();
     wait_until("the proxy knows the owner of the slot", DEADLINE, || {
         let slots = admin.slots();

@@ -2,6 +2,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use integration::raw_client::encode;
@@ -174,4 +175,32 @@ fn a_replica_that_hangs_does_not_stop_reads_on_other_replicas() {
     let on_primary = cluster.primaries[0].calls("get") - before;
     assert!(on_primary < reads / 2, "{on_primary} of {reads}");
     cluster.replicas[1].thaw();
+}
+
+#[test]
+fn the_nearest_node_is_not_one_that_answers_late() {
+    let cluster = RedisCluster::with_replicas(1);
+    let proxy = proxy(&cluster).config("cluster_reads = \"nearest\"").start();
+    let (mut client, [slow, fast]) =
+        (proxy.client(), [&cluster.primaries[0], &cluster.replicas[0]]);
+    client.text(&["SET", "b", "1"]);
+    let (mut pauses, deadline) = (slow.client(), Deadline::after(3 * DEADLINE));
+    let is_done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) && deadline.remaining().is_some() {
+                // It waits for the end of the last pause.
+                pauses.text(&["CLIENT", "PAUSE", "100"]);
+            }
+        });
+        wait_until("all reads go to the fast node", 2 * DEADLINE, || {
+            let before = fast.calls("get");
+            for _ in 0..10 {
+                assert_eq!(client.text(&["GET", "b"]), "$1\r\n1\r\n");
+            }
+            let reads = fast.calls("get") - before;
+            if reads == 10 { Ok(()) } else { Err(reads) }
+        });
+        is_done.store(true, Ordering::Relaxed);
+    });
 }

@@ -111,7 +111,12 @@ fn scripts_run_on_a_node_without_free_memory() {
     let refused = client.text(&["EVAL", INCREMENT, "1", "b"]);
     assert!(refused.contains("OOM command not allowed"), "{refused}");
     cluster.primaries[0].client().text(&["CONFIG", "SET", "maxmemory", "0"]);
-    assert_eq!(client.text(&["EVAL", INCREMENT, "1", "b"]), ":1\r\n");
+    // Only a transaction passes on this error.
+    let asked = format!("ASK {SLOT} {}", cluster.primaries[1].addr());
+    wait_until("scripts run in transactions again", DEADLINE, || {
+        let reply = client.text(&["EVAL", IMITATE, "1", "b", &asked]);
+        if reply == format!("-{asked}\r\n") { Ok(()) } else { Err(reply) }
+    });
 }
 
 #[test]
@@ -126,9 +131,42 @@ fn scripts_run_once_if_the_user_of_the_proxy_may_not_use_transactions() {
         client.send(encode(&["EVAL", INCREMENT, "1", "b"]).repeat(3));
         let replies = String::from_utf8_lossy(&client.read_replies(3)).into_owned();
         assert_eq!(replies, ":1\r\n:2\r\n:3\r\n", "{denied}");
-        proxy.wait_logged(NO_TRANSACTIONS);
         expect_own_errors(&mut client, &refusals(target)[..4]);
+        proxy.wait_logged(NO_TRANSACTIONS);
     }
+}
+
+#[test]
+fn a_script_whose_transaction_is_refused_never_runs_after_a_later_request() {
+    let cluster = RedisCluster::with_replicas(0);
+    let proxy = proxy(&cluster).allow_log(NO_TRANSACTIONS).start();
+    let mut client = proxy.client();
+    // A new client has only one request in flight.
+    for _ in 0..3 {
+        client.text(&["GET", "b"]);
+    }
+    cluster.primaries[0].client().text(&["ACL", "SETUSER", "default", "-exec"]);
+    let script = encode(&["EVAL", "return redis.call('SET', '{b}x', 'first')", "1", "b"]);
+    client.send([script, encode(&["SET", "{b}x", "second"])].concat());
+    assert!(client.read_reply().starts_with(b"-NOPERM "));
+    assert_eq!(client.read_reply(), b"+OK\r\n");
+    assert_eq!(client.text(&["GET", "{b}x"]), "$6\r\nsecond\r\n");
+}
+
+#[test]
+fn only_the_first_script_fails_if_the_nodes_do_not_know_exec() {
+    let options = RedisServer::options().option("rename-command", "EXEC RENAMED");
+    let cluster = RedisCluster::with_options(0, |_| options.clone());
+    let proxy =
+        proxy(&cluster).allow_log(NO_TRANSACTIONS).allow_log("backend connection lost").start();
+    let mut client = proxy.client();
+    assert!(client.text(&["EVAL", INCREMENT, "1", "b"]).starts_with("-ERR "));
+    proxy.wait_logged(NO_TRANSACTIONS);
+    wait_until("the proxy has connected again", DEADLINE, || match client.text(&["GET", "b"]) {
+        reply if reply == "$-1\r\n" => Ok(()),
+        reply => Err(reply),
+    });
+    assert_eq!(client.text(&["EVAL", INCREMENT, "1", "b"]), ":1\r\n");
 }
 
 /// The old primary holds back the script during the failover, and then redirects it.

@@ -12,23 +12,25 @@ use crate::script::{self, Request, Step};
 use crate::servers::{Servers, cases, is_error, run, run_pipelined, shown};
 
 /// Requests with another reply: the start of the request, the start of the reply, and the reason.
-const DIFFERENCES: [(&str, &str, &str); 5] = [
+const DIFFERENCES: [(&str, &str, &str); 6] = [
     ("MOVE ", "-ERR MOVE is not allowed in cluster mode", "there is only database 0"),
     ("COPY ", "-ERR Copying to another database is not allowed", "there is only database 0"),
     ("SORT", "-ERR BY option of SORT denied", "a node cannot compute the slot of a pattern"),
     ("SORT", "-ERR GET option of SORT denied", "a node cannot compute the slot of a pattern"),
     ("MEMORY USAGE ", ":", "a node stores more data for each key"),
+    ("WAIT ", ":", "each primary has a replica"),
 ];
 
-/// Starts a cluster without replicas, whose number would change the replies to WAIT.
-fn start() -> Servers {
-    let backends = RedisCluster::with_replicas(0).primaries;
+/// Starts a cluster. Also returns its replicas.
+fn start() -> (Servers, Vec<RedisServer>) {
+    let RedisCluster { primaries: backends, replicas } = RedisCluster::start();
     let options = KeywayProxy::options().argument("--cluster");
-    Servers {
+    let servers = Servers {
         proxy: options.over(backends.iter().take(1)).start(),
         backends,
         single: RedisServer::options().option("databases", "1").start(),
-    }
+    };
+    (servers, replicas)
 }
 
 fn is_known(request: &Request, expected: &[u8], seen: &[u8]) -> bool {
@@ -73,12 +75,13 @@ fn check(
 
 #[test]
 fn every_command_gets_the_reply_of_a_single_server_with_a_cluster() {
-    let servers = start();
+    let (servers, _replicas) = start();
     check(&servers, script::steps(), run, |client| client);
     check(&servers, resp3::steps(), run, with_resp3);
 }
 
 #[test]
 fn every_command_gets_the_reply_of_a_single_server_with_a_cluster_in_one_pipeline() {
-    check(&start(), script::steps(), run_pipelined, |client| client);
+    let (servers, _replicas) = start();
+    check(&servers, script::steps(), run_pipelined, |client| client);
 }

@@ -362,5 +362,6 @@ pub(crate) fn settings(config: Config) -> Settings {
         redis_version: "7.0.0".to_owned(),
         is_primary_only: false,
         config,
+        ..Settings::default()
     }
 }

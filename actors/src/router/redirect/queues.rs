@@ -74,6 +74,8 @@ pub(super) struct Refused {
     pub(super) overtaken: Overtaken,
     /// Only for a script. Set if it must not be sent again.
     pub(super) script: Option<Rc<OnceCell<ScriptOutcome>>>,
+    /// The reply if it is overtaken, because the node has only refused the transaction around this script.
+    pub(super) transaction_error: Option<Bytes>,
     pub(super) mode: ConnMode,
     pub(super) frame: Bytes,
     pub(super) request: ForwardRequest,
@@ -82,7 +84,7 @@ pub(super) struct Refused {
 /// What has happened to a script whose reply looks like a refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ScriptOutcome {
-    /// It has run, and has returned this error.
+    /// The client gets this error, which the script or the node has returned.
     Returned(Bytes),
     /// It may have run.
     Unknown,
@@ -177,6 +179,7 @@ impl Refused {
             owner: None,
             overtaken: Overtaken::default(),
             script: None,
+            transaction_error: None,
             mode: batch.mode,
             frame,
             request,

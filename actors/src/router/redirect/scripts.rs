@@ -78,11 +78,11 @@ fn decide(error: Bytes, exists: &[u8], was_accepted_before: bool) -> Option<Scri
     (is_moved(&error) && is_moved(exists) && error != exists).then_some(ScriptOutcome::Unknown)
 }
 
-/// Sends an error to the client if the script may have run. Returns whether it has done so.
+/// Sends an error to the client if the script may have run, or would run too late. Returns whether it has done so.
 pub(super) fn pass_on(worker: &Worker, refused: &Refused, reply_to: &ReplyTo) -> bool {
-    let Some(outcome) = refused.script.as_ref().and_then(|outcome| outcome.get()).cloned() else {
-        return false;
-    };
+    let error = refused.transaction_error.clone().filter(|_| refused.overtaken.is_set());
+    let outcome = refused.script.as_ref().and_then(|outcome| outcome.get()).cloned();
+    let Some(outcome) = outcome.or(error.map(ScriptOutcome::Returned)) else { return false };
     let (ticket, part) = (refused.request.ticket, refused.request.part);
     let stamps = Stamps::unsent(worker.clock.now_us());
     let ScriptOutcome::Returned(data) = outcome else {

@@ -134,6 +134,16 @@ async fn has_changed(servers: &Servers, since: &ServerList) -> Result<bool, Fail
     Ok(list(servers).await?.epoch != since.epoch)
 }
 
+/// Whether a command has failed because a node of a Redis Cluster has become a replica. The servers have then changed.
+async fn follow_failover(servers: &Servers, list: &ServerList, merged: &Merged) -> bool {
+    match merged {
+        Err(Failure::Server(error) | Failure::Partial(error)) => {
+            servers.follow_failover(list, error).await
+        }
+        _ => false,
+    }
+}
+
 /// Repeats a read that fails while the slot table changes: the proxy disconnects from servers without
 /// slots.
 async fn repeated<T>(

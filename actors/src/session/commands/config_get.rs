@@ -30,7 +30,7 @@ fn config_parameters(shared: &Shared) -> Vec<(&'static str, String)> {
     let config = &shared.settings.config;
     let mut parameters = vec![
         ("appendonly", "no".to_owned()),
-        ("databases", config.backend_number_databases.to_string()),
+        ("databases", shared.settings.databases().to_string()),
         ("io-threads", shared.counters.len().to_string()),
         ("maxclients", config.proxy_max_clients.to_string()),
         ("maxmemory", "0".to_owned()),

@@ -22,8 +22,9 @@ use routing::SlotId;
 
 use super::dedicated::{move_keys, open, reserve};
 use super::{Call, OnDisconnect};
+use crate::backend_conn::DISCARDED;
 use crate::client_error::{RequestFailure, text};
-use crate::servers::{DISCARDED, DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
+use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
 use crate::session::queueing::refusal_of_slot;
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::{Queue, Watched, WatchedKeys};

@@ -292,5 +292,6 @@ fn settings(config: Config) -> Settings {
         redis_version: "7.0.0".to_owned(),
         is_primary_only: true,
         config,
+        ..Settings::default()
     }
 }

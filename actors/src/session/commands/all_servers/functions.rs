@@ -5,10 +5,11 @@
 //! FUNCTION LIST and DUMP.
 
 use bytes::Bytes;
+use routing::BackendAddr;
 
-use super::{Failure, Merged, all_written, encoded, is_error, list};
+use super::{Failure, Merged, PASSES_MAX, all_written, encoded, follow_failover, is_error, list};
 use crate::client_error::RequestFailure;
-use crate::servers::{Conversation, Servers};
+use crate::servers::{Conversation, ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
 
 pub(super) fn load(call: &mut Call<'_>) {
@@ -39,19 +40,42 @@ pub(super) fn flush(call: &mut Call<'_>) {
 fn change(call: &mut Call<'_>, others: Bytes, is_harmless: fn(&[u8]) -> bool) {
     let (servers, request) = (call.servers(), call.request());
     call.merge(OnDisconnect::Finish, async move {
-        let list = list(&servers).await?;
-        let Some(first) = list.primaries.first() else {
-            return Err(Failure::Proxy(RequestFailure::SlotOffline));
-        };
-        let reply = all_written(&[servers.ask(first, &request).await])?;
-        let mut followers = list.all();
-        followers.retain(|addr| addr != first);
-        let replies = servers.ask_all(&followers, &others).await;
-        match replies.into_iter().find(|reply| is_error(reply) && !is_harmless(reply)) {
-            Some(error) => Err(Failure::Partial(error)),
-            None => Ok(reply),
+        let (mut decided, mut merged) = (None, Ok(Vec::new()));
+        for _ in 0..PASSES_MAX {
+            let list = list(&servers).await?;
+            merged =
+                send_change(&servers, &list, [&request, &others], is_harmless, &mut decided).await;
+            if !follow_failover(&servers, &list, &merged).await {
+                break;
+            }
         }
+        merged
     });
+}
+
+/// One attempt of [`change`]. `decided` is the server that has accepted the request of the client, and its reply.
+async fn send_change(
+    servers: &Servers,
+    list: &ServerList,
+    [request, others]: [&Bytes; 2],
+    is_harmless: fn(&[u8]) -> bool,
+    decided: &mut Option<(BackendAddr, Vec<u8>)>,
+) -> Merged {
+    let (first, reply) = match (&mut *decided, list.primaries.first()) {
+        (Some(earlier), _) => earlier,
+        (None, Some(first)) => {
+            let reply = all_written(&[servers.ask(first, request).await])?;
+            decided.insert((first.clone(), reply))
+        }
+        (None, None) => return Err(Failure::Proxy(RequestFailure::SlotOffline)),
+    };
+    let mut followers = list.all();
+    followers.retain(|addr| addr != first);
+    let replies = servers.ask_all(&followers, others).await;
+    match replies.into_iter().find(|reply| is_error(reply) && !is_harmless(reply)) {
+        Some(error) => Err(Failure::Partial(error)),
+        None => Ok(reply.clone()),
+    }
 }
 
 /// The state of a server that runs a function or a script, or of the first one if there is none.

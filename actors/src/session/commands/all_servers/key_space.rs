@@ -8,7 +8,8 @@ use resp::value::Value;
 
 use super::elements::Elements;
 use super::{
-    Failure, Merged, PASSES_MAX, all_read, all_written, encoded, has_changed, list, repeated,
+    Failure, Merged, PASSES_MAX, all_read, all_written, encoded, follow_failover, has_changed,
+    list, repeated,
 };
 use crate::client_error::RequestFailure;
 use crate::servers::Servers;
@@ -129,7 +130,9 @@ pub(super) fn flush(call: &mut Call<'_>) {
             replies.extend(servers.ask_all(&list.primaries, &request).await);
             merged = all_written(&replies);
             // Otherwise, a key may have moved to a server that was empty already.
-            if !has_changed(&servers, &list).await? {
+            if !follow_failover(&servers, &list, &merged).await
+                && !has_changed(&servers, &list).await?
+            {
                 break;
             }
         }

@@ -11,8 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use command::Protocol;
 use resp::value::Value;
+use routing::BackendAddr;
 
-use super::{Failure, Merged, encoded, list};
+use super::{Failure, Merged, PASSES_MAX, encoded, follow_failover, list};
 use crate::blocked_clients::{Blocked, Unblock};
 use crate::client_error::RequestFailure;
 use crate::servers::{Conversation, Servers};
@@ -28,21 +29,28 @@ pub(super) fn wait(call: &mut Call<'_>) {
         Some(0) => None,
         limit => Some(Duration::from_millis(limit.unwrap_or(0)) + servers.reply_timeout()),
     };
-    let blocked = call.worker.shared.blocked_clients.add(call.client.record.id);
+    let mut blocked = call.worker.shared.blocked_clients.add(call.client.record.id);
     blocked.record_blocked();
-    call.merge(
-        OnDisconnect::Cancel,
-        async move { minimum(&servers, &request, limit, blocked).await },
-    );
+    call.merge(OnDisconnect::Cancel, async move {
+        let mut merged = Ok(Vec::new());
+        for _ in 0..PASSES_MAX {
+            let list = list(&servers).await?;
+            merged = minimum(&servers, &list.all(), &request, limit, &mut blocked).await;
+            if !follow_failover(&servers, &list, &merged).await {
+                break;
+            }
+        }
+        merged
+    });
 }
 
 async fn minimum(
     servers: &Servers,
+    all: &[BackendAddr],
     request: &Bytes,
     limit: Option<Duration>,
-    mut blocked: Blocked,
+    blocked: &mut Blocked,
 ) -> Merged {
-    let all = list(servers).await?.all();
     let conversation = |wait: &[u8], limit| Conversation {
         requests: [&encoded(&[b"PING"]), wait].concat().into(),
         requests_len: 2,
@@ -51,14 +59,14 @@ async fn minimum(
     };
     let waiting = conversation(request, limit);
     let replies = tokio::select! {
-        replies = servers.ask_apart(&all, &waiting) => replies,
+        replies = servers.ask_apart(all, &waiting) => replies,
         how = blocked.unblocked() => {
             if how == Unblock::Error {
                 return Err(Failure::Text(UNBLOCKED));
             }
             let current = encoded(&[b"WAIT", b"0", b"0"]);
             let at_once = conversation(&current, Some(servers.reply_timeout()));
-            servers.ask_apart(&all, &at_once).await
+            servers.ask_apart(all, &at_once).await
         }
     };
     let mut minimum = i64::MAX;
