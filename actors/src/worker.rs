@@ -116,10 +116,8 @@ impl Settings {
     /// The number of databases that clients can select.
     #[must_use]
     pub fn databases(&self) -> usize {
-        if self.config.cluster.is_empty() {
-            return self.config.backend_number_databases;
-        }
-        self.cluster_databases.get().copied().unwrap_or(1)
+        // While a cluster has not answered, a refused SELECT would let the next requests of a pipeline use database 0.
+        self.cluster_databases.get().copied().unwrap_or(self.config.backend_number_databases)
     }
 
     /// The limits of a session's window.

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Any reachable node is asked, not only the configured ones. The answer of a node that lags behind is not
-//! used, unless most of its primaries agree: then the cluster was created again. If no node answers, the last slots stay in effect. Until the next query, the workers follow the
+//! used, unless the cluster was created again (`Query::is_replaced`). If no node answers, the last slots stay in effect. Until the next query, the workers follow the
 //! redirections of the nodes (`actors::redirects`).
 //!
 //! Bounds: one query at a time, at most one per [`QUERY_PERIOD_MIN`]. Each node has [`ANSWER_TIMEOUT`].
@@ -56,6 +56,9 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// How long requests in flight to a replaced primary may delay the new one.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A cluster whose nodes have not answered for this long may be replaced by one with a lower epoch.
+const GONE_AFTER: Duration = Duration::from_mins(2);
+
 /// The limit for a reply. The description of a thousand nodes has less than 1 MB.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
@@ -66,12 +69,24 @@ struct View {
     epoch: i64,
 }
 
+impl View {
+    /// The primaries that have slots.
+    fn primaries(&self) -> impl Iterator<Item = &BackendAddr> {
+        let with_slots = self.groups.iter().filter(|group| !group.ranges.is_empty());
+        with_slots.filter_map(|group| group.primary.as_ref())
+    }
+}
+
 /// Asks the nodes, and remembers them.
 struct Query {
     settings: Arc<Settings>,
     configured: Vec<BackendAddr>,
     known: Vec<BackendAddr>,
+    /// The primaries with slots in the last accepted view.
+    primaries: Vec<BackendAddr>,
     epoch: i64,
+    /// When that view was accepted.
+    accepted: Instant,
     log: Logger,
 }
 
@@ -177,20 +192,21 @@ impl Query {
     fn new(settings: Arc<Settings>, log: Logger) -> Self {
         let nodes = settings.config.cluster.iter();
         let configured = nodes.filter_map(|node| node.addr.parse().ok()).collect();
-        Self { settings, configured, known: Vec::new(), epoch: 0, log }
+        let (known, primaries) = (Vec::new(), Vec::new());
+        Self { settings, configured, known, primaries, epoch: 0, accepted: Instant::now(), log }
     }
 
     /// Asks one node after the other, the known ones first, until one has an answer.
     async fn run(&mut self) -> Option<Vec<Group>> {
         let others = self.configured.iter().filter(|addr| !self.known.contains(addr));
         let all: Vec<BackendAddr> = self.known.iter().chain(others).cloned().collect();
-        let (mut has_answer, mut older) = (false, None::<View>);
+        let (mut answered, mut older) = (Vec::new(), None::<View>);
         for addr in all {
             match within(ANSWER_TIMEOUT, self.ask(&addr)).await {
                 Ok(Some(view)) if view.epoch >= self.epoch => return Some(self.accept(view)),
                 Ok(view) => {
                     debug!(self.log, "node lags behind its cluster"; "backend" => %addr);
-                    has_answer = true;
+                    answered.push(addr);
                     older = older.into_iter().chain(view).max_by_key(|view| view.epoch);
                 }
                 Err(error) => {
@@ -205,38 +221,44 @@ impl Query {
                 }
             }
         }
-        if let Some(older) = older
+        if let Some(older) = older.filter(|_| self.is_replaced(&answered))
             && let Some(view) = self.ask_majority(&older).await
         {
-            info!(self.log, "most primaries of the cluster have a lower epoch, using their slots";
+            info!(self.log, "the cluster was created again with a lower epoch, using its slots";
                 "epoch" => view.epoch, "before" => self.epoch);
             return Some(self.accept(view));
         }
-        if has_answer {
-            warn!(self.log, "no node of the cluster has current slots: they stay as they are");
-        } else {
+        if answered.is_empty() {
             warn!(self.log, "no node of the cluster answers: the slots stay as they are");
+        } else {
+            warn!(self.log, "no node of the cluster has current slots: they stay as they are");
         }
         None
     }
 
+    /// Whether the known cluster does not exist any more. `answered` are the nodes that have a lower epoch now, or no cluster. A node
+    /// that does not answer proves nothing: it may hang for a moment, while a former primary or a node of another cluster answers.
+    fn is_replaced(&self, answered: &[BackendAddr]) -> bool {
+        let reset = self.primaries.iter().filter(|primary| answered.contains(primary)).count();
+        2 * reset > self.primaries.len() || self.accepted.elapsed() >= GONE_AFTER
+    }
+
     fn accept(&mut self, view: View) -> Vec<Group> {
-        self.epoch = view.epoch;
+        (self.epoch, self.accepted) = (view.epoch, Instant::now());
+        self.primaries = view.primaries().cloned().collect();
         let nodes =
             view.groups.iter().flat_map(|group| group.primary.iter().chain(&group.replicas));
         self.known = nodes.cloned().collect();
         view.groups
     }
 
-    /// Returns the newest view of the primaries in `older`, if most of them answer. A failover needs their votes, so they do not
-    /// all lag behind.
+    /// Returns the newest view of the primaries in `older`, if most of them answer: it is not that of an isolated node.
     async fn ask_majority(&self, older: &View) -> Option<View> {
-        let voters = older.groups.iter().filter(|group| !group.ranges.is_empty());
-        let (voters, mut views) = (Vec::from_iter(voters), Vec::new());
-        for addr in voters.iter().filter_map(|group| group.primary.as_ref()) {
+        let mut views = Vec::new();
+        for addr in older.primaries() {
             views.extend(within(ANSWER_TIMEOUT, self.ask(addr)).await.ok().flatten());
         }
-        let is_majority = 2 * views.len() > voters.len();
+        let is_majority = 2 * views.len() > older.primaries().count();
         views.into_iter().max_by_key(|view| view.epoch).filter(|_| is_majority)
     }
 

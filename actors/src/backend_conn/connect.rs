@@ -40,7 +40,9 @@ pub(super) fn answer_to_requests(error: &ClientError) -> Option<Box<str>> {
         ClientError::Refused { command, reply }
             if command == "CLIENT"
                 || (command == "SELECT"
-                    && (is_server_state(reply) || reply.contains("DB index"))) =>
+                    && (is_server_state(reply)
+                        || reply.contains("DB index")
+                        || reply.contains("cluster mode"))) =>
         {
             Some(reply.as_str().into())
         }

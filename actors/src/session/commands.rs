@@ -68,7 +68,8 @@ pub(super) enum OnDisconnect {
     /// The command continues to its end.
     #[default]
     Finish,
-    /// The command is cancelled: its future is dropped.
+    /// The command is cancelled: its future is dropped. That also happens if the client only closes its sending direction, so this is
+    /// for commands that may wait long or need much memory.
     Cancel,
 }
 

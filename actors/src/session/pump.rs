@@ -140,6 +140,7 @@ impl SessionActor {
         match flushed {
             Poll::Ready(Ok(())) if is_expanding => {
                 continue_expanding(&mut self.window, &mut self.out);
+                replies::write_pushes(self);
                 cx.waker().wake_by_ref();
                 Ok(())
             }

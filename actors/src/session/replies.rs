@@ -24,13 +24,19 @@ pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> 
             Some(reply) => take(session, reply)?,
             None => break,
         }
-        if session.pushes.can_write() && !session.window.is_within_reply() {
-            session.pushes.repeat(&session.client.record, |ticket| session.window.is_sent(ticket));
-            session.out.acquire(&mut session.worker.out_pool.borrow_mut());
-            session.pushes.write(session.client.record.protocol.get(), &mut session.out);
-        }
+        write_pushes(session);
     }
     Ok(has_mail)
+}
+
+/// Appends the waiting messages to the output, also those that are repeated after the replies that have just left the window.
+#[inline(always)]
+pub(super) fn write_pushes(session: &mut SessionActor) {
+    if session.pushes.can_write() && !session.window.is_within_reply() {
+        session.pushes.repeat(&session.client.record, |ticket| session.window.is_sent(ticket));
+        session.out.acquire(&mut session.worker.out_pool.borrow_mut());
+        session.pushes.write(session.client.record.protocol.get(), &mut session.out);
+    }
 }
 
 /// Handles any message. Not inlined, so that the code for batches stays small.

@@ -2,6 +2,7 @@
 
 use integration::groups::Group;
 use integration::raw_client::encode;
+use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RawClient, RedisServer, TwoGroups};
 
 /// The value in the documentation of the stored format: 94 zeros.
@@ -185,4 +186,30 @@ fn expanded_replies_stay_within_the_output_limit() {
     assert_eq!(client.read_reply(), b"+PONG\r\n");
     let peak = proxy.memory_bytes("VmHWM");
     assert!(peak < 200 << 20, "{peak}");
+}
+
+#[test]
+fn a_cached_value_is_invalidated_after_a_reply_that_has_stayed_compressed() {
+    let servers = [RedisServer::start()];
+    let proxy = proxy("zstd", &servers);
+    let (mut writer, mut client, large) = (proxy.client(), proxy.client(), "0".repeat(32 << 20));
+    writer.text(&["MSET", "large", &large, "k", "old"]);
+    for request in
+        [&["HELLO", "3"][..], &["CLIENT", "TRACKING", "ON"], &["GET", "a"], &["GET", "a"]]
+    {
+        client.text(request);
+    }
+    client.send([encode(&["GET", "large"]), encode(&["GET", "k"])].concat());
+    wait_until("the server has executed both reads", DEADLINE, || match servers[0].calls("get") {
+        4 => Ok(()),
+        calls => Err(calls),
+    });
+    writer.text(&["SET", "k", "new"]);
+    client.read_pieces(bulk(&large).len(), |_| {});
+    let invalidation = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nk\r\n";
+    // It may also arrive before the reply.
+    let mut replies =
+        std::iter::repeat_with(|| client.read_reply()).skip_while(|it| it == invalidation);
+    assert_eq!(replies.next().unwrap(), b"$3\r\nold\r\n");
+    assert_eq!(replies.next().unwrap(), invalidation);
 }

@@ -194,3 +194,13 @@ fn redis_cli_finds_all_keys() {
         assert!(report.contains("Biggest string found '\"big\"' has 5"), "{report}");
     }
 }
+
+#[test]
+fn a_client_that_has_closed_its_sending_direction_gets_the_number_of_keys() {
+    let servers = [RedisServer::start(), RedisServer::start()];
+    let proxy = KeywayProxy::options().over(&servers).start();
+    let mut client = proxy.client();
+    client.send("DBSIZE\r\n");
+    client.close_write();
+    assert_eq!(client.read_to_close(), b":0\r\n");
+}

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use integration::RedisServer;
+use integration::raw_client::encode;
 use integration::redis_cluster::{RedisCluster, id};
 use integration::wait::{DEADLINE, wait_until};
 use integration::workload::{ProxyEndpoint, Workload};
@@ -164,4 +165,25 @@ fn the_proxy_follows_a_cluster_that_was_created_again_with_a_lower_epoch() {
         if reply == "+OK\r\n" { Ok(()) } else { Err(reply) }
     });
     wait_owner(&mut admin, 0, &cluster.primaries[0]);
+}
+
+#[test]
+fn the_proxy_does_not_change_to_another_cluster_while_its_own_one_hangs() {
+    let (mut cluster, other) = (RedisCluster::with_replicas(0), RedisCluster::node());
+    other.client().text(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    let options = proxy(&cluster).argument(&other.addr().to_string());
+    let proxy = options.allow_log("backend").allow_log("node of the cluster").start();
+    let mut client = proxy.client();
+    assert_eq!(client.text(&["SET", "b", "1"]), "+OK\r\n");
+    cluster.primaries.iter_mut().for_each(RedisServer::freeze);
+    client.send(encode(&["GET", "b"]));
+    let refused = "no node of the cluster has current slots: they stay as they are";
+    proxy.wait_logged_within(refused, 2 * DEADLINE);
+    cluster.primaries.iter_mut().for_each(RedisServer::thaw);
+    client.read_reply();
+    wait_until("the cluster serves the key", DEADLINE, || match client.text(&["GET", "b"]) {
+        reply if reply.starts_with('-') => Err(reply),
+        reply => Ok(reply),
+    });
+    assert_eq!(other.calls("get"), 0);
 }

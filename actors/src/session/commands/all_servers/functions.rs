@@ -82,7 +82,7 @@ async fn send_change(
 pub(super) fn stats(call: &mut Call<'_>) {
     let (servers, requests) = (call.servers(), call.request());
     let protocol = call.client.mode().protocol;
-    call.merge(OnDisconnect::Cancel, async move {
+    call.merge(OnDisconnect::Finish, async move {
         let limit = Some(servers.reply_timeout());
         merged_stats(&servers, Conversation { requests, requests_len: 1, limit, protocol }).await
     });

@@ -23,7 +23,7 @@ const SEVERAL_SERVERS: &str = "ERR SWAPDB is only possible while one server has 
 /// The sum over all servers. Keys that are being migrated may count twice.
 pub(super) fn dbsize(call: &mut Call<'_>) {
     let servers = call.servers();
-    call.merge(OnDisconnect::Cancel, async move {
+    call.merge(OnDisconnect::Finish, async move {
         let sizes = repeated(&servers, async |list| sizes(&servers, &list.all()).await).await?;
         let mut encoded = Vec::new();
         let sum = sizes.iter().sum::<u64>();
@@ -80,7 +80,7 @@ pub(super) fn keys(call: &mut Call<'_>) {
 /// A key of a random server. Servers with more keys are chosen more often.
 pub(super) fn random_key(call: &mut Call<'_>) {
     let (servers, format) = (call.servers(), call.format);
-    call.merge(OnDisconnect::Cancel, async move {
+    call.merge(OnDisconnect::Finish, async move {
         let found = repeated(&servers, async |list| {
             let all = list.all();
             let mut sizes = if all.len() == 1 { vec![1] } else { sizes(&servers, &all).await? };

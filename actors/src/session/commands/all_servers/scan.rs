@@ -40,7 +40,7 @@ pub(super) fn scan(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     };
     let scan = Scan::new(call);
     let servers = call.servers();
-    call.merge(OnDisconnect::Cancel, async move {
+    call.merge(OnDisconnect::Finish, async move {
         let mut keys = Elements::default();
         for _ in 0..SERVERS_PER_CALL_MAX {
             let step = repeated(&servers, async |list| step(&servers, list, &scan, cursor).await);

@@ -34,7 +34,7 @@ pub(super) fn load(call: &mut Call<'_>) {
 pub(super) fn exists(call: &mut Call<'_>) {
     let (servers, request) = (call.servers(), call.request());
     let count = call.args.len().saturating_sub(2);
-    call.merge(OnDisconnect::Cancel, async move {
+    call.merge(OnDisconnect::Finish, async move {
         let replies = repeated(&servers, async |list| {
             all_read(servers.ask_all(&list.primaries, &request).await)
         });

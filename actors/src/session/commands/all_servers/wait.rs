@@ -12,6 +12,7 @@ use bytes::Bytes;
 use command::Protocol;
 use resp::value::Value;
 use routing::BackendAddr;
+use tokio::time::Instant;
 
 use super::{Failure, Merged, PASSES_MAX, encoded, follow_failover, list};
 use crate::blocked_clients::{Blocked, Unblock};
@@ -22,22 +23,28 @@ use crate::session::commands::{Call, OnDisconnect};
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 pub(super) fn wait(call: &mut Call<'_>) {
-    let (servers, request) = (call.servers(), call.request());
-    let limit = call.args.get(2).and_then(|limit| std::str::from_utf8(limit).ok()?.parse().ok());
+    let (servers, mut request) = (call.servers(), call.request());
+    let replicas = Bytes::copy_from_slice(call.args.get(1).unwrap_or_default());
+    let limit_ms = call.args.get(2).and_then(|limit| std::str::from_utf8(limit).ok()?.parse().ok());
     // The servers refuse an invalid limit.
-    let limit = match limit {
+    let limit = match limit_ms {
         Some(0) => None,
         limit => Some(Duration::from_millis(limit.unwrap_or(0)) + servers.reply_timeout()),
     };
     let mut blocked = call.worker.shared.blocked_clients.add(call.client.record.id);
     blocked.record_blocked();
     call.merge(OnDisconnect::Cancel, async move {
-        let mut merged = Ok(Vec::new());
+        let (mut merged, started) = (Ok(Vec::new()), Instant::now());
         for _ in 0..PASSES_MAX {
             let list = list(&servers).await?;
             merged = minimum(&servers, &list.all(), &request, limit, &mut blocked).await;
             if !follow_failover(&servers, &list, &merged).await {
                 break;
+            }
+            if let Some(limit_ms @ 1..) = limit_ms {
+                let left_ms =
+                    u128::from(limit_ms).saturating_sub(started.elapsed().as_millis()).max(1);
+                request = encoded(&[b"WAIT", &replicas, left_ms.to_string().as_bytes()]);
             }
         }
         merged
