@@ -189,13 +189,18 @@ impl Workers {
         async move { readiness::joined(answers.await.into_iter().flatten()) }
     }
 
+    /// Adds the requests until now to the hot keys.
+    pub(crate) fn report_hot_keys(&self) -> impl Future<Output = Vec<()>> + 'static {
+        self.ask(SupervisorActor::report_hot_keys)
+    }
+
     /// The keys with the most requests, the hottest first, including the requests until now.
     pub fn hot_keys(
         &self,
         count: usize,
         window: Window,
     ) -> impl Future<Output = Vec<HotKeyRate>> + 'static {
-        let reported = self.ask(SupervisorActor::report_hot_keys);
+        let reported = self.report_hot_keys();
         let shared = Arc::clone(&self.shared);
         async move {
             reported.await;

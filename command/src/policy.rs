@@ -231,6 +231,7 @@ impl LocalCommand {
             Self::AllServers(_)
             | Self::Blocking
             | Self::MergedKeys
+            | Self::HotKeys
             | Self::Transaction(TransactionCommand::Exec | TransactionCommand::Watch)
             | Self::Tracking(TrackingCommand::Change)
             | Self::PubSub(PubSubCommand::Subscribe(_)) => true,

@@ -12,20 +12,13 @@ const E: u64 = 0xb7e1_5162_8aed_2a6b;
 
 /// Identifies a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyId(pub(crate) u64);
+pub(crate) struct KeyId(pub(crate) u64);
 
 impl KeyId {
     /// The id of a whole key.
     #[inline]
     pub(crate) fn of(key: &[u8]) -> Self {
         Self(hash(key))
-    }
-
-    /// Whether it belongs to a part of the keys: one of `ratio`.
-    #[must_use]
-    pub fn is_one_of(self, ratio: u64) -> bool {
-        // The lowest bits select the set in the sketch.
-        (self.0 >> 32).is_multiple_of(ratio.max(1))
     }
 }
 
@@ -69,12 +62,6 @@ impl Key {
     #[must_use]
     pub fn is_truncated(&self) -> bool {
         self.full_len() > KEPT_BYTES_MAX
-    }
-
-    /// Identifies the key, also if it is truncated.
-    #[must_use]
-    pub fn id(&self) -> KeyId {
-        KeyId(self.hash)
     }
 
     /// The hash of the whole key.

@@ -26,7 +26,7 @@ mod sampler;
 mod sketch;
 mod windows;
 
-pub use key::{KEPT_BYTES_MAX, Key, KeyId};
+pub use key::{KEPT_BYTES_MAX, Key};
 pub use sampler::Sampler;
 pub use sketch::{Cost, HOT_KEYS, HOT_KEYS_MAX, Hit, HotKey, KeyUse, Measurement, Sketch};
 pub use windows::{HotKeyRate, KEYS_MAX, Window, Windows};

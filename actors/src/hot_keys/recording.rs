@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hot_keys::{Cost, HotKey, Key};
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 /// The keys that are added up. More are ignored.
@@ -22,7 +23,7 @@ pub(crate) struct RecordingOptions {
     /// The number of keys to return.
     pub(crate) count: usize,
     pub(crate) duration: Option<Duration>,
-    /// One of this number of keys is recorded.
+    /// SAMPLE: Redis measures one of this number of requests. The proxy measures as always, and divides the costs by it.
     pub(crate) ratio: u64,
     /// Only keys in these slots, if there are any.
     pub(crate) slots: BTreeSet<u16>,
@@ -37,10 +38,17 @@ pub(crate) struct Recording {
     stopped: Option<Instant>,
     /// The totals of all requests at the start, and at the end.
     totals: [(u64, u64); 2],
-    /// The cost of the keys in the selected slots, and of those that are recorded.
+    /// The cost of the keys in the selected slots.
     selected: Cost,
-    sampled: Cost,
     keys: BTreeMap<Key, Cost>,
+    /// The task that stops the recording after its duration.
+    pub(crate) timer: Option<AbortHandle>,
+}
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        self.timer.iter().for_each(AbortHandle::abort);
+    }
 }
 
 /// What HOTKEYS GET returns besides the options.
@@ -52,7 +60,7 @@ pub(crate) struct Report {
     pub(crate) totals: (u64, u64),
     /// The cost of the found keys in the selected slots.
     pub(crate) selected: Cost,
-    /// The same without the keys that SAMPLE excludes.
+    /// Its part for SAMPLE.
     pub(crate) sampled: Cost,
     pub(crate) by_time: Vec<(Key, u64)>,
     pub(crate) by_bytes: Vec<(Key, u64)>,
@@ -70,15 +78,13 @@ impl Recording {
             stopped: None,
             totals: [totals; 2],
             selected: Cost::default(),
-            sampled: Cost::default(),
             keys: BTreeMap::new(),
+            timer: None,
         }
     }
 
-    /// Whether it has not been stopped, and its duration is not over.
     pub(crate) fn is_active(&self) -> bool {
-        let is_over = |duration| self.started.elapsed() >= duration;
-        self.stopped.is_none() && !self.options.duration.is_some_and(is_over)
+        self.stopped.is_none()
     }
 
     pub(crate) fn stop(&mut self, totals: (u64, u64)) {
@@ -92,14 +98,10 @@ impl Recording {
         if !self.is_active() {
             return;
         }
-        let RecordingOptions { ratio, slots, .. } = &self.options;
+        let slots = &self.options.slots;
         let is_selected = |hot: &&HotKey| slots.is_empty() || slots.contains(&hot.slot);
         for hot in found.iter().filter(is_selected) {
             add_cost(&mut self.selected, hot.cost);
-            if !hot.key.id().is_one_of(*ratio) {
-                continue;
-            }
-            add_cost(&mut self.sampled, hot.cost);
             if self.keys.len() < KEYS_MAX || self.keys.contains_key(&hot.key) {
                 add_cost(self.keys.entry(hot.key).or_default(), hot.cost);
             }
@@ -118,14 +120,20 @@ impl Recording {
             duration,
             totals: (end.0.saturating_sub(start.0), end.1.saturating_sub(start.1)),
             selected: self.selected,
-            sampled: self.sampled,
+            sampled: self.sampled(self.selected),
             by_time: self.top(|cost| cost.server_us),
             by_bytes: self.top(|cost| cost.bytes),
         }
     }
 
+    fn sampled(&self, cost: Cost) -> Cost {
+        let ratio = self.options.ratio.max(1);
+        Cost { bytes: cost.bytes / ratio, server_us: cost.server_us / ratio }
+    }
+
     fn top(&self, of: impl Fn(&Cost) -> u64) -> Vec<(Key, u64)> {
-        let mut keys: Vec<_> = self.keys.iter().map(|(key, cost)| (*key, of(cost))).collect();
+        let mut keys: Vec<_> =
+            self.keys.iter().map(|(key, cost)| (*key, of(&self.sampled(*cost)))).collect();
         keys.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));
         keys.truncate(self.options.count);
         keys
@@ -168,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_and_the_duration_limit_the_recording() {
+    fn slots_and_the_sample_limit_the_recording() {
         let options = RecordingOptions {
             count: 9,
             ratio: 1,
@@ -181,10 +189,10 @@ mod tests {
         assert_eq!(names(&report.by_bytes), [("b", 1)]);
         assert_eq!(report.selected, Cost { bytes: 1, server_us: 9 });
         assert_eq!(report.sampled, report.selected);
-        let duration = Some(Duration::ZERO);
-        let mut over = Recording::start(RecordingOptions { duration, ..options }, (0, 0));
-        over.add(&[hot("b", 1, 9, 7)]);
-        let report = over.report((0, 0));
-        assert!(!report.is_active && report.by_bytes.is_empty() && report.duration.is_zero());
+        let mut sampled = Recording::start(RecordingOptions { ratio: 3, ..options }, (0, 0));
+        sampled.add(&[hot("a", 30, 3, 7), hot("b", 9, 9, 7)]);
+        let report = sampled.report((0, 0));
+        assert_eq!(names(&report.by_bytes), [("a", 10), ("b", 3)]);
+        assert_eq!(report.sampled, Cost { bytes: 13, server_us: 4 });
     }
 }

@@ -75,7 +75,7 @@ fn enter_series(
         let ticket = session.window.enter(bytes, false, tag);
         session.window.record(data, position..position + len, &args, command);
         if worker.sampler.borrow_mut().is_due() {
-            hot_keys::count_only_key(session, Some(command), (key, slot), ticket, bytes);
+            hot_keys::count_key(session, Some(command), (key, slot), (ticket, bytes, 1));
         }
         requests.push(RouteRequest {
             ticket,

@@ -1,6 +1,7 @@
 //! Counts the requests of a client for the hot keys.
 //!
-//! The worker's sampler chooses the requests. The cost of some of those with one key is measured when their replies arrive.
+//! The worker's sampler chooses the requests. The cost of some of them is measured when their replies arrive, and is
+//! divided equally among their keys.
 //!
 //! Bounds: [`MEASURED_MAX`] requests per client.
 
@@ -24,7 +25,10 @@ pub(super) type MeasuredRequests = SmallVec<[Measured; 1]>;
 pub(super) struct Measured {
     ticket: Ticket,
     request: Measurement,
-    bytes: u64,
+    /// The number of keys of the request.
+    keys: u32,
+    /// Of the request and the replies so far.
+    cost: Cost,
 }
 
 /// Counts a request that is sent to a server.
@@ -36,35 +40,32 @@ pub(super) fn count(
     ticket: Ticket,
     len: u32,
 ) {
-    let (worker, commands) = (&session.worker, &session.worker.commands);
+    let commands = &session.worker.commands;
     let keys = match command {
         Some(command) => command_keys(command, args),
         None => commands.request_keys(args),
     };
     let key_space = commands.key_space();
-    if let [key] = keys[..] {
-        return count_only_key(session, command, (key, key_space.slot_of(key)), ticket, len);
-    }
-    let mut sampler = worker.sampler.borrow_mut();
+    let count = u32::try_from(keys.len()).unwrap_or(u32::MAX);
     for key in &keys {
-        sampler.record(key, hit(command, key_space.slot_of(key)), worker.clock.now_ms());
+        count_key(session, command, (key, key_space.slot_of(key)), (ticket, len, count));
     }
 }
 
-/// Counts a request with one key, and measures its cost if the sampler asks for it.
+/// Counts a key of a request, and measures its cost if the sampler asks for it.
 #[cold]
-pub(super) fn count_only_key(
+pub(super) fn count_key(
     session: &mut SessionActor,
     command: Option<&Command>,
     (key, slot): (&[u8], SlotId),
-    ticket: Ticket,
-    len: u32,
+    (ticket, len, keys): (Ticket, u32, u32),
 ) {
     let (worker, hit) = (&session.worker, hit(command, slot));
     let Some(request) = worker.sampler.borrow_mut().record(key, hit, worker.clock.now_ms()) else {
         return;
     };
-    let (new, all) = (Measured { ticket, request, bytes: len.into() }, &mut session.measured);
+    let cost = Cost { bytes: len.into(), server_us: 0 };
+    let (new, all) = (Measured { ticket, request, keys, cost }, &mut session.measured);
     if all.len() < MEASURED_MAX {
         all.push(new);
     } else if let Some(old) = all.get_mut(fastrand::usize(..2 * MEASURED_MAX)) {
@@ -89,16 +90,25 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
         u64::from(stamps.read_us.wrapping_sub(stamps.written_us)) / replies.len() as u64;
     let (window, mut sampler) = (&session.window, session.worker.sampler.borrow_mut());
     session.measured.retain(|measured| {
+        let mut is_complete = window.is_sent(measured.ticket);
         let start = replies.partition_point(|reply| place(reply.ticket) < place(measured.ticket));
         for reply in replies.iter().skip(start).take_while(|reply| reply.ticket == measured.ticket)
         {
-            measured.bytes += u64::from(reply.len);
+            measured.cost.bytes += u64::from(reply.len);
             if reply.piece != Piece::More {
-                sampler.measure(measured.request, Cost { bytes: measured.bytes, server_us });
-                return false;
+                measured.cost.server_us += server_us;
+                // A request with several keys may have several parts.
+                is_complete |= measured.keys == 1;
             }
         }
-        // It may have failed.
-        !window.is_sent(measured.ticket)
+        if is_complete {
+            let keys = u64::from(measured.keys.max(1));
+            let Cost { bytes, server_us } = measured.cost;
+            sampler.measure(
+                measured.request,
+                Cost { bytes: bytes / keys, server_us: server_us / keys },
+            );
+        }
+        !is_complete
     });
 }

@@ -96,11 +96,11 @@ fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
         return;
     }
     session.out.acquire(&mut session.worker.out_pool.borrow_mut());
+    let maybe_large = session.window.maybe_large();
+    session.window.settle_batch(batch, &mut session.out);
     if !session.measured.is_empty() {
         hot_keys::measure(session, &batch.replies, batch.stamps);
     }
-    let maybe_large = session.window.maybe_large();
-    session.window.settle_batch(batch, &mut session.out);
     let has_maybe_large = session.window.maybe_large() < maybe_large;
     session.reply_sizes.update(batch, has_maybe_large, &session.worker.first_replies);
     session.client.record.progress_ms.set(session.worker.clock.now_ms());

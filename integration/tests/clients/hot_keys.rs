@@ -4,7 +4,9 @@ use std::process::Command;
 
 use integration::AdminClient;
 use integration::groups::Group;
+use integration::raw_client::encode;
 use integration::value::Value;
+use integration::wait::{DEADLINE, wait_until};
 use integration::{RawClient, TwoGroups};
 
 /// 300 reads of a key on the first server, 200 writes of one on the second, and others.
@@ -108,6 +110,33 @@ fn a_period_can_be_recorded_as_in_redis_8() {
     ] {
         assert_eq!(client.text(&request), expected);
     }
+}
+
+#[test]
+fn a_recording_has_exactly_the_requests_of_its_period() {
+    let groups = TwoGroups::start();
+    let mut client = groups.client();
+    let [one, two] = [Group::One.key("x"), Group::Two.key("y")];
+    let mget = encode(&["MGET", &one, &two]);
+    let start = ["HOTKEYS", "START", "METRICS", "1", "NET"];
+    client.send([encode(&["GET", "before"]).repeat(20), encode(&start), mget.repeat(20)].concat());
+    client.send([encode(&["HOTKEYS", "STOP"]), encode(&["GET", "after"]).repeat(20)].concat());
+    client.read_replies(62);
+    let report = client.text(&["HOTKEYS", "GET"]);
+    assert!(!report.contains("before") && !report.contains("after"), "{report}");
+    // Each server has replied with an array of nil.
+    let bytes = 20 * usize::midpoint(mget.len(), 2 * "*1\r\n$-1\r\n".len());
+    for key in [&one, &two] {
+        assert!(report.contains(&format!("\n{key}\r\n:{bytes}\r\n")), "{bytes}: {report}");
+    }
+
+    client.text(&[&start[..], &["DURATION", "1"]].concat());
+    client.text(&["GET", "during"]);
+    let report = wait_until("the duration is over", DEADLINE, || {
+        let report = client.text(&["HOTKEYS", "GET"]);
+        if report.contains("tracking-active\r\n:0") { Ok(report) } else { Err(report) }
+    });
+    assert!(report.contains("during"), "{report}");
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod options;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use command::Rejection;
 use hot_keys::{Cost, HotKeyRate, Key, Window};
@@ -14,7 +15,7 @@ use routing::SlotId;
 use super::{Call, parse_integer, server};
 use crate::hot_keys::{Recording, RecordingOptions, Report};
 use crate::session::reply_writer::ReplyWriter;
-use crate::worker::Worker;
+use crate::worker::{Shared, Worker};
 
 /// The keys that are returned without a count, and the most.
 const COUNT: usize = 10;
@@ -35,7 +36,7 @@ pub(super) fn hot_keys(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         return top(call, count.min(COUNT_MAX));
     }
     if args.is_word(1, "START") {
-        return start(call, reply);
+        return start(call);
     }
     let Some(name) =
         ["get", "help", "reset", "stop"].into_iter().find(|name| args.is_word(1, name))
@@ -51,7 +52,7 @@ pub(super) fn hot_keys(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         "get" => get(call),
         "help" => server::help(call, reply),
         "reset" => reset(call, reply),
-        _ => stop(call, reply),
+        _ => stop(call),
     }
 }
 
@@ -109,29 +110,48 @@ fn write_key(worker: &Worker, hot: &HotKeyRate, reply: &mut ReplyWriter<'_>) {
     reply.bulk(server.map_or(String::new(), |addr| addr.to_string()).as_bytes());
 }
 
-fn start(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let shared = &call.worker.shared;
+fn start(call: &mut Call<'_>) {
+    let (shared, workers) = (Arc::clone(&call.worker.shared), call.links.workers.clone());
     let options = options::options(call.args, call.worker.commands.key_space());
-    let started = shared.hot_keys.with_recording(|recording| {
-        if recording.as_ref().is_some_and(Recording::is_active) {
-            return Err("ERR hotkey tracking session already in progress");
+    // ORDER: earlier requests are reported first, so they are not recorded.
+    call.ask_workers(workers.report_hot_keys(), move |_, reply| {
+        let started = shared.hot_keys.with_recording(|recording| {
+            if recording.as_ref().is_some_and(Recording::is_active) {
+                return Err("ERR hotkey tracking session already in progress");
+            }
+            let new = recording.insert(Recording::start(options?, shared.total_load()));
+            new.timer = new.options.duration.map(|duration| {
+                let shared = Arc::clone(&shared);
+                let timer = actix_rt::spawn(async move {
+                    tokio::time::sleep(duration).await;
+                    workers.report_hot_keys().await;
+                    stop_recording(&shared);
+                });
+                timer.abort_handle()
+            });
+            Ok(())
+        });
+        match started {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(error),
         }
-        *recording = Some(Recording::start(options?, shared.total_load()));
-        Ok(())
     });
-    match started {
-        Ok(()) => reply.ok(),
-        Err(error) => reply.error(error),
-    }
 }
 
-fn stop(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let shared = &call.worker.shared;
-    let has_stopped = shared.hot_keys.with_recording(|recording| {
+fn stop(call: &mut Call<'_>) {
+    let shared = Arc::clone(&call.worker.shared);
+    // ORDER: the last requests are reported first, so they are recorded.
+    call.ask_workers(call.links.workers.report_hot_keys(), move |_, reply| {
+        if stop_recording(&shared) { reply.ok() } else { reply.null_bulk() }
+    });
+}
+
+/// Returns whether a recording was active.
+fn stop_recording(shared: &Shared) -> bool {
+    shared.hot_keys.with_recording(|recording| {
         let active = recording.as_mut().filter(|recording| recording.is_active());
         active.map(|recording| recording.stop(shared.total_load())).is_some()
-    });
-    if has_stopped { reply.ok() } else { reply.null_bulk() }
+    })
 }
 
 fn reset(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
@@ -151,7 +171,7 @@ fn reset(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
 fn get(call: &mut Call<'_>) {
     let worker = std::rc::Rc::clone(call.worker);
     // Includes the requests of the last second.
-    let reported = call.links.workers.hot_keys(0, Window::default());
+    let reported = call.links.workers.report_hot_keys();
     call.ask_workers(reported, move |_, reply| {
         let shared = &worker.shared;
         let all = shared.total_load();
