@@ -28,7 +28,7 @@ use web::Identity;
 use self::host::Replacement;
 pub(crate) use self::host::{Host, SharedHost, Sockets, StartedProxy};
 use crate::auto_online::{self, Source};
-use crate::backends::{Probed, lowest_version, probe_and_log};
+use crate::backends::{ProbeFailure, Probed, lowest_version, probe_and_log};
 use crate::banner::{self, Banner, Origin};
 use crate::logging::{LevelHandle, LogFile, reopen_on_hangup};
 use crate::notify::{READY, STOPPING, notify};
@@ -268,6 +268,15 @@ async fn choose_slots(
     let replaces = old.is_some();
     let mut start = Start::choose(&settings.config, source, given, old, log)?;
     let backends = probe_and_log(settings, &start.table, log).await;
+    let is_refused =
+        |(_, report): &Probed| matches!(report, Err(ProbeFailure::PasswordRefused { .. }));
+    if let Some((addr, Err(failure))) = backends.first()
+        && replaces
+        && backends.iter().all(is_refused)
+    {
+        // The running proxy still serves its clients.
+        anyhow::bail!("no server accepts the new settings: {addr} {failure}");
+    }
     if start.is_first_over_servers() && !replaces {
         start.is_checked = stray_keys::check(settings, &start.table, &backends, log).await?;
     }

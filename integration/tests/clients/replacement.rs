@@ -194,6 +194,16 @@ fn nothing_changes_if_the_new_process_fails() {
 }
 
 #[test]
+fn a_process_whose_password_all_servers_refuse_does_not_take_over() {
+    let (server, home) = (RedisServer::start(), TempDir::new().expect("a folder"));
+    let old = options_without_state(&server).allow_log("the proxy was not replaced").start();
+    let mut client = old.client();
+    let error = refused(&home, &[&format!("redis://user:wrong@{}", server.addr())], &old);
+    assert!(error.contains("no server accepts the new settings"), "{error}");
+    assert_eq!(client.text(&["SET", "key", "value"]), "+OK\r\n");
+}
+
+#[test]
 fn a_signal_starts_the_new_process() {
     let (server, home) = (RedisServer::start(), TempDir::new().expect("a folder"));
     let log = home.path().join("log");
