@@ -6,6 +6,7 @@
 //!
 //! Bounds: the nodes of one cluster.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use routing::BackendAddr;
@@ -19,6 +20,12 @@ pub struct Redirects {
     nodes: RwLock<Arc<[BackendAddr]>>,
     /// Replace the nodes of the settings; empty if these are still valid.
     configured: RwLock<Vec<BackendAddr>>,
+    /// Replies with MOVED since the start.
+    pub moved_total: AtomicU64,
+    /// Queries of the slots since the start that had a usable answer.
+    pub queries_answered_total: AtomicU64,
+    /// Those that had none.
+    pub queries_failed_total: AtomicU64,
 }
 
 impl Redirects {

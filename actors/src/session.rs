@@ -257,6 +257,8 @@ impl Actor for SessionActor {
         if let Some(command) = self.cancellable.take() {
             command.abort();
         }
+        let connected_ms = worker.clock.now_ms().saturating_sub(record.connected_ms);
+        worker.counters.connected_ms.record(connected_ms, 1);
         if reason.is_limit() {
             worker.counters.limit_closes_total.add(1);
             info!(worker.log, "client closed because of a limit"; "session" => record.id,

@@ -20,6 +20,7 @@ mod replicas;
 mod resharding;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::Addr;
@@ -120,7 +121,11 @@ impl ClusterWatch {
                     query.configured = configured;
                 }
                 let groups = query.run().await;
-                let period = if groups.is_some() { period } else { RETRY_PERIOD };
+                let (period, queries) = match groups {
+                    Some(_) => (period, &shared.redirects.queries_answered_total),
+                    None => (RETRY_PERIOD, &shared.redirects.queries_failed_total),
+                };
+                queries.fetch_add(1, Ordering::Relaxed);
                 if let Some(groups) = &groups {
                     shared.redirects.set_nodes(query.known.clone());
                     let readers = match &mut checks {

@@ -11,6 +11,7 @@
 //! can return an error with the same text: see `scripts.rs`, and for scripts without a transaction `router/redirect/scripts.rs`.
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use actix::Addr;
 use bytes::Bytes;
@@ -135,6 +136,9 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     };
     if request.is_script && !has_text_of_node(&redirection, reply) {
         return None;
+    }
+    if reply.starts_with(b"-MOVED ") {
+        conn.worker.shared.redirects.moved_total.fetch_add(1, Ordering::Relaxed);
     }
     let (run, request) = conn.in_flight.front()?;
     let client = run.reply_to.as_ref()?.id();

@@ -25,6 +25,8 @@ pub struct WorkerCounters {
     pub clients_idle: Counter,
     /// Clients accepted since the start.
     pub clients_total: Counter,
+    /// How long the clients that have left were connected, in milliseconds.
+    pub connected_ms: Histogram,
     /// Requests received since the start.
     pub requests_total: Counter,
     /// The value of `requests_total` at the last CONFIG RESETSTAT.
@@ -178,6 +180,7 @@ impl WorkerCounters {
             busy: Counter::default(),
             clients_idle: Counter::default(),
             clients_total: Counter::default(),
+            connected_ms: Histogram::default(),
             requests_total: Counter::default(),
             requests_at_reset: Counter::default(),
             failures_total: Counter::default(),

@@ -167,6 +167,8 @@ fn the_admin_api_has_the_routes_of_samaritan() {
     let stats = admin.get("/stats").text();
     for line in [
         "live: 1",
+        "service.cluster_a.upstream.moved: 0",
+        "service.cluster_a.upstream.slots_refresh.failure_total: 0",
         "service.cluster_a.downstream.cx_active: 1",
         "service.cluster_a.redis.get.total: 7",
         "service.cluster_a.redis.get.success: 7",
@@ -177,6 +179,8 @@ fn the_admin_api_has_the_routes_of_samaritan() {
         assert!(stats.lines().any(|known| known == line), "{line}:\n{stats}");
     }
     assert!(stats.lines().is_sorted(), "{stats}");
+    assert!(stats.contains("cluster_a.upstream.slots_refresh.success_total: "), "{stats}");
+    assert!(!stats.contains("cluster_a.upstream.slots_refresh.success_total: 0\n"), "{stats}");
     assert!(stats.contains("service.cluster_a.redis.get.latency_micros: P0("), "{stats}");
     let metrics = admin.get("/stats/prometheus").text();
     assert!(metrics.contains("# TYPE samaritan_service_redis_total counter\n"), "{metrics}");

@@ -5,6 +5,7 @@
 //! Bounds: the fields of a service, and four values per used command.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use actors::backend_conn::{BackendStatus, ConnState};
 use actors::latency::{Histogram, RequestClass, Snapshot};
@@ -19,7 +20,7 @@ use crate::view;
 pub(super) enum Value {
     Counter(u64),
     Gauge(u64),
-    /// Latencies, and the microseconds in their unit.
+    /// Times, and the divisor that converts them to the unit of the metric.
     Histogram(Snapshot, u64),
 }
 
@@ -109,6 +110,7 @@ pub(super) async fn metrics(services: &[RunningService]) -> Vec<Metric> {
         let overview = overview.await;
         let name = clean(&service.name);
         let mut values = of_clients(&service.shared);
+        values.extend(of_cluster(&service.shared));
         if overview.workers_silent == 0 {
             values.extend(of_backends(&overview.backends));
         }
@@ -136,18 +138,20 @@ fn of_clients(shared: &Shared) -> Vec<(&'static str, Value)> {
     let sum = |of: fn(&actors::worker::WorkerCounters) -> u64| Value::Counter(shared.sum(of));
     let accepted = shared.sum(|counters| counters.clients_total.value());
     let active = shared.clients() as u64;
-    let refused = shared.clients_refused.load(std::sync::atomic::Ordering::Relaxed);
+    let refused = shared.clients_refused.load(Ordering::Relaxed);
     let (mut answered, mut failed) = (0, 0);
     for command in shared.commands.commands() {
         answered += latency(shared, command.id().index()).count();
         failed += CommandCounts::sum(shared, command.id().index()).errors;
     }
     let durations = RequestClass::ALL.map(|class| view::latency(shared, class));
+    let lengths: Vec<_> = shared.counters.iter().map(|it| it.connected_ms.snapshot()).collect();
     let slow = |part| shared.sum(|counters| counters.slow.longest_in(part));
     vec![
         ("downstream.cx_total", Value::Counter(accepted)),
         ("downstream.cx_destroy_total", Value::Counter(accepted.saturating_sub(active))),
         ("downstream.cx_active", Value::Gauge(active)),
+        ("downstream.cx_length_sec", Value::Histogram(view::sum(lengths.iter()), 1000)),
         ("downstream.cx_restricted", Value::Counter(refused)),
         ("downstream.cx_rx_bytes_total", sum(|counters| counters.client_bytes_in.value())),
         ("downstream.cx_tx_bytes_total", sum(|counters| counters.client_bytes_out.value())),
@@ -157,6 +161,19 @@ fn of_clients(shared: &Shared) -> Vec<(&'static str, Value)> {
         ("downstream.rq_failure_total", sum(|counters| counters.errors.total())),
         ("downstream.rq_duration_ms", Value::Histogram(view::sum(durations.iter()), 1000)),
         ("rq_slow_total", Value::Counter(LatencyEvent::PARTS.into_iter().map(slow).sum())),
+    ]
+}
+
+/// The redirections of the nodes, and the queries of their slots.
+fn of_cluster(shared: &Shared) -> [(&'static str, Value); 4] {
+    let redirects = &shared.redirects;
+    let answered = redirects.queries_answered_total.load(Ordering::Relaxed);
+    let failed = redirects.queries_failed_total.load(Ordering::Relaxed);
+    [
+        ("upstream.moved", Value::Counter(redirects.moved_total.load(Ordering::Relaxed))),
+        ("upstream.slots_refresh.total", Value::Counter(answered + failed)),
+        ("upstream.slots_refresh.success_total", Value::Counter(answered)),
+        ("upstream.slots_refresh.failure_total", Value::Counter(failed)),
     ]
 }
 
