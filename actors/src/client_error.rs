@@ -173,7 +173,9 @@ impl RequestFailure {
             Self::CoordinatorLost => {
                 "TRYAGAIN proxy has no contact with its coordinator, the request was not executed"
             }
-            Self::ClusterDown => "CLUSTERDOWN The cluster does not serve the slot",
+            Self::ClusterDown => {
+                "CLUSTERDOWN The cluster does not serve the slot, the request was not executed"
+            }
             Self::Overtaken => {
                 "TRYAGAIN cluster has refused the request but not a later one with the same key, \
                  the request was not executed"
