@@ -5,12 +5,15 @@
 //! ones had ended. Each combination of a set of executed requests and a value is only tried once.
 //!
 //! Requests without a reply can be executed at any time after they were sent, or never. They are
-//! tried last. Of several with the same effect (deletes, increments, or setting values that were
-//! never read), only the first one is tried, because the others are equivalent.
+//! tried last. An outage leaves hundreds of them, so three rules skip orders that cannot be better than another one:
+//!
+//! * Of several with the same effect (deletes, increments, or setting values that were never read), only the first one is tried.
+//! * None is directly followed by a request that does not depend on the value.
+//! * A combination is skipped if the same replies and the same value were reached with a subset of them.
 //!
 //! Bounds: [`STEPS_MAX`] combinations. If this is not enough, the result is undecided.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap};
 
 use super::{Answer, Event, Operation, Outcome};
 
@@ -52,11 +55,17 @@ struct Step {
     value: Option<i64>,
 }
 
+/// The executed events with a reply, and the value. It is stored with each set of other events that has led to it.
+type Reached = (Vec<u64>, Option<i64>);
+
 struct Search<'a> {
     events: Vec<&'a Event>,
     kinds: Vec<Kind>,
     /// One bit for each executed event.
     done: Vec<u64>,
+    /// One bit for each event without a reply.
+    unanswered: Vec<u64>,
+    tried: HashMap<Reached, Vec<Vec<u64>>>,
     /// The number of remaining events with a reply.
     left: usize,
     /// The maximum number of events in an order, for the error message.
@@ -67,13 +76,17 @@ impl<'a> Search<'a> {
     fn new(events: Vec<&'a Event>) -> Self {
         let left = events.iter().filter(|event| event.answer().is_some()).count();
         let done = vec![0; events.len().div_ceil(64)];
+        let bits = |chunk: &[&Event]| {
+            chunk.iter().rfold(0, |word, event| word << 1 | u64::from(event.answer().is_none()))
+        };
+        let unanswered = events.chunks(64).map(bits).collect();
         let kinds = kinds(&events);
-        Self { events, kinds, done, left, furthest: 0 }
+        Self { events, kinds, done, unanswered, tried: HashMap::new(), left, furthest: 0 }
     }
 
     fn run(mut self) -> Result<(), String> {
         let answered = self.left;
-        let mut tried = HashSet::new();
+        let mut combinations = 0;
         let mut chosen: Vec<usize> = Vec::new();
         let mut steps = vec![Step { candidates: self.candidates(), value: None }];
         while self.left > 0 {
@@ -91,15 +104,19 @@ impl<'a> Search<'a> {
                 }
                 continue;
             };
+            if chosen.last().is_some_and(|last| self.is_overwritten(*last, next)) {
+                continue;
+            }
             let Some(value) = self.after(value, next) else {
                 continue;
             };
             self.turn(next, true);
-            if !tried.insert((self.done.clone(), value)) {
+            if !self.is_new(value) {
                 self.turn(next, false);
                 continue;
             }
-            if tried.len() > STEPS_MAX {
+            combinations += 1;
+            if combinations > STEPS_MAX {
                 return Err(format!("undecided after {STEPS_MAX} steps"));
             }
             self.furthest = self.furthest.max(answered - self.left);
@@ -107,6 +124,35 @@ impl<'a> Search<'a> {
             steps.push(Step { candidates: self.candidates(), value });
         }
         Ok(())
+    }
+
+    /// Records the current combination. False if one was tried that leaves at least the same requests without a reply.
+    fn is_new(&mut self, value: Option<i64>) -> bool {
+        let words = self.done.iter().zip(&self.unanswered);
+        let (answered, used): (Vec<u64>, Vec<u64>) =
+            words.map(|(done, unanswered)| (done & !unanswered, done & unanswered)).unzip();
+        let tried = self.tried.entry((answered, value)).or_default();
+        let is_subset = |other: &Vec<u64>| other.iter().zip(&used).all(|(a, b)| a & !b == 0);
+        let is_new = !tried.iter().any(is_subset);
+        if is_new {
+            tried.push(used);
+        }
+        is_new
+    }
+
+    /// Whether the first request has no reply, and the second one has the same result without it.
+    fn is_overwritten(&self, first: usize, second: usize) -> bool {
+        let (Some(first), Some(second)) = (self.events.get(first), self.events.get(second)) else {
+            return false;
+        };
+        let ignores_value = match second.operation {
+            Operation::Set(_) => true,
+            Operation::Swap(_) | Operation::Delete => {
+                second.answer().is_none_or(|answer| *answer == Answer::Untold)
+            }
+            _ => false,
+        };
+        first.answer().is_none() && ignores_value
     }
 
     fn turn(&mut self, place: usize, is_done: bool) {

@@ -166,6 +166,28 @@ fn the_search_is_fast_with_many_unknown_outcomes() {
     refuses(registers::check(&history), "inconsistent");
 }
 
+#[test]
+fn the_search_ends_after_an_outage_with_hundreds_of_unknown_outcomes() {
+    let mut history = Vec::new();
+    for at in 0..300 {
+        let set = Set(1_000_000 + i64::try_from(at).expect("a small number") * 1000);
+        history.extend([set, Delete].map(|operation| unknown(1, (at, at), operation)));
+    }
+    history.extend((300..303).map(|at| unknown(1, (at, at), Count)));
+    for number in 1..20 {
+        let (at, first) = (number * 1000, i64::try_from(number).expect("a small number") * 10);
+        // The write that has ended first was executed last, so the first attempt is wrong.
+        history.extend([
+            event(2, (at, at + 1), Set(first), Done),
+            event(3, (at, at + 2), Set(first + 5), Done),
+            event(4, (at + 3, at + 4), Get, value(first)),
+        ]);
+    }
+    assert_eq!(registers::check(&history), Ok(()));
+    history.push(event(4, (50_000, 50_001), Get, value(10)));
+    refuses(registers::check(&history), "inconsistent");
+}
+
 fn list(last: &[u64]) -> Event {
     event(9, (100, 101), List, Values(last.to_vec()))
 }
@@ -274,6 +296,21 @@ proptest! {
                 event.outcome = Outcome::Unknown;
             }
         }
+        prop_assert_eq!(registers::check(&events), Ok(()));
+    }
+
+    /// No order is skipped that is the only one: half of the replies are lost, and other requests without a reply were not executed.
+    #[test]
+    fn replies_are_accepted_if_most_outcomes_are_unknown(
+        operations in operations(),
+        others in operations(),
+        lost in prop::collection::vec(any::<bool>(), 40),
+    ) {
+        let mut events = served(&operations[..operations.len().min(20)]);
+        for (event, _) in events.iter_mut().zip(lost).filter(|(_, is_lost)| *is_lost) {
+            event.outcome = Outcome::Unknown;
+        }
+        events.extend(others.into_iter().take(8).map(|other| unknown(9, (0, 0), other)));
         prop_assert_eq!(registers::check(&events), Ok(()));
     }
 

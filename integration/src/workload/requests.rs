@@ -143,7 +143,8 @@ impl Keys {
             };
             parts.push((register, operation));
         }
-        Request { arguments, parts, shape, is_split: true }
+        let is_split = parts.len() > 1;
+        Request { arguments, parts, shape, is_split }
     }
 
     fn value(&self) -> u64 {
