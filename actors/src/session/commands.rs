@@ -69,7 +69,7 @@ pub(super) enum OnDisconnect {
     #[default]
     Finish,
     /// The command is cancelled: its future is dropped. That also happens if the client only closes its sending direction, so this is
-    /// for commands that may wait long or need much memory.
+    /// for commands that may wait without a limit, or that register the client somewhere.
     Cancel,
 }
 

@@ -196,11 +196,19 @@ fn redis_cli_finds_all_keys() {
 }
 
 #[test]
-fn a_client_that_has_closed_its_sending_direction_gets_the_number_of_keys() {
+fn a_client_that_has_closed_its_sending_direction_gets_its_replies() {
     let servers = [RedisServer::start(), RedisServer::start()];
-    let proxy = KeywayProxy::options().over(&servers).start();
-    let mut client = proxy.client();
-    client.send("DBSIZE\r\n");
-    client.close_write();
-    assert_eq!(client.read_to_close(), b":0\r\n");
+    let proxy = KeywayProxy::options().config("cross_slot = \"merge\"").over(&servers).start();
+    assert_eq!(proxy.client().text(&["SADD", "a", "1"]), ":1\r\n");
+    for (requests, expected) in [
+        ("DBSIZE\r\n", ":1\r\n"),
+        ("KEYS *\r\n", "*1\r\n$1\r\na\r\n"),
+        ("SUNION a b c d\r\n", "*1\r\n$1\r\n1\r\n"),
+        ("WATCH a\r\nMULTI\r\nSCARD a\r\nEXEC\r\n", "+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n"),
+    ] {
+        let mut client = proxy.client();
+        client.send(requests);
+        client.close_write();
+        assert_eq!(String::from_utf8_lossy(&client.read_to_close()), expected, "{requests}");
+    }
 }

@@ -60,7 +60,7 @@ pub(super) fn merge(call: &mut Call<'_>) {
     let keys = call.worker.commands.request_keys(call.args);
     let keys: Vec<Box<[u8]>> = keys.into_iter().map(Box::from).collect();
     let mut source = Source { servers: call.servers(), key_space, bytes: 0 };
-    call.defer(OnDisconnect::Cancel, async move {
+    call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();
         let mut reply = ReplyWriter::new(&mut encoded, format);
         let merged = match &*name {

@@ -83,7 +83,7 @@ pub(super) fn watch(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let keys: Vec<Box<[u8]>> = call.args.iter().skip(1).map(Box::from).collect();
     let slots: Vec<SlotId> = keys.iter().map(|key| key_space.slot_of(key)).collect();
     let watched = WatchedKeys::clone(&call.client.watched);
-    call.defer(OnDisconnect::Cancel, async move {
+    call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();
         let mut reply = ReplyWriter::new(&mut encoded, format);
         match add_watched(&servers, &watched, &keys, slots).await {

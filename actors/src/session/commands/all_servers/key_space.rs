@@ -44,7 +44,7 @@ async fn sizes(servers: &Servers, of: &[routing::BackendAddr]) -> Result<Vec<u64
 
 pub(super) fn keys(call: &mut Call<'_>) {
     let (servers, request) = (call.servers(), call.request());
-    call.merge(OnDisconnect::Cancel, async move {
+    call.merge(OnDisconnect::Finish, async move {
         let mut keys = Elements::default();
         let mut has_duplicates = false;
         for _ in 0..PASSES_MAX {
