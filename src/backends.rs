@@ -7,7 +7,7 @@ use actix::Addr;
 use actors::topology::{QuerySlots, TopologyActor};
 use actors::worker::{Settings, Shared};
 use net::probe::{ProbeReport, probe};
-use routing::{BackendAddr, SlotTable};
+use routing::BackendAddr;
 use slog::{Logger, info, warn};
 use thiserror::Error;
 use tokio::time::sleep;
@@ -42,9 +42,9 @@ pub(crate) enum ProbeFailure {
     },
 }
 
-/// Probes all primaries in parallel.
-async fn probe_all(settings: &Settings, table: &SlotTable) -> Vec<Probed> {
-    let probes: Vec<_> = primaries(table)
+/// Probes backends in parallel.
+async fn probe_all(settings: &Settings, backends: Vec<BackendAddr>) -> Vec<Probed> {
+    let probes: Vec<_> = backends
         .into_iter()
         .map(|addr| {
             let credentials = settings.credentials_of(&addr).clone();
@@ -75,13 +75,13 @@ fn password_setting(settings: &Settings, addr: &BackendAddr) -> &'static str {
     }
 }
 
-/// Probes all primaries and logs the results.
+/// Probes backends and logs the results.
 pub(crate) async fn probe_and_log(
     settings: &Settings,
-    table: &SlotTable,
+    backends: Vec<BackendAddr>,
     log: &Logger,
 ) -> Vec<Probed> {
-    let probed = probe_all(settings, table).await;
+    let probed = probe_all(settings, backends).await;
     let is_cluster = !settings.config.cluster.is_empty();
     probed.iter().for_each(|(addr, report)| log_report(addr, report, is_cluster, log));
     probed
@@ -91,7 +91,7 @@ pub(crate) async fn probe_and_log(
 pub(crate) async fn learn_version(shared: Arc<Shared>, topology: Addr<TopologyActor>) {
     shared.lifecycle.started().await;
     while let Ok(table) = topology.send(QuerySlots).await {
-        let probed = probe_all(&shared.settings, &table).await;
+        let probed = probe_all(&shared.settings, primaries(&table)).await;
         if probed.iter().any(|(_, report)| report.is_ok()) {
             return shared.set_redis_version(lowest_version(&probed));
         }
@@ -127,6 +127,17 @@ fn log_report(
                 "backend" => %addr, "check" => setting, "error" => error);
         }
     }
+}
+
+/// The first backend that refuses the password, if more of them refuse it than accept it.
+pub(crate) fn refusal_of_most(probed: &[Probed]) -> Option<(&BackendAddr, &ProbeFailure)> {
+    let accepted = probed.iter().filter(|(_, report)| report.is_ok()).count();
+    let mut refusals = probed.iter().filter_map(|(addr, report)| match report {
+        Err(failure @ ProbeFailure::PasswordRefused { .. }) => Some((addr, failure)),
+        _ => None,
+    });
+    let refused = refusals.clone().count();
+    refusals.next().filter(|_| refused > accepted)
 }
 
 /// The lowest Redis version: clients may use what every backend supports.

@@ -28,7 +28,7 @@ use web::Identity;
 use self::host::Replacement;
 pub(crate) use self::host::{Host, SharedHost, Sockets, StartedProxy};
 use crate::auto_online::{self, Source};
-use crate::backends::{ProbeFailure, Probed, lowest_version, probe_and_log};
+use crate::backends::{Probed, lowest_version, probe_and_log, refusal_of_most};
 use crate::banner::{self, Banner, Origin};
 use crate::logging::{LevelHandle, LogFile, reopen_on_hangup};
 use crate::notify::{READY, STOPPING, notify};
@@ -267,15 +267,16 @@ async fn choose_slots(
     }
     let replaces = old.is_some();
     let mut start = Start::choose(&settings.config, source, given, old, log)?;
-    let backends = probe_and_log(settings, &start.table, log).await;
-    let is_refused =
-        |(_, report): &Probed| matches!(report, Err(ProbeFailure::PasswordRefused { .. }));
-    if let Some((addr, Err(failure))) = backends.first()
-        && replaces
-        && backends.iter().all(is_refused)
-    {
+    let takes_over = replaces || host.is_some_and(SharedHost::takes_over_from_process);
+    let mut backends = primaries(&start.table);
+    if takes_over && backends.is_empty() {
+        // The nodes of a cluster may have refused to return its slots.
+        backends.extend(settings.config.cluster.iter().filter_map(|node| node.addr.parse().ok()));
+    }
+    let backends = probe_and_log(settings, backends, log).await;
+    if takes_over && let Some((addr, failure)) = refusal_of_most(&backends) {
         // The running proxy still serves its clients.
-        anyhow::bail!("no server accepts the new settings: {addr} {failure}");
+        bail!("the servers do not accept the new settings: {addr} {failure}");
     }
     if start.is_first_over_servers() && !replaces {
         start.is_checked = stray_keys::check(settings, &start.table, &backends, log).await?;

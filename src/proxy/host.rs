@@ -87,6 +87,11 @@ pub(crate) struct StartedProxy {
 }
 
 impl SharedHost {
+    /// Whether the proxy gets the clients of one in an old process.
+    pub(super) fn takes_over_from_process(&self) -> bool {
+        self.is_serving.is_some() && self.next_client_id.is_some()
+    }
+
     /// Continues with the password of the replaced proxy. New clients must not get the ids of those that are handed over.
     pub(super) fn inherit(&self, shared: &Shared) {
         shared.users.inherit(self.password.as_ref());

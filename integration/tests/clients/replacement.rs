@@ -11,6 +11,7 @@ use std::time::Duration;
 use integration::ports::free_port;
 use integration::proxy::{self, ProxyOptions};
 use integration::raw_client::encode;
+use integration::redis_cluster::RedisCluster;
 use integration::wait::{DEADLINE, wait_until};
 use integration::{AdminClient, KeywayProxy, RawClient, RedisServer};
 use rustix::process::{Pid, Signal, kill_process};
@@ -198,9 +199,29 @@ fn a_process_whose_password_all_servers_refuse_does_not_take_over() {
     let (server, home) = (RedisServer::start(), TempDir::new().expect("a folder"));
     let old = options_without_state(&server).allow_log("the proxy was not replaced").start();
     let mut client = old.client();
-    let error = refused(&home, &[&format!("redis://user:wrong@{}", server.addr())], &old);
-    assert!(error.contains("no server accepts the new settings"), "{error}");
-    assert_eq!(client.text(&["SET", "key", "value"]), "+OK\r\n");
+    let url = |addr: &dyn ToString| format!("redis://user:wrong@{}", addr.to_string());
+    let (up, down) = (url(&server.addr()), url(&format!("127.0.0.1:{}", free_port())));
+    let cases: [&[&dyn ToString]; 2] = [&[&up], &[&down, &up]];
+    for servers in cases {
+        let error = refused(&home, servers, &old);
+        assert!(error.contains("the servers do not accept the new settings"), "{error}");
+        assert_eq!(client.text(&["SET", "key", "value"]), "+OK\r\n");
+    }
+}
+
+#[test]
+fn a_process_whose_password_a_cluster_refuses_does_not_take_over() {
+    let cluster = RedisCluster::with_options(0, |_| RedisServer::options().password("secret"));
+    let options = crate::redis_cluster::proxy(&cluster).config("product_auth = \"secret\"");
+    let old = options.allow_log("the proxy was not replaced").start();
+    let (mut client, home) = (old.client(), TempDir::new().expect("a folder"));
+    let node = cluster.primaries[0].addr();
+    // The password of a URL is only that of its node.
+    for node in [node.to_string(), format!("redis://:secret@{node}")] {
+        let error = refused(&home, &[&"--cluster", &node], &old);
+        assert!(error.contains("the servers do not accept the new settings"), "{error}");
+        assert_eq!(client.text(&["SET", "key", "value"]), "+OK\r\n");
+    }
 }
 
 #[test]

@@ -215,6 +215,26 @@ fn nothing_changes_if_one_service_cannot_start() {
 }
 
 #[test]
+fn nothing_changes_if_the_servers_of_a_service_refuse_the_password() {
+    let (server, cluster) = (RedisServer::start(), RedisCluster::with_replicas(0));
+    for servers in [&[server][..], &cluster.primaries] {
+        let (machine, services) = (Machine::new(), [service("a", &servers[0])]);
+        let old = machine.start(&services);
+        let mut client = named(services[0].1);
+        expect_kept(&mut client);
+        // The connections of the old process stay authenticated.
+        for server in servers {
+            server.client().text(&["CONFIG", "SET", "requirepass", "secret"]);
+        }
+        let mut new = machine.spawn(&services);
+        assert!(!new.process.wait_exit(DEADLINE).success());
+        new.wait_for("service `a`: the servers do not accept the new settings");
+        expect_kept(&mut client);
+        assert_eq!(machine.pid(), old.process.id());
+    }
+}
+
+#[test]
 fn servers_that_are_down_do_not_prevent_a_replacement() {
     let (machine, mut server) = (Machine::new(), RedisServer::start());
     let (cluster, mut seed) = (RedisCluster::with_replicas(0), RedisCluster::node());
