@@ -134,7 +134,9 @@ pub(crate) fn load(args: &ProxyArgs, config: &Config) -> Result<Slots, Failure> 
         let database = config.check_backends(&cluster);
         return match database.map_err(|error| Failure::Usage(usage_error(&error.to_string())))? {
             0 => Ok(Slots::Cluster(cluster)),
-            _ => Err(Failure::Usage(usage_error("a Redis Cluster has only database 0"))),
+            _ => Err(Failure::Usage(usage_error(
+                "remove the database from the URL: clients of a Redis Cluster choose it with SELECT",
+            ))),
         };
     }
     let servers = if is_given { urls(&args.servers)? } else { config.servers.clone() };

@@ -48,7 +48,7 @@ const QUERY_PERIOD_MIN: Duration = Duration::from_millis(500);
 /// The time between two queries without a reason.
 const QUERY_PERIOD: Duration = Duration::from_secs(10);
 
-/// The same after a query without an answer.
+/// The same after a query without an answer, and while slots have no owner.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
 
 /// The same if reads depend on the state of the replicas.
@@ -121,7 +121,7 @@ impl ClusterWatch {
                     query.configured = configured;
                 }
                 let groups = query.run().await;
-                let (period, queries) = match groups {
+                let (mut period, queries) = match groups {
                     Some(_) => (period, &shared.redirects.queries_answered_total),
                     None => (RETRY_PERIOD, &shared.redirects.queries_failed_total),
                 };
@@ -133,6 +133,10 @@ impl ClusterWatch {
                         None => Readers::default(),
                     };
                     let changes = nodes::assignments(groups, &readers);
+                    // Requests for an offline slot reach no node, so they cause no query.
+                    if changes.iter().any(|(_, slot)| slot.primary.is_none()) {
+                        period = RETRY_PERIOD;
+                    }
                     apply(&topology, changes, &query).await;
                 }
                 sleep_until(started + QUERY_PERIOD_MIN).await;

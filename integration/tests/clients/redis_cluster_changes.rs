@@ -3,11 +3,11 @@
 use std::process::Command;
 use std::time::Duration;
 
-use integration::RedisServer;
 use integration::raw_client::encode;
 use integration::redis_cluster::{RedisCluster, id};
 use integration::wait::{DEADLINE, wait_until};
 use integration::workload::{ProxyEndpoint, Workload};
+use integration::{KeywayProxy, RedisServer};
 
 use crate::redis_cluster::{CLIENTS, proxy, under_load, wait_owner};
 
@@ -142,6 +142,24 @@ fn commands_without_keys_follow_a_failover() {
     for key in ["a", "b", "c"] {
         assert_eq!(client.text(&["FCALL", "second", "1", key]), "$-1\r\n");
     }
+}
+
+#[test]
+fn slots_without_a_node_are_served_before_the_next_periodic_query() {
+    let node = RedisCluster::node();
+    node.client().text(&["CLUSTER", "ADDSLOTSRANGE", "0", "100"]);
+    let options = KeywayProxy::options().argument("--cluster").argument(&node.addr().to_string());
+    let proxy = options.start();
+    // One query at the start, and one when the proxy begins to follow the cluster.
+    wait_until("the proxy has asked twice", DEADLINE, || match node.calls("cluster|slots") {
+        2.. => Ok(()),
+        calls => Err(calls),
+    });
+    node.client().text(&["CLUSTER", "ADDSLOTSRANGE", "101", "16383"]);
+    wait_until("the slot is served", Duration::from_secs(8), || {
+        let reply = proxy.client().text(&["SET", "a", "1"]);
+        if reply == "+OK\r\n" { Ok(()) } else { Err(reply) }
+    });
 }
 
 #[test]
