@@ -15,7 +15,9 @@ use tokio_util::io::poll_read_buf;
 
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
 use super::record::ClientRecord;
-use super::window::{SlowRecorder, continue_expanding, is_within_read, waits_for_client};
+use super::window::{
+    SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
+};
 use super::{Phase, SessionActor, handover, replica_link, replies, tracking};
 use crate::client_error::CloseReason;
 use crate::slow_log::{self, Parts, Slow, wrapped};
@@ -140,6 +142,8 @@ impl SessionActor {
         match flushed {
             Poll::Ready(Ok(())) if is_expanding => {
                 continue_expanding(&mut self.window, &mut self.out);
+                let expanded = take_largest_expanded(&mut self.window);
+                self.reply_sizes.update_with_expanded(expanded, &self.worker.first_replies);
                 replies::write_pushes(self);
                 cx.waker().wake_by_ref();
                 Ok(())

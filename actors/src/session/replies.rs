@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use smallvec::smallvec;
 
-use super::window::{Settled, is_next_unchanged};
+use super::window::{Settled, is_next_unchanged, take_largest_expanded};
 use super::{Phase, SessionActor, evalsha, holding, hot_keys, replica_link, tracking};
 use crate::client_error::CloseReason;
 use crate::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch};
@@ -102,7 +102,10 @@ fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
         hot_keys::measure(session, &batch.replies, batch.stamps);
     }
     let has_maybe_large = session.window.maybe_large() < maybe_large;
-    session.reply_sizes.update(batch, has_maybe_large, &session.worker.first_replies);
+    let first_replies = &session.worker.first_replies;
+    session.reply_sizes.update(batch, has_maybe_large, first_replies);
+    let expanded = take_largest_expanded(&mut session.window);
+    session.reply_sizes.update_with_expanded(expanded, first_replies);
     session.client.record.progress_ms.set(session.worker.clock.now_ms());
 }
 

@@ -150,6 +150,14 @@ impl ReplySizes {
         self.update_size(size, missing == 0, first_replies);
     }
 
+    /// Updates the estimate from a reply that the proxy has expanded, because the client has to read that size.
+    #[inline]
+    pub(super) fn update_with_expanded(&mut self, len: usize, first_replies: &FirstReplies) {
+        if len > self.bytes {
+            self.update_size(len, true, first_replies);
+        }
+    }
+
     fn update_size(&mut self, largest: usize, has_maybe_large: bool, first_replies: &FirstReplies) {
         let largest = largest.min(BYTES_MAX);
         let is_first = self.is_unknown && (has_maybe_large || self.announced > 0);

@@ -48,7 +48,7 @@ use crate::io::{OutBuffer, detached};
 use crate::reply::{Piece, Ticket};
 use crate::slow_log::Stamps;
 use crate::value_codec::ValueCodec;
-pub(super) use compressed::{continue_expanding, waits_for_client};
+pub(super) use compressed::{continue_expanding, take_largest_expanded, waits_for_client};
 pub(crate) use entry::Settled;
 use entry::{Entry, EntryState, Merging, Segments};
 use held::HeldReplies;
@@ -102,6 +102,8 @@ pub(crate) struct ReplyWindow {
     recorder: SlowRecorder,
     /// Expands values, if they may be compressed.
     codec: Option<Rc<ValueCodec>>,
+    /// The size of the largest reply with such values since the last `take_largest_expanded`.
+    largest_expanded: usize,
 }
 
 impl ReplyWindow {
@@ -120,6 +122,7 @@ impl ReplyWindow {
             stamps: Stamps::default(),
             recorder: SlowRecorder::new(u32::MAX),
             codec: None,
+            largest_expanded: 0,
         }
     }
 

@@ -188,6 +188,26 @@ fn expanded_replies_stay_within_the_output_limit() {
     assert!(peak < 200 << 20, "{peak}");
 }
 
+/// With the size of the compressed reply, the proxy would send many requests at once, whose replies exceed the limit.
+#[test]
+fn the_size_of_an_expanded_reply_limits_the_requests_in_flight() {
+    let servers = [RedisServer::start()];
+    let settings = "compression = \"zstd\"\nsession_output_bytes_max = \"8mb\"";
+    let proxy = KeywayProxy::options().config(settings).over(&servers).start();
+    let (mut client, small, large) = (proxy.client(), "0".repeat(1 << 20), "1".repeat(5 << 20));
+    proxy.client().text(&["SET", "compressed", &small]);
+    servers[0].client().text(&["SET", "plain", &large]);
+    client.send([encode(&["GET", "compressed"]), encode(&["GET", "plain"])].concat().repeat(10));
+    wait_until("the server has sent a large reply", DEADLINE, || match servers[0].calls("get") {
+        2.. => Ok(()),
+        calls => Err(calls),
+    });
+    // The proxy does not continue before the client reads.
+    assert_eq!(proxy.client().text(&["PING"]), "+PONG\r\n");
+    assert!(servers[0].calls("get") <= 4, "{} requests", servers[0].calls("get"));
+    client.read_pieces(10 * (bulk(&small).len() + bulk(&large).len()), |_| {});
+}
+
 #[test]
 fn a_cached_value_is_invalidated_after_a_reply_that_has_stayed_compressed() {
     let servers = [RedisServer::start()];

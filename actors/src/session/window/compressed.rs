@@ -33,6 +33,12 @@ impl ReplyWindow {
     }
 }
 
+/// The size of the largest reply that was expanded since the last call; 0 if there is none.
+#[inline]
+pub(crate) fn take_largest_expanded(window: &mut ReplyWindow) -> usize {
+    std::mem::take(&mut window.largest_expanded)
+}
+
 /// Whether the next reply has arrived, but stays compressed until the client has read the earlier ones.
 #[inline]
 pub(crate) fn waits_for_client(window: &ReplyWindow) -> bool {

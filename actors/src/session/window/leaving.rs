@@ -61,6 +61,7 @@ impl ReplyWindow {
                         merging.merge.finish(tail);
                         if let Some((codec, values)) = codec {
                             codec.expand(values, tail, start);
+                            self.largest_expanded = self.largest_expanded.max(tail.len() - start);
                         }
                     }
                     (ErrorCode::of(tail.get(start..).unwrap_or_default()), merging.stamps)
