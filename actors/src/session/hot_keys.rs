@@ -3,10 +3,14 @@
 //! The worker's sampler chooses the requests. The cost of some of them is measured when their replies arrive, and is
 //! divided equally among their keys.
 //!
+//! `bench --instructions` finds the functions of this module by their names, so they are not inlined.
+//!
 //! Bounds: [`MEASURED_MAX`] requests per client.
 
-use command::{Access, Args, Command, command_keys};
-use hot_keys::{Cost, Hit, Measurement};
+use command::{
+    Access, Args, Command, LocalCommand, Plan, Planned, TransactionCommand, command_keys,
+};
+use hot_keys::{Cost, Hit, Measurement, Sampler};
 use routing::SlotId;
 use smallvec::SmallVec;
 
@@ -31,8 +35,23 @@ pub(super) struct Measured {
     cost: Cost,
 }
 
+impl Measured {
+    /// Adds the share of its key to the sampler.
+    fn finish(&self, sampler: &mut Sampler) {
+        let (Cost { bytes, server_us }, keys) = (self.cost, u64::from(self.keys.max(1)));
+        sampler
+            .measure(self.request, Cost { bytes: bytes / keys, server_us: share(server_us, keys) });
+    }
+}
+
+/// One of several equal parts of a time. It is rounded at random, because most parts are less than a microsecond or two.
+fn share(time_us: u64, parts: u64) -> u64 {
+    (time_us + fastrand::u64(..parts)) / parts
+}
+
 /// Counts a request that is sent to a server.
 #[cold]
+#[inline(never)]
 pub(super) fn count(
     session: &mut SessionActor,
     command: Option<&Command>,
@@ -52,8 +71,44 @@ pub(super) fn count(
     }
 }
 
+/// Counts a command for which the proxy sends its own requests, if it has keys.
+#[cold]
+pub(super) fn count_local(
+    session: &mut SessionActor,
+    (local, command): (LocalCommand, Option<&Command>),
+    args: &Args<'_>,
+    ticket: Ticket,
+    len: u32,
+) {
+    if has_keys(local) && session.worker.sampler.borrow_mut().is_due() {
+        count(session, command, args, ticket, len);
+    }
+}
+
+/// Counts a request of a transaction. Its cost is only its own size, because its reply is part of that of EXEC.
+#[cold]
+pub(super) fn count_queued(
+    session: &mut SessionActor,
+    planned: &Planned<'_>,
+    args: &Args<'_>,
+    ticket: Ticket,
+    len: usize,
+) {
+    let is_counted = !matches!(planned.plan, Plan::Local(local) if !has_keys(local));
+    if is_counted && session.worker.sampler.borrow_mut().is_due() {
+        count(session, planned.command, args, ticket, u32::try_from(len).unwrap_or(u32::MAX));
+        measure_local(session, ticket, 0);
+    }
+}
+
+fn has_keys(local: LocalCommand) -> bool {
+    use LocalCommand::{Blocking, MergedKeys, Transaction};
+    matches!(local, Blocking | MergedKeys | Transaction(TransactionCommand::Watch))
+}
+
 /// Counts a key of a request, and measures its cost if the sampler asks for it.
 #[cold]
+#[inline(never)]
 pub(super) fn count_key(
     session: &mut SessionActor,
     command: Option<&Command>,
@@ -82,12 +137,12 @@ fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
 
 /// Adds the cost of the measured requests that these replies complete. The replies are in the order of their requests.
 #[cold]
+#[inline(never)]
 pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps: Stamps) {
     let Some(first) = replies.first() else { return };
     let place = |ticket: Ticket| ticket.number().wrapping_sub(first.ticket.number());
     // The requests of a batch have run one after the other.
-    let server_us =
-        u64::from(stamps.read_us.wrapping_sub(stamps.written_us)) / replies.len() as u64;
+    let batch_us = u64::from(stamps.read_us.wrapping_sub(stamps.written_us));
     let (window, mut sampler) = (&session.window, session.worker.sampler.borrow_mut());
     session.measured.retain(|measured| {
         let mut is_complete = window.is_sent(measured.ticket);
@@ -96,18 +151,27 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
         {
             measured.cost.bytes += u64::from(reply.len);
             if reply.piece != Piece::More {
-                measured.cost.server_us += server_us;
+                measured.cost.server_us += share(batch_us, replies.len() as u64);
                 // A request with several keys may have several parts.
                 is_complete |= measured.keys == 1;
             }
         }
         if is_complete {
-            let keys = u64::from(measured.keys.max(1));
-            let Cost { bytes, server_us } = measured.cost;
-            sampler.measure(
-                measured.request,
-                Cost { bytes: bytes / keys, server_us: server_us / keys },
-            );
+            measured.finish(&mut sampler);
+        }
+        !is_complete
+    });
+}
+
+/// Adds the cost of a request with a reply of the proxy, if it is measured. Its time is left out: it may have been blocked.
+#[cold]
+pub(super) fn measure_local(session: &mut SessionActor, ticket: Ticket, reply_len: usize) {
+    let mut sampler = session.worker.sampler.borrow_mut();
+    session.measured.retain(|measured| {
+        let is_complete = measured.ticket == ticket;
+        if is_complete {
+            measured.cost.bytes += reply_len as u64;
+            measured.finish(&mut sampler);
         }
         !is_complete
     });

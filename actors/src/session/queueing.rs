@@ -6,11 +6,11 @@ use std::sync::Arc;
 use command::{Args, Command, CommandId, CommandTable, LocalCommand, Plan, Planned};
 use routing::SlotId;
 
-use super::SessionActor;
 use super::commands::{OnDisconnect, after_invalidations};
 use super::dialect_rules::{Databases, DialectRules};
 use super::refused_transaction::TransactionReply;
 use super::transaction::{QueueError, QueueLimits};
+use super::{SessionActor, hot_keys};
 use crate::client_error::{CloseReason, text};
 use crate::reject_reason::RejectReason;
 use crate::reply::Ticket;
@@ -50,6 +50,9 @@ pub(super) fn queue(
     let queued = session.client.transaction.queue(commands, planned, args, frame, limits);
     if let (Ok(Some(reason)), Some(command)) = (&queued, planned.command) {
         session.worker.readiness.borrow_mut().note(commands, command, *reason, args);
+    }
+    if queued.is_ok() {
+        hot_keys::count_queued(session, planned, args, ticket, frame.len());
     }
     if queued.is_err() {
         reject_queued(session, planned);

@@ -62,6 +62,7 @@ fn take(session: &mut SessionActor, reply: Reply) -> Result<(), CloseReason> {
                 session.client.update_primary_reads(&session.worker.settings, now_ms);
                 replica_link::begin(session);
             }
+            hot_keys::measure_local(session, ticket, reply.len());
             session.window.stamp(Stamps::unsent(session.worker.clock.now_us()));
             session
                 .window

@@ -256,10 +256,10 @@ impl SessionActor {
                 batch.requests.push(evalsha);
             }
             Plan::Local(local) => {
-                let command = planned.command.map(Command::id);
+                hot_keys::count_local(self, (local, planned.command), args, ticket, len);
                 // The command may change the mode: earlier requests use the current one.
                 self.route(batch);
-                self.run(local, command, ticket, args);
+                self.run(local, planned.command.map(Command::id), ticket, args);
             }
             Plan::NamedBackend => {
                 // ORDER: earlier requests are sent first.

@@ -215,7 +215,11 @@ fn is_immediate(planned: &Planned<'_>) -> bool {
 
 /// Whether the proxy answers a queued command itself. SCAN because its cursor is that of the proxy.
 fn is_step_of_proxy(local: LocalCommand) -> bool {
-    !local.runs_alone() || local == LocalCommand::AllServers(AllServersCommand::Scan)
+    !local.runs_alone()
+        || matches!(
+            local,
+            LocalCommand::HotKeys | LocalCommand::AllServers(AllServersCommand::Scan)
+        )
 }
 
 /// Whether a command changes the connection of the client.

@@ -7,7 +7,7 @@ use integration::groups::Group;
 use integration::raw_client::encode;
 use integration::value::Value;
 use integration::wait::{DEADLINE, wait_until};
-use integration::{RawClient, TwoGroups};
+use integration::{KeywayProxy, RawClient, RedisServer, TwoGroups};
 
 /// 300 reads of a key on the first server, 200 writes of one on the second, and others.
 fn use_keys(client: &mut RawClient) -> [String; 2] {
@@ -137,6 +137,46 @@ fn a_recording_has_exactly_the_requests_of_its_period() {
         if report.contains("tracking-active\r\n:0") { Ok(report) } else { Err(report) }
     });
     assert!(report.contains("during"), "{report}");
+}
+
+#[test]
+fn keys_of_transactions_and_blocking_commands_count() {
+    let groups = TwoGroups::start();
+    let mut client = groups.client();
+    let requests = [
+        &["INCR", "queued"][..],
+        &["BLPOP", "list", "0"],
+        &["WATCH", "watched"],
+        &["GET", "plain"],
+    ];
+    let [queued, pop, watch, get] = requests.map(encode);
+    client.text(&[&["RPUSH", "list"][..], &["x"; 20]].concat());
+    client.text(&["HOTKEYS", "START", "METRICS", "1", "NET"]);
+    let [multi, exec] = [["MULTI"], ["EXEC"]].map(|request| encode(&request));
+    let round = [&get[..], &multi, &queued, &exec, &pop, &watch, &encode(&["UNWATCH"])];
+    client.send(round.concat().repeat(20));
+    client.read_replies(20 * round.len());
+    client.text(&["HOTKEYS", "STOP"]);
+    let report = client.text(&["HOTKEYS", "GET"]);
+    for (key, bytes) in [
+        ("queued", queued.len()),
+        ("list", pop.len() + encode(&["list", "x"]).len()),
+        ("watched", watch.len() + "+OK\r\n".len()),
+        ("plain", get.len() + "$-1\r\n".len()),
+    ] {
+        assert!(report.contains(&format!("\n{key}\r\n:{}\r\n", 20 * bytes)), "{key}: {report}");
+    }
+}
+
+#[test]
+fn hotkeys_can_be_part_of_a_transaction() {
+    let servers = [RedisServer::start(), RedisServer::start()];
+    for count in 1..=2 {
+        let proxy = KeywayProxy::options().over(&servers[..count]).start();
+        let mut client = proxy.client();
+        client.send("MULTI\r\nHOTKEYS 0\r\nGET a\r\nEXEC\r\n");
+        assert_eq!(client.read_replies(4), b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n*0\r\n$-1\r\n");
+    }
 }
 
 #[test]
