@@ -9,8 +9,10 @@
 //!   warm up ─► counters to zero ─► count ─► redis-benchmark ─► stop counting ─► read the total
 //! ```
 //!
-//! The budgets apply to the build profile `fast`, which the tests use. Hot keys are found in a sample that depends on the
-//! requests per second, so the numbers vary by some percent, and by 30 % and more on an overloaded machine.
+//! The budgets apply to the build profile `fast`, which the tests use.
+//!
+//! Hot keys have their own budget, per counted key. The share of the keys that is counted depends on the requests per second, and
+//! so on the machine: in callgrind, it is up to all of them.
 
 #[cfg(test)]
 mod tests;
@@ -30,13 +32,30 @@ use crate::report::significant;
 use crate::targets::{Rig, TargetKind};
 use crate::workloads::{WORKLOADS, Workload};
 
-/// The maximum number of instructions per request, by workload: about 15 % more than measured. Raise a budget only with a
-/// reason in the commit message.
-const BUDGETS: [(&str, u64); 4] =
-    [("get64-p1", 6_750), ("get64-p16", 1_560), ("set64-p128", 1_380), ("mget10-p16", 13_400)];
+/// The maximum number of instructions by workload: per request without hot keys, about 15 % more than measured, and per
+/// counted key, about 25 % more. Raise a budget only with a reason in the commit message.
+const BUDGETS: [(&str, u64, u64); 4] = [
+    ("get64-p1", 6_250, 390),
+    ("get64-p16", 1_450, 350),
+    ("set64-p128", 1_350, 350),
+    ("mget10-p16", 11_800, 880),
+];
+
+/// The functions that count hot keys, and the one that is called once per key.
+const HOT_KEYS_MODULE: &str = "actors::session::hot_keys::";
+const KEY_FUNCTION: &str = "actors::session::hot_keys::count_key";
 
 /// callgrind answers within this time.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The instructions of a run.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Counts {
+    total: u64,
+    /// The part of them that counts hot keys.
+    hot_keys: u64,
+    counted_keys: u64,
+}
 
 /// Measures all workloads with a budget. Returns the report as Markdown, and whether all budgets are met.
 pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(String, bool)> {
@@ -45,22 +64,25 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
     load::fill(target)?;
     let load = Load { processes, programs, rig: &rig, seconds: 1 };
     let mut text =
-        "| workload | instructions per request | budget | |\n|---|--:|--:|---|\n".to_owned();
+        "| workload | instructions per request | budget | per counted key | budget | |\n\
+                    |---|--:|--:|--:|--:|---|\n"
+            .to_owned();
     let mut are_met = true;
-    for (name, budget) in BUDGETS {
+    for (name, budget, key_budget) in BUDGETS {
         let workload = WORKLOADS.iter().find(|workload| workload.name == name);
         let workload = workload.with_context(|| format!("there is no workload `{name}`"))?;
-        let used = count(&load, workload)?;
-        let is_met = used <= budget as f64;
+        let (used, per_key) = count(&load, workload)?;
+        let is_met = used <= budget as f64 && per_key <= key_budget as f64;
         are_met &= is_met;
         let result = if is_met { "ok" } else { "exceeded" };
-        let used = significant(used);
-        writeln!(text, "| {} | {used} | {budget} | {result} |", workload.title)?;
+        let (title, used, per_key) = (workload.title, significant(used), significant(per_key));
+        writeln!(text, "| {title} | {used} | {budget} | {per_key} | {key_budget} | {result} |")?;
     }
     Ok((text, are_met))
 }
 
-fn count(load: &Load<'_>, workload: &Workload) -> Result<f64> {
+/// Returns the instructions per request without hot keys, and those per counted key.
+fn count(load: &Load<'_>, workload: &Workload) -> Result<(f64, f64)> {
     let target = load.rig.target(TargetKind::Keyway)?;
     let pid = load.rig.served_by(target)?.pid().to_string();
     let control = |arguments: &[&str]| {
@@ -76,12 +98,13 @@ fn count(load: &Load<'_>, workload: &Workload) -> Result<f64> {
     load.run(target, workload, requests)?;
     control(&["--instr=off"])?;
     control(&["--dump"])?;
-    let total = newest_total(load.rig.dir())?;
-    Ok(total as f64 / requests as f64)
+    let Counts { total, hot_keys, counted_keys } = newest_counts(load.rig.dir())?;
+    let used = total.saturating_sub(hot_keys) as f64 / requests as f64;
+    Ok((used, hot_keys as f64 / counted_keys as f64))
 }
 
-/// The total of the last dump. callgrind numbers them.
-fn newest_total(dir: &Path) -> Result<u64> {
+/// The counts of the last dump. callgrind numbers them.
+fn newest_counts(dir: &Path) -> Result<Counts> {
     let mut newest = None;
     for entry in fs::read_dir(dir).context("list the dumps of callgrind")? {
         let path = entry.context("list the dumps of callgrind")?.path();
@@ -91,9 +114,43 @@ fn newest_total(dir: &Path) -> Result<u64> {
     }
     let (_, path) = newest.context("callgrind has written no dump")?;
     let text = fs::read(&path).with_context(|| format!("read `{}`", path.display()))?;
-    let total = total_of(&String::from_utf8_lossy(&text)).context("find the total in the dump")?;
-    ensure!(total > 0, "callgrind has counted nothing");
-    Ok(total)
+    let counts = counts_of(&String::from_utf8_lossy(&text)).context("parse the dump")?;
+    ensure!(counts.total > 0, "callgrind has counted nothing");
+    ensure!(
+        counts.counted_keys > 0,
+        "found no call of `{KEY_FUNCTION}`: the program needs its symbols"
+    );
+    Ok(counts)
+}
+
+/// Parses a dump. `fn=` begins a function, and `cfn=` names one that it calls. `calls=` has the number of these calls, and
+/// the line after it their instructions.
+fn counts_of(dump: &str) -> Option<Counts> {
+    let mut counts = Counts { total: total_of(dump)?, ..Counts::default() };
+    let (mut caller, mut called) = ("", "");
+    let number = |line: &str, column| line.split(' ').nth(column)?.parse::<u64>().ok();
+    let mut lines = dump.lines();
+    while let Some(line) = lines.next() {
+        match line.split_once('=') {
+            Some(("fn", name)) => caller = name,
+            Some(("cfn", name)) => called = name,
+            Some(("calls", calls)) => {
+                if called == KEY_FUNCTION {
+                    counts.counted_keys += number(calls, 0)?;
+                }
+                if is_entry(called) && !caller.starts_with(HOT_KEYS_MODULE) {
+                    counts.hot_keys += number(lines.next()?, 1).unwrap_or(0);
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(counts)
+}
+
+/// Whether other modules call a function to count hot keys. Closures are part of the function that has created them.
+fn is_entry(function: &str) -> bool {
+    function.strip_prefix(HOT_KEYS_MODULE).is_some_and(|name| !name.contains("closure"))
 }
 
 /// The number of instructions in a dump: its last line with a total.

@@ -295,7 +295,7 @@ impl Rig {
     fn in_callgrind(&self, valgrind: &Program, proxy: &Program) -> Command {
         let mut command = Command::new(&valgrind.path);
         let out = self.dir().join("callgrind.out");
-        command.args(["--tool=callgrind", "--instr-atstart=no"]);
+        command.args(["--tool=callgrind", "--instr-atstart=no", "--compress-strings=no"]);
         command.arg(format!("--callgrind-out-file={}", out.display())).arg(&proxy.path);
         // Callgrind is slow, but no request shall be in the slow log.
         command.env("KEYWAY_SLOWLOG_LOG_SLOWER_THAN", "1000000000");
