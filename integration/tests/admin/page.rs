@@ -265,7 +265,7 @@ fn the_page_finds_the_slot_and_server_of_a_key() {
 
 /// All requests are for `foo`.
 #[test]
-fn the_page_shows_the_load_of_the_slots() {
+fn the_page_shows_the_load_of_slots_and_keys() {
     let server = RedisServer::start();
     let proxy = KeywayProxy::options().over([&server]).start();
     let load = Load::on(proxy.addr(), vec!["foo".to_owned()]);
@@ -279,6 +279,14 @@ fn the_page_shows_the_load_of_the_slots() {
     browser.wait_for(
         "the busiest slot is listed",
         "return /^Slot 289: .*, 100 % of all requests$/.test(document.querySelector('#groups li')?.textContent)",
+    );
+    browser.wait_for(
+        "the hot key is listed with its slot and server",
+        &format!(
+            "const cells = document.querySelector('#hot:not([hidden]) tbody tr')?.cells; \
+             return [0, 4, 5].map((at) => cells?.[at].textContent).join() === 'foo,289,{}'",
+            server.addr()
+        ),
     );
     browser.screenshot(&pictures(), "load.png");
     drop(load);

@@ -1,8 +1,10 @@
-//! Clusters with passwords, host names, several databases and data centres.
+//! Clusters with passwords, host names, IPv6, several databases and data centres.
 
-use integration::RedisServer;
+use std::net::{Ipv6Addr, TcpListener};
+
 use integration::redis_cluster::RedisCluster;
 use integration::wait::{DEADLINE, wait_until};
+use integration::{KeywayProxy, RedisServer};
 
 use crate::redis_cluster::proxy;
 
@@ -31,6 +33,31 @@ fn passwords_and_users_work_with_nodes_that_have_host_names() {
     assert_eq!(client.text(&["MSET", "a", "1", "b", "2"]), "+OK\r\n");
     assert_eq!(client.text(&["GET", "b"]), "$1\r\n2\r\n");
     assert_eq!(cluster.primaries[1].client().text(&["DBSIZE"]), ":1\r\n");
+}
+
+#[test]
+fn redirections_to_ipv6_addresses_are_followed() {
+    // Containers often have no IPv6.
+    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
+        return;
+    }
+    let cluster = RedisCluster::with_options(0, |_| {
+        RedisServer::options().option("bind", "127.0.0.1 ::1").option("cluster-announce-ip", "::1")
+    });
+    let [first, second] = [&cluster.primaries[0], &cluster.primaries[1]];
+    let node = format!("[::1]:{}", first.addr().port());
+    let proxy = KeywayProxy::options().argument("--cluster").argument(&node).start();
+    let mut client = proxy.client();
+    RedisCluster::begin_move(SLOT, first, second);
+    let redirection = format!("-ASK {SLOT} ::1:{}\r\n", second.addr().port());
+    wait_until("the node redirects to an IPv6 address", DEADLINE, || {
+        let reply = first.client().text(&["GET", "b"]);
+        if reply == redirection { Ok(()) } else { Err(reply) }
+    });
+    assert_eq!(client.text(&["MSET", "a", "1", "b", "2"]), "+OK\r\n");
+    assert_eq!(second.client().text(&["DBSIZE"]), ":1\r\n");
+    cluster.move_slot(SLOT, first, second);
+    assert_eq!(client.text(&["MGET", "a", "b"]), "*2\r\n$1\r\n1\r\n$1\r\n2\r\n");
 }
 
 #[test]
