@@ -6,8 +6,9 @@ use std::time::Duration;
 use actix::Addr;
 use actors::topology::{QuerySlots, TopologyActor};
 use actors::worker::{Settings, Shared};
+use anyhow::bail;
 use net::probe::{ProbeReport, probe};
-use routing::BackendAddr;
+use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use thiserror::Error;
 use tokio::time::sleep;
@@ -129,15 +130,36 @@ fn log_report(
     }
 }
 
-/// The first backend that refuses the password, if more of them refuse it than accept it.
-pub(crate) fn refusal_of_most(probed: &[Probed]) -> Option<(&BackendAddr, &ProbeFailure)> {
+/// Checks that this process can replace a running one, which otherwise continues: at most as many backends refuse its
+/// password as accept it.
+pub(crate) fn check_password(probed: &[Probed]) -> anyhow::Result<()> {
     let accepted = probed.iter().filter(|(_, report)| report.is_ok()).count();
     let mut refusals = probed.iter().filter_map(|(addr, report)| match report {
         Err(failure @ ProbeFailure::PasswordRefused { .. }) => Some((addr, failure)),
         _ => None,
     });
     let refused = refusals.clone().count();
-    refusals.next().filter(|_| refused > accepted)
+    match refusals.next().filter(|_| refused > accepted) {
+        Some((addr, failure)) => {
+            bail!("the servers do not accept the new settings: {addr} {failure}")
+        }
+        None => Ok(()),
+    }
+}
+
+/// The same with the slots of the running process, if no backend in `probed` has accepted the password: the configured
+/// nodes of a cluster may be down, and a proxy under a dashboard knows no servers at its start.
+pub(crate) async fn check_password_again(
+    settings: &Settings,
+    probed: &[Probed],
+    table: &SlotTable,
+) -> anyhow::Result<()> {
+    if probed.iter().any(|(_, report)| report.is_ok()) {
+        return Ok(());
+    }
+    let mut others = primaries(table);
+    others.retain(|addr| probed.iter().all(|(known, _)| known != addr));
+    check_password(&probe_all(settings, others).await)
 }
 
 /// The lowest Redis version: clients may use what every backend supports.

@@ -28,7 +28,7 @@ use web::Identity;
 use self::host::Replacement;
 pub(crate) use self::host::{Host, SharedHost, Sockets, StartedProxy};
 use crate::auto_online::{self, Source};
-use crate::backends::{Probed, lowest_version, probe_and_log, refusal_of_most};
+use crate::backends::{Probed, check_password, lowest_version, probe_and_log};
 use crate::banner::{self, Banner, Origin};
 use crate::logging::{LevelHandle, LogFile, reopen_on_hangup};
 use crate::notify::{READY, STOPPING, notify};
@@ -127,7 +127,7 @@ pub(crate) async fn serve(
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
     let mut launch = Launch::new(table, state, online);
     let taken = match &mut old {
-        Some(old) => Some(old.take_slots(source, &mut launch, &shared).await?),
+        Some(old) => Some(old.take_slots(source, &backends, &mut launch, &shared).await?),
         None => None,
     };
     let table = launch.table.clone();
@@ -274,9 +274,8 @@ async fn choose_slots(
         backends.extend(settings.config.cluster.iter().filter_map(|node| node.addr.parse().ok()));
     }
     let backends = probe_and_log(settings, backends, log).await;
-    if takes_over && let Some((addr, failure)) = refusal_of_most(&backends) {
-        // The running proxy still serves its clients.
-        bail!("the servers do not accept the new settings: {addr} {failure}");
+    if takes_over {
+        check_password(&backends)?;
     }
     if start.is_first_over_servers() && !replaces {
         start.is_checked = stray_keys::check(settings, &start.table, &backends, log).await?;

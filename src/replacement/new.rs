@@ -22,6 +22,7 @@ use tokio::time::timeout;
 
 use super::link::{Link, Received};
 use super::{Answer, Offer, Progress, Request, TakenSlots, socket_addr};
+use crate::backends::{Probed, check_password_again};
 use crate::slots::{KEY_SPACE, Source};
 use crate::start::primaries;
 use crate::wiring::{Launch, Online};
@@ -103,6 +104,7 @@ impl OldProcess {
     pub(crate) async fn take_slots(
         &mut self,
         source: Source,
+        probed: &[Probed],
         launch: &mut Launch,
         shared: &Shared,
     ) -> anyhow::Result<Signals> {
@@ -117,6 +119,7 @@ impl OldProcess {
         let table = slots.table(key_space, epoch.max(1));
         let table = table.context("read the slots of the running proxy")?;
         check_slots(source, &launch.table, &table)?;
+        check_password_again(&shared.settings, probed, &table).await?;
         launch.table = table;
         launch.sentinels = sentinels.iter().filter_map(|addr| addr.parse().ok()).collect();
         let lease = lease.as_ref().map(web::lease::terms_of).transpose();

@@ -216,8 +216,9 @@ fn a_process_whose_password_a_cluster_refuses_does_not_take_over() {
     let old = options.allow_log("the proxy was not replaced").start();
     let (mut client, home) = (old.client(), TempDir::new().expect("a folder"));
     let node = cluster.primaries[0].addr();
+    let down = format!("127.0.0.1:{}", free_port());
     // The password of a URL is only that of its node.
-    for node in [node.to_string(), format!("redis://:secret@{node}")] {
+    for node in [node.to_string(), format!("redis://:secret@{node}"), down] {
         let error = refused(&home, &[&"--cluster", &node], &old);
         assert!(error.contains("the servers do not accept the new settings"), "{error}");
         assert_eq!(client.text(&["SET", "key", "value"]), "+OK\r\n");
