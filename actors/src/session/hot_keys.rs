@@ -8,7 +8,7 @@
 //! Bounds: [`MEASURED_MAX`] requests per client.
 
 use command::{
-    Access, Args, Command, LocalCommand, Plan, Planned, TransactionCommand, command_keys,
+    Access, Args, Command, LocalCommand, Plan, Planned, Policy, TransactionCommand, command_keys,
 };
 use hot_keys::{Cost, Hit, Measurement, Sampler};
 use routing::SlotId;
@@ -20,6 +20,9 @@ use crate::slow_log::Stamps;
 
 /// The most requests of a client that are measured at the same time.
 const MEASURED_MAX: usize = 64;
+
+/// It runs on the primary, but does not write.
+const WATCH: Policy = Policy::Local(LocalCommand::Transaction(TransactionCommand::Watch));
 
 /// The counted requests without a reply.
 pub(super) type MeasuredRequests = SmallVec<[Measured; 1]>;
@@ -130,7 +133,8 @@ pub(super) fn count_key(
 }
 
 fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
-    let is_read = command.is_some_and(|command| command.access() == Access::Read);
+    let is_read = command
+        .is_some_and(|command| command.access() == Access::Read || command.policy() == WATCH);
     let access = if is_read { hot_keys::KeyUse::Read } else { hot_keys::KeyUse::Write };
     Hit { access, slot: slot.number() }
 }

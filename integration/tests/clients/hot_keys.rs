@@ -166,6 +166,9 @@ fn keys_of_transactions_and_blocking_commands_count() {
     ] {
         assert!(report.contains(&format!("\n{key}\r\n:{}\r\n", 20 * bytes)), "{key}: {report}");
     }
+    let mut admin = AdminClient::anonymous(groups.proxy.admin_addr());
+    let listed = admin.get("/keyway/hotkeys").json().to_string();
+    assert_eq!(listed.matches("\"writes_per_second\":0.0").count(), 2, "GET and WATCH: {listed}");
 }
 
 #[test]
@@ -176,6 +179,11 @@ fn hotkeys_can_be_part_of_a_transaction() {
         let mut client = proxy.client();
         client.send("MULTI\r\nHOTKEYS 0\r\nGET a\r\nEXEC\r\n");
         assert_eq!(client.read_replies(4), b"+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n*0\r\n$-1\r\n");
+        client.send(
+            "MULTI\r\nHOTKEYS START METRICS 1 NET\r\nHOTKEYS STOP\r\nHOTKEYS RESET\r\nEXEC\r\n",
+        );
+        assert!(client.read_replies(5).ends_with(b"*3\r\n+OK\r\n+OK\r\n+OK\r\n"));
+        assert_eq!(client.text(&["HOTKEYS", "GET"]), "$-1\r\n", "RESET has run last");
     }
 }
 

@@ -51,7 +51,7 @@ pub(super) fn hot_keys(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         }
         "get" => get(call),
         "help" => server::help(call, reply),
-        "reset" => reset(call, reply),
+        "reset" => reset(call),
         _ => stop(call),
     }
 }
@@ -154,18 +154,19 @@ fn stop_recording(shared: &Shared) -> bool {
     })
 }
 
-fn reset(call: &Call<'_>, reply: &mut ReplyWriter<'_>) {
-    let is_reset = call.worker.shared.hot_keys.with_recording(|recording| {
-        let is_active = recording.as_ref().is_some_and(Recording::is_active);
-        if !is_active {
-            *recording = None;
+fn reset(call: &mut Call<'_>) {
+    let shared = Arc::clone(&call.worker.shared);
+    // ORDER: the other subcommands take effect with their replies. In a transaction, RESET must not overtake them.
+    call.ask_workers(call.links.workers.report_hot_keys(), move |_, reply| {
+        let is_reset = shared.hot_keys.with_recording(|recording| {
+            recording.take_if(|recording| !recording.is_active());
+            recording.is_none()
+        });
+        match is_reset {
+            true => reply.ok(),
+            false => reply.error("ERR hotkey tracking session in progress, stop tracking first"),
         }
-        !is_active
     });
-    match is_reset {
-        true => reply.ok(),
-        false => reply.error("ERR hotkey tracking session in progress, stop tracking first"),
-    }
 }
 
 fn get(call: &mut Call<'_>) {
