@@ -105,7 +105,8 @@ fn a_hung_target_does_not_block_the_source() {
     let id = order(&mut admin, &to(&target, "0-1023", &[], how));
     wait_moved(&mut admin, id, 100);
     target.freeze();
-    proxy.running().wait_logged("slot move stalled, retrying");
+    // If the proxy is comparing keys at this moment, it waits ten seconds for the target.
+    proxy.running().wait_logged_within("slot move stalled, retrying", 2 * DEADLINE);
     let stuck = report(&mut admin, id);
     assert_eq!(stuck["state"], "running");
     assert!(
