@@ -32,13 +32,13 @@ use crate::report::significant;
 use crate::targets::{Rig, TargetKind};
 use crate::workloads::{WORKLOADS, Workload};
 
-/// The maximum number of instructions by workload: per request without hot keys, about 15 % more than measured, and per
-/// counted key, about 25 % more. Raise a budget only with a reason in the commit message.
+/// The maximum number of instructions by workload: per request without hot keys, and per counted key. They are 5 to 15 %
+/// more than measured. Raise a budget only with a reason in the commit message.
 const BUDGETS: [(&str, u64, u64); 4] = [
-    ("get64-p1", 6_250, 390),
-    ("get64-p16", 1_450, 350),
-    ("set64-p128", 1_350, 350),
-    ("mget10-p16", 11_800, 880),
+    ("get64-p1", 6_250, 355),
+    ("get64-p16", 1_370, 305),
+    ("set64-p128", 1_255, 305),
+    ("mget10-p16", 10_900, 755),
 ];
 
 /// The functions that count hot keys, and the one that is called once per key.
