@@ -50,13 +50,25 @@ impl RedisOptions {
     /// # Panics
     /// When it is not installed.
     #[must_use]
-    pub fn valkey(mut self) -> Self {
-        let installed = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/valkey/bin/valkey-server");
-        let program =
-            std::env::var("KEYWAY_VALKEY_SERVER").unwrap_or_else(|_| installed.to_owned());
+    pub fn valkey(self) -> Self {
+        self.installed("KEYWAY_VALKEY_SERVER", "valkey/bin/valkey-server")
+    }
+
+    /// Starts a server of Redis 8.
+    ///
+    /// # Panics
+    /// When it is not installed.
+    #[must_use]
+    pub fn redis8(self) -> Self {
+        self.installed("KEYWAY_REDIS8_SERVER", "redis8/bin/redis-server")
+    }
+
+    fn installed(mut self, variable: &str, path: &str) -> Self {
+        let installed = || format!("{}/../target/{path}", env!("CARGO_MANIFEST_DIR"));
+        let program = std::env::var(variable).unwrap_or_else(|_| installed());
         assert!(
             Path::new(&program).exists(),
-            "valkey-server is missing; get it with: .ci/valkey, or set KEYWAY_VALKEY_SERVER"
+            "{program} is missing; get it with: .ci/servers, or set {variable}"
         );
         self.program = Some(program);
         self
