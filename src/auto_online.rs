@@ -26,8 +26,6 @@ use slog::{Logger, info, warn};
 use tokio::time::{sleep, timeout};
 
 use crate::cli::ProxyArgs;
-use crate::output::Failure;
-use crate::settings::usage_error;
 
 /// The number of attempts with `--dashboard`.
 const DASHBOARD_ATTEMPTS: u32 = 10;
@@ -68,12 +66,9 @@ pub(crate) enum Source {
 
 impl Source {
     /// The source in the command line, if any.
-    pub(crate) fn of(args: &ProxyArgs) -> Result<Option<Self>, Failure> {
+    pub(crate) fn of(args: &ProxyArgs) -> Option<Self> {
         if let Some(addr) = &args.dashboard {
-            if let Err(error) = config::check_connectable(addr) {
-                return Err(Failure::Usage(usage_error(&format!("--dashboard: {error}"))));
-            }
-            return Ok(Some(Self::Dashboard(addr.clone())));
+            return Some(Self::Dashboard(addr.to_string()));
         }
         let stored = &args.stored_dashboard;
         let coordinator = |kind, addrs: &Option<String>, auth: &Option<String>| {
@@ -83,7 +78,7 @@ impl Source {
         let filesystem = args.filesystem.clone().map(Self::Filesystem);
         let zookeeper = coordinator(Kind::ZooKeeper, &stored.zookeeper, &stored.zookeeper_auth);
         let etcd = coordinator(Kind::Etcd, &stored.etcd, &stored.etcd_auth);
-        Ok(filesystem.or(zookeeper).or(etcd))
+        filesystem.or(zookeeper).or(etcd)
     }
 
     fn attempts(&self) -> u32 {

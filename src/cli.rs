@@ -7,12 +7,14 @@ mod admin;
 mod dashboard;
 mod ha;
 mod product;
+mod values;
 
 use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use routing::BackendAddr;
 
 pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
 pub(crate) use dashboard::{DashboardArgs, DashboardCommand, ImportArgs};
@@ -67,7 +69,8 @@ pub(crate) enum Command {
     /// Check a configuration file
     ///
     /// Prints errors with their line. The exit status is 0 if the file is valid, else 1. Environment variables
-    /// are ignored. Files of Samaritan end with .yaml or .yml.
+    /// are ignored. Files of Samaritan end with .yaml or .yml. For a file of twemproxy or predixy, the error explains
+    /// what is possible.
     Check {
         /// The file; `-` reads standard input
         file: PathBuf,
@@ -144,9 +147,9 @@ pub(crate) struct ProxyArgs {
     /// Codis dashboard that puts the proxy online; the proxy exits after 10 failed attempts
     #[arg(
         long, value_name = "ADDR", conflicts_with_all = ["servers", "cluster", "fillslots", "filesystem"],
-        value_parser = NonEmptyStringValueParser::new()
+        value_parser = values::dashboard
     )]
-    pub(crate) dashboard: Option<String>,
+    pub(crate) dashboard: Option<BackendAddr>,
     /// Directory of a filesystem coordinator with the address of the dashboard; 30 attempts
     #[arg(long, value_name = "DIR", conflicts_with_all = ["servers", "cluster", "fillslots"])]
     pub(crate) filesystem: Option<PathBuf>,
@@ -277,7 +280,7 @@ impl EarlierArgs {
 pub(crate) struct StoredDashboardArgs {
     /// ZooKeeper with the address of the dashboard, `host:port,host:port`; 30 attempts
     #[arg(
-        long, value_name = "ADDRS", value_parser = NonEmptyStringValueParser::new(),
+        long, value_name = "ADDRS", value_parser = values::zookeeper,
         conflicts_with_all = ["servers", "cluster", "fillslots", "dashboard", "filesystem"]
     )]
     pub(crate) zookeeper: Option<String>,
@@ -290,7 +293,7 @@ pub(crate) struct StoredDashboardArgs {
     pub(crate) zookeeper_auth: Option<String>,
     /// etcd (version 3) with the address of the dashboard, `host:port,host:port`; 30 attempts
     #[arg(
-        long, value_name = "ADDRS", value_parser = NonEmptyStringValueParser::new(),
+        long, value_name = "ADDRS", value_parser = values::etcd,
         conflicts_with_all = ["servers", "cluster", "fillslots", "dashboard", "filesystem", "zookeeper"]
     )]
     pub(crate) etcd: Option<String>,
@@ -314,14 +317,12 @@ pub(crate) struct LogArgs {
     pub(crate) log: Option<String>,
     /// Minimum log level: error, warn, info, debug or none [default: info]
     #[arg(
-        long, value_name = "LEVEL", ignore_case = true, hide_possible_values = true,
-        value_parser = ["error", "warn", "info", "debug", "none"]
+long, value_name = "LEVEL", value_parser = values::log_level
     )]
     pub(crate) log_level: Option<String>,
     /// Log format: term (text) or json (one object per line) [default: term]
     #[arg(
-        long, value_name = "FORMAT", ignore_case = true, hide_possible_values = true,
-        value_parser = ["term", "json"]
+long, value_name = "FORMAT", value_parser = NonEmptyStringValueParser::new()
     )]
     pub(crate) log_format: Option<String>,
 }

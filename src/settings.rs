@@ -1,14 +1,19 @@
 //! Loads the settings from file, environment and flags.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use config::{ConfigError, Loaded, Loader, Origin};
 
 use crate::cli::{Cli, ProxyArgs};
 use crate::output::{self, Failure};
+
+/// The largest settings file.
+const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// Loads the settings of a proxy: defaults, file, environment, flags.
 pub(crate) fn load(args: &ProxyArgs) -> Result<Loaded, Failure> {
@@ -37,9 +42,23 @@ pub(crate) fn load_text(name: &str, text: &str, topology: Option<&str>) -> Resul
     Ok(loader.finish().inspect_err(report_warnings)?)
 }
 
-/// Reads a text file.
-pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("read `{}`", path.display()))
+/// Reads a settings file.
+pub(crate) fn read(path: &Path) -> Result<String, Failure> {
+    let name = path.display().to_string();
+    read_from(&name, File::open(path).with_context(|| format!("read `{name}`"))?)
+}
+
+/// Reads settings. `name` appears in errors.
+pub(crate) fn read_from(name: &str, input: impl Read) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let mut input = input.take(FILE_BYTES_MAX + 1);
+    input.read_to_end(&mut bytes).with_context(|| format!("read `{name}`"))?;
+    if input.limit() == 0 {
+        let error =
+            anyhow!("`{name}` is larger than {FILE_BYTES_MAX} bytes: is it a settings file?");
+        return Err(error.into());
+    }
+    config::file_text(name, &bytes).map_err(|problem| Failure::Settings(anyhow!("{problem}")))
 }
 
 /// The environment variables of Keyway.

@@ -151,13 +151,19 @@ pub(crate) fn load(args: &ProxyArgs, config: &Config) -> Result<Slots, Failure> 
 
 /// Servers of the command line.
 fn urls(servers: &[String]) -> Result<Vec<BackendUrl>, Failure> {
-    let read = |(index, text): (usize, &String)| {
+    let read = |(index, text): (usize, &str)| {
         text.parse().map_err(|error: BackendUrlError| {
             let text = format!("server {}: {error}", index + 1);
             Failure::Usage(usage_error(&text))
         })
     };
-    servers.iter().enumerate().map(read).collect()
+    // A password may contain the separators of a list.
+    let items =
+        servers.iter().flat_map(|text| match config::addr_items(text).collect::<Vec<_>>() {
+            items if items.is_empty() || text.contains('@') => vec![text.as_str()],
+            items => items,
+        });
+    items.enumerate().map(read).collect()
 }
 
 /// Checks that there is exactly one source of slots: a coordinator, the command line, the settings, or a

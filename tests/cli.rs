@@ -135,14 +135,14 @@ fn a_readable_file_with_passwords_causes_a_warning() {
 fn errors_in_a_file_have_line_and_column() {
     let path = write_file(
         "bad.toml",
-        "# comment\nworkers = \"4\"\nsession_recv_timeout = \"30x\"\nwrokers = 1\n",
+        "# comment\nworkers = \"four\"\nsession_recv_timeout = \"30x\"\nwrokers = 1\n",
     );
     let path = path.to_str().unwrap();
     let expected = format!(
         "warning: {path}:4:1: unknown setting `wrokers`, did you mean `workers`?\n\
-         error: {path}:2:11: `workers` must be a non-negative integer like 16, not a string\n\
+         error: {path}:2:11: `workers` must be a non-negative integer like 16, not `four`\n\
          error: {path}:3:24: `session_recv_timeout` cannot be `30x`: \
-         use a number with a unit (ns, us, ms, s, m, h), like `30s`\n"
+         use a number with a unit (ns, us, ms, s, m, h, d), like `30s`\n"
     );
     check_refused(&["check", path], 1, &expected);
     // Service managers do not restart the proxy after exit status 2.
@@ -190,8 +190,8 @@ fn an_invalid_command_line_exits_with_status_2() {
         "error: --workers: `workers` must be a non-negative integer like 16, not `x`",
     );
     check_usage(
-        &["proxy", "a:1", "b"],
-        "error: server 2: `b` is not an address, use host:port, \
+        &["proxy", "a:1,b:x"],
+        "error: server 2: `b:x` is not an address, use host:port, \
          like `127.0.0.1:6379` or `[::1]:6379`",
     );
     check_usage(
@@ -211,8 +211,8 @@ fn an_invalid_command_line_exits_with_status_2() {
         "error: the argument '--dashboard <ADDR>' cannot be used with '--filesystem <DIR>'",
     );
     check_usage(
-        &["proxy", "--dashboard", "d"],
-        "error: --dashboard: `d` is not an address, use host:port, \
+        &["proxy", "--dashboard", "d:x"],
+        "error: invalid value 'd:x' for '--dashboard <ADDR>': `d:x` is not an address, use host:port, \
          like `127.0.0.1:6379` or `[::1]:6379`",
     );
     check_usage(
@@ -291,11 +291,11 @@ fn the_flags_of_older_proxies_are_supported() {
     check_usage(
         &["proxy", "a:1", "--net-timeout=soon"],
         "error: --net-timeout: `net_timeout` cannot be `soon`: use a number with a unit (ns, us, \
-         ms, s, m, h), like `30s`",
+         ms, s, m, h, d), like `30s`",
     );
     check_usage(
-        &["proxy", "a:1", "--addr=9000"],
-        "error: --addr: `proxy_addr` cannot be used: `9000` is not an address, use host:port, \
+        &["proxy", "a:1", "--addr=:x"],
+        "error: --addr: `proxy_addr` cannot be used: `:x` is not an address, use host:port, \
          like `127.0.0.1:6379` or `[::1]:6379`",
     );
     check_usage(
@@ -313,7 +313,7 @@ fn a_file_of_an_older_proxy_is_validated() {
         "warning: {path}:1:4: `coordinator_addr` has no effect with `topology = \"codis3\"`: set \
          `topology` to `codis1`, `codis2` or `reborn` (--topology, KEYWAY_TOPOLOGY)\n\
          error: {path}:3:13: `net_timeout` cannot be `x`: use a number with a unit (ns, us, ms, \
-         s, m, h), like `30s`\n"
+         s, m, h, d), like `30s`\n"
     );
     assert_eq!(text(&output.stderr), expected);
     assert_eq!(output.status.code(), Some(1));
@@ -327,7 +327,7 @@ fn errors_do_not_contain_passwords() {
         ["proxy", "redis://app:hunter2", "b:1"],
         ["proxy", "rediss://app:hunter2@a", "b:1"],
         ["proxy", "--session_auth=hunter2", "--workers=x"],
-        ["proxy", "--product_auth=hunter2", "nowhere"],
+        ["proxy", "--product_auth=hunter2", "no:where"],
         ["proxy", "--zookeeper-auth=u:hunter2", "--zookeeper="],
         ["proxy", "--etcd-auth=u:hunter2", "a:1"],
         ["proxy", "--proxy-auth=hunter2", "--workers=x"],

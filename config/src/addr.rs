@@ -1,4 +1,4 @@
-//! Parses addresses: `host:port`, where the host is a name, an IPv4 address or an IPv6 address in
+//! Checks addresses: `host:port`, where the host is a name, an IPv4 address or an IPv6 address in
 //! brackets.
 //!
 //! Host names are not resolved here.
@@ -14,6 +14,41 @@ pub enum AddrError {
         /// The input.
         text: String,
     },
+    /// There is no host.
+    #[error("`{text}` is only a port, write `127.0.0.1:{text}` or `HOST:{text}`")]
+    OnlyPort {
+        /// The input.
+        text: String,
+    },
+    /// The end of an IPv6 address without brackets can be a port.
+    #[error(
+        "`{host}:{port}` has two meanings, write `[{host}]:{port}` if {port} is the port, or \
+         `[{host}:{port}]` if it belongs to the address"
+    )]
+    Ipv6Port {
+        /// The input before its last colon.
+        host: String,
+        /// The input after it.
+        port: String,
+    },
+    /// A path.
+    #[error("`{text}` is a path, but Unix sockets are not supported: use host:port")]
+    UnixSocket {
+        /// The input.
+        text: String,
+    },
+    /// A URL that requires TLS.
+    #[error("TLS is not supported yet, use host:port")]
+    Tls,
+    /// The URL of another kind of server.
+    #[error("`{scheme}://` is not supported here, use host:port")]
+    Scheme {
+        /// The scheme.
+        scheme: String,
+    },
+    /// A URL with a user or a password, which is not quoted.
+    #[error("this address cannot contain a user or a password, use host:port")]
+    Credentials,
     /// Port 0 is only valid for listening.
     #[error("`{text}` has port 0, which is only valid for listening")]
     PortZero {
@@ -52,7 +87,8 @@ pub(crate) fn host(text: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-fn port(text: &str) -> Result<u16, AddrError> {
+/// The port of a valid address.
+pub(crate) fn port(text: &str) -> Result<u16, AddrError> {
     let refused = || AddrError::Form { text: text.to_owned() };
     let (host, port) = text.rsplit_once(':').ok_or_else(refused)?;
     let bracketed = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));

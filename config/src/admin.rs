@@ -2,7 +2,9 @@
 
 use crate::secret::Secret;
 use crate::settings::Config;
+use crate::typed_addr::addr_items;
 use crate::validate::Findings;
+use crate::words::list_items;
 
 impl Config {
     /// The passwords from which callers of the admin API may compute their xauth. The list is never
@@ -25,22 +27,28 @@ impl Config {
 }
 
 /// Checks the settings.
-pub(crate) fn check(config: &Config, findings: &mut Findings) {
+pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
     let is_useless = !config.admin_read_token.is_empty() && config.is_admin_open();
     findings.require(!is_useless, "admin_read_token", || {
         "has no effect without a password, because anyone can compute the xauth: also set \
          `admin_auth`"
             .to_owned()
     });
-    for name in config.admin_hosts.split(',').map(str::trim) {
-        let is_empty_list = config.admin_hosts.is_empty();
-        findings.require(is_empty_list || is_host_name(name), "admin_hosts", || {
+    config.admin_hosts = host_list(&config.admin_hosts);
+    for name in list_items(&config.admin_hosts) {
+        findings.require(is_host_name(name), "admin_hosts", || {
             format!(
                 "contains `{name}`, which is not a host name: use names without a port, separated \
                  by commas, like `proxy.example.org, .corp.example.org`"
             )
         });
     }
+}
+
+/// Separates host names with commas. `*.example.org` becomes `.example.org`.
+pub(crate) fn host_list(text: &str) -> String {
+    let domain = |name| str::strip_prefix(name, '*').filter(|rest| rest.starts_with('.'));
+    addr_items(text).map(|name| domain(name).unwrap_or(name)).collect::<Vec<_>>().join(",")
 }
 
 /// Accepts `a.example.org`, and `.example.org` for a domain.
@@ -59,7 +67,7 @@ mod tests {
 
     fn errors(config: &Config) -> Vec<String> {
         let mut findings = Findings::default();
-        check(config, &mut findings);
+        check(&mut config.clone(), &mut findings);
         findings.errors.into_iter().map(|finding| finding.text).collect()
     }
 
@@ -96,14 +104,15 @@ mod tests {
     }
 
     #[test]
-    fn host_names_have_no_port_and_no_wildcard() {
+    fn host_names_have_no_port() {
         let check = |text: &str, count: usize| {
             let config = Config { admin_hosts: text.to_owned(), ..Config::default() };
             assert_eq!(errors(&config).len(), count, "`{text}`");
         };
         check("a, b.example , .example.org,redis_1", 0);
-        for text in ["a:80", "*.example", "http://a", "a,", ".", "a b", "a..b"] {
+        for text in ["a:80", "*", "a*.example", "http://a", ".", "a..b"] {
             check(text, 1);
         }
+        assert_eq!(host_list("a b;*.example,"), "a,b,.example");
     }
 }

@@ -1,4 +1,4 @@
-//! Parses the Redis servers of the settings and the command line: `host:port` or a `redis://` URL.
+//! Parses the Redis servers of the settings and the command line: an address or a `redis://` URL.
 //!
 //! ```text
 //! 127.0.0.1:6379          redis://10.0.0.1            redis://:password@10.0.0.1:6379/2
@@ -13,6 +13,8 @@ use thiserror::Error;
 use crate::addr::{self, AddrError};
 use crate::secret::Secret;
 use crate::settings::Config;
+use crate::typed_addr::Service;
+use crate::words::unquoted;
 
 const PORT_DEFAULT: u16 = 6379;
 
@@ -103,16 +105,19 @@ impl std::str::FromStr for BackendUrl {
     type Err = BackendUrlError;
 
     fn from_str(text: &str) -> Result<Self, BackendUrlError> {
+        let text = unquoted(text);
         match text.split_once("://") {
             None if text.contains('@') => Err(BackendUrlError::CredentialsWithoutScheme),
             None => Ok(Self {
-                addr: addr::check_connectable(text)?.to_owned(),
+                addr: Service::SERVER.addr(text)?,
                 user: None,
                 password: Secret::default(),
                 database: 0,
             }),
-            Some((scheme, rest)) if scheme.eq_ignore_ascii_case("redis") => from_url_rest(rest),
-            Some((scheme, _)) if scheme.eq_ignore_ascii_case("rediss") => Err(BackendUrlError::Tls),
+            Some((scheme, rest)) if Service::SERVER.has_scheme(scheme) => from_url_rest(rest),
+            Some((scheme, _)) if ["rediss", "valkeys"].contains(&&*scheme.to_ascii_lowercase()) => {
+                Err(BackendUrlError::Tls)
+            }
             // Other characters may belong to a password.
             Some((scheme, _)) if scheme.bytes().all(|b| b.is_ascii_alphanumeric()) => {
                 Err(BackendUrlError::Scheme { scheme: scheme.to_owned() })

@@ -1,20 +1,33 @@
 //! Settings with a fixed set of values.
 //!
-//! Values are case-insensitive, because Codis writes log levels in upper case.
+//! Values are case-insensitive, `_` equals `-`, and the names that other programs use are accepted too. The names
+//! `on` and `off` stand for all forms of a boolean.
 
 use std::fmt;
+
+use crate::words::{parse_switch, plain_word};
 
 /// A setting with a fixed set of values.
 pub(crate) trait Choice: Copy + PartialEq + 'static {
     /// All values with their names.
     const WORDS: &'static [(&'static str, Self)];
 
+    /// More names, which messages do not list.
+    const ALIASES: &'static [(&'static str, Self)] = &[];
+
     /// Finds a value by its name.
     fn of_word(word: &str) -> Option<Self> {
-        Self::WORDS
-            .iter()
-            .find(|(known, _)| known.eq_ignore_ascii_case(word))
-            .map(|(_, value)| *value)
+        let find = |word: &str| {
+            let mut known = Self::WORDS.iter().chain(Self::ALIASES);
+            known.find(|(known, _)| *known == word).map(|(_, value)| *value)
+        };
+        find(&plain_word(word))
+            .or_else(|| find(if parse_switch(word).ok()? { "on" } else { "off" }))
+    }
+
+    /// The same, with an error text that follows the name of a setting.
+    fn parse(word: &str) -> Result<Self, String> {
+        Self::of_word(word).ok_or_else(|| format!("must be one of {}, not `{word}`", Self::words()))
     }
 
     /// The name of a value.
@@ -68,6 +81,30 @@ impl Choice for LogLevel {
         ("info", Self::Info),
         ("debug", Self::Debug),
     ];
+    const ALIASES: &'static [(&'static str, Self)] = &[
+        ("off", Self::None),
+        ("quiet", Self::None),
+        ("silent", Self::None),
+        ("nothing", Self::None),
+        ("err", Self::Error),
+        ("erro", Self::Error),
+        ("critical", Self::Error),
+        ("fatal", Self::Error),
+        ("warning", Self::Warn),
+        ("notice", Self::Info),
+        ("information", Self::Info),
+        ("debg", Self::Debug),
+        ("verbose", Self::Debug),
+        ("trace", Self::Debug),
+    ];
+}
+
+impl std::str::FromStr for LogLevel {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        Self::parse(word)
+    }
 }
 
 /// The log format.
@@ -81,6 +118,8 @@ pub enum LogFormat {
 
 impl Choice for LogFormat {
     const WORDS: &'static [(&'static str, Self)] = &[("term", Self::Term), ("json", Self::Json)];
+    const ALIASES: &'static [(&'static str, Self)] =
+        &[("text", Self::Term), ("plain", Self::Term), ("console", Self::Term)];
 }
 
 macro_rules! display_as_word {
@@ -137,6 +176,8 @@ impl Choice for Compat {
         ("reborn", Self::Reborn),
         ("samaritan", Self::Samaritan),
     ];
+    const ALIASES: &'static [(&'static str, Self)] =
+        &[("valkey", Self::Redis), ("codis3", Self::Codis), ("reborndb", Self::Reborn)];
 }
 
 /// Where slot assignments come from.
@@ -171,6 +212,7 @@ impl Choice for Topology {
         ("codis2", Self::Codis2),
         ("reborn", Self::Reborn),
     ];
+    const ALIASES: &'static [(&'static str, Self)] = &[("reborndb", Self::Reborn)];
 }
 
 /// The type of a coordinator.
@@ -210,6 +252,7 @@ impl Choice for StoreName {
         ("zk", Self::ZooKeeper),
         ("etcd", Self::Etcd),
     ];
+    const ALIASES: &'static [(&'static str, Self)] = &[("fs", Self::Filesystem)];
 }
 
 /// What the proxy does when its coordinator session has expired.
@@ -288,6 +331,8 @@ impl Choice for ClusterReads {
         ("nearest", Self::Nearest),
         ("datacenter", Self::Datacenter),
     ];
+    const ALIASES: &'static [(&'static str, Self)] =
+        &[("master", Self::Primary), ("slave", Self::Replica), ("replicas", Self::Replica)];
 }
 
 /// What a dashboard does when a primary is dead.
@@ -324,6 +369,8 @@ pub enum Compression {
 impl Choice for Compression {
     const WORDS: &'static [(&'static str, Self)] =
         &[("off", Self::Off), ("read", Self::Read), ("snappy", Self::Snappy), ("zstd", Self::Zstd)];
+    const ALIASES: &'static [(&'static str, Self)] =
+        &[("none", Self::Off), ("zstandard", Self::Zstd)];
 }
 
 /// Requests with keys in several slots that cannot be split.

@@ -10,8 +10,10 @@ use crate::addr;
 use crate::choices::{Choice as _, CoordinatorName, ProtoType, Topology};
 use crate::settings::Config;
 use crate::state_path::StatePath;
+use crate::typed_addr::Service;
 use crate::units::duration_text;
 use crate::validate::{Finding, Findings};
+use crate::words::plain_word;
 
 /// With a shorter timeout, a short pause of the coordinator would expire the session.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -24,8 +26,17 @@ const FILESYSTEM: [&str; 2] = ["filesystem", "fs"];
 
 /// Checks the settings.
 pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
-    check_addr_list("coordinator_addr", &config.coordinator_addr, findings);
-    check_addr_list("jodis_addr", &config.jodis_addr, findings);
+    let jodis_name = CoordinatorName::of_word(&config.jodis_name).unwrap_or_default();
+    for (key, addrs, name) in [
+        ("coordinator_addr", &mut config.coordinator_addr, config.coordinator_name),
+        ("jodis_addr", &mut config.jodis_addr, jodis_name),
+    ] {
+        let service = match name {
+            CoordinatorName::ZooKeeper => Service::ZOOKEEPER,
+            CoordinatorName::Etcd => Service::ETCD,
+        };
+        findings.parse_optional_addr(key, addrs, |text| service.addrs(text));
+    }
     let timeout = config.coordinator_session_timeout;
     findings.require(timeout >= SESSION_TIMEOUT_MIN, "coordinator_session_timeout", || {
         format!("must be at least {}", duration_text(SESSION_TIMEOUT_MIN))
@@ -50,7 +61,7 @@ fn because_of_topology(key: &'static str, topology: Topology, rest: &str) -> Fin
     Finding { key, other: Some("topology"), text }
 }
 
-fn check_membership(config: &Config, findings: &mut Findings) {
+fn check_membership(config: &mut Config, findings: &mut Findings) {
     let topology = config.topology;
     if config.coordinator_addr.is_empty() {
         let mut finding = because_of_topology("coordinator_addr", topology, "is required");
@@ -77,11 +88,9 @@ fn check_membership(config: &Config, findings: &mut Findings) {
         finding.text.push_str(": the slots come from the coordinator");
         findings.errors.push(finding);
     }
-    if topology == Topology::Codis2
-        && !config.dashboard_addr.is_empty()
-        && let Err(error) = addr::check_connectable(&config.dashboard_addr)
-    {
-        findings.require(false, "dashboard_addr", || format!("cannot be used: {error}"));
+    if topology == Topology::Codis2 {
+        let parse = |text: &str| Service::OLD_DASHBOARD.addr(text);
+        findings.parse_optional_addr("dashboard_addr", &mut config.dashboard_addr, parse);
     }
 }
 
@@ -144,20 +153,8 @@ fn check_times(config: &Config, findings: &mut Findings) {
     }
 }
 
-/// Checks a list of addresses, which may be empty.
-fn check_addr_list(key: &'static str, list: &str, findings: &mut Findings) {
-    if list.is_empty() {
-        return;
-    }
-    for text in list.split(',') {
-        if let Err(error) = addr::check_connectable(text.trim()) {
-            return findings.require(false, key, || format!("cannot be used: {error}"));
-        }
-    }
-}
-
 fn check_jodis(config: &mut Config, findings: &mut Findings) {
-    config.jodis_name.make_ascii_lowercase();
+    config.jodis_name = plain_word(&config.jodis_name);
     let name = config.jodis_name.as_str();
     if config.jodis_addr.is_empty() {
         // Codis also does not register in this case.

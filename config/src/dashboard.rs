@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use crate::addr;
+use crate::admin;
 use crate::choices::{FailoverMode, LogFormat, LogLevel, MigrationMethod, StoreName};
 use crate::secret::Secret;
-use crate::settings::{ByteCount, Count, FilePath, Period, Switch, Text};
+use crate::settings::{ByteCount, Count, FilePath, List, Period, Switch, Text};
 use crate::state_path::StatePath;
 use crate::table::{Section, Table, settings};
+use crate::typed_addr::Service;
 use crate::users::Users;
 use crate::validate::Findings;
 
@@ -44,7 +45,7 @@ settings! {
     /// `.example.org` for all names in a domain. Requests with other host names are rejected. IP
     /// addresses, `localhost`, the names of the machine, and the host of `host_admin` are always
     /// accepted.
-    admin_hosts: Text = String::new();
+    admin_hosts: List = String::new();
 
     /// Users of the dashboard: `["alice:operator:PASSWORD", "bob:viewer:PASSWORD"]`. In
     /// `KEYWAY_DASHBOARD_USERS`, separate them with commas or spaces, without quotes. Viewers may only
@@ -59,7 +60,7 @@ settings! {
     /// number of dashboards, of which one leads.
     coordinator_name: StoreName = StoreName::Directory;
     /// Addresses of the coordinator, `host:port`, separated by commas.
-    coordinator_addr: Text = String::new();
+    coordinator_addr: List = String::new();
     /// `user:password` for the coordinator. Empty: no authentication.
     coordinator_auth: Secret = Secret::default();
     /// Time without contact after which another dashboard takes over.
@@ -143,7 +144,7 @@ impl Table for DashboardConfig {
     const HEAD: &'static str = "\
 # Settings of a Keyway dashboard, with their defaults.
 #
-# Durations: a string with the unit ns, us, ms, s, m or h: \"30s\". A number is in seconds.
+# Durations: a string with the unit ns, us, ms, s, m, h or d: \"30s\". A number is in seconds.
 # Sizes: a string with the unit b, kb, mb, gb, tb or pb: \"64mb\". A number is in bytes.
 #
 # Flags of `keyway dashboard` override environment variables, which override this file. The variable
@@ -158,14 +159,7 @@ impl Table for DashboardConfig {
     fn check(&mut self) -> Findings {
         let mut findings = Findings::default();
         findings.require_product_name(&self.product_name);
-        if let Err(error) = addr::check_bindable(&self.admin_addr) {
-            findings.require(false, "admin_addr", || format!("cannot be used: {error}"));
-        }
-        if !self.host_admin.is_empty()
-            && let Err(error) = addr::check_connectable(&self.host_admin)
-        {
-            findings.require(false, "host_admin", || format!("cannot be used: {error}"));
-        }
+        self.parse_addresses(&mut findings);
         let needs_addr = self.coordinator_name != StoreName::Directory;
         findings.require(
             !needs_addr || !self.coordinator_addr.is_empty(),
@@ -198,6 +192,23 @@ impl Table for DashboardConfig {
             findings.require(!value.is_zero(), key, || "must not be 0".to_owned());
         }
         findings
+    }
+}
+
+impl DashboardConfig {
+    fn parse_addresses(&mut self, findings: &mut Findings) {
+        let own = Service::DASHBOARD;
+        findings.parse_addr("admin_addr", &mut self.admin_addr, |text| own.listen_addr(text));
+        let own = own.like(&self.admin_addr);
+        findings.parse_optional_addr("host_admin", &mut self.host_admin, |text| own.addr(text));
+        self.admin_hosts = admin::host_list(&self.admin_hosts);
+        let coordinator = match self.coordinator_name {
+            StoreName::ZooKeeper => Service::ZOOKEEPER,
+            StoreName::Etcd => Service::ETCD,
+            StoreName::Directory | StoreName::Filesystem => return,
+        };
+        let parse = |text: &str| coordinator.addrs(text);
+        findings.parse_optional_addr("coordinator_addr", &mut self.coordinator_addr, parse);
     }
 }
 

@@ -1,17 +1,15 @@
 //! The format of `cluster_datacenters`: `10.0.1.*=east, 10.0.2.*=west`.
 
+use crate::words::list_items;
+
 /// The hosts, which may contain `*`, with the names of their data centres. Invalid entries are skipped.
 pub fn datacenters(setting: &str) -> impl Iterator<Item = (&str, &str)> {
-    entries(setting).filter_map(|entry| pair(entry).ok())
+    list_items(setting).filter_map(|entry| pair(entry).ok())
 }
 
 /// Finds the first invalid entry.
 pub(crate) fn check(setting: &str) -> Result<(), String> {
-    entries(setting).try_for_each(|entry| pair(entry).map(drop))
-}
-
-fn entries(setting: &str) -> impl Iterator<Item = &str> {
-    setting.split([',', ' ']).filter(|entry| !entry.is_empty())
+    list_items(setting).try_for_each(|entry| pair(entry).map(drop))
 }
 
 fn pair(entry: &str) -> Result<(&str, &str), String> {

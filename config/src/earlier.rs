@@ -19,17 +19,12 @@ pub(crate) struct EarlierKey {
 enum Form {
     /// No conversion.
     Same,
-    /// An address to listen on. Without a host it means all interfaces.
-    Listen,
     /// Milliseconds. Numbers up to [`SECONDS_MAX`] are seconds.
     Milliseconds,
 }
 
 /// No session timeout is that short in milliseconds, so these numbers are seconds.
 const SECONDS_MAX: u64 = 100;
-
-/// All interfaces. IPv4 only, because these proxies do not support IPv6.
-const ALL_INTERFACES: &str = "0.0.0.0";
 
 const KEYS: &[EarlierKey] = &[
     same("product", &["product_name"]),
@@ -45,8 +40,8 @@ const KEYS: &[EarlierKey] = &[
     same("password", &["session_auth", "product_auth"]),
     same("store_auth", &["product_auth"]),
     same("proxy_auth", &["session_auth"]),
-    EarlierKey { name: "addr", settings: &["proxy_addr"], form: Form::Listen },
-    EarlierKey { name: "http_addr", settings: &["admin_addr"], form: Form::Listen },
+    same("addr", &["proxy_addr"]),
+    same("http_addr", &["admin_addr"]),
     same("session_max_timeout", &["session_recv_timeout"]),
     same("session_max_bufsize", &[]),
     EarlierKey {
@@ -65,6 +60,11 @@ pub(crate) fn key(name: &str) -> Option<&'static EarlierKey> {
     KEYS.iter().find(|key| key.name == name)
 }
 
+/// The settings for an old name that the TOML files of Codis 3.0 still have.
+pub(crate) fn of_codis30(name: &str) -> Option<&'static [&'static str]> {
+    key(name).filter(|key| key.name.starts_with("session_max_")).map(|key| key.settings)
+}
+
 /// All old names.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     KEYS.iter().map(|key| key.name)
@@ -74,12 +74,11 @@ impl EarlierKey {
     /// Converts an old value.
     pub(crate) fn value<'v>(&self, value: &'v str) -> Cow<'v, str> {
         match self.form {
-            Form::Listen if value.starts_with(':') => format!("{ALL_INTERFACES}{value}").into(),
             Form::Milliseconds => match value.parse::<u64>() {
                 Ok(number) if number > SECONDS_MAX => format!("{number}ms").into(),
                 _ => value.into(),
             },
-            Form::Same | Form::Listen => value.into(),
+            Form::Same => value.into(),
         }
     }
 }

@@ -31,18 +31,12 @@ pub(crate) struct Fault {
     pub(crate) text: &'static str,
 }
 
-/// Some editors write it at the start of a file.
-const BYTE_ORDER_MARK: char = '\u{feff}';
-
 /// Parses all lines. Skips empty lines and comments.
 pub(crate) fn parse(text: &str) -> impl Iterator<Item = Result<Entry<'_>, Fault>> {
     let mut next = 0;
     text.split('\n').filter_map(move |line| {
         let at = next;
         next += line.len() + 1;
-        let line = if at == 0 { line.trim_start_matches(BYTE_ORDER_MARK) } else { line };
-        // Computed from the end of the line, because the byte order mark was removed at its start.
-        let at = next - 1 - line.len();
         let (at, line) = trimmed(at, line);
         if line.is_empty() || line.starts_with(['#', ';']) { None } else { Some(entry(at, line)) }
     })

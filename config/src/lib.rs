@@ -4,7 +4,8 @@
 //! `Config` are valid and need no further checks. `settings.rs` contains the table of all settings,
 //! from which the fields, the defaults, [`default_file`] and [`reference()`] are generated.
 //!
-//! [`BackendUrl`] parses the servers of the command line.
+//! Each kind of value has one parser, which the command line also uses: `units.rs` (numbers, durations, sizes),
+//! `words.rs` (booleans, lists), `typed_addr.rs` and [`BackendUrl`] (addresses), `choices.rs` (names).
 //!
 //! This crate does no I/O: the caller reads the files. It does not depend on other crates of the
 //! project.
@@ -19,6 +20,7 @@ mod dashboard;
 mod datacenters;
 mod earlier;
 mod error;
+mod foreign;
 mod ini;
 mod loader;
 mod reports;
@@ -27,10 +29,13 @@ mod settings;
 mod show;
 mod state_path;
 mod table;
+mod text_file;
+mod typed_addr;
 mod units;
 mod users;
 mod validate;
 mod value;
+mod words;
 
 pub use addr::{AddrError, check_connectable};
 pub use backend_url::{BackendUrl, BackendUrlError};
@@ -44,12 +49,19 @@ pub use error::{ConfigError, Origin, Problem};
 pub use loader::{Loaded, Loader};
 pub use secret::Secret;
 pub use settings::{
-    ByteCount, Config, Count, FilePath, Integer, Period, Servers, Switch, Text, Url,
+    ByteCount, Config, Count, FilePath, List, Microseconds, Milliseconds, Period, Servers, Switch,
+    Text, Url,
 };
 pub use show::{default_file, public_json, reference};
 pub use state_path::StatePath;
 pub use table::{Section, Table};
-pub use units::{duration_text, parse_size, size_text};
+pub use text_file::file_text;
+pub use typed_addr::{Service, addr_items};
+pub use units::{
+    duration_text, parse_count, parse_duration, parse_duration_in, parse_long_duration, parse_size,
+    size_text,
+};
 pub use users::{User, UserRole, Users};
 pub use validate::Findings;
 pub use value::has_secrets;
+pub use words::{list_items, parse_switch, plain_word};

@@ -9,20 +9,22 @@
 //! are the same for all sources.
 //!
 //! Files are in TOML. Files with the extension `.ini` are parsed by [`crate::ini`] and may also
-//! contain the setting names of older proxies ([`crate::earlier`]).
+//! contain the setting names of older proxies ([`crate::earlier`]). Names are case-insensitive, and `-`
+//! equals `_`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
+use crate::dashboard::DashboardConfig;
 use crate::earlier;
 use crate::error::{ConfigError, Origin, Problem, position};
 use crate::ini;
 use crate::settings::Config;
 use crate::table::{self, Table};
+use crate::text_file::is_ini;
 use crate::validate::Finding;
-use crate::value::Given;
+use crate::value::{FOR_DASHBOARDS, Given};
 
 /// Variables that are not settings: those that the command line parser reads, those of the other program
 /// (`KEYWAY_DASHBOARD_ADDR` is a setting of a proxy), and those that Kubernetes sets in all pods if there is a
@@ -38,9 +40,6 @@ const IGNORED_VARIABLES: &[&str] = &[
     "port",
 ];
 const IGNORED_VARIABLE_PREFIXES: &[&str] = &["dashboard_", "service_port_", "port_"];
-
-/// Extension of files that [`crate::ini`] parses.
-const INI_EXTENSION: &str = "ini";
 
 /// Minimum similarity of a suggested name, from 0 to 1.
 const LIKENESS_MIN: f64 = 0.7;
@@ -93,8 +92,7 @@ impl<C: Table> Loader<C> {
     /// Adds the settings of a file. `name` is used in messages, and its extension determines the
     /// format.
     pub fn file(&mut self, name: &str, text: &str) {
-        let extension = Path::new(name).extension();
-        if extension.is_some_and(|extension| extension.eq_ignore_ascii_case(INI_EXTENSION)) {
+        if is_ini(name) {
             self.ini(name, text);
         } else {
             self.toml(name, text);
@@ -106,7 +104,7 @@ impl<C: Table> Loader<C> {
             let (line, column) = position(text, offset);
             Origin::File { name: name.to_owned(), line, column }
         };
-        let mut seen: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut seen = BTreeMap::new();
         for entry in ini::parse(text) {
             let entry = match entry {
                 Ok(entry) => entry,
@@ -116,20 +114,22 @@ impl<C: Table> Loader<C> {
                     continue;
                 }
             };
-            if let Some(before) = seen.insert(entry.key, entry.key_at) {
-                let (line, _) = position(text, before);
-                let text = format!("`{}` is set twice, line {line} is ignored", entry.key);
-                self.warnings.push(Problem { origin: at(entry.key_at), text });
-            }
-            let is_known =
-                table::key::<C>(entry.key).is_some() || earlier_key::<C>(entry.key).is_some();
-            if !is_known {
-                let closest = closest_to(entry.key, settings_and_earlier::<C>());
-                self.unknown(at(entry.key_at), entry.key, closest);
+            let name = &setting_name(entry.key);
+            self.note_duplicate(&mut seen, name, at(entry.key_at));
+            if table::key::<C>(name).is_none() && earlier_key::<C>(name).is_none() {
+                let closest = closest_to(name, settings_and_earlier::<C>());
+                self.unknown(at(entry.key_at), name, closest);
             } else if !entry.value.is_empty() {
                 // A key without a value is ignored, as in Codis.
-                self.set_earlier(entry.key, entry.value, &at(entry.value_at));
+                self.set_earlier(name, entry.value, &at(entry.value_at));
             }
+        }
+    }
+
+    fn note_duplicate(&mut self, seen: &mut BTreeMap<String, Origin>, name: &str, origin: Origin) {
+        if let Some(Origin::File { line, .. }) = seen.insert(name.to_owned(), origin.clone()) {
+            let text = format!("`{name}` is set twice, line {line} is ignored");
+            self.warnings.push(Problem { origin, text });
         }
     }
 
@@ -149,8 +149,14 @@ impl<C: Table> Loader<C> {
         };
         let mut entries: Vec<_> = table.iter().collect();
         entries.sort_by_key(|(key, _)| key.span().start);
+        let mut seen = BTreeMap::new();
         for (key, value) in entries {
-            let name = key.get_ref();
+            let name = &setting_name(key.get_ref());
+            let name = match earlier::of_codis30(name).filter(|_| C::HAS_EARLIER_NAMES) {
+                Some([setting, ..]) => setting,
+                Some([]) => continue,
+                None => name.as_str(),
+            };
             if let DeValue::Table(table) = value.get_ref()
                 && table.keys().any(|inner| table::key::<C>(inner.get_ref()).is_some())
             {
@@ -162,6 +168,7 @@ impl<C: Table> Loader<C> {
                 self.unknown(at(key.span().start), name, closest_setting::<C>(name));
                 continue;
             }
+            self.note_duplicate(&mut seen, name, at(key.span().start));
             let given = match value.get_ref() {
                 DeValue::String(text) => Given::Text(text),
                 DeValue::Integer(integer) => match integer.radix() {
@@ -197,8 +204,11 @@ impl<C: Table> Loader<C> {
         for (variable, name, value) in &ours {
             let name = full_name::<C>(name);
             let origin = Origin::Environment { variable: variable.clone() };
-            if table::key::<C>(name).is_some() {
-                self.set(name, &Given::Word(value.as_ref()), origin);
+            if let Some(key) = table::key::<C>(name) {
+                // Templates leave a variable empty if it has no value.
+                if key.field.may_be_empty() || !value.as_ref().trim().is_empty() {
+                    self.set(name, &Given::Word(value.as_ref()), origin);
+                }
             } else if let Some(closest) = closest_setting::<C>(name).filter(|_| !is_ignored(name)) {
                 self.unknown(origin, name, Some(closest));
             }
@@ -268,7 +278,14 @@ impl<C: Table> Loader<C> {
     }
 
     fn unknown(&mut self, origin: Origin, name: &str, closest: Option<&str>) {
+        let is_in_file = matches!(origin, Origin::File { .. });
         let text = match closest {
+            _ if is_in_file && table::key::<DashboardConfig>(name).is_some() => {
+                format!("`{name}` is not a setting of a proxy. {FOR_DASHBOARDS}")
+            }
+            _ if is_in_file && table::key::<Config>(name).is_some() => {
+                format!("`{name}` is a setting of a proxy, not of a dashboard")
+            }
             Some(closest) => format!("unknown setting `{name}`, did you mean `{closest}`?"),
             None => format!("unknown setting `{name}`, `{}` lists all settings", C::DEFAULT_CONFIG),
         };
@@ -282,11 +299,15 @@ fn without_quotes<C: Table>(text: &str, offset: usize) -> Option<(usize, String)
     let start = text.get(..offset)?.rfind('\n').map_or(0, |newline| newline + 1);
     let line = text.get(start..)?.lines().next()?;
     let (name, value) = line.split_once('=')?;
-    let (key, value) = (table::key::<C>(name.trim())?, value.trim_start());
+    let (key, value) = (table::key::<C>(&setting_name(name.trim()))?, value.trim_start());
     let is_bare = key.field.is_text() && !value.starts_with(['"', '\'', '[', '{']);
     let value_start = start + line.len() - value.len();
     let name = key.name;
     is_bare.then(|| (value_start, format!("`{name}` must be a string in quotes: {name} = \"...\"")))
+}
+
+fn setting_name(key: &str) -> String {
+    key.to_ascii_lowercase().replace('-', "_")
 }
 
 fn full_name<C: Table>(name: &str) -> &str {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::addr;
 use crate::settings::Config;
+use crate::typed_addr::Service;
 use crate::units::duration_text;
 use crate::validate::Findings;
 
@@ -35,13 +36,10 @@ pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
     findings.require(!has_colon, "metrics_report_influxdb_username", || {
         "must not contain a colon".to_owned()
     });
-    let statsd = &config.metrics_report_statsd_server;
-    if !statsd.is_empty()
-        && let Err(error) = addr::check_connectable(statsd)
-    {
-        findings
-            .require(false, "metrics_report_statsd_server", || format!("cannot be used: {error}"));
-    }
+    let statsd = &mut config.metrics_report_statsd_server;
+    findings.parse_optional_addr("metrics_report_statsd_server", statsd, |text| {
+        Service::STATSD.addr(text)
+    });
     let prefix = &config.metrics_report_statsd_prefix;
     let is_name = prefix.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));
     findings.require(is_name, "metrics_report_statsd_prefix", || {

@@ -27,8 +27,12 @@ pub type Text = String;
 pub type Url = String;
 /// A non-negative integer.
 pub type Count = usize;
-/// An integer.
-pub type Integer = i64;
+/// A number of microseconds, or -1.
+pub type Microseconds = i64;
+/// A number of milliseconds.
+pub type Milliseconds = usize;
+/// Items that commas separate. A file may also have a list.
+pub type List = String;
 /// A number of bytes.
 pub type ByteCount = usize;
 /// A duration.
@@ -71,7 +75,8 @@ settings! {
     /// Address on which the proxy accepts clients, `host:port`. Use `0.0.0.0:19000` to listen on
     /// all interfaces.
     proxy_addr: Text = "127.0.0.1:19000".to_owned();
-    /// Address family of `proxy_addr`: `tcp`, `tcp4` or `tcp6`.
+    /// Address family of `proxy_addr`: `tcp`, `tcp4` or `tcp6`. With an IPv6 address, `tcp4`
+    /// becomes `tcp`.
     proto_type: ProtoType = ProtoType::Tcp4;
     /// Address of the admin API, `host:port`. Unless `admin_auth` or `product_auth` is set, anyone
     /// who can connect to it controls the proxy.
@@ -87,7 +92,7 @@ settings! {
     /// `.example.org` for all names in a domain. Requests with other host names are rejected. IP
     /// addresses, `localhost`, the names of the machine, and the hosts of `admin_addr` and
     /// `host_admin` are always accepted.
-    admin_hosts: Text = String::new();
+    admin_hosts: List = String::new();
     /// Advertised address for clients, if they cannot connect to `proxy_addr`. Empty: `proxy_addr`.
     host_proxy: Text = String::new();
     /// Advertised address of the admin API. Empty: `admin_addr`.
@@ -105,6 +110,7 @@ settings! {
     proxy_max_clients: Count = 1000;
     /// Maximum memory for the requests and replies of all clients. When it is exceeded, the proxy
     /// closes the clients that use the most memory, but none that uses less than an equal share.
+    /// 0: the default.
     proxy_max_offheap_size: ByteCount = GB;
     /// Minimum number of open files that the system must allow. The proxy first raises its own
     /// limit as far as possible, and does not start if the limit is still lower than this. 0: no
@@ -136,7 +142,7 @@ settings! {
     /// Addresses of the coordinator, `host:port`, separated by commas. Required unless `topology`
     /// is
     /// `codis3`.
-    coordinator_addr: Text = String::new();
+    coordinator_addr: List = String::new();
     /// Credentials for the coordinator, `user:password`. Empty: no authentication.
     coordinator_auth: Secret = Secret::default();
     /// Session timeout: the coordinator considers the proxy offline after this time without
@@ -164,7 +170,7 @@ settings! {
     jodis_name: Text = String::new();
     /// Addresses of that coordinator, `host:port`, separated by commas. Empty: the proxy does not
     /// register.
-    jodis_addr: Text = String::new();
+    jodis_addr: List = String::new();
     /// Credentials for that coordinator, `user:password`. Empty: no authentication.
     jodis_auth: Secret = Secret::default();
     /// Session timeout: the coordinator removes the registration after this time without contact.
@@ -251,7 +257,7 @@ settings! {
     cluster_check_misses: Switch = true;
     /// The data centres of the nodes of the cluster: `10.0.1.*=east, 10.0.2.*=west`. Other nodes are in
     /// the `availability-zone` that they report themselves (Valkey).
-    cluster_datacenters: Text = String::new();
+    cluster_datacenters: List = String::new();
     /// Also accept clients that expect a Redis Cluster: the proxy appears as its only node.
     cluster_clients: Switch = false;
     /// Send a request to the cluster only after the replies to the client's earlier requests with the
@@ -355,12 +361,12 @@ settings! {
 
     /// Threshold in microseconds, from the arrival of a request until its reply is written. Slower
     /// requests are recorded for SLOWLOG. 0: record all requests. -1: disabled.
-    slowlog_log_slower_than: Integer = 10_000;
+    slowlog_log_slower_than: Microseconds = 10_000;
     /// Number of requests in the slow log, at most 10000. A new entry replaces the oldest.
     slowlog_max_len: Count = 128;
     /// Threshold in milliseconds for LATENCY LATEST, HISTORY and DOCTOR. Only requests in the slow log
     /// are considered. 0: disabled.
-    latency_monitor_threshold: Count = 0;
+    latency_monitor_threshold: Milliseconds = 0;
 
     ["Metrics that the proxy sends"]
 
@@ -410,7 +416,7 @@ impl Table for Config {
     const HEAD: &'static str = "\
 # Settings of a Keyway proxy, with their defaults.
 #
-# Durations: a string with the unit ns, us, ms, s, m or h: \"30s\". A number is in seconds.
+# Durations: a string with the unit ns, us, ms, s, m, h or d: \"30s\". A number is in seconds.
 # Sizes: a string with the unit b, kb, mb, gb, tb or pb: \"64mb\". A number is in bytes.
 #
 # Flags of `keyway proxy` override environment variables, which override this file. The variable

@@ -7,7 +7,10 @@ use crate::choices::{
     LogFormat, LogLevel, MigrationMethod, ProtoType, ReplicaReads, StoreName, Topology,
 };
 use crate::secret::Secret;
-use crate::settings::{ByteCount, Count, FilePath, Integer, Period, Servers, Switch, Text, Url};
+use crate::settings::{
+    ByteCount, Count, FilePath, List, Microseconds, Milliseconds, Period, Servers, Switch, Text,
+    Url,
+};
 use crate::state_path::StatePath;
 use crate::users::Users;
 use crate::validate::Findings;
@@ -18,7 +21,9 @@ pub(crate) enum Field<C> {
     Url(fn(&mut C) -> &mut Url),
     Secret(fn(&mut C) -> &mut Secret),
     Count(fn(&mut C) -> &mut Count),
-    Integer(fn(&mut C) -> &mut Integer),
+    Microseconds(fn(&mut C) -> &mut Microseconds),
+    Milliseconds(fn(&mut C) -> &mut Milliseconds),
+    List(fn(&mut C) -> &mut List),
     ByteCount(fn(&mut C) -> &mut ByteCount),
     Period(fn(&mut C) -> &mut Period),
     Switch(fn(&mut C) -> &mut Switch),

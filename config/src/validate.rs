@@ -5,13 +5,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::addr;
+use crate::addr::{self, AddrError};
 use crate::admin;
 use crate::choices::{ClusterReads, ProtoType};
 use crate::coordinated;
 use crate::datacenters;
 use crate::reports;
 use crate::settings::Config;
+use crate::typed_addr::Service;
 use crate::units::{duration_text, size_text};
 
 /// Each worker is a thread with its own connections to all backends, so a larger number must be a
@@ -63,6 +64,31 @@ impl Findings {
         }
     }
 
+    /// Replaces a text by the result of its parser.
+    pub(crate) fn parse_addr(
+        &mut self,
+        key: &'static str,
+        text: &mut String,
+        parse: impl FnOnce(&str) -> Result<String, AddrError>,
+    ) {
+        match parse(text) {
+            Ok(parsed) => *text = parsed,
+            Err(error) => self.require(false, key, || format!("cannot be used: {error}")),
+        }
+    }
+
+    /// The same for a setting that may be empty.
+    pub(crate) fn parse_optional_addr(
+        &mut self,
+        key: &'static str,
+        text: &mut String,
+        parse: impl FnOnce(&str) -> Result<String, AddrError>,
+    ) {
+        if !text.is_empty() {
+            self.parse_addr(key, text, parse);
+        }
+    }
+
     /// Requires a name that can be part of a path in the coordinator.
     pub(crate) fn require_product_name(&mut self, name: &str) {
         self.require(!name.is_empty(), "product_name", || "must not be empty".to_owned());
@@ -99,8 +125,8 @@ impl Findings {
     }
 }
 
-/// Checks all settings. Also raises a too short ping interval to the minimum, as Codis does, and
-/// resolves `compat = "auto"`.
+/// Checks all settings. Also completes addresses, raises a too short ping interval to the minimum, as Codis
+/// does, and resolves `compat = "auto"`.
 pub(crate) fn check(config: &mut Config) -> Findings {
     let mut findings = Findings::default();
     check_names(config, &mut findings);
@@ -132,27 +158,33 @@ fn check_names(config: &Config, findings: &mut Findings) {
     }
 }
 
-fn check_addresses(config: &Config, findings: &mut Findings) {
-    for (key, text) in [("proxy_addr", &config.proxy_addr), ("admin_addr", &config.admin_addr)] {
-        if let Err(error) = addr::check_bindable(text) {
-            findings.require(false, key, || format!("cannot be used: {error}"));
-        }
-    }
-    for (key, text) in [("host_proxy", &config.host_proxy), ("host_admin", &config.host_admin)] {
-        if !text.is_empty()
-            && let Err(error) = addr::check_connectable(text)
-        {
-            findings.require(false, key, || format!("cannot be used: {error}"));
-        }
+fn check_addresses(config: &mut Config, findings: &mut Findings) {
+    for (service, key, text, advertised_key, advertised) in [
+        (
+            Service::PROXY,
+            "proxy_addr",
+            &mut config.proxy_addr,
+            "host_proxy",
+            &mut config.host_proxy,
+        ),
+        (
+            Service::ADMIN,
+            "admin_addr",
+            &mut config.admin_addr,
+            "host_admin",
+            &mut config.host_admin,
+        ),
+    ] {
+        findings.parse_addr(key, text, |text| service.listen_addr(text));
+        findings.parse_optional_addr(advertised_key, advertised, |it| service.like(text).addr(it));
     }
     let is_same = config.proxy_addr == config.admin_addr && !config.proxy_addr.ends_with(":0");
     findings.require(!is_same, "admin_addr", || "must differ from `proxy_addr`".to_owned());
-    let is_other_family = match addr::host(&config.proxy_addr).parse() {
-        Ok(IpAddr::V4(_)) => config.proto_type == ProtoType::Tcp6,
-        Ok(IpAddr::V6(_)) => config.proto_type == ProtoType::Tcp4,
-        Err(_) => false,
-    };
-    if is_other_family {
+    let host = addr::host(&config.proxy_addr).parse();
+    if matches!(host, Ok(IpAddr::V6(_))) && config.proto_type == ProtoType::Tcp4 {
+        config.proto_type = ProtoType::Tcp;
+    }
+    if matches!(host, Ok(IpAddr::V4(_))) && config.proto_type == ProtoType::Tcp6 {
         findings.errors.push(Finding {
             key: "proxy_addr",
             other: Some("proto_type"),
@@ -176,7 +208,7 @@ fn check_cluster(config: &Config, findings: &mut Findings) {
     });
 }
 
-fn check_process(config: &Config, findings: &mut Findings) {
+fn check_process(config: &mut Config, findings: &mut Findings) {
     findings.require(config.workers <= WORKERS_MAX, "workers", || {
         format!("must be at most {WORKERS_MAX}")
     });
@@ -190,6 +222,10 @@ fn check_process(config: &Config, findings: &mut Findings) {
     findings.require(delay >= Duration::from_millis(1), "dashboard_retry_delay", || {
         "must be at least 1ms".to_owned()
     });
+    // In Codis, 0 only selects another allocator.
+    if config.proxy_max_offheap_size == 0 {
+        config.proxy_max_offheap_size = Config::default().proxy_max_offheap_size;
+    }
     let room = config.proxy_max_offheap_size;
     findings.require(room >= ROOM_BYTES_MIN, "proxy_max_offheap_size", || {
         format!("must be at least {}", size_text(ROOM_BYTES_MIN))

@@ -1,19 +1,27 @@
 //! Converts values between their sources and the fields of a [`Table`].
 //!
-//! Values in a file have a type. Values from the environment and from flags are strings, which are
-//! parsed according to the type of the setting. Errors describe the expected value with an example,
+//! The type of the setting selects the parser, so a value may be in quotes or not, in every source.
+//! Errors describe the expected value with an example,
 //! and never quote a secret.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::choices::Choice;
+use crate::choices::{Choice, CoordinatorName, StoreName};
 use crate::secret::Secret;
 use crate::settings::Servers;
 use crate::state_path::StatePath;
 use crate::table::{Field, Table, keys};
-use crate::units::{duration_text, parse_duration, parse_size, size_text};
+use crate::typed_addr::addr_items;
+use crate::units::{
+    duration_text, parse_count, parse_duration, parse_duration_in, parse_size, size_text,
+};
 use crate::users::Users;
+use crate::words::{list_items, parse_switch, unquoted};
+
+/// The advice for a setting of a dashboard in the file of a proxy.
+pub(crate) const FOR_DASHBOARDS: &str =
+    "For the file of a dashboard, use `keyway dashboard --config` or `keyway check --dashboard`";
 
 /// A value from a source.
 pub(crate) enum Given<'a> {
@@ -55,10 +63,14 @@ impl<C> Field<C> {
     /// Parses a value and stores it in the field.
     pub(crate) fn store(&self, config: &mut C, given: &Given<'_>) -> Result<(), String> {
         match self {
-            Self::Text(field) | Self::Url(field) => *field(config) = text(given)?.to_owned(),
+            Self::Text(field) | Self::Url(field) => *field(config) = name(given)?.to_owned(),
+            Self::List(field) => *field(config) = joined(given)?,
             Self::Secret(field) => *field(config) = Secret::new(text(given)?),
             Self::Count(field) => *field(config) = count(given)?,
-            Self::Integer(field) => *field(config) = integer(given)?,
+            Self::Microseconds(field) => *field(config) = microseconds(given)?,
+            Self::Milliseconds(field) => {
+                *field(config) = multiple(given, Duration::from_millis(1))?
+            }
             Self::ByteCount(field) => *field(config) = size(given)?,
             Self::Period(field) => *field(config) = period(given)?,
             Self::Switch(field) => *field(config) = switch(given)?,
@@ -79,7 +91,7 @@ impl<C> Field<C> {
             Self::Topology(field) => *field(config) = choice(given)?,
             Self::ClusterReads(field) => *field(config) = choice(given)?,
             Self::Compression(field) => *field(config) = choice(given)?,
-            Self::CoordinatorName(field) => *field(config) = choice(given)?,
+            Self::CoordinatorName(field) => *field(config) = coordinator_name(given)?,
             Self::StoreName(field) => *field(config) = choice(given)?,
             Self::FailoverMode(field) => *field(config) = choice(given)?,
             Self::CoordinatorLoss(field) => *field(config) = choice(given)?,
@@ -90,11 +102,11 @@ impl<C> Field<C> {
     /// Formats the value of the field.
     pub(crate) fn show(&self, config: &mut C) -> Shown {
         match self {
-            Self::Text(field) => Shown::Text(field(config).clone()),
+            Self::Text(field) | Self::List(field) => Shown::Text(field(config).clone()),
             Self::Url(field) => Shown::Url(field(config).clone()),
             Self::Secret(_) => Shown::Secret,
-            Self::Count(field) => Shown::Count(*field(config)),
-            Self::Integer(field) => Shown::Integer(*field(config)),
+            Self::Count(field) | Self::Milliseconds(field) => Shown::Count(*field(config)),
+            Self::Microseconds(field) => Shown::Integer(*field(config)),
             Self::ByteCount(field) => Shown::Text(size_text(*field(config))),
             Self::Period(field) => Shown::Text(duration_text(*field(config))),
             Self::Switch(field) => Shown::Switch(*field(config)),
@@ -128,16 +140,30 @@ impl<C> Field<C> {
     pub(crate) fn is_text(&self) -> bool {
         !matches!(
             self,
-            Self::Count(_) | Self::Integer(_) | Self::Switch(_) | Self::Servers(_) | Self::Users(_)
+            Self::Count(_)
+                | Self::Microseconds(_)
+                | Self::Milliseconds(_)
+                | Self::Switch(_)
+                | Self::Servers(_)
+                | Self::Users(_)
         )
+    }
+
+    /// Whether an empty text is a value.
+    pub(crate) fn may_be_empty(&self) -> bool {
+        matches!(self.kind(), "string" | "secret" | "list")
     }
 
     /// The name of the type in docs/configuration.md.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
-            Self::Text(_) | Self::Url(_) | Self::FilePath(_) | Self::StatePath(_) => "string",
+            Self::Text(_)
+            | Self::List(_)
+            | Self::Url(_)
+            | Self::FilePath(_)
+            | Self::StatePath(_) => "string",
             Self::Secret(_) => "secret",
-            Self::Count(_) | Self::Integer(_) => "integer",
+            Self::Count(_) | Self::Microseconds(_) | Self::Milliseconds(_) => "integer",
             Self::ByteCount(_) => "size",
             Self::Period(_) => "duration",
             Self::Switch(_) => "boolean",
@@ -197,64 +223,65 @@ fn text<'a>(given: &Given<'a>) -> Result<&'a str, String> {
     }
 }
 
-fn count(given: &Given<'_>) -> Result<usize, String> {
+/// A text that may be a number without quotes.
+fn name<'a>(given: &Given<'a>) -> Result<&'a str, String> {
+    if let Given::Number(number) = given { Ok(number) } else { text(given) }
+}
+
+/// The text of a value that is not a list.
+fn scalar<'a>(given: &Given<'a>, expected: &str) -> Result<&'a str, String> {
     match given {
-        Given::Word(number) | Given::Number(number) => number.parse().ok(),
-        Given::Text(_) | Given::Switch(_) | Given::Texts(_) | Given::Other(_) => None,
+        Given::Word(text) | Given::Text(text) | Given::Number(text) => Ok(text),
+        Given::Switch(_) | Given::Texts(_) | Given::Other(_) => Err(given.refused(expected)),
     }
-    .ok_or_else(|| match given {
-        Given::Number(number) => format!("must be a non-negative integer, not `{number}`"),
-        Given::Word(_) | Given::Text(_) | Given::Switch(_) | Given::Texts(_) | Given::Other(_) => {
-            given.refused("a non-negative integer like 16")
-        }
+}
+
+fn count(given: &Given<'_>) -> Result<usize, String> {
+    parse_count(scalar(given, "a non-negative integer like 16")?)
+}
+
+/// A duration as a multiple of `unit`, which is also the unit of a number.
+fn multiple<T: TryFrom<u128>>(given: &Given<'_>, unit: Duration) -> Result<T, String> {
+    let text = scalar(given, "an integer or a duration like \"10ms\"")?;
+    parse_count(text).or_else(|_| {
+        // Rounded up, because 0 has a meaning of its own.
+        let count = parse_duration_in(text, unit)?.as_nanos().div_ceil(unit.as_nanos());
+        T::try_from(count).map_err(|_| format!("cannot be `{text}`: it is too large"))
     })
 }
 
-fn integer(given: &Given<'_>) -> Result<i64, String> {
-    match given {
-        Given::Word(number) | Given::Number(number) => number.parse().ok(),
-        Given::Text(_) | Given::Switch(_) | Given::Texts(_) | Given::Other(_) => None,
-    }
-    .ok_or_else(|| match given {
-        Given::Number(number) => format!("must be an integer, not `{number}`"),
-        Given::Word(_) | Given::Text(_) | Given::Switch(_) | Given::Texts(_) | Given::Other(_) => {
-            given.refused("an integer like 10000 or -1")
-        }
-    })
+fn microseconds(given: &Given<'_>) -> Result<i64, String> {
+    let negative = name(given).ok().and_then(|text| unquoted(text).parse().ok());
+    let negative = negative.filter(|number| *number < 0);
+    negative.map_or_else(|| multiple(given, Duration::from_micros(1)), Ok)
 }
 
 fn size(given: &Given<'_>) -> Result<usize, String> {
-    match given {
-        Given::Word(text) | Given::Text(text) | Given::Number(text) => parse_size(text),
-        Given::Switch(_) | Given::Texts(_) | Given::Other(_) => {
-            Err(given.refused("a size like \"64mb\""))
-        }
-    }
+    parse_size(scalar(given, "a size like \"64mb\"")?)
 }
 
 fn period(given: &Given<'_>) -> Result<Duration, String> {
-    match given {
-        Given::Word(text) | Given::Text(text) | Given::Number(text) => parse_duration(text),
-        Given::Switch(_) | Given::Texts(_) | Given::Other(_) => {
-            Err(given.refused("a duration like \"30s\""))
-        }
-    }
+    parse_duration(scalar(given, "a duration like \"30s\"")?)
 }
 
 fn switch(given: &Given<'_>) -> Result<bool, String> {
-    match given {
-        Given::Switch(switch) => Ok(*switch),
-        Given::Word("true") => Ok(true),
-        Given::Word("false") => Ok(false),
-        Given::Word(_) | Given::Text(_) | Given::Number(_) | Given::Texts(_) | Given::Other(_) => {
-            Err(given.refused("true or false"))
-        }
+    if let Given::Switch(switch) = given {
+        return Ok(*switch);
+    }
+    parse_switch(scalar(given, "true or false")?)
+}
+
+fn joined(given: &Given<'_>) -> Result<String, String> {
+    if let Given::Texts(texts) = given {
+        Ok(texts.join(","))
+    } else {
+        text(given).map(str::to_owned)
     }
 }
 
 /// Errors identify a user by its position, because the text contains a password.
 fn users(given: &Given<'_>) -> Result<Users, String> {
-    let texts = list(given, "[\"alice:operator:password\"]")?;
+    let texts = list(given, list_items, "[\"alice:operator:password\"]")?;
     let read = |(index, text): (usize, &str)| {
         text.parse().map_err(|error| format!("cannot be used: user {} {error}", index + 1))
     };
@@ -263,29 +290,40 @@ fn users(given: &Given<'_>) -> Result<Users, String> {
 
 /// Errors identify a server by its position, because its URL may contain a password.
 fn servers(given: &Given<'_>) -> Result<Servers, String> {
-    let texts = list(given, "[\"10.0.0.1:6379\"]")?;
+    let texts = list(given, addr_items, "[\"10.0.0.1:6379\"]")?;
     let read = |(index, text): (usize, &str)| {
         text.parse().map_err(|error| format!("cannot be used: server {}: {error}", index + 1))
     };
     texts.into_iter().enumerate().map(read).collect()
 }
 
-/// The strings of a list. Without a type, they are separated by commas or spaces.
-fn list<'a>(given: &Given<'a>, example: &str) -> Result<Vec<&'a str>, String> {
-    Ok(match given {
-        Given::Word(word) => {
-            word.split([',', ' ']).filter(|text| !text.is_empty()).collect::<Vec<_>>()
+/// The strings of a list, or the `items` of a single string.
+fn list<'a, I: Iterator<Item = &'a str>>(
+    given: &Given<'a>,
+    items: impl FnOnce(&'a str) -> I,
+    example: &str,
+) -> Result<Vec<&'a str>, String> {
+    match given {
+        Given::Word(text) | Given::Text(text) => Ok(items(text).collect()),
+        Given::Texts(texts) => Ok(texts.clone()),
+        Given::Number(_) | Given::Switch(_) | Given::Other(_) => {
+            Err(given.refused(&format!("a list of strings like {example}")))
         }
-        Given::Texts(texts) => texts.clone(),
-        Given::Text(_) | Given::Number(_) | Given::Switch(_) | Given::Other(_) => {
-            return Err(given.refused(&format!("a list of strings like {example}")));
-        }
-    })
+    }
 }
 
 fn choice<C: Choice>(given: &Given<'_>) -> Result<C, String> {
-    let word = text(given)?;
-    C::of_word(word).ok_or_else(|| format!("must be one of {}, not `{word}`", C::words()))
+    match given {
+        Given::Switch(switch) => C::parse(&switch.to_string()),
+        _ => C::parse(name(given)?),
+    }
+}
+
+fn coordinator_name(given: &Given<'_>) -> Result<CoordinatorName, String> {
+    choice(given).map_err(|error| match choice::<StoreName>(given) {
+        Ok(_) => format!("{error}. {FOR_DASHBOARDS}"),
+        Err(_) => error,
+    })
 }
 
 fn proto_type<C: Choice>(given: &Given<'_>) -> Result<C, String> {

@@ -1,4 +1,4 @@
-//! Tests loading settings files in both formats with random text.
+//! Tests loading settings files in both formats with random bytes.
 //!
 //! Properties:
 //! * the loader does not panic or loop forever;
@@ -14,10 +14,10 @@ fuzz_target!(|input: &[u8]| {
     let Some((&[form], bytes)) = input.split_first_chunk() else {
         return;
     };
-    let Ok(text) = std::str::from_utf8(bytes) else {
+    let name = if form % 2 == 0 { "a.toml" } else { "a.ini" };
+    let Ok(text) = &config::file_text(name, bytes) else {
         return;
     };
-    let name = if form % 2 == 0 { "a.toml" } else { "a.ini" };
     let load = || {
         let mut loader = Loader::<config::Config>::new();
         loader.file(name, text);

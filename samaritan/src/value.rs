@@ -96,21 +96,14 @@ impl<'f> Value<'f> {
 
     /// An integer from 0 to `max`.
     pub(crate) fn number(&self, max: u32) -> Option<u32> {
-        let number = self.scalar().and_then(|text| text.parse().ok());
+        let number = self.scalar().and_then(|text| config::parse_count(text).ok());
         let number = number.filter(|number| *number <= max);
         number.or_else(|| self.expected(&format!("an integer from 0 to {max}")))
     }
 
     pub(crate) fn switch(&self) -> Option<bool> {
-        let word = match &self.node.content {
-            Content::Plain(text) => text.to_ascii_lowercase(),
-            _ => String::new(),
-        };
-        match word.as_str() {
-            "true" | "yes" | "on" => Some(true),
-            "false" | "no" | "off" => Some(false),
-            _ => self.expected("`true` or `false`"),
-        }
+        let switch = config::parse_switch(self.scalar().unwrap_or_default());
+        switch.ok().or_else(|| self.expected("`true` or `false`"))
     }
 
     /// A duration above zero.
@@ -119,7 +112,8 @@ impl<'f> Value<'f> {
         if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
             return self.expected(&format!("a duration with a unit, such as `{text}s`"));
         }
-        let duration = parse_duration(text).filter(|duration| !duration.is_zero());
+        let duration = config::parse_long_duration(text, Duration::ZERO).ok();
+        let duration = duration.filter(|duration| !duration.is_zero());
         duration.or_else(|| self.expected("a duration above zero, such as `3s` or `500ms`"))
     }
 
@@ -217,50 +211,9 @@ fn is_name(given: &str, snake: &str) -> bool {
     given == snake || given == camel
 }
 
-/// Parses a duration in the format of Go, such as `1m30s` or `0.5s`.
-fn parse_duration(text: &str) -> Option<Duration> {
-    const UNITS: [(&str, f64); 8] = [
-        ("ns", 1e-9),
-        ("us", 1e-6),
-        ("µs", 1e-6),
-        ("μs", 1e-6),
-        ("ms", 1e-3),
-        ("s", 1.0),
-        ("m", 60.0),
-        ("h", 3600.0),
-    ];
-    let mut seconds = 0.0;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let is_digit = |letter: char| letter.is_ascii_digit() || letter == '.';
-        let (number, after) = rest.split_at(rest.find(|letter| !is_digit(letter))?);
-        let (unit, next) = after.split_at(after.find(is_digit).unwrap_or(after.len()));
-        let (_, factor) = UNITS.iter().find(|(known, _)| *known == unit)?;
-        seconds += number.parse::<f64>().ok()? * factor;
-        rest = next;
-    }
-    // Exact for all values with at most nine digits.
-    Duration::try_from_secs_f64(seconds).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn durations_have_the_format_of_go() {
-        let check = |text: &str, ms: Option<u64>| {
-            assert_eq!(parse_duration(text), ms.map(Duration::from_millis), "{text}");
-        };
-        check("3s", Some(3000));
-        check("500ms", Some(500));
-        check("0.5s", Some(500));
-        check("1m30s", Some(90_000));
-        check("1h", Some(3_600_000));
-        for wrong in ["3", "s", "3 s", "-3s", "3x", "1.2.3s", "99999999999999999999h"] {
-            check(wrong, None);
-        }
-    }
 
     #[test]
     fn keys_are_in_snake_case_or_camel_case() {

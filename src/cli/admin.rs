@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use admin_api::SlotSet;
 use admin_api::moves::{Comparison, MethodChoice, MoveOptions, StrayKeys};
-use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use routing::BackendAddr;
 
 use super::product::ProductCommand;
-use crate::slots::KEY_SPACE;
+use super::values::{self, bytes, slots, word};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,11 +34,11 @@ pub(crate) struct AdminArgs {
     ///
     /// `slots move` and `slots adopt` accept several: the first proxy runs the move, the others take
     /// part in it. `slots forget` sends the request to all of them.
-    #[arg(long, value_name = "ADDR", env = "KEYWAY_ADMIN", value_delimiter = ',', global = true)]
+    #[arg(long, value_name = "ADDR", env = "KEYWAY_ADMIN", value_delimiter = ',', global = true, value_parser = values::proxy)]
     pub(crate) proxy: Vec<BackendAddr>,
     /// Address of the dashboard, for the commands that concern the whole product
     /// [default: 127.0.0.1:18080]
-    #[arg(long, value_name = "ADDR", env = "KEYWAY_DASHBOARD", global = true)]
+    #[arg(long, value_name = "ADDR", env = "KEYWAY_DASHBOARD", global = true, value_parser = values::dashboard)]
     pub(crate) dashboard: Option<BackendAddr>,
     /// `USER:PASSWORD` for a dashboard with users; prefer the environment variable
     #[arg(long, value_name = "LOGIN", env = "KEYWAY_LOGIN", global = true, hide_env_values = true)]
@@ -110,10 +110,10 @@ pub(crate) enum AdminCommand {
         /// The number of keys
         #[arg(default_value = "10")]
         count: usize,
-        /// Count the requests of this many seconds
+        /// Count the requests of this time: 10s, 1m or 5m
         #[arg(
             long, value_name = "SECONDS", default_value = "10",
-            value_parser = PossibleValuesParser::new(["10", "60", "300"])
+            value_parser = values::window
         )]
         window: String,
     },
@@ -131,11 +131,8 @@ pub(crate) enum AdminCommand {
     Shutdown,
     /// Change the log level
     Loglevel {
-        /// Minimum log level
-        #[arg(
-            ignore_case = true,
-            value_parser = PossibleValuesParser::new(["error", "warn", "info", "debug", "none"])
-        )]
+        /// Minimum log level: error, warn, info, debug or none
+        #[arg(value_parser = values::log_level)]
         level: String,
     },
     /// Reset the statistics
@@ -179,7 +176,7 @@ pub(crate) enum SlotsCommand {
     /// be started again with its `state_dir`: see docs/moving-slots.md.
     Forget {
         /// Admin address of the lost proxy, as it was given to `slots move`
-        #[arg(value_name = "ADDR")]
+        #[arg(value_name = "ADDR", value_parser = values::proxy)]
         lost: BackendAddr,
     },
 }
@@ -190,11 +187,11 @@ pub(crate) enum SlotsCommand {
 /// proxy that serves the slots. See docs/moving-slots.md.
 #[derive(Args)]
 pub(crate) struct MoveArgs {
-    /// Slots, such as `0-99,200`
+    /// Slots, such as `0-99,200`, or `all`
     #[arg(long, value_name = "SLOTS", value_parser = slots)]
     pub(crate) slots: SlotSet,
     /// Target: the primary that receives the slots
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = values::server)]
     pub(crate) to: BackendAddr,
     /// Group id of the target [default: that of its other slots]
     #[arg(long, value_name = "ID")]
@@ -209,16 +206,16 @@ pub(crate) struct MoveArgs {
     #[arg(long, value_name = "N", default_value_t = MoveOptions::default().concurrency)]
     pub(crate) concurrency: usize,
     /// Maximum number of keys per second; 0: no limit
-    #[arg(long, value_name = "N", default_value_t = 0)]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::count::<u64>)]
     pub(crate) keys_per_second: u64,
     /// Maximum number of bytes per second, such as `20mb`; 0: no limit
     #[arg(long, value_name = "BYTES", default_value = "0", value_parser = bytes)]
     pub(crate) bytes_per_second: u64,
     /// Target duration of one MIGRATE, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = MoveOptions::default().batch_time_ms)]
+    #[arg(long, value_name = "MS", default_value_t = MoveOptions::default().batch_time_ms, value_parser = values::milliseconds)]
     pub(crate) batch_time: u64,
     /// Maximum number of keys in one MIGRATE
-    #[arg(long, value_name = "N", default_value_t = MoveOptions::default().batch_keys_max)]
+    #[arg(long, value_name = "N", default_value_t = MoveOptions::default().batch_keys_max, value_parser = values::count::<usize>)]
     pub(crate) batch_keys: usize,
     /// Maximum number of bytes in one MIGRATE
     #[arg(long, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
@@ -243,20 +240,4 @@ pub(crate) struct MoveArgs {
     /// `keyway admin readiness`
     #[arg(long)]
     pub(crate) yes: bool,
-}
-
-/// Parses slots such as `0-99,200`.
-pub(super) fn slots(text: &str) -> Result<SlotSet, String> {
-    SlotSet::parse(text, KEY_SPACE)
-}
-
-/// Parses a size such as `20mb`.
-pub(super) fn bytes(text: &str) -> Result<u64, String> {
-    let bytes = config::parse_size(text)?;
-    u64::try_from(bytes).map_err(|error| error.to_string())
-}
-
-/// Parses a word as in JSON.
-pub(super) fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
-    serde_json::from_value(text.into()).map_err(|error| error.to_string())
 }

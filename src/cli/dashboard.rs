@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use routing::BackendAddr;
 
-use super::LogArgs;
+use super::{LogArgs, values};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -90,7 +90,7 @@ pub(crate) enum DashboardCommand {
 #[derive(Args)]
 pub(crate) struct ImportArgs {
     /// ZooKeeper with the old product, `host:port,host:port`
-    #[arg(long, value_name = "ADDRS", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "ADDRS", value_parser = values::zookeeper)]
     pub(crate) zookeeper: String,
     /// `user:password` for that ZooKeeper
     #[arg(long, value_name = "AUTH", value_parser = NonEmptyStringValueParser::new())]
@@ -102,7 +102,7 @@ pub(crate) struct ImportArgs {
     )]
     pub(crate) product_name: String,
     /// Address of the dashboard that receives the product [default: 127.0.0.1:18080]
-    #[arg(long, value_name = "ADDR", env = "KEYWAY_DASHBOARD")]
+    #[arg(long, value_name = "ADDR", env = "KEYWAY_DASHBOARD", value_parser = values::dashboard)]
     pub(crate) dashboard: Option<BackendAddr>,
     /// `USER:PASSWORD` for a dashboard with users; prefer the environment variable
     #[arg(long, value_name = "LOGIN", env = "KEYWAY_LOGIN", hide_env_values = true)]

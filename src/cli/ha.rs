@@ -1,10 +1,12 @@
 //! The command line of `keyway ha`.
 
+use std::time::Duration;
+
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use routing::BackendAddr;
 
-use super::LogArgs;
+use super::{LogArgs, values};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -20,13 +22,13 @@ Examples:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HaArgs {
     /// Dashboard of Codis 1.9, Codis 2.0 or RebornDB
-    #[arg(long, value_name = "ADDR", default_value = "localhost:18087")]
+    #[arg(long, value_name = "ADDR", default_value = "localhost:18087", value_parser = values::old_dashboard)]
     pub(crate) codis_config: BackendAddr,
     /// Dashboard of Codis 3
-    #[arg(long, value_name = "ADDR", conflicts_with_all = ["codis_config", "zookeeper"])]
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["codis_config", "zookeeper"], value_parser = values::dashboard)]
     pub(crate) dashboard: Option<BackendAddr>,
     /// ZooKeeper of the product of --codis-config, to find stale fences before they block a promotion
-    #[arg(long, value_name = "ADDRS", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "ADDRS", value_parser = values::zookeeper)]
     pub(crate) zookeeper: Option<String>,
     /// Expected name of the product; the name that the dashboard reports is used
     #[arg(
@@ -45,23 +47,29 @@ pub(crate) struct HaArgs {
     )]
     pub(crate) product_auth: String,
     /// Address on which the other processes ask this one; they must know it by this address
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", value_parser = values::ha)]
     pub(crate) listen: Option<BackendAddr>,
     /// `--listen` address of another process; can be repeated
-    #[arg(long, value_name = "ADDR", requires = "listen")]
+    #[arg(long, value_name = "ADDR", requires = "listen", value_delimiter = ',', value_parser = values::ha)]
     pub(crate) other: Vec<BackendAddr>,
     /// A primary is dead after so many seconds without an answer
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..))]
-    pub(crate) after: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = after)]
+    pub(crate) after: Duration,
     /// Minimum time between two failovers of a group
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
-    pub(crate) pause: u64,
+    #[arg(long, value_name = "SECONDS", default_value = "60", value_parser = values::seconds)]
+    pub(crate) pause: Duration,
     /// Only report dead primaries, and change nothing
     #[arg(long, conflicts_with = "zookeeper")]
     pub(crate) no_maintains: bool,
     /// Ignored with a warning: see --after
-    #[arg(long, value_name = "SECONDS")]
-    pub(crate) interval: Option<u64>,
+    #[arg(long, value_name = "SECONDS", value_parser = values::seconds)]
+    pub(crate) interval: Option<Duration>,
     #[command(flatten)]
     pub(crate) logs: LogArgs,
+}
+
+/// A server may not answer for a moment, for example while it forks.
+fn after(text: &str) -> Result<Duration, String> {
+    let time = Some(values::seconds(text)?).filter(|time| time.as_secs() >= 2);
+    time.ok_or_else(|| "it must be at least 2s".to_owned())
 }

@@ -5,7 +5,7 @@ use clap::{ArgAction, Subcommand};
 use dashboard::product::Share;
 use routing::BackendAddr;
 
-use super::admin::{bytes, slots, word};
+use super::values::{self, bytes, slots, switch, word};
 
 /// A command for a dashboard.
 #[derive(Subcommand)]
@@ -29,7 +29,7 @@ pub(crate) enum ProductCommand {
     /// Make a replica the primary of its group, without losing writes
     Promote {
         /// The replica
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
     },
     /// Prepare the restart of a server, without losing writes
@@ -37,7 +37,7 @@ pub(crate) enum ProductCommand {
     /// If it is a primary, a replica is promoted first. When the server has restarted, it is used again.
     Maintenance {
         /// The server
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
     },
     /// Show what would happen if the primary of a group died; changes nothing
@@ -108,7 +108,7 @@ pub(crate) enum GroupCommand {
     /// Add primaries with their replicas, one group each. The first ones get all slots
     Add {
         /// The servers
-        #[arg(value_name = "HOST:PORT", required = true)]
+        #[arg(value_name = "HOST:PORT", required = true, value_parser = values::server, value_delimiter = ',')]
         servers: Vec<BackendAddr>,
     },
     /// Create a group with this number and this primary, without slots
@@ -116,7 +116,7 @@ pub(crate) enum GroupCommand {
         /// The number of the group
         group: u16,
         /// The primary
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
         /// Its data center
         #[arg(long, value_name = "NAME", default_value = "")]
@@ -127,7 +127,7 @@ pub(crate) enum GroupCommand {
         /// The number of the group
         group: u16,
         /// The server
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
         /// Its data center
         #[arg(long, value_name = "NAME", default_value = "")]
@@ -136,7 +136,7 @@ pub(crate) enum GroupCommand {
     /// Let a server replicate the primary of its group again
     Synchronize {
         /// The server
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
     },
     /// Let proxies read from replicas, those in their own data center first
@@ -145,7 +145,7 @@ pub(crate) enum GroupCommand {
         #[arg(value_parser = switch, value_name = "on|off", action = ArgAction::Set)]
         is_enabled: bool,
         /// Only this server, for example before its maintenance [default: all]
-        #[arg(long, value_name = "HOST:PORT")]
+        #[arg(long, value_name = "HOST:PORT", value_parser = values::server)]
         server: Option<BackendAddr>,
         /// Only the servers of this group [default: all]
         #[arg(long, value_name = "GROUP", conflicts_with = "server")]
@@ -154,7 +154,7 @@ pub(crate) enum GroupCommand {
     /// Remove a server from its group
     RemoveServer {
         /// The server
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
     },
     /// Remove an empty group
@@ -186,7 +186,7 @@ pub(crate) enum MigrationsCommand {
     /// Limit the rate of each migration; 0: no limit
     Limit {
         /// Keys per second
-        #[arg(long, value_name = "N", default_value_t = 0)]
+        #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::count::<u64>)]
         keys_per_second: u64,
         /// Bytes per second, such as `20mb`
         #[arg(long, value_name = "BYTES", default_value = "0", value_parser = bytes)]
@@ -200,7 +200,7 @@ pub(crate) enum SentinelsCommand {
     /// Add Sentinels, which monitor all groups from then on
     Add {
         /// Their addresses
-        #[arg(value_name = "HOST:PORT", required = true)]
+        #[arg(value_name = "HOST:PORT", required = true, value_parser = values::sentinel, value_delimiter = ',')]
         sentinels: Vec<BackendAddr>,
     },
     /// Configure all Sentinels again, for example with new settings
@@ -208,7 +208,7 @@ pub(crate) enum SentinelsCommand {
     /// Remove a Sentinel, which monitors the groups no longer
     Remove {
         /// Its address
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::sentinel)]
         sentinel: BackendAddr,
         /// Also if it does not answer. It must not start again with its old configuration
         #[arg(long)]
@@ -222,36 +222,28 @@ pub(crate) enum ProxiesCommand {
     /// Register a proxy and put it online
     Add {
         /// Its admin address
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
     },
     /// Send all slots to a proxy again
     Resend {
         /// Its admin address
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
     },
     /// Let the clients of a proxy find other ones. It stops when the last one has left
     Drain {
         /// Its admin address
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
     },
     /// Stop a proxy and remove it
     Remove {
         /// Its admin address
-        #[arg(value_name = "HOST:PORT")]
+        #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
         /// Also if it does not answer. Its process must have ended: it would continue to use its slots
         #[arg(long)]
         force: bool,
     },
-}
-
-fn switch(text: &str) -> Result<bool, String> {
-    match text {
-        "on" => Ok(true),
-        "off" => Ok(false),
-        _ => Err("it is neither `on` nor `off`".to_owned()),
-    }
 }

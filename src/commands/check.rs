@@ -1,10 +1,9 @@
 //! `keyway check`: checks a configuration file.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use anyhow::Context as _;
 use config::{DashboardConfig, Loader};
 
 use crate::output::{self, Failure};
@@ -12,13 +11,15 @@ use crate::{services, settings};
 
 /// Prints warnings and errors to standard error, and one line to standard output if the file is valid.
 pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Result<(), Failure> {
-    let (name, text) = if file == Path::new("-") {
-        let mut text = String::new();
-        io::stdin().read_to_string(&mut text).context("read standard input")?;
-        ("<stdin>".to_owned(), text)
-    } else {
-        (file.display().to_string(), settings::read(file)?)
-    };
+    let is_stdin = file == Path::new("-");
+    let name = if is_stdin { "<stdin>".to_owned() } else { file.display().to_string() };
+    let text =
+        if is_stdin { settings::read_from(&name, io::stdin()) } else { settings::read(file) };
+    // Every invalid file has the same exit status.
+    let text = text.map_err(|failure| match failure {
+        Failure::Settings(error) => Failure::Other(error),
+        other => other,
+    })?;
     let (warnings, has_secrets) = if is_dashboard {
         let mut loader = Loader::<DashboardConfig>::new();
         loader.file(&name, &text);

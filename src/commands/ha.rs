@@ -1,7 +1,5 @@
 //! `keyway ha`: replaces dead primaries of a product with an old dashboard.
 
-use std::time::Duration;
-
 use actix_rt::System;
 use anyhow::Context as _;
 use config::{DashboardConfig, Loader, Secret};
@@ -90,8 +88,8 @@ fn settings_of(args: &HaArgs, dashboard: OldDashboardClient, product_name: Strin
         password,
         own: args.listen.as_ref().map(ToString::to_string).unwrap_or_default(),
         others: args.other.iter().map(ToString::to_string).collect(),
-        after: Duration::from_secs(args.after),
-        pause: Duration::from_secs(args.pause),
+        after: args.after,
+        pause: args.pause,
         is_passive: args.no_maintains,
     }
 }

@@ -27,7 +27,7 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     }
     let Loaded { mut config, warnings } = settings::load(args)?;
     let slots = slots::load(args, &config)?;
-    let dashboard = Source::of(args)?;
+    let dashboard = Source::of(args);
     // The guard must be dropped last, so that all lines are written.
     let Log { logger: log, level, file, _guard } =
         logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?;

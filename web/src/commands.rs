@@ -14,7 +14,6 @@ use actix_web::{HttpRequest, web};
 use actors::topology::{BeginMigration, FillSlots};
 use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
 use admin_api::{UpdateOrder, slots};
-use config::LogLevel;
 use discovery::sentinel::{RewatchSentinels, SENTINELS_MAX, WatchSentinels};
 use mover::{AwaitSlots, MoverError};
 use routing::{BackendAddr, RoutingError};
@@ -83,21 +82,9 @@ pub(crate) async fn shut_down(request: HttpRequest, admin: AdminData) -> Respons
 pub(crate) async fn set_log_level(request: HttpRequest, admin: AdminData) -> Response {
     accept(&request, &admin, "loglevel")?;
     let level = request.match_info().get("level").unwrap_or_default();
-    let level = level_of(level).ok_or_else(|| Refusal::new("invalid loglevel"))?;
+    let level = level.parse().map_err(|_| Refusal::new("invalid loglevel"))?;
     (admin.set_log_level)(level);
     Ok(reply::ok())
-}
-
-/// Parses a log level of Codis.
-pub(crate) fn level_of(word: &str) -> Option<LogLevel> {
-    Some(match word.to_ascii_uppercase().as_str() {
-        "ERROR" => LogLevel::Error,
-        "WARN" | "WARNING" => LogLevel::Warn,
-        "INFO" => LogLevel::Info,
-        "DEBUG" => LogLevel::Debug,
-        "NONE" => LogLevel::None,
-        _ => return None,
-    })
 }
 
 /// `PUT fillslots`: assigns slots. Responds when no request to the previous servers is in flight.

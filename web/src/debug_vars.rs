@@ -25,7 +25,6 @@ use discovery::membership::advertised;
 use serde::Serialize;
 
 use crate::admin::{ACTOR_TIMEOUT, Admin, no_response};
-use crate::commands::level_of;
 use crate::coordinator;
 use crate::queries::{COMPILED, VERSION};
 use crate::reply::{self, Refusal, Response};
@@ -174,7 +173,7 @@ pub(crate) async fn set_log_level(
     if !may_read(&request, &admin) {
         return unauthorized();
     }
-    let Some(level) = query.get("level").and_then(|word| level_of(word)) else {
+    let Some(level) = query.get("level").and_then(|word| word.parse().ok()) else {
         let text = "the level must be `debug`, `info`, `warn`, `error` or `none`: \
                     /setloglevel?level=info\n";
         return reply::text(StatusCode::BAD_REQUEST, text);

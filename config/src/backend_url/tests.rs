@@ -33,7 +33,7 @@ fn servers_are_addresses_or_urls() {
 #[test]
 fn invalid_servers_are_refused_with_advice() {
     check_refused("", "host:port");
-    check_refused("a", "host:port");
+    check_refused("a:x", "host:port");
     check_refused("a:0", "port 0");
     check_refused("redis://", "not a Redis URL");
     check_refused("redis://a:x", "not a Redis URL");

@@ -107,18 +107,18 @@ fn a_state_dir_is_refused() {
 fn lists_of_addresses_are_checked() {
     let form = "is not an address, use host:port, like `127.0.0.1:6379` or `[::1]:6379`";
     let list = |list: &str| load(&format!("jodis_name = \"zk\"\njodis_addr = \"{list}\""));
-    for good in ["a:1", "a:1,b:2", "a:1, [::1]:2"] {
+    for good in ["a:1", "a:1,b:2", "a:1, [::1]:2", "a", "a:1,"] {
         check_warned(list(good), &[]);
     }
-    for (bad, shown) in [("a", "a"), ("a:1,", ""), ("a:1,http://b:2", "http://b:2")] {
+    for (bad, shown) in [("a:x", "a:x"), (",", ","), ("a:1/x,b:2", "a:1/x")] {
         let error = list(bad).expect_err(bad).to_string();
         assert!(
             error.ends_with(&format!("`jodis_addr` cannot be used: `{shown}` {form}")),
             "{error}"
         );
     }
-    assert!(load("coordinator_addr = \"zk1\"").is_err());
-    assert!(member("dashboard_addr = \"d\"").is_err());
+    assert!(load("coordinator_addr = \"zk1:x\"").is_err());
+    assert!(member("dashboard_addr = \"d:x\"").is_err());
     check_warned(member("dashboard_addr = \"d:18087\""), &[]);
 }
 

@@ -17,9 +17,7 @@ fn old_values_are_converted() {
     let check = |name: &str, value: &str, expected: &str| {
         assert_eq!(key(name).expect(name).value(value), expected, "{name} = {value}");
     };
-    check("addr", ":9000", "0.0.0.0:9000");
     check("addr", "10.0.0.1:9000", "10.0.0.1:9000");
-    check("http_addr", ":9001", "0.0.0.0:9001");
     check("zk_session_timeout", "30000", "30000ms");
     check("zk_session_timeout", "101", "101ms");
     check("zk_session_timeout", "100", "100");

@@ -29,7 +29,6 @@ fn lines_are_keys_and_values() {
         ]
     );
     assert_eq!(entries(""), []);
-    assert_eq!(entries("\u{feff}a=1"), [("a", "1")]);
 }
 
 #[test]
@@ -46,9 +45,6 @@ fn entries_have_the_offsets_of_key_and_value() {
     let entry = parse(text).next().expect("an entry").expect("a good one");
     assert_eq!(position(text, entry.key_at), (2, 3));
     assert_eq!(position(text, entry.value_at), (2, 10));
-    let text = "\u{feff}a=1";
-    let entry = parse(text).next().expect("an entry").expect("a good one");
-    assert_eq!(text.get(entry.key_at..), Some("a=1"));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use crate::value::Shown;
 use crate::{Compat, LogLevel, ProtoType};
 
 mod ini;
+mod typed;
 
 fn from_file(text: &str) -> Result<Loaded, ConfigError> {
     let mut loader = Loader::<Config>::new();
@@ -109,26 +110,26 @@ fn every_setting_of_a_wrong_type_is_refused_with_line_and_column() {
 #[test]
 fn errors_name_the_expected_value() {
     check_refused(
-        "workers = \"4\"",
-        &["proxy.toml:1:11: `workers` must be a non-negative integer like 16, not a string"],
+        "workers = \"four\"",
+        &["proxy.toml:1:11: `workers` must be a non-negative integer like 16, not `four`"],
     );
     check_refused(
         "workers = -1",
-        &["proxy.toml:1:11: `workers` must be a non-negative integer, not `-1`"],
+        &["proxy.toml:1:11: `workers` must be a non-negative integer like 16, not `-1`"],
     );
     check_refused(
         "session_recv_timeout = \"30x\"",
         &["proxy.toml:1:24: `session_recv_timeout` cannot be `30x`: \
-           use a number with a unit (ns, us, ms, s, m, h), like `30s`"],
+           use a number with a unit (ns, us, ms, s, m, h, d), like `30s`"],
     );
     check_refused(
-        "session_bulk_bytes_max = \"1 GB\"",
-        &["proxy.toml:1:26: `session_bulk_bytes_max` cannot be `1 GB`: \
+        "session_bulk_bytes_max = \"1 Gbit\"",
+        &["proxy.toml:1:26: `session_bulk_bytes_max` cannot be `1 Gbit`: \
            use a number with a unit (b, kb, mb, gb, tb, pb), like `64mb`"],
     );
     check_refused(
-        "backend_primary_only = \"yes\"",
-        &["proxy.toml:1:24: `backend_primary_only` must be true or false, not a string"],
+        "backend_primary_only = \"maybe\"",
+        &["proxy.toml:1:24: `backend_primary_only` must be true or false, not `maybe`"],
     );
     check_refused(
         "log_level = \"loud\"",
@@ -146,7 +147,7 @@ fn errors_name_the_expected_value() {
 fn columns_count_characters_and_lines_count_from_one() {
     check_refused(
         "# größe\n\"workers\" = \"ä\" # ü",
-        &["proxy.toml:2:13: `workers` must be a non-negative integer like 16, not a string"],
+        &["proxy.toml:2:13: `workers` must be a non-negative integer like 16, not `ä`"],
     );
 }
 
@@ -228,7 +229,7 @@ fn errors_between_two_settings_point_to_the_one_that_was_set() {
 fn values_outside_their_limits_are_refused() {
     for text in [
         "workers = 1025",
-        "proxy_max_offheap_size = 0",
+        "proxy_max_offheap_size = 1",
         "session_request_bytes_max = \"4gb\"",
         "session_max_pipeline = 0",
         "session_elements_max = 0",
@@ -237,11 +238,10 @@ fn values_outside_their_limits_are_refused() {
         "backend_connect_timeout = 0",
         "backend_retry_delay_min = 0",
         "proxy_addr = \"\"",
-        "proxy_addr = \":19000\"",
-        "admin_addr = \"localhost\"",
+        "proxy_addr = \":65536\"",
+        "admin_addr = \"local host\"",
         "admin_addr = \"127.0.0.1:19000\"",
         "host_proxy = \"10.0.0.1:0\"",
-        "proxy_addr = \"[::1]:19000\"",
         "proto_type = \"tcp6\"",
         "session_user = \"app\"",
         "product_user = \"app\"",
@@ -335,7 +335,7 @@ fn the_threshold_of_the_slow_log_is_a_number_of_microseconds_or_minus_one() {
     assert_eq!(load("2500").unwrap(), 2500);
     let refused = |value: &str| load(value).unwrap_err().to_string();
     assert!(refused("-2").contains("must be at least -1"), "{}", refused("-2"));
-    assert!(refused("10ms").contains("must be an integer"), "{}", refused("10ms"));
+    assert!(refused("slow").contains("cannot be `slow`"), "{}", refused("slow"));
 }
 
 #[test]
@@ -382,8 +382,8 @@ fn enum_values_are_case_insensitive() {
 #[test]
 fn errors_name_flags_with_their_dashes() {
     let mut loader = Loader::<Config>::new();
-    loader.flag("--listen", "proxy_addr", "nowhere");
-    let error = loader.finish().expect_err("an address without a port");
+    loader.flag("--listen", "proxy_addr", "no:where");
+    let error = loader.finish().expect_err("an invalid port");
     let text = error.to_string();
     assert!(text.starts_with("--listen: `proxy_addr` cannot be used"), "{text}");
 }
@@ -416,7 +416,7 @@ fn servers_are_a_list_in_a_file_and_separated_by_commas_in_the_environment() {
 #[test]
 fn errors_about_servers_do_not_contain_passwords() {
     for (value, expected) in [
-        ("\"h:1\"", "must be a list of strings like [\"10.0.0.1:6379\"], not a string"),
+        ("1", "must be a list of strings like [\"10.0.0.1:6379\"], not a number"),
         ("[1]", "must be a list of strings like [\"10.0.0.1:6379\"], not a list"),
         ("[\"h:1\", \"redis://secret\"]", ""),
         ("[\"h:1\", \"rediss://:secret@h:2\"]", "cannot be used: server 2: TLS"),

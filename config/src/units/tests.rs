@@ -20,6 +20,15 @@ fn durations_are_a_number_with_a_unit() {
     check_time("2m", Some(120_000_000_000));
     check_time("1.5h", Some(5_400_000_000_000));
     check_time(" 3 s ", Some(3_000_000_000));
+    for text in
+        ["1m30s", "1 min 30 sec", "90S", "\"90 Seconds\"", "90_000ms", "1.5 minutes", "90.s"]
+    {
+        check_time(text, Some(90_000_000_000));
+    }
+    check_time(".5s", Some(500_000_000));
+    check_time("7µs", Some(7_000));
+    check_time("1d", Some(86_400_000_000_000));
+    assert_eq!(duration_text(Duration::from_secs(86_400)), "24h");
 }
 
 #[test]
@@ -31,7 +40,9 @@ fn a_duration_without_a_unit_is_in_seconds() {
 
 #[test]
 fn invalid_durations_are_refused() {
-    for text in ["", "s", "-1s", "1d", "1S", "1h30m", ".5s", "5.s", "1.2.3s", "1e3s", "8761h"] {
+    for text in
+        ["", "s", "-1s", "1y", "1M", "1h30", "1 30s", "1,5s", ".", "1_s", "1.2.3s", "1e3s", "8761h"]
+    {
         check_time(text, None);
     }
     check_time("99999999999999999999h", None);
@@ -51,11 +62,24 @@ fn sizes_are_a_number_with_a_unit() {
     check_size("12b", Some(12));
     check_size("12", Some(12));
     check_size("0.3kb", Some(307));
+    for text in ["2GB", "2G", "2Gi", "2 GiB", "2048Mb", "2_147_483_648 bytes"] {
+        check_size(text, Some(2 << 30));
+    }
+}
+
+#[test]
+fn integers_may_have_groups_of_three_digits() {
+    for text in ["10000", "10_000", "10,000", "10 000", "+10000", "'10000'"] {
+        assert_eq!(parse_count(text), Ok(10_000_u16), "{text}");
+    }
+    for text in ["", "-1", "1,5", "1,0000", "1000,000", "10.000", "10k", "1 2", "70000"] {
+        assert!(parse_count::<u16>(text).is_err(), "{text}");
+    }
 }
 
 #[test]
 fn invalid_sizes_are_refused() {
-    for text in ["", "kb", "-1kb", "1KB", "1kib", "1eb", "ten", "1,5kb", "99999999999pb"] {
+    for text in ["", "kb", "-1kb", "1gbit", "1gb1", "1eb", "ten", "1,5kb", "99999999999pb"] {
         check_size(text, None);
     }
 }
@@ -84,6 +108,7 @@ proptest! {
         for text in [text, number] {
             let _ = parse_duration(&text);
             let _ = parse_size(&text);
+            let _ = parse_count::<u8>(&text);
         }
     }
 }

@@ -195,7 +195,7 @@ fn invalid_targets_are_rejected_at_startup() {
             "must not contain a user name or a password",
         ),
         ("metrics_report_influxdb_server = \"http://h\"", "is required with"),
-        ("metrics_report_statsd_server = \"h\"", "is not an address"),
+        ("metrics_report_statsd_server = \"h:x\"", "is not an address"),
     ] {
         let file = tempfile::NamedTempFile::new().expect("make a file");
         std::fs::write(file.path(), line).expect("write it");

@@ -16,7 +16,7 @@ use slog::info;
 use super::leader::{pass_on, user};
 use super::stats::{KEYS_PER_COMMAND, MICROS_PER_SECOND};
 use super::{DashboardAdmin, orders, stats};
-use crate::commands::{level_of, read};
+use crate::commands::read;
 use crate::reply::{self, Refusal, Response};
 
 /// The longest pause between two commands that move keys. Codis replaces greater values by it.
@@ -135,7 +135,7 @@ async fn sentinel(request: &HttpRequest, admin: &DashboardAdmin, is_monitored: b
 
 async fn set_log_level(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
     check_xauth(&request, &admin)?;
-    let level = level_of(request.match_info().get("level").unwrap_or_default());
+    let level = request.match_info().get("level").and_then(|word| word.parse().ok());
     (admin.set_log_level)(level.ok_or_else(|| Refusal::new("invalid loglevel"))?);
     Ok(reply::ok())
 }

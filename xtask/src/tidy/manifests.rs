@@ -60,7 +60,7 @@ const DIRECTIONS: [(&str, &[&str]); 18] = [
     ("hot_keys", &[]),
     ("resp", &[]),
     ("routing", &[]),
-    ("samaritan", &[]),
+    ("samaritan", &["config"]),
     // A black-box test must not parse replies with the code that it tests.
     ("integration", &["command", "routing"]),
     (

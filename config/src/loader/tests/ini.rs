@@ -82,7 +82,7 @@ fn errors_in_an_ini_file_have_a_position() {
         texts(&error.problems),
         [
             "config.ini:1:15: `net_timeout` cannot be `soon`: use a number with a unit (ns, us, \
-             ms, s, m, h), like `30s`",
+             ms, s, m, h, d), like `30s`",
             "config.ini:2:9: `workers` must be a non-negative integer like 16, not `x`",
             "config.ini:3:1: sections are not supported in this file",
             "config.ini:4:1: expected `key = value`",

@@ -1,0 +1,139 @@
+//! The parsers of arguments. They use those of the settings, so both accept the same forms.
+
+use std::time::Duration;
+
+use admin_api::SlotSet;
+use config::Service;
+use routing::BackendAddr;
+
+use crate::slots::KEY_SPACE;
+
+fn addr(service: Service, text: &str) -> Result<BackendAddr, String> {
+    let addr = service.addr(text).map_err(|error| error.to_string())?;
+    addr.parse::<BackendAddr>().map_err(|error| error.to_string())
+}
+
+/// Parses the address of a Redis server.
+pub(super) fn server(text: &str) -> Result<BackendAddr, String> {
+    addr(Service::SERVER, text)
+}
+
+/// Parses the address of a Sentinel.
+pub(super) fn sentinel(text: &str) -> Result<BackendAddr, String> {
+    addr(Service::SENTINEL, text)
+}
+
+/// Parses the admin address of a proxy.
+pub(super) fn proxy(text: &str) -> Result<BackendAddr, String> {
+    addr(Service::ADMIN, text)
+}
+
+/// Parses the address of a dashboard.
+pub(super) fn dashboard(text: &str) -> Result<BackendAddr, String> {
+    addr(Service::DASHBOARD, text)
+}
+
+/// Parses the address of a dashboard of Codis 1.9, Codis 2.0 or RebornDB.
+pub(super) fn old_dashboard(text: &str) -> Result<BackendAddr, String> {
+    addr(Service::OLD_DASHBOARD, text)
+}
+
+/// Parses the address of a process of `keyway ha`.
+pub(super) fn ha(text: &str) -> Result<BackendAddr, String> {
+    addr(Service::HA, text)
+}
+
+/// Parses the addresses of ZooKeeper.
+pub(super) fn zookeeper(text: &str) -> Result<String, String> {
+    Service::ZOOKEEPER.addrs(text).map_err(|error| error.to_string())
+}
+
+/// Parses the addresses of etcd.
+pub(super) fn etcd(text: &str) -> Result<String, String> {
+    Service::ETCD.addrs(text).map_err(|error| error.to_string())
+}
+
+/// Parses slots such as `0-99,200`, or `all`.
+pub(super) fn slots(text: &str) -> Result<SlotSet, String> {
+    if config::plain_word(text) == "all" {
+        return SlotSet::parse(&format!("0-{}", KEY_SPACE.last_slot()), KEY_SPACE);
+    }
+    // Word processors replace the hyphen.
+    let ranges = text.split(['-', '–']).map(str::trim).collect::<Vec<_>>().join("-");
+    SlotSet::parse(&config::list_items(&ranges).collect::<Vec<_>>().join(","), KEY_SPACE)
+}
+
+/// Parses a size such as `20mb`.
+pub(super) fn bytes(text: &str) -> Result<u64, String> {
+    let bytes = config::parse_size(text).map_err(as_sentence)?;
+    u64::try_from(bytes).map_err(|error| error.to_string())
+}
+
+/// Parses a non-negative integer.
+pub(super) fn count<T: TryFrom<u128>>(text: &str) -> Result<T, String> {
+    config::parse_count(text).map_err(as_sentence)
+}
+
+/// Parses a duration, or a number of seconds.
+pub(super) fn seconds(text: &str) -> Result<Duration, String> {
+    config::parse_duration(text).map_err(as_sentence)
+}
+
+/// Parses a duration, or a number of milliseconds. Returns milliseconds.
+pub(super) fn milliseconds(text: &str) -> Result<u64, String> {
+    let time = config::parse_duration_in(text, Duration::from_millis(1)).map_err(as_sentence)?;
+    u64::try_from(time.as_millis()).map_err(|error| error.to_string())
+}
+
+/// Parses a window of the hot keys. Returns its seconds.
+pub(super) fn window(text: &str) -> Result<String, String> {
+    let time = seconds(text)?;
+    match [10, 60, 300].map(Duration::from_secs).contains(&time) {
+        true => Ok(time.as_secs().to_string()),
+        false => Err("it must be `10s`, `1m` or `5m`".to_owned()),
+    }
+}
+
+/// Parses a boolean.
+pub(super) fn switch(text: &str) -> Result<bool, String> {
+    config::parse_switch(text).map_err(|_| "it is neither `on` nor `off`".to_owned())
+}
+
+/// Parses a log level. Returns its usual name.
+pub(super) fn log_level(text: &str) -> Result<String, String> {
+    text.parse::<config::LogLevel>().map(|level| level.to_string()).map_err(as_sentence)
+}
+
+/// Parses a word as in JSON.
+pub(super) fn word<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
+    serde_json::from_value(config::plain_word(text).into()).map_err(|error| error.to_string())
+}
+
+/// The errors of `config` follow the name of a setting.
+fn as_sentence(mut error: String) -> String {
+    error.insert_str(0, "it ");
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_are_a_list_of_ranges() {
+        for text in ["0-9,20", "0 - 9, 20,", "0–9 20", "[20, 0-9]"] {
+            assert_eq!(slots(text).unwrap().to_string(), "0-9,20", "{text}");
+        }
+        assert_eq!(slots("ALL").unwrap().len(), 1024);
+        for wrong in ["", "0..9", "9-0", "1024", "-1"] {
+            assert!(slots(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn times_keep_the_unit_of_their_flag() {
+        assert_eq!((milliseconds("20"), milliseconds("1.5s")), (Ok(20), Ok(1500)));
+        assert_eq!((window("60"), window("5m")), (Ok("60".to_owned()), Ok("300".to_owned())));
+        assert!(window("10.5").is_err());
+    }
+}
