@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::addr::{self, AddrError};
 use crate::secret::Secret;
 use crate::settings::Config;
-use crate::typed_addr::Service;
+use crate::typed_addr::Peer;
 use crate::words::unquoted;
 
 const PORT_DEFAULT: u16 = 6379;
@@ -109,12 +109,12 @@ impl std::str::FromStr for BackendUrl {
         match text.split_once("://") {
             None if text.contains('@') => Err(BackendUrlError::CredentialsWithoutScheme),
             None => Ok(Self {
-                addr: Service::SERVER.addr(text)?,
+                addr: Peer::SERVER.addr(text)?,
                 user: None,
                 password: Secret::default(),
                 database: 0,
             }),
-            Some((scheme, rest)) if Service::SERVER.has_scheme(scheme) => from_url_rest(rest),
+            Some((scheme, rest)) if Peer::SERVER.has_scheme(scheme) => from_url_rest(rest),
             Some((scheme, _)) if ["rediss", "valkeys"].contains(&&*scheme.to_ascii_lowercase()) => {
                 Err(BackendUrlError::Tls)
             }

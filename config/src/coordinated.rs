@@ -10,7 +10,7 @@ use crate::addr;
 use crate::choices::{Choice as _, CoordinatorName, ProtoType, Topology};
 use crate::settings::Config;
 use crate::state_path::StatePath;
-use crate::typed_addr::Service;
+use crate::typed_addr::Peer;
 use crate::units::duration_text;
 use crate::validate::{Finding, Findings};
 use crate::words::plain_word;
@@ -31,11 +31,11 @@ pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
         ("coordinator_addr", &mut config.coordinator_addr, config.coordinator_name),
         ("jodis_addr", &mut config.jodis_addr, jodis_name),
     ] {
-        let service = match name {
-            CoordinatorName::ZooKeeper => Service::ZOOKEEPER,
-            CoordinatorName::Etcd => Service::ETCD,
+        let peer = match name {
+            CoordinatorName::ZooKeeper => Peer::ZOOKEEPER,
+            CoordinatorName::Etcd => Peer::ETCD,
         };
-        findings.parse_optional_addr(key, addrs, |text| service.addrs(text));
+        findings.parse_optional_addr(key, addrs, |text| peer.addrs(text));
     }
     let timeout = config.coordinator_session_timeout;
     findings.require(timeout >= SESSION_TIMEOUT_MIN, "coordinator_session_timeout", || {
@@ -89,7 +89,7 @@ fn check_membership(config: &mut Config, findings: &mut Findings) {
         findings.errors.push(finding);
     }
     if topology == Topology::Codis2 {
-        let parse = |text: &str| Service::OLD_DASHBOARD.addr(text);
+        let parse = |text: &str| Peer::OLD_DASHBOARD.addr(text);
         findings.parse_optional_addr("dashboard_addr", &mut config.dashboard_addr, parse);
     }
 }

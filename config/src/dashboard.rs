@@ -11,7 +11,7 @@ use crate::secret::Secret;
 use crate::settings::{ByteCount, Count, FilePath, List, Period, Switch, Text};
 use crate::state_path::StatePath;
 use crate::table::{Section, Table, settings};
-use crate::typed_addr::Service;
+use crate::typed_addr::Peer;
 use crate::users::Users;
 use crate::validate::Findings;
 
@@ -197,14 +197,14 @@ impl Table for DashboardConfig {
 
 impl DashboardConfig {
     fn parse_addresses(&mut self, findings: &mut Findings) {
-        let own = Service::DASHBOARD;
+        let own = Peer::DASHBOARD;
         findings.parse_addr("admin_addr", &mut self.admin_addr, |text| own.listen_addr(text));
         let own = own.like(&self.admin_addr);
         findings.parse_optional_addr("host_admin", &mut self.host_admin, |text| own.addr(text));
         self.admin_hosts = admin::host_list(&self.admin_hosts);
         let coordinator = match self.coordinator_name {
-            StoreName::ZooKeeper => Service::ZOOKEEPER,
-            StoreName::Etcd => Service::ETCD,
+            StoreName::ZooKeeper => Peer::ZOOKEEPER,
+            StoreName::Etcd => Peer::ETCD,
             StoreName::Directory | StoreName::Filesystem => return,
         };
         let parse = |text: &str| coordinator.addrs(text);

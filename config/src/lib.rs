@@ -56,7 +56,7 @@ pub use show::{default_file, public_json, reference};
 pub use state_path::StatePath;
 pub use table::{Section, Table};
 pub use text_file::file_text;
-pub use typed_addr::{Service, addr_items};
+pub use typed_addr::{Peer, addr_items};
 pub use units::{
     duration_text, parse_count, parse_duration, parse_duration_in, parse_long_duration, parse_size,
     size_text,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::addr;
 use crate::settings::Config;
-use crate::typed_addr::Service;
+use crate::typed_addr::Peer;
 use crate::units::duration_text;
 use crate::validate::Findings;
 
@@ -38,7 +38,7 @@ pub(crate) fn check(config: &mut Config, findings: &mut Findings) {
     });
     let statsd = &mut config.metrics_report_statsd_server;
     findings.parse_optional_addr("metrics_report_statsd_server", statsd, |text| {
-        Service::STATSD.addr(text)
+        Peer::STATSD.addr(text)
     });
     let prefix = &config.metrics_report_statsd_prefix;
     let is_name = prefix.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c));

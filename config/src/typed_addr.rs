@@ -2,7 +2,7 @@
 //!
 //! | typed                          | to connect       | to listen        |
 //! |--------------------------------|------------------|------------------|
-//! | `host`, `[::1]`, `::1`         | with the usual port of the [`Service`] | the same |
+//! | `host`, `[::1]`, `::1`         | with the usual port of the [`Peer`] | the same |
 //! | `redis://host:1`, `http://host:1/` | `host:1`     | the same         |
 //! | `:1`                           | `127.0.0.1:1`    | `0.0.0.0:1`      |
 //! | `1`                            | refused          | `127.0.0.1:1`    |
@@ -16,12 +16,12 @@ use crate::words::{list_items, unquoted};
 
 /// A kind of server, with its usual port and its URL schemes.
 #[derive(Clone, Copy, Debug)]
-pub struct Service {
+pub struct Peer {
     port: u16,
     schemes: &'static [&'static str],
 }
 
-impl Service {
+impl Peer {
     /// A Redis or Valkey server.
     pub const SERVER: Self = Self { port: 6379, schemes: &["redis", "valkey"] };
     /// A Redis Sentinel.

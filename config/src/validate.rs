@@ -12,7 +12,7 @@ use crate::coordinated;
 use crate::datacenters;
 use crate::reports;
 use crate::settings::Config;
-use crate::typed_addr::Service;
+use crate::typed_addr::Peer;
 use crate::units::{duration_text, size_text};
 
 /// Each worker is a thread with its own connections to all backends, so a larger number must be a
@@ -159,24 +159,12 @@ fn check_names(config: &Config, findings: &mut Findings) {
 }
 
 fn check_addresses(config: &mut Config, findings: &mut Findings) {
-    for (service, key, text, advertised_key, advertised) in [
-        (
-            Service::PROXY,
-            "proxy_addr",
-            &mut config.proxy_addr,
-            "host_proxy",
-            &mut config.host_proxy,
-        ),
-        (
-            Service::ADMIN,
-            "admin_addr",
-            &mut config.admin_addr,
-            "host_admin",
-            &mut config.host_admin,
-        ),
+    for (peer, key, text, advertised_key, advertised) in [
+        (Peer::PROXY, "proxy_addr", &mut config.proxy_addr, "host_proxy", &mut config.host_proxy),
+        (Peer::ADMIN, "admin_addr", &mut config.admin_addr, "host_admin", &mut config.host_admin),
     ] {
-        findings.parse_addr(key, text, |text| service.listen_addr(text));
-        findings.parse_optional_addr(advertised_key, advertised, |it| service.like(text).addr(it));
+        findings.parse_addr(key, text, |text| peer.listen_addr(text));
+        findings.parse_optional_addr(advertised_key, advertised, |it| peer.like(text).addr(it));
     }
     let is_same = config.proxy_addr == config.admin_addr && !config.proxy_addr.ends_with(":0");
     findings.require(!is_same, "admin_addr", || "must differ from `proxy_addr`".to_owned());

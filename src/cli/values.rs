@@ -3,54 +3,54 @@
 use std::time::Duration;
 
 use admin_api::SlotSet;
-use config::Service;
+use config::Peer;
 use routing::BackendAddr;
 
 use crate::slots::KEY_SPACE;
 
-fn addr(service: Service, text: &str) -> Result<BackendAddr, String> {
-    let addr = service.addr(text).map_err(|error| error.to_string())?;
+fn addr(peer: Peer, text: &str) -> Result<BackendAddr, String> {
+    let addr = peer.addr(text).map_err(|error| error.to_string())?;
     addr.parse::<BackendAddr>().map_err(|error| error.to_string())
 }
 
 /// Parses the address of a Redis server.
 pub(super) fn server(text: &str) -> Result<BackendAddr, String> {
-    addr(Service::SERVER, text)
+    addr(Peer::SERVER, text)
 }
 
 /// Parses the address of a Sentinel.
 pub(super) fn sentinel(text: &str) -> Result<BackendAddr, String> {
-    addr(Service::SENTINEL, text)
+    addr(Peer::SENTINEL, text)
 }
 
 /// Parses the admin address of a proxy.
 pub(super) fn proxy(text: &str) -> Result<BackendAddr, String> {
-    addr(Service::ADMIN, text)
+    addr(Peer::ADMIN, text)
 }
 
 /// Parses the address of a dashboard.
 pub(super) fn dashboard(text: &str) -> Result<BackendAddr, String> {
-    addr(Service::DASHBOARD, text)
+    addr(Peer::DASHBOARD, text)
 }
 
 /// Parses the address of a dashboard of Codis 1.9, Codis 2.0 or RebornDB.
 pub(super) fn old_dashboard(text: &str) -> Result<BackendAddr, String> {
-    addr(Service::OLD_DASHBOARD, text)
+    addr(Peer::OLD_DASHBOARD, text)
 }
 
 /// Parses the address of a process of `keyway ha`.
 pub(super) fn ha(text: &str) -> Result<BackendAddr, String> {
-    addr(Service::HA, text)
+    addr(Peer::HA, text)
 }
 
 /// Parses the addresses of ZooKeeper.
 pub(super) fn zookeeper(text: &str) -> Result<String, String> {
-    Service::ZOOKEEPER.addrs(text).map_err(|error| error.to_string())
+    Peer::ZOOKEEPER.addrs(text).map_err(|error| error.to_string())
 }
 
 /// Parses the addresses of etcd.
 pub(super) fn etcd(text: &str) -> Result<String, String> {
-    Service::ETCD.addrs(text).map_err(|error| error.to_string())
+    Peer::ETCD.addrs(text).map_err(|error| error.to_string())
 }
 
 /// Parses slots such as `0-99,200`, or `all`.

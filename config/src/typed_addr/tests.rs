@@ -18,9 +18,9 @@ fn addresses_are_completed() {
         ("2001:db8::1", "[2001:db8::1]:6379"),
         ("::1:24042", "[::1]:24042"),
     ] {
-        assert_eq!(Service::SERVER.addr(text).as_deref(), Ok(expected), "{text}");
+        assert_eq!(Peer::SERVER.addr(text).as_deref(), Ok(expected), "{text}");
     }
-    assert_eq!(Service::DASHBOARD.addr("http://admin/").as_deref(), Ok("admin:18080"));
+    assert_eq!(Peer::DASHBOARD.addr("http://admin/").as_deref(), Ok("admin:18080"));
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn errors_name_the_cause() {
         ("/run/redis.sock", "Unix sockets are not supported"),
         ("redis://:secret@cache", "cannot contain a user or a password"),
     ] {
-        let error = Service::SERVER.addr(text).unwrap_err().to_string();
+        let error = Peer::SERVER.addr(text).unwrap_err().to_string();
         assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
     }
 }
@@ -55,29 +55,29 @@ fn only_an_empty_host_or_a_star_listens_on_all_interfaces() {
         (":::7000", "[::]:7000"),
         ("127.0.0.1:0", "127.0.0.1:0"),
     ] {
-        assert_eq!(Service::PROXY.listen_addr(text).as_deref(), Ok(expected), "{text}");
+        assert_eq!(Peer::PROXY.listen_addr(text).as_deref(), Ok(expected), "{text}");
     }
 }
 
 #[test]
 fn the_addresses_of_a_coordinator_are_a_list() {
-    let check = |service: Service, text: &str, expected: Option<&str>| {
-        assert_eq!(service.addrs(text).ok().as_deref(), expected, "{text}");
+    let check = |peer: Peer, text: &str, expected: Option<&str>| {
+        assert_eq!(peer.addrs(text).ok().as_deref(), expected, "{text}");
     };
-    check(Service::ZOOKEEPER, "a:1, b; c,", Some("a:1,b:2181,c:2181"));
-    check(Service::ZOOKEEPER, "zk://a,b:2/shop/codis", Some("a:2181,b:2/shop/codis"));
-    check(Service::ETCD, "[\"http://a:1/\", \"b\"]", Some("a:1,b:2379"));
-    check(Service::ETCD, "a:1/root", None);
-    check(Service::ETCD, " , ", None);
+    check(Peer::ZOOKEEPER, "a:1, b; c,", Some("a:1,b:2181,c:2181"));
+    check(Peer::ZOOKEEPER, "zk://a,b:2/shop/codis", Some("a:2181,b:2/shop/codis"));
+    check(Peer::ETCD, "[\"http://a:1/\", \"b\"]", Some("a:1,b:2379"));
+    check(Peer::ETCD, "a:1/root", None);
+    check(Peer::ETCD, " , ", None);
 }
 
 proptest! {
     #[test]
     fn a_result_is_valid_and_does_not_change_again(text in "[ab0-9:./\\[\\]* ]{0,16}|.{0,8}") {
-        if let Ok(addr) = Service::SERVER.addr(&text) {
+        if let Ok(addr) = Peer::SERVER.addr(&text) {
             prop_assert!(addr::check_connectable(&addr).is_ok());
-            prop_assert_eq!(Service::SERVER.addr(&addr), Ok(addr));
+            prop_assert_eq!(Peer::SERVER.addr(&addr), Ok(addr));
         }
-        let _ = (Service::PROXY.listen_addr(&text), Service::ZOOKEEPER.addrs(&text));
+        let _ = (Peer::PROXY.listen_addr(&text), Peer::ZOOKEEPER.addrs(&text));
     }
 }
