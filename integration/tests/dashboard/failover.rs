@@ -291,7 +291,10 @@ fn proxies_serve_without_dashboards_and_wait_without_the_coordinator() {
         let ready = AdminClient::anonymous(scene.proxies[0].admin_addr()).get("/readyz");
         if ready.text().contains("lease_missing") { Ok(()) } else { Err(ready.text()) }
     });
-    assert!(set(&scene).starts_with('-'), "the request waits, and gets an error");
+    // The proxy waits for a lease as long as a client does by default.
+    let mut client = scene.proxies[0].client().with_deadline(PATIENCE);
+    let reply = client.text(&["SET", "key", "value"]);
+    assert!(reply.starts_with('-'), "the request waits, and gets an error");
     scene.end();
 }
 
