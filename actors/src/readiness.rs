@@ -24,6 +24,8 @@ const EXAMPLE_KEY_CHARS_MAX: usize = 24;
 pub enum Reason {
     /// Its keys are in several slots.
     Keys,
+    /// It is a command of a module, and its keys are unknown or not among its arguments.
+    UnknownKeys,
     /// A BY or GET pattern of SORT selects keys in other slots.
     Patterns,
     /// The keys of the transaction, or of WATCH, are in several slots.
@@ -38,6 +40,7 @@ impl Reason {
     pub const fn text(self) -> &'static str {
         match self {
             Self::Keys => "its keys are in several slots",
+            Self::UnknownKeys => "the proxy cannot find all its keys in the request",
             Self::Patterns => "its BY or GET pattern selects keys in other slots",
             Self::Transaction => "the keys of its transaction are in several slots",
             Self::AllServers => "it concerns all servers and is part of a transaction",
@@ -49,6 +52,7 @@ impl Reason {
         match plan {
             Plan::Reject(Rejection::CrossSlot) => Some(Self::Keys),
             Plan::Reject(Rejection::SortBy | Rejection::SortGet) => Some(Self::Patterns),
+            Plan::Reject(rejection) if rejection.is_about_slots() => Some(Self::UnknownKeys),
             Plan::FanOut(keys) => is_whole(keys).then_some(Self::Keys),
             _ => None,
         }
@@ -80,42 +84,59 @@ struct Entry {
     example: String,
 }
 
+/// A command of the table, or the name of a command that a server has described.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Name {
+    Listed(CommandId),
+    Learned(String),
+}
+
+impl Name {
+    fn text<'n>(&'n self, commands: &'n CommandTable) -> &'n str {
+        match self {
+            Self::Listed(id) => commands.get(*id).map_or("", Command::name),
+            Self::Learned(name) => name,
+        }
+    }
+}
+
 /// The findings of one worker.
-// BOUND: the number of commands times the number of reasons.
+// BOUND: the number of commands of the servers times the number of reasons.
 #[derive(Debug, Default)]
-pub(crate) struct Readiness(BTreeMap<(CommandId, Reason), Entry>);
+pub(crate) struct Readiness(BTreeMap<(Name, Reason), Entry>);
 
 impl Readiness {
     /// Counts a request.
     pub(crate) fn note(
         &mut self,
         commands: &CommandTable,
-        command: &Command,
+        command: Option<&Command>,
         reason: Reason,
         args: &Args<'_>,
     ) {
-        let entry = self.0.entry((command.id(), reason));
-        let entry =
-            entry.or_insert_with(|| Entry { calls: 0, example: example(commands, command, args) });
+        let given = || String::from_utf8_lossy(args.get(0).unwrap_or_default()).to_lowercase();
+        let name = command.map_or_else(|| Name::Learned(given()), |it| Name::Listed(it.id()));
+        let entry = self.0.entry((name, reason)).or_insert_with_key(|(name, _)| Entry {
+            calls: 0,
+            example: example(commands, name.text(commands), args),
+        });
         entry.calls += 1;
     }
 
     pub(crate) fn findings(&self, commands: &CommandTable) -> Vec<Finding> {
-        let findings = self.0.iter().filter_map(|((command, reason), entry)| {
-            Some(Finding {
-                command: commands.get(*command)?.name().to_owned(),
-                reason: *reason,
-                calls: entry.calls,
-                example: entry.example.clone(),
-            })
+        let findings = self.0.iter().map(|((name, reason), entry)| Finding {
+            command: name.text(commands).to_owned(),
+            reason: *reason,
+            calls: entry.calls,
+            example: entry.example.clone(),
         });
         findings.collect()
     }
 }
 
 /// The command and its first keys. Values are left out, because they may be private.
-fn example(commands: &CommandTable, command: &Command, args: &Args<'_>) -> String {
-    let mut text = command.name().replace('|', " ").to_uppercase();
+fn example(commands: &CommandTable, name: &str, args: &Args<'_>) -> String {
+    let mut text = name.replace('|', " ").to_uppercase();
     let keys = commands.request_keys(args);
     for key in keys.iter().take(EXAMPLE_KEYS_MAX) {
         let key = key.escape_ascii().to_string();
@@ -159,8 +180,8 @@ mod tests {
         RequestFramer::new(RequestLimits::default()).next(&frame, &mut spans).unwrap();
         let args = Args::new(&frame, &spans);
         let planned = table.plan(&args);
-        if let (Some(command), Some(reason)) = (planned.command, Reason::of(&planned.plan)) {
-            readiness.note(table, command, reason, &args);
+        if let Some(reason) = Reason::of(&planned.plan) {
+            readiness.note(table, planned.command, reason, &args);
         }
     }
 

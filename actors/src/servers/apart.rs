@@ -35,7 +35,7 @@ pub(crate) struct Conversation {
 
 impl Servers {
     /// Sends requests to some servers at the same time, each on a new connection. Returns the encoded
-    /// replies to the last request, in the order of the servers.
+    /// replies to the last request, or the first error, in the order of the servers.
     pub(crate) async fn ask_apart(
         &self,
         servers: &[BackendAddr],
@@ -70,7 +70,10 @@ impl Servers {
         let answered = async {
             conn.client.send(&conversation.requests).await?;
             for _ in 1..conversation.requests_len {
-                conn.client.read_encoded().await?;
+                let reply = conn.client.read_encoded().await?;
+                if resp::reply::is_error(&reply) {
+                    return Ok(reply);
+                }
             }
             conn.client.read_encoded().await
         };

@@ -52,7 +52,7 @@ pub(super) fn note_unready(
     args: &Args<'_>,
 ) {
     let (worker, client) = (&session.worker, &session.client);
-    if let Some(command) = planned.command.filter(|_| client.is_allowed()) {
-        worker.readiness.borrow_mut().note(&worker.commands, command, reason, args);
+    if client.is_allowed() {
+        worker.readiness.borrow_mut().note(&worker.commands, planned.command, reason, args);
     }
 }

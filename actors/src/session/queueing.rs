@@ -48,8 +48,8 @@ pub(super) fn queue(
         return session.reply(ticket, |reply| reply.error(&refusal));
     }
     let queued = session.client.transaction.queue(commands, planned, args, frame, limits);
-    if let (Ok(Some(reason)), Some(command)) = (&queued, planned.command) {
-        session.worker.readiness.borrow_mut().note(commands, command, *reason, args);
+    if let Ok(Some(reason)) = &queued {
+        session.worker.readiness.borrow_mut().note(commands, planned.command, *reason, args);
     }
     if queued.is_ok() {
         hot_keys::count_queued(session, planned, args, ticket, frame.len());

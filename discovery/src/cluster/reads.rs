@@ -74,8 +74,10 @@ pub(super) fn readers(
 
 /// The data centre of a node: from the settings, or as the node itself has reported it.
 fn datacenter_of<'n>(config: &'n Config, group: &'n Group, addr: &BackendAddr) -> Option<&'n str> {
-    let configured = config::datacenters(&config.cluster_datacenters)
-        .find(|(host, _)| command::glob_matches(host.as_bytes(), addr.host().as_bytes()));
+    let host = addr.host().to_ascii_lowercase();
+    let configured = config::datacenters(&config.cluster_datacenters).find(|(pattern, _)| {
+        command::glob_matches(pattern.to_ascii_lowercase().as_bytes(), host.as_bytes())
+    });
     configured.map(|(_, name)| name).or_else(|| group.zones.get(addr).map(String::as_str))
 }
 
