@@ -77,7 +77,12 @@ struct Member {
     reply_to: ReplyTo,
     /// Receives messages.
     is_active: bool,
+    /// Receives the messages instead of the session while the client changes to another process.
+    tap: Option<Tap>,
 }
+
+/// Receives a message with its server and its topic.
+type Tap = Rc<dyn Fn(BackendId, &Topic, &Bytes)>;
 
 impl Subscribers {
     /// The subscriptions of a new worker.
@@ -189,12 +194,15 @@ impl Subscribers {
     }
 
     /// Sends a message to the clients of its topic.
-    fn deliver(&self, topic: &Topic, message: &Bytes) {
+    fn deliver(&self, server: BackendId, topic: &Topic, message: &Bytes) {
         let state = self.state.borrow();
         let members =
             state.topics.get(topic).into_iter().flat_map(|members| members.clients.values());
         for member in members.filter(|member| member.is_active) {
-            member.reply_to.send(Reply::Push(message.clone()));
+            match &member.tap {
+                Some(tap) => tap(server, topic, message),
+                None => member.reply_to.send(Reply::Push(message.clone())),
+            }
         }
     }
 
@@ -214,7 +222,7 @@ impl Subscribers {
         let mut confirmations = Vec::new();
         for topic in topics {
             let members = state.topics.entry(topic.clone()).or_default();
-            let member = || Member { reply_to: reply_to.clone(), is_active: false };
+            let member = || Member { reply_to: reply_to.clone(), is_active: false, tap: None };
             members.clients.entry(client).or_insert_with(member);
             if members.is_confirmed {
                 continue;

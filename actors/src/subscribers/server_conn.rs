@@ -232,7 +232,7 @@ impl Conn<'_> {
         match Received::parse(received) {
             Received::Message { topic, channel } => {
                 if self.subscribers.accepts(topic.kind, channel, self.id) {
-                    self.subscribers.deliver(&topic, received);
+                    self.subscribers.deliver(self.id, &topic, received);
                 }
             }
             Received::Ended(topic) if !self.has_ended(&topic) => self.lose(&topic),
