@@ -10,6 +10,7 @@ use std::time::Duration;
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse};
 use admin_api::http::{HttpClient, Method};
 use admin_api::moves::{Included, LockForm};
+use admin_api::readiness::ReadinessReport;
 use admin_api::{SlotForm, SlotSet, slots};
 use config::{Config, Secret};
 use mover::{Asked, ControlError, Fleet, MoverState, ProxyControl};
@@ -25,6 +26,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for the renewal of a lease.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The reason why a proxy lacks a route.
+const TOO_OLD: &str = "it runs an earlier version of Keyway, or Codis, and cannot take part in the moves of this \
+    version: upgrade it first";
 
 /// See the module. It cannot be sent to another thread.
 pub(crate) struct AdminFleet {
@@ -119,6 +124,7 @@ impl HttpProxy {
 fn control_error(error: ApiError) -> ControlError {
     match error {
         ApiError::Refused(cause) => ControlError::Refused(cause),
+        ApiError::Status(404) => ControlError::Refused(TOO_OLD.to_owned()),
         ApiError::Status(_) => ControlError::Refused(error.to_string()),
         ApiError::Body | ApiError::Http(_) => ControlError::Failed(error.to_string()),
     }
@@ -181,6 +187,13 @@ impl ProxyControl for HttpProxy {
             let body = client.get("slots/{xauth}").await.map_err(control_error)?;
             slots::parse_request("slots", &body, KEY_SPACE)
                 .map_err(|error| ControlError::Failed(error.to_string()))
+        })
+    }
+
+    fn readiness(&self) -> Asked<'_, ReadinessReport> {
+        Box::pin(async move {
+            let client = self.authenticated().await.map_err(control_error)?;
+            ReadinessReport::read(&client).await.map_err(control_error)
         })
     }
 

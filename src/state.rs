@@ -248,6 +248,7 @@ mod tests {
                 group: 2,
                 keeps_target: true,
                 has_user: false,
+                allows_eviction: false,
             }),
             replica_groups: vec![vec![addr("h:3")], vec![addr("h:4"), addr("h:5")]],
             is_locked: true,

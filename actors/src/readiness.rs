@@ -6,12 +6,16 @@
 //! Pure. Requests with keys in one slot never get here. With `cross_slot = "strict"` there is nothing to
 //! record, because such commands fail.
 //!
+//! Scripts and functions are listed with any number of servers. They come from the counters of their commands.
+//!
 //! Bounds: one entry per command and reason, each with an example of [`EXAMPLE_KEYS_MAX`] shortened keys.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use command::{Args, Command, CommandId, CommandTable, FanOutRequest, Plan, Rejection};
+
+use crate::worker::CommandCounts;
 
 /// The most keys in an example.
 const EXAMPLE_KEYS_MAX: usize = 4;
@@ -32,6 +36,8 @@ pub enum Reason {
     Transaction,
     /// It concerns all servers, but is part of a transaction.
     AllServers,
+    /// It runs a script or a function. The proxy only sees the keys that it declares.
+    Script,
 }
 
 impl Reason {
@@ -44,6 +50,7 @@ impl Reason {
             Self::Patterns => "its BY or GET pattern selects keys in other slots",
             Self::Transaction => "the keys of its transaction are in several slots",
             Self::AllServers => "it concerns all servers and is part of a transaction",
+            Self::Script => "it may use keys that it does not declare",
         }
     }
 
@@ -149,6 +156,19 @@ fn example(commands: &CommandTable, name: &str, args: &Args<'_>) -> String {
         text.push_str(" …");
     }
     text
+}
+
+/// The findings for scripts and functions among the commands that clients have called.
+pub(crate) fn scripts<'c>(called: impl Iterator<Item = (&'c str, CommandCounts)>) -> Vec<Finding> {
+    let scripts = called
+        .filter(|(name, _)| matches!(name.trim_end_matches("_ro"), "eval" | "evalsha" | "fcall"));
+    let findings = scripts.map(|(name, counts)| Finding {
+        command: name.to_owned(),
+        reason: Reason::Script,
+        calls: counts.calls.saturating_sub(counts.rejected),
+        example: format!("{} …", name.to_uppercase()),
+    });
+    findings.filter(|finding| finding.calls > 0).collect()
 }
 
 /// Joins the findings of all workers, the most frequent first.

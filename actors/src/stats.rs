@@ -186,7 +186,8 @@ impl Workers {
             let worker = supervisor.worker();
             worker.readiness.borrow().findings(&worker.commands)
         });
-        async move { readiness::joined(answers.await.into_iter().flatten()) }
+        let scripts = readiness::scripts(self.shared.called_commands());
+        async move { readiness::joined(answers.await.into_iter().flatten().chain(scripts)) }
     }
 
     /// Adds the requests until now to the hot keys.

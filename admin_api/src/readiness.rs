@@ -1,6 +1,16 @@
-//! `/keyway/readiness`: the commands that work only because one server has all slots.
+//! `/keyway/readiness`: the commands that work only because one server has all slots, and scripts.
 
 use serde::{Deserialize, Serialize};
+
+use crate::client::{ApiError, AuthenticatedClient, parse};
+use crate::stats::Stats;
+
+/// The path of the report.
+pub const READINESS_PATH: &str = "/keyway/readiness";
+
+/// The commands that run scripts and functions.
+pub const SCRIPT_COMMANDS: [&str; 6] =
+    ["eval", "evalsha", "fcall", "eval_ro", "evalsha_ro", "fcall_ro"];
 
 /// The response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,6 +20,31 @@ pub struct ReadinessReport {
     pub only_server: Option<String>,
     /// The commands, the most frequent first.
     pub commands: Vec<UnreadyCommand>,
+    /// The number of databases that clients may select. `None` from earlier versions, which do not support
+    /// `migrate_allows_eviction` either.
+    pub databases: Option<u32>,
+}
+
+impl ReadinessReport {
+    /// Reads the report of a proxy. Earlier versions do not list scripts, so those come from their statistics.
+    ///
+    /// # Errors
+    /// A request failed, or the proxy has no such report.
+    pub async fn read(proxy: &AuthenticatedClient) -> Result<Self, ApiError> {
+        let mut report: Self = parse(&proxy.page(READINESS_PATH, &[]).await?)?;
+        if report.databases.is_none() {
+            let stats: Stats = parse(&proxy.get("stats/{xauth}/1").await?)?;
+            let called = stats.ops.cmd.into_iter().map(|ops| UnreadyCommand {
+                command: ops.opstr.to_lowercase(),
+                calls: ops.calls,
+                is_script: true,
+                ..UnreadyCommand::default()
+            });
+            let is_script = |one: &UnreadyCommand| SCRIPT_COMMANDS.contains(&one.command.as_str());
+            report.commands.extend(called.filter(is_script));
+        }
+        Ok(report)
+    }
 }
 
 /// A command that would fail with several servers.
@@ -24,4 +59,6 @@ pub struct UnreadyCommand {
     pub calls: u64,
     /// The first of them: the command and its keys, shortened.
     pub example: String,
+    /// It runs scripts or functions, and is listed with any number of servers.
+    pub is_script: bool,
 }

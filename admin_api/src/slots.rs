@@ -45,6 +45,9 @@ pub struct SlotForm {
     /// Whether the source logs in to the target as its own ACL user.
     #[serde(default, skip_serializing_if = "is_default")]
     pub migrate_source_user: bool,
+    /// Whether requests move their keys even if the target evicts others for them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub migrate_allows_eviction: bool,
     /// Whether to refuse a migration that would close a cycle of servers. Only in requests.
     #[serde(default, skip_deserializing, skip_serializing_if = "is_default")]
     pub refuse_cycle: bool,
@@ -106,6 +109,7 @@ impl SlotForm {
             migrate_from_group_id: source.map_or(0, |source| source.group.into()),
             migrate_keeps_target: source.is_some_and(|source| source.keeps_target),
             migrate_source_user: source.is_some_and(|source| source.has_user),
+            migrate_allows_eviction: source.is_some_and(|source| source.allows_eviction),
             refuse_cycle: false,
             forward_method: assignment.forward_method,
             replica_groups: assignment.replica_groups.iter().map(texts).collect(),
@@ -136,8 +140,14 @@ impl SlotForm {
         }
         let source_group = group(self.migrate_from_group_id)?;
         let (keeps_target, has_user) = (self.migrate_keeps_target, self.migrate_source_user);
-        let source =
-            source.map(|addr| SlotSource { addr, group: source_group, keeps_target, has_user });
+        let allows_eviction = self.migrate_allows_eviction;
+        let source = source.map(|addr| SlotSource {
+            addr,
+            group: source_group,
+            keeps_target,
+            has_user,
+            allows_eviction,
+        });
         let replicas = self.replica_groups.iter().map(|group| group.iter().map(addr).collect());
         let assignment = SlotAssignment {
             group: if primary.is_some() { primary_group } else { 0 },

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use admin_api::SlotForm;
 use admin_api::SlotSet;
 use admin_api::moves::{Included, LockForm};
+use admin_api::readiness::ReadinessReport;
 use routing::slot_lock::{LockOrder, LockState};
 use thiserror::Error;
 
@@ -59,6 +60,9 @@ pub trait ProxyControl {
 
     /// The state of its mover.
     fn mover(&self) -> Asked<'_, MoverState>;
+
+    /// What its clients use. Refused by versions that cannot share locks.
+    fn readiness(&self) -> Asked<'_, ReadinessReport>;
 }
 
 /// The proxies of a product.

@@ -51,6 +51,7 @@ mod tests {
     use super::*;
     use crate::control::{Asked, MoverState};
     use admin_api::moves::{Included, LockForm};
+    use admin_api::readiness::ReadinessReport;
 
     /// A proxy that answers requests, or hangs.
     struct FakeProxy {
@@ -79,6 +80,10 @@ mod tests {
         }
 
         fn slots(&self) -> Asked<'_, Vec<SlotForm>> {
+            Box::pin(pending())
+        }
+
+        fn readiness(&self) -> Asked<'_, ReadinessReport> {
             Box::pin(pending())
         }
 

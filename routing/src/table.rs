@@ -24,6 +24,8 @@ pub struct SlotSource {
     pub keeps_target: bool,
     /// The source logs in to the target as its own ACL user when it sends keys.
     pub has_user: bool,
+    /// Keys move even if the target evicts others for them.
+    pub allows_eviction: bool,
 }
 
 /// The backends of one slot.

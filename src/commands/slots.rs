@@ -128,8 +128,10 @@ struct Started {
 async fn check_readiness(proxy: &Proxy, args: &MoveArgs) -> Result<()> {
     // Older proxies have no such report.
     let Ok(body) = proxy.page(READINESS, &[]).await else { return Ok(()) };
-    let report: ReadinessReport =
+    let mut report: ReadinessReport =
         serde_json::from_str(&body).context("read the report about commands")?;
+    // The mover checks scripts, for all proxies.
+    report.commands.retain(|command| !command.is_script);
     let leaves = report.only_server.is_some_and(|server| server != args.to.to_string());
     if !leaves || report.commands.is_empty() {
         return Ok(());

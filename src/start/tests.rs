@@ -54,6 +54,7 @@ fn the_source_of_a_migrating_slot_has_to_be_given() {
         group: 0,
         keeps_target: false,
         has_user: false,
+        allows_eviction: false,
     };
     let migrating = SlotAssignment { source: Some(source), ..table.assignment(slot).clone() };
     table.fill(2, [(slot, migrating)]).unwrap();

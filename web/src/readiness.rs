@@ -1,7 +1,7 @@
 //! `/keyway/readiness`: the commands that would fail with several servers.
 
 use actix_web::{HttpRequest, web};
-use actors::readiness::Finding;
+use actors::readiness::{Finding, Reason};
 use admin_api::readiness::{ReadinessReport, UnreadyCommand};
 
 use crate::admin::Admin;
@@ -15,7 +15,8 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
         return Ok(unauthorized());
     }
     let only_server = slot_table(&admin).await?.only_server().map(ToString::to_string);
-    Ok(reply::json(&ReadinessReport { only_server, commands: commands(&admin).await }))
+    let databases = u32::try_from(admin.shared.settings.databases()).ok();
+    Ok(reply::json(&ReadinessReport { only_server, commands: commands(&admin).await, databases }))
 }
 
 /// The commands of all workers.
@@ -25,5 +26,6 @@ pub(crate) async fn commands(admin: &Admin) -> Vec<UnreadyCommand> {
 
 fn unready(finding: Finding) -> UnreadyCommand {
     let Finding { command, reason, calls, example } = finding;
-    UnreadyCommand { command, reason: reason.text().to_owned(), calls, example }
+    let is_script = reason == Reason::Script;
+    UnreadyCommand { command, reason: reason.text().to_owned(), calls, example, is_script }
 }

@@ -121,7 +121,13 @@ mod tests {
     /// A slot that migrates, such as `12`: from server 1 to server 2.
     fn migrating(number: u16, name: &str, is_locked: bool) -> (SlotId, SlotAssignment) {
         let server = |place: usize| format!("h:{}", &name[place..=place]).parse().unwrap();
-        let source = SlotSource { addr: server(0), group: 0, keeps_target: false, has_user: false };
+        let source = SlotSource {
+            addr: server(0),
+            group: 0,
+            keeps_target: false,
+            has_user: false,
+            allows_eviction: false,
+        };
         let assignment = SlotAssignment {
             source: Some(source),
             is_locked,

@@ -36,6 +36,7 @@ fn a_switch_also_replaces_the_source_of_a_migrating_slot() {
             group: 1,
             keeps_target: false,
             has_user: false,
+            allows_eviction: false,
         }),
         ..SlotAssignment::primary_only(addr(2), 2)
     };

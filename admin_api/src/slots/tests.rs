@@ -61,7 +61,7 @@ fn unused_replicas_are_omitted() {
 
 #[test]
 fn a_migrating_slot_has_a_source() {
-    let slot = r#"{"id":3,"locked":true,"backend_addr":"h:2","backend_addr_group_id":2,"migrate_from":"h:1","migrate_from_group_id":1,"migrate_keeps_target":true,"migrate_source_user":true,"forward_method":1}"#;
+    let slot = r#"{"id":3,"locked":true,"backend_addr":"h:2","backend_addr_group_id":2,"migrate_from":"h:1","migrate_from_group_id":1,"migrate_keeps_target":true,"migrate_source_user":true,"migrate_allows_eviction":true,"forward_method":1}"#;
     assert_eq!(reported(&filled(&format!("[{slot}]")), false, 3), slot);
 }
 

@@ -49,6 +49,9 @@ pub struct SlotAction {
     /// Whether the source logs in to the target as its own ACL user. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub has_source_user: bool,
+    /// Whether keys move even if the target evicts others for them. Ignored by Codis.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub allows_eviction: bool,
 }
 
 /// A slot. A slot without a node is offline.

@@ -125,8 +125,13 @@ pub(super) fn assignment_of(
     if status == SlotStatus::Migrate {
         let from = groups.source.filter(|from| *from != target).ok_or(Fault::NoSource)?;
         let addr = primary_of(from)?;
-        assignment.source =
-            Some(SlotSource { addr, group: number(from), keeps_target: false, has_user: false });
+        assignment.source = Some(SlotSource {
+            addr,
+            group: number(from),
+            keeps_target: false,
+            has_user: false,
+            allows_eviction: false,
+        });
     }
     assignment.is_locked = status == SlotStatus::PreMigrate;
     Ok(assignment)

@@ -14,7 +14,13 @@ fn on(primary: &str) -> SlotAssignment {
 }
 
 fn migrating() -> SlotAssignment {
-    let source = SlotSource { addr: addr("s:1"), group: 1, keeps_target: true, has_user: false };
+    let source = SlotSource {
+        addr: addr("s:1"),
+        group: 1,
+        keeps_target: true,
+        has_user: false,
+        allows_eviction: false,
+    };
     SlotAssignment { source: Some(source), ..on("t:1") }
 }
 

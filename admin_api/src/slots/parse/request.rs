@@ -13,7 +13,7 @@ use super::{Element, check_forward_method, no_slot};
 use crate::slots::SlotForm;
 
 /// The known keys.
-const KEYS: [&str; 11] = [
+const KEYS: [&str; 12] = [
     "id",
     "locked",
     "backend_addr",
@@ -22,6 +22,7 @@ const KEYS: [&str; 11] = [
     "migrate_from_group_id",
     "migrate_keeps_target",
     "migrate_source_user",
+    "migrate_allows_eviction",
     "refuse_cycle",
     "forward_method",
     "replica_groups",
@@ -73,6 +74,7 @@ impl<'de> Visitor<'de> for Keys {
                 "migrate_from_group_id" => slot.migrate_from_group_id = map.next_value()?,
                 "migrate_keeps_target" => slot.migrate_keeps_target = map.next_value()?,
                 "migrate_source_user" => slot.migrate_source_user = map.next_value()?,
+                "migrate_allows_eviction" => slot.migrate_allows_eviction = map.next_value()?,
                 "refuse_cycle" => slot.refuse_cycle = map.next_value()?,
                 "forward_method" => slot.forward_method = map.next_value()?,
                 _ => slot.replica_groups = map.next_value()?,

@@ -51,7 +51,8 @@ fn errors_name_the_element_and_its_position() {
         "[{\"id\":0,\"group_id\":1}]",
         "slots.json:1:19: element 0: unknown field `group_id`, expected one of `id`, `locked`, \
          `backend_addr`, `backend_addr_group_id`, `migrate_from`, `migrate_from_group_id`, \
-         `migrate_keeps_target`, `migrate_source_user`, `forward_method`, `replica_groups`",
+         `migrate_keeps_target`, `migrate_source_user`, `migrate_allows_eviction`, \
+         `forward_method`, `replica_groups`",
     );
     check_refused("[{}]", "slots.json:1:3: element 0: missing field `id`");
     check_refused(

@@ -66,6 +66,7 @@ impl Move {
             group: group(&self.source),
             keeps_target: self.keeps_target,
             has_user: false,
+            allows_eviction: false,
         };
         self.changes(&self.target, Some(source), is_locked)
     }

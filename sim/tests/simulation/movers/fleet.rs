@@ -7,6 +7,7 @@ use std::time::Duration;
 use actors::topology::ChangeLock;
 use admin_api::SlotForm;
 use admin_api::moves::{Included, LockForm, MoverReport};
+use admin_api::readiness::ReadinessReport;
 use mover::sim::Defect;
 use mover::{Asked, ControlError, Fleet, MoverState, ProxyControl, QueryMoves, RenewLock};
 use routing::slot_lock::{LockOrder, LockState};
@@ -164,6 +165,11 @@ impl ProxyControl for Control {
         })
     }
 
+    fn readiness(&self) -> Asked<'_, ReadinessReport> {
+        let report = ReadinessReport { databases: Some(16), ..ReadinessReport::default() };
+        Box::pin(self.ask(async |_| Ok(report)))
+    }
+
     fn mover(&self) -> Asked<'_, MoverState> {
         Box::pin(async move {
             let asked = self.ask(async |proxy| {
@@ -188,6 +194,7 @@ fn change(form: &SlotForm) -> (SlotId, SlotAssignment) {
         group: group(form.migrate_from_group_id),
         keeps_target: form.migrate_keeps_target,
         has_user: form.migrate_source_user,
+        allows_eviction: form.migrate_allows_eviction,
     });
     let assignment = SlotAssignment {
         primary: addr(&form.backend_addr),
