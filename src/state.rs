@@ -6,15 +6,15 @@
 //! | `first-slots.json` | the slots of the first start, which [`crate::start`] compares with the command line |
 //! | `moves.json`       | the journal                                                                |
 //!
-//! Slots have the format of `--fillslots`. While several proxies hold locks, `slots.json` is an object with
-//! the slots and the locks, so both are updated atomically.
+//! A slot file has a format version, the slots and the locks, so both are updated atomically. `--fillslots` also
+//! reads it. A file with an older format is kept as `NAME.format-N` when it is replaced.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use actors::topology::SaveSlots;
-use admin_api::{SlotForm, slots};
+use admin_api::SlotForm;
+use admin_api::slots::{self, SAVED_FORMAT};
 use anyhow::{Context as _, Result};
 use mover::{JOURNAL_FILE, StateDir, StateError, state_file};
 use routing::locked_slots::Assignments;
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use crate::slots::KEY_SPACE;
 
 /// The name of the file with the slots.
-const SLOTS_FILE: &str = "slots.json";
+pub(crate) const SLOTS_FILE: &str = "slots.json";
 
 /// The name of the file with the slots of the first start.
 const FIRST_SLOTS_FILE: &str = "first-slots.json";
@@ -92,12 +92,11 @@ impl State {
     /// Saves the slots of the first start. `is_current`: they are also saved as the current slots.
     /// Otherwise the next start counts as the first one again.
     pub(crate) fn save_first(&self, table: &SlotTable, is_current: bool) -> Result<()> {
-        let text = serde_json::to_vec_pretty(&assigned(table))?;
+        let text = file_text(table)?;
+        keep_older_format(&self.slots_file())?;
+        keep_older_format(&self.dir.file(FIRST_SLOTS_FILE))?;
         // ORDER: without current slots, the first ones have no effect.
-        match std::fs::remove_file(self.slots_file()) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error)?,
-            Ok(()) | Err(_) => {}
-        }
+        state_file::remove(&self.slots_file())?;
         state_file::replace(&self.dir.file(FIRST_SLOTS_FILE), &text)?;
         if is_current {
             state_file::replace(&self.slots_file(), &text)?;
@@ -115,15 +114,14 @@ impl State {
             if table.epoch() <= *saved {
                 return Ok(());
             }
-            let text = if table.locks().is_empty() {
-                serde_json::to_vec_pretty(&assigned(table))?
-            } else {
-                serde_json::to_vec_pretty(&SavedState::of(table))?
-            };
+            let text = file_text(table)?;
             let io = |error| match error {
                 StateError::Io { error, .. } => error,
                 error => std::io::Error::other(error),
             };
+            if *saved == 0 {
+                keep_older_format(&path).map_err(io)?;
+            }
             state_file::replace(&path, &text).map_err(io)?;
             *saved = table.epoch();
             // Reserve the space for the end of the lock, or refuse to lock the slots.
@@ -135,13 +133,40 @@ impl State {
     }
 }
 
+/// The content of a slot file.
+fn file_text(table: &SlotTable) -> serde_json::Result<Vec<u8>> {
+    #[derive(Serialize)]
+    struct SlotFile {
+        format: u64,
+        #[serde(flatten)]
+        state: SavedState,
+    }
+    serde_json::to_vec_pretty(&SlotFile { format: SAVED_FORMAT, state: SavedState::of(table) })
+}
+
+/// The format of a slot file. `None`: it is damaged.
+fn format_of(bytes: &[u8]) -> Option<u64> {
+    slots::saved_format(std::str::from_utf8(bytes).ok()?)
+}
+
+/// Keeps a copy of a slot file if it has an older format, so that an operator can return to the older version.
+fn keep_older_format(path: &Path) -> Result<(), StateError> {
+    match state_file::read(path)?.as_deref().and_then(format_of) {
+        Some(format) if format < SAVED_FORMAT => state_file::keep_copy(path, format),
+        _ => Ok(()),
+    }
+}
+
 /// Reads the slots in a file.
 fn slots(path: &Path) -> Result<Option<SlotTable>> {
     let Some(bytes) = state_file::read(path)? else { return Ok(None) };
+    if let Some(format) = format_of(&bytes).filter(|format| *format > SAVED_FORMAT) {
+        return Err(StateError::Newer { path: path.to_owned(), format, known: SAVED_FORMAT }.into());
+    }
     let help = "repair the file, or move it away to use the slots of the command line";
     let table = || -> Result<SlotTable> {
         let text = std::str::from_utf8(&bytes)?;
-        let saved = if text.trim_start().starts_with('{') {
+        let saved = if slots::is_saved_file(text) {
             serde_json::from_str(text).with_context(|| path.display().to_string())?
         } else {
             let slots = slots::parse_file(&path.display().to_string(), text, KEY_SPACE)?;
@@ -158,7 +183,7 @@ fn assigned(table: &SlotTable) -> Vec<SlotForm> {
     slots.map(|(slot, assignment)| SlotForm::new(slot, assignment)).collect()
 }
 
-/// The file while there are locks. A new process that replaces the proxy gets the same.
+/// The slots and locks in a file. A new process that replaces the proxy gets the same.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SavedState {
     slots: Vec<SlotForm>,

@@ -15,8 +15,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use parse::{ParseError, parse_file, parse_request};
+pub use saved::{SAVED_FORMAT, is_saved_file, saved_format};
 
 mod parse;
+mod saved;
 
 /// One slot. Fields with their default value are omitted when it is written.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, Serialize)]

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde::Serialize;
+use serde::de::IgnoredAny;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::MissedTickBehavior;
@@ -61,13 +62,13 @@ const TREE_NEW: &str = "keyway.tree.new";
 const LOCK: &str = "keyway.lock";
 const SESSIONS: &str = "keyway.sessions";
 
-/// The format of the tree file. Other formats are refused.
-const FORMAT: u32 = 1;
+/// The format of the tree file. Newer formats are refused.
+const FORMAT: u64 = 1;
 
 /// The tree file.
 #[derive(Serialize, Deserialize)]
 struct TreeFile<T> {
-    format: u32,
+    format: u64,
     tree: T,
 }
 
@@ -238,11 +239,12 @@ fn load(root: &Path) -> io::Result<Option<(Tree, File)>> {
         Err(error) => return Err(error),
     };
     let text = io::read_to_string(&mut file)?;
-    let parsed: TreeFile<Tree> = serde_json::from_str(&text)?;
-    if parsed.format != FORMAT {
-        let cause = format!("`{TREE}` has format {}, this version reads {FORMAT}", parsed.format);
-        return Err(io::Error::new(io::ErrorKind::InvalidData, cause));
+    let TreeFile::<Option<IgnoredAny>> { format, .. } = serde_json::from_str(&text)?;
+    if format > FORMAT {
+        let newer = CoordinatorError::Newer { what: format!("`{TREE}`"), format, known: FORMAT };
+        return Err(io::Error::new(io::ErrorKind::InvalidData, newer));
     }
+    let parsed: TreeFile<Tree> = serde_json::from_str(&text)?;
     Ok(Some((parsed.tree, file)))
 }
 

@@ -110,6 +110,19 @@ pub enum CoordinatorError {
         /// The details.
         cause: String,
     },
+    /// A newer version wrote the data.
+    #[error(
+        "{what} has format {format}, and this version of Keyway only reads formats up to {known}: use the newer \
+         version that wrote it"
+    )]
+    Newer {
+        /// The file or the nodes.
+        what: String,
+        /// Its format.
+        format: u64,
+        /// The newest format of this version.
+        known: u64,
+    },
     /// The data of the node is invalid.
     #[error("node `{path}` does not hold {expected}: {cause}")]
     Value {
@@ -140,6 +153,7 @@ impl CoordinatorError {
             | Self::Unreachable { .. }
             | Self::Refused { .. }
             | Self::Broken { .. }
+            | Self::Newer { .. }
             | Self::Value { .. } => false,
         }
     }

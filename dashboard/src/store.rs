@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 
 use crate::product::{KEY_SPACE, Product, ProductChange};
 
+mod format;
 mod plan;
 
 pub(crate) use plan::Found;
@@ -44,6 +45,8 @@ pub(crate) enum Document {
     Maintenance,
     /// A change that needs several transactions.
     Plan,
+    /// The format version of all nodes of the product.
+    Format,
 }
 
 /// The epoch of a leader: a node that every new leader changes.
@@ -214,6 +217,7 @@ impl Store {
             Document::Leases => "leased",
             Document::Maintenance => "maintenance",
             Document::Plan => "plan",
+            Document::Format => "format",
         };
         self.paths.dashboard().parent().unwrap_or_else(NodePath::root).child(name)
     }

@@ -1,7 +1,7 @@
 //! The journal of a proxy's moves: the file `moves.json` in its `state_dir`.
 //!
 //! Each phase is saved before its step begins. After a crash the journal therefore shows everything
-//! that may have happened. An unknown format number is an error.
+//! that may have happened. A newer format is refused. New fields that older versions may ignore need no new format.
 //!
 //! Bounds: all open moves, and the last [`ENDED_MAX`] ended ones.
 
@@ -19,7 +19,7 @@ pub const FILE: &str = "moves.json";
 pub(crate) const ENDED_MAX: usize = 16;
 
 /// The format number of this version.
-const FORMAT: u32 = 1;
+const FORMAT: u64 = 1;
 
 /// The content of the journal.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ pub(crate) struct Saved {
 
 #[derive(Serialize)]
 struct Written<'a> {
-    format: u32,
+    format: u64,
     next_id: u64,
     moves: &'a [MoveRecord],
     forgotten: &'a [String],
@@ -40,7 +40,7 @@ struct Written<'a> {
 
 #[derive(Deserialize)]
 struct Head {
-    format: u32,
+    format: u64,
 }
 
 #[derive(Deserialize)]
@@ -65,9 +65,12 @@ pub(crate) fn read(path: &Path) -> Result<Saved, StateError> {
     };
     let damaged = |text: String| StateError::Damaged { path: PathBuf::from(path), text };
     let head: Head = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-    if head.format != FORMAT {
-        let text = format!("its format is {}, this version knows {FORMAT}", head.format);
-        return Err(damaged(text));
+    if head.format > FORMAT {
+        return Err(StateError::Newer {
+            path: path.to_owned(),
+            format: head.format,
+            known: FORMAT,
+        });
     }
     let read: Read = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
     let Read { next_id, moves: records, forgotten } = read;
@@ -126,7 +129,7 @@ mod tests {
         let path = dir.path().join(FILE);
         let whole = text(&saved()).unwrap();
         let half = &whole[..whole.len() / 2];
-        for bytes in [&b""[..], b"{}", half, br#"{"format": 2}"#] {
+        for bytes in [&b""[..], b"{}", half, br#"{"format": 1}"#] {
             fs::write(&path, bytes).unwrap();
             let error = read(&path).unwrap_err().to_string();
             assert!(error.contains("moves.json` is damaged: "), "{error}");

@@ -47,6 +47,19 @@ pub enum StateError {
         /// The directory.
         path: PathBuf,
     },
+    /// A newer version wrote the file.
+    #[error(
+        "`{}` has format {format}, and this version of Keyway only reads formats up to {known}: use the newer \
+         version that wrote it", path.display()
+    )]
+    Newer {
+        /// The file.
+        path: PathBuf,
+        /// Its format.
+        format: u64,
+        /// The newest format of this version.
+        known: u64,
+    },
     /// The content is invalid.
     #[error("`{}` is damaged: {text}; repair it, or move it away and check the slots", path.display())]
     Damaged {
@@ -132,6 +145,19 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), StateError> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(io("sync the directory of"))
 }
 
+/// Keeps a file as `NAME.format-N` before it is replaced by one with a newer format.
+///
+/// # Errors
+/// The copy cannot be created.
+pub fn keep_copy(path: &Path, format: u64) -> Result<(), StateError> {
+    let copy = path.with_added_extension(format!("format-{format}"));
+    let io = |error| StateError::Io { action: "write", path: copy.clone(), error };
+    remove(&copy).map_err(io)?;
+    // A link needs no space on a full disk, and `replace` never changes a file in place.
+    let write_copy = |_| fs::copy(path, &copy).and_then(|_| File::open(&copy)?.sync_all());
+    fs::hard_link(path, &copy).or_else(write_copy).map_err(io)
+}
+
 /// Reserves the space that the next [`replace`] needs for a content of this length.
 ///
 /// # Errors
@@ -163,11 +189,19 @@ fn open_fresh(path: &Path) -> io::Result<File> {
         return File::options().write(true).open(path);
     }
     // A file that an earlier process left may have another mode, or be a link.
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
+    remove(path)?;
     File::options().create_new(true).write(true).mode(MODE).open(path)
+}
+
+/// Deletes a file if it exists.
+///
+/// # Errors
+/// Those of the operating system.
+pub fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    }
 }
 
 /// Reads a file. `None`: it does not exist.

@@ -13,6 +13,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, SeqAccess, Visitor};
 use thiserror::Error;
 
 use super::SlotForm;
+use super::saved::{Head, SAVED_FORMAT};
 use request::RequestSlot;
 
 mod request;
@@ -33,11 +34,18 @@ pub struct ParseError {
     pub text: String,
 }
 
+impl ParseError {
+    fn of(name: &str, element: Option<usize>, error: &serde_json::Error) -> Self {
+        let (line, column) = (error.line(), error.column());
+        Self { name: name.to_owned(), line, column, element, text: without_position(error) }
+    }
+}
+
 fn element_text(element: Option<usize>) -> String {
     element.map_or_else(String::new, |index| format!("element {index}: "))
 }
 
-/// Reads a slot file. `name` appears in errors.
+/// Reads a slot file: an array, or a file of a `state_dir`. `name` appears in errors.
 ///
 /// # Errors
 /// The first error and its position.
@@ -46,7 +54,18 @@ pub fn parse_file(
     text: &str,
     key_space: KeySpace,
 ) -> Result<Vec<SlotForm>, ParseError> {
-    read::<_, FileSlot>(name, key_space, serde_json::Deserializer::from_str(text))
+    let head = Head::of(text).map_err(|error| ParseError::of(name, None, &error))?;
+    if head.format > SAVED_FORMAT {
+        let text = format!(
+            "it has format {}, and this version of Keyway only reads formats up to {SAVED_FORMAT}: use the \
+             newer version that wrote it",
+            head.format
+        );
+        return Err(ParseError { name: name.to_owned(), line: 1, column: 1, element: None, text });
+    }
+    let slots = head.slots_in(text);
+    let json = serde_json::Deserializer::from_str(slots.as_deref().unwrap_or(text));
+    read::<_, FileSlot>(name, key_space, json)
 }
 
 /// Reads the slots of a request or response. `name` appears in errors.
@@ -72,15 +91,8 @@ where
 {
     let mut element = None;
     let elements = Elements::<E> { current: &mut element, key_space, form: PhantomData };
-    elements.deserialize(&mut json).and_then(|slots| json.end().map(|()| slots)).map_err(|error| {
-        ParseError {
-            name: name.to_owned(),
-            line: error.line(),
-            column: error.column(),
-            element,
-            text: without_position(&error),
-        }
-    })
+    let slots = elements.deserialize(&mut json).and_then(|slots| json.end().map(|()| slots));
+    slots.map_err(|error| ParseError::of(name, element, &error))
 }
 
 /// The text of an error without the position that serde_json appends.

@@ -64,8 +64,9 @@ impl Store {
         Ok(())
     }
 
-    /// Completes the change of an earlier leader.
+    /// Completes the change of an earlier leader. A new leader calls it first.
     pub(crate) async fn complete_plan(&self) -> Result<Found, CoordinatorError> {
+        self.check_format().await?;
         let plan = self.load_document(Document::Plan).await?;
         let plan: Vec<PlannedNode> = serde_json::from_slice(&plan).unwrap_or_default();
         if plan.is_empty() {

@@ -110,3 +110,21 @@ fn the_key_space_determines_the_number_of_slots() {
     let error = super::parse_file("s", r#"[{"id":16384}]"#, KeySpace::Cluster).unwrap_err();
     assert_eq!(error.text, "slot `16384` does not exist, slots are 0 to 16383");
 }
+
+#[test]
+fn the_files_of_a_state_directory_are_read() {
+    let slots = r#"[{"id":7,"backend_addr":"a:1"}]"#;
+    for head in ["", r#""format":1,"#] {
+        let saved = parse_file("slots.json", &format!(r#"{{{head}"slots":{slots},"locks":[]}}"#));
+        assert_eq!(saved, parse_file("slots.json", slots));
+    }
+    check_refused(
+        "{\"format\":1,\n\"slots\":[{\"id\":1},\n {\"id\":1}]}",
+        "slots.json:3:10: element 1: slot `1` is repeated",
+    );
+    check_refused(
+        r#"{"slots":7,"format":2}"#,
+        "slots.json:1:1: it has format 2, and this version of Keyway only reads formats up to 1: use the newer \
+         version that wrote it",
+    );
+}
