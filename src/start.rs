@@ -10,10 +10,15 @@
 //! | anything else                                                | the proxy does not start         |
 //!
 //! Without saved slots, this is the first start. The given slots are used, and saved when the ports are bound.
+//!
+//! The proxy also does not start if [`other_states`] finds other slots for the same servers.
+
+mod other_states;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use admin_api::SlotForm;
 use anyhow::Context as _;
 use config::Config;
 use mover::StateError;
@@ -21,6 +26,7 @@ use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use thiserror::Error;
 
+use self::other_states::OtherState;
 use crate::replacement::new::OldProcess;
 use crate::slots::Source;
 use crate::state::{SavedSlots, State};
@@ -54,6 +60,9 @@ pub(crate) enum RefusedStart {
         /// The directory with the saved slots.
         dir: PathBuf,
     },
+    /// Another directory has other slots for the same servers.
+    #[error(transparent)]
+    OtherState(Box<OtherState>),
     /// Clients could not access some keys.
     #[error("{0}")]
     StrayKeys(String),
@@ -101,6 +110,7 @@ impl Start {
         {
             place = Place::Nowhere;
         }
+        let replaces = old.is_some();
         let lock = match (old, place.path()) {
             (Some(old), Some(path)) => old.take_state_lock(path)?.map(|lock| (path, lock)),
             _ => None,
@@ -111,9 +121,14 @@ impl Start {
         };
         let dir = place.path().unwrap_or(Path::new(""));
         let servers = primaries(&given);
+        let first = saved.first.clone();
         let chosen = choose(source, &given, saved, dir)?;
         let is_saved = chosen.is_some();
         let table = chosen.unwrap_or(given);
+        if !replaces && matches!(source, Source::Servers | Source::File) {
+            let first = is_saved.then(|| first.as_ref().unwrap_or(&table));
+            other_states::check(config, place.path(), &table, first, log)?;
+        }
         let used = primaries(&table);
         let unused: Vec<_> = servers.into_iter().filter(|addr| !used.contains(addr)).collect();
         if is_saved {
@@ -162,9 +177,9 @@ fn open(place: &Place, log: &Logger) -> anyhow::Result<(Option<State>, SavedSlot
             warn_unusable(path, &error.into(), log);
             // It may be readable, and the slots may have changed since the first start.
             let saved = SavedSlots::read(path);
-            let saved = saved.or_else(|error| match error.is::<StateError>() {
-                true => Ok(SavedSlots::default()),
-                false => Err(error),
+            let saved = saved.or_else(|error| match error.downcast_ref() {
+                Some(StateError::Io { .. }) => Ok(SavedSlots::default()),
+                _ => Err(error),
             });
             Ok((None, saved?))
         }
@@ -188,7 +203,6 @@ fn choose(
     let Some(first) = saved.first.filter(|_| source != Source::Dashboard) else {
         return Ok(Some(current));
     };
-    let is_same = |a: &SlotTable, b: &SlotTable| a.assignments().eq(b.assignments());
     if is_same(given, &first) || is_same(given, &current) {
         return Ok(Some(current));
     }
@@ -213,6 +227,12 @@ fn choose(
         return Ok(Some(current));
     }
     Err(RefusedStart::MissingServers { missing, all, dir: dir.to_owned() })
+}
+
+/// Whether both tables would be the same in a slot file.
+fn is_same(a: &SlotTable, b: &SlotTable) -> bool {
+    let form = |(slot, assignment)| SlotForm::new(slot, assignment);
+    a.assignments().map(form).eq(b.assignments().map(form))
 }
 
 /// All primaries, without duplicates.

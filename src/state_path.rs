@@ -54,7 +54,7 @@ pub(crate) fn default_directory(
 }
 
 /// The directory for the state of all proxies and dashboards.
-fn base(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
+pub(crate) fn base(variable: impl Fn(&str) -> Option<OsString>) -> Option<PathBuf> {
     let path = |name| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
     // With several directories, systemd separates them with colons.
     let first = |paths: OsString| std::env::split_paths(&paths).next();

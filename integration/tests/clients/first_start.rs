@@ -1,9 +1,12 @@
 //! `keyway proxy SERVER...` without further settings: servers that already have keys, the default `state_dir`,
 //! and starts with other servers than before.
 
+mod other_names;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Output;
+use std::rc::Rc;
 
 use integration::groups::Group;
 use integration::moves::run_slots;
@@ -16,13 +19,18 @@ use tempfile::TempDir;
 /// The start of a proxy on fixed ports, whose default `state_dir` is in a temporary directory.
 struct Launch {
     ports: (u16, u16),
-    home: TempDir,
+    home: Rc<TempDir>,
 }
 
 impl Launch {
     fn new() -> Self {
-        let home = TempDir::new().expect("a directory");
+        let home = Rc::new(TempDir::new().expect("a directory"));
         Self { ports: (free_port(), free_port()), home }
+    }
+
+    /// Another proxy of the same user and machine.
+    fn with_other_ports(&self) -> Self {
+        Self { ports: (free_port(), free_port()), home: Rc::clone(&self.home) }
     }
 
     /// Options for a proxy that must start.
