@@ -60,7 +60,20 @@ fn render(view: &View) -> String {
     if let Some(report) = &view.coordinator {
         coordinator(&mut text, report, SystemTime::now());
     }
+    deprecated(&mut text, view);
     text.finish()
+}
+
+/// The names of earlier releases.
+fn deprecated(text: &mut Exposition, view: &View) {
+    text.single(&table::OLD_PROCESSOR, seconds(view.processor_ns / 1000));
+    text.single(&table::OLD_RESIDENT, view.overview.resident_bytes);
+    text.single(&table::OLD_UPTIME, seconds(view.uptime_ms.saturating_mul(1000)));
+    text.single(&table::OLD_KEY_MOVES, view.overview.key_moves_total);
+    text.single(&table::OLD_KEY_MOVES_FAILED, view.overview.key_move_failures_total);
+    text.single(&table::OLD_MOVED_KEYS, view.mover.keys_moved_total);
+    text.single(&table::OLD_MOVED_BYTES, view.mover.bytes_moved_total);
+    text.single(&table::OLD_MOVED_BIG_KEYS, view.mover.big_keys_found_total);
 }
 
 fn process(text: &mut Exposition, view: &View) {

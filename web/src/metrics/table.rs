@@ -87,7 +87,7 @@ metrics! {
     SLOW_REQUESTS: Counter, "keyway_slow_requests_total", ["part"], "Requests that took slowlog_log_slower_than or longer, by the longest part of their time. part: queue (until written to the backend), backend (until the reply was read), write (until the reply was written).";
     REQUEST_DURATION: Histogram, "keyway_request_duration_seconds", ["class"], "Time from reading a request to writing its reply. class: read, write, fan_out (split over backends), local (answered by the proxy).";
     COMMAND_REQUESTS: Counter, "keyway_command_requests_total", ["command"], "Requests by command.";
-    HOT_KEYS: Gauge, "keyway_hot_key_requests_per_second", ["key"], "Requests per second for each of the ten hottest keys, over 10 s.";
+    HOT_KEYS: Gauge, "keyway_hot_key_requests_per_second", ["key"], "Requests per second for each of the ten hottest keys, over 10 s. A key of more than 64 bytes is cut off, and ends with its length and a hash.";
     COMMAND_ERRORS: Counter, "keyway_command_errors_total", ["command"], "Requests by command with an error reply, from the proxy or a backend.";
     COMMAND_SECONDS: Counter, "keyway_command_duration_seconds_total", ["command"], "Total latency of all requests by command.";
     BACKEND_UP: Gauge, "keyway_backend_up", ["backend", "role"], "1 if the backend is reachable; 0 if a connection is down or has waited for a reply for 5 s. Idle backends are checked as well; replicas that serve no reads have no sample.";
@@ -122,10 +122,24 @@ metrics! {
     COORDINATOR_ALARMS: Gauge, "keyway_coordinator_alarms", [], "Problems that need an operator, such as invalid nodes; /keyway/coordinator lists them. 0 in normal operation.";
 }
 
+metrics! {
+    DEPRECATED;
+    OLD_PROCESSOR: Counter, "keyway_cpu_seconds_total", [], "Deprecated: use process_cpu_seconds_total.";
+    OLD_RESIDENT: Gauge, "keyway_resident_memory_bytes", [], "Deprecated: use process_resident_memory_bytes.";
+    OLD_UPTIME: Gauge, "keyway_uptime_seconds", [], "Deprecated: use time() - process_start_time_seconds.";
+    OLD_KEY_MOVES: Counter, "keyway_key_moves_total", [], "Deprecated: use keyway_migration_commands_total.";
+    OLD_KEY_MOVES_FAILED: Counter, "keyway_key_move_failures_total", [], "Deprecated: use keyway_migration_failures_total.";
+    OLD_MOVED_KEYS: Counter, "keyway_moved_keys_total", [], "Deprecated: use keyway_slot_moves_keys_total.";
+    OLD_MOVED_BYTES: Counter, "keyway_moved_bytes_total", [], "Deprecated: use keyway_slot_moves_bytes_total.";
+    OLD_MOVED_BIG_KEYS: Counter, "keyway_moved_big_keys_found_total", [], "Deprecated: use keyway_slot_moves_big_keys_total.";
+}
+
 /// The documentation of all metrics in Markdown.
 #[must_use]
 pub fn describe() -> String {
-    format!("{INTRODUCTION}{}{PRODUCT_INTRODUCTION}{}", rows(ALL), rows(product::ALL))
+    let [proxy, deprecated, product] = [ALL, DEPRECATED, product::ALL].map(rows);
+    [INTRODUCTION, &proxy, DEPRECATED_INTRODUCTION, &deprecated, PRODUCT_INTRODUCTION, &product]
+        .concat()
 }
 
 fn rows(metrics: &[Metric]) -> String {
@@ -162,6 +176,13 @@ There is a Grafana dashboard in [grafana/keyway.json](grafana/keyway.json) and t
 * The latency that the proxy adds is `keyway_request_duration_seconds` minus `keyway_backend_duration_seconds`.
 * While a worker does not respond (`keyway_workers_silent`), there are no samples of backends: their counters would be too
   small.
+
+";
+
+const DEPRECATED_INTRODUCTION: &str = "
+## Deprecated metrics
+
+These names keep the dashboards and alert rules of earlier releases working.
 
 ";
 

@@ -6,7 +6,7 @@ use actors::stats::ProxyOverview;
 use actors::worker::CommandCounts;
 use admin_api::product::{GroupReport, ProductReport, ServerReport};
 
-use super::table::ALL;
+use super::table::{ALL, DEPRECATED};
 use super::*;
 use crate::backends::tests::{conn, table as slot_table};
 use crate::coordinator::tests::report;
@@ -111,13 +111,13 @@ fn every_metric_has_one_header_before_its_samples() {
             assert_eq!(family_of(line), current, "{line}");
         }
     }
-    let all: BTreeSet<_> = ALL.iter().map(|metric| metric.name).collect();
+    let all: BTreeSet<_> = ALL.iter().chain(DEPRECATED).map(|metric| metric.name).collect();
     assert_eq!(seen, all);
 }
 
 #[test]
 fn names_follow_the_conventions_of_prometheus() {
-    for metric in ALL.iter().chain(product::ALL) {
+    for metric in ALL.iter().chain(DEPRECATED).chain(product::ALL) {
         let is_plain = |text: &str| text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
         let has_prefix = PREFIXES.iter().any(|prefix| metric.name.starts_with(prefix));
         assert!(has_prefix && is_plain(metric.name), "{}", metric.name);
@@ -160,6 +160,9 @@ fn samples_have_labels_and_times_in_seconds() {
         "process_cpu_seconds_total 2.5",
         "process_start_time_seconds 1000.5",
         "process_open_fds 12",
+        "keyway_cpu_seconds_total 2.5",
+        "keyway_resident_memory_bytes 1048576",
+        "keyway_uptime_seconds 1.5",
         "keyway_requests_rejected_total{reason=\"arguments\"} 1",
         "keyway_requests_failed_total{reason=\"backend_down\"} 2",
         "keyway_command_requests_total{command=\"get\"} 4",
