@@ -16,7 +16,8 @@ pub struct HotKeysReport {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HotKeyLine {
-    /// The key, with escapes for bytes that are not text. The rest of a long key is omitted.
+    /// The key, with escapes for backslashes and for bytes that are not text. A long key is cut off, and ends
+    /// with its length and a hash.
     pub key: String,
     /// The length of the whole key in bytes.
     pub key_bytes: usize,

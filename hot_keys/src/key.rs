@@ -64,6 +64,21 @@ impl Key {
         self.full_len() > KEPT_BYTES_MAX
     }
 
+    /// The key for a reply. A long key is cut off, and its length and hash follow, so different keys have different
+    /// names: `START... (70 bytes, hash 0123456789abcdef)`. Such a name is longer than any whole key.
+    #[must_use]
+    pub fn name(&self) -> Vec<u8> {
+        let bytes = self.bytes();
+        if !self.is_truncated() {
+            return bytes.to_vec();
+        }
+        // Half a character would make the whole text invalid.
+        let error = str::from_utf8(bytes).err().filter(|error| error.error_len().is_none());
+        let start = error.and_then(|error| bytes.get(..error.valid_up_to())).unwrap_or(bytes);
+        let mark = format!("... ({} bytes, hash {:016x})", self.full_len, self.hash);
+        [start, mark.as_bytes()].concat()
+    }
+
     /// The hash of the whole key.
     pub(crate) fn hash(&self) -> u64 {
         self.hash

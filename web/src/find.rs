@@ -1,30 +1,52 @@
 //! `/keyway/find`: the slot and the server of a key.
 
+use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, web};
 use admin_api::servers::KeyLocation;
 use routing::{SlotAssignment, SlotId};
-use serde::Deserialize;
 
 use crate::admin::Admin;
 use crate::reply::{self, Response};
 use crate::security::{may_read, unauthorized};
 use crate::view::View;
 
-/// The query.
-#[derive(Deserialize)]
-pub(crate) struct Wanted {
-    key: String,
+/// The key in a query. `web::Query` would replace bytes that are not UTF-8, and so change the slot.
+fn key_in(query: &str) -> Option<Vec<u8>> {
+    query.split('&').find_map(|pair| match pair.split_once('=')? {
+        ("key", text) => Some(without_escapes(text.as_bytes())),
+        ("hex", digits) => digits.as_bytes().chunks(2).map(byte_of).collect(),
+        _ => None,
+    })
+}
+
+/// Decodes the value of a URL parameter.
+fn without_escapes(mut text: &[u8]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(text.len());
+    while let Some((&first, rest)) = text.split_first() {
+        let escape = rest.split_at_checked(2).filter(|_| first == b'%');
+        let escaped = escape.and_then(|(digits, rest)| Some((byte_of(digits)?, rest)));
+        let (byte, rest) = escaped.unwrap_or((if first == b'+' { b' ' } else { first }, rest));
+        bytes.push(byte);
+        text = rest;
+    }
+    bytes
+}
+
+/// The byte of two hexadecimal digits.
+fn byte_of(digits: &[u8]) -> Option<u8> {
+    let [high, low] = *digits else { return None };
+    u8::try_from(char::from(high).to_digit(16)? * 16 + char::from(low).to_digit(16)?).ok()
 }
 
 fn location(
-    key: &str,
+    key: &[u8],
     slot: SlotId,
     assignment: &SlotAssignment,
     state: &'static str,
 ) -> KeyLocation {
     let replicas = assignment.replica_groups.iter().flatten();
     KeyLocation {
-        key: key.to_owned(),
+        key: str::from_utf8(key).map_or_else(|_| crate::hot_keys::text(key), str::to_owned),
         slot: slot.number(),
         state: state.into(),
         group: Some(assignment.group).filter(|group| *group > 0),
@@ -34,19 +56,20 @@ fn location(
     }
 }
 
-/// `/keyway/find?key=KEY`.
-pub(crate) async fn page(
-    request: HttpRequest,
-    admin: web::Data<Admin>,
-    wanted: web::Query<Wanted>,
-) -> Response {
+/// `/keyway/find?key=KEY`, or `?hex=DIGITS` with the bytes of the key.
+pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Response {
     if !may_read(&request, &admin) {
         return Ok(unauthorized());
     }
+    let Some(key) = key_in(request.query_string()) else {
+        let help =
+            "the parameter `key` is missing, or `hex` with two hexadecimal digits for each byte\n";
+        return Ok(reply::text(StatusCode::BAD_REQUEST, help));
+    };
     let view = View::now(&admin).await?;
-    let slot = view.table.key_space().slot_of(wanted.key.as_bytes());
+    let slot = view.table.key_space().slot_of(&key);
     let found = view.slots().find(|(id, ..)| *id == slot);
     Ok(found.map_or_else(reply::not_found, |(_, assignment, state)| {
-        reply::json(&location(&wanted.key, slot, assignment, state))
+        reply::json(&location(&key, slot, assignment, state))
     }))
 }

@@ -53,7 +53,7 @@ pub(crate) fn lines(keys: &[HotKeyRate], table: &SlotTable) -> Vec<HotKeyLine> {
         let slot = table.key_space().slot(hot.slot);
         let server = slot.and_then(|slot| table.assignment(slot).primary.as_ref());
         HotKeyLine {
-            key: text(hot.key.bytes()),
+            key: text(&hot.key.name()),
             key_bytes: hot.key.full_len(),
             requests_per_second: rounded(hot.requests),
             reads_per_second: rounded(hot.reads),
@@ -66,9 +66,10 @@ pub(crate) fn lines(keys: &[HotKeyRate], table: &SlotTable) -> Vec<HotKeyLine> {
     keys.iter().map(line).collect()
 }
 
-fn text(key: &[u8]) -> String {
+/// A key as text. Different keys have different texts, because only those with escapes contain a backslash.
+pub(crate) fn text(key: &[u8]) -> String {
     match str::from_utf8(key) {
-        Ok(text) if !text.contains(char::is_control) => text.to_owned(),
+        Ok(text) if !text.contains(|c: char| c.is_control() || c == '\\') => text.to_owned(),
         _ => key.escape_ascii().to_string(),
     }
 }

@@ -136,14 +136,16 @@ impl State {
         scheme.eq_ignore_ascii_case("bearer") && guess(request, is_right) == Some(true)
     }
 
+    /// Returns the response for an unknown host name. Metrics have no such check: Prometheus can use any name.
+    fn refuse_host(&self, request: &HttpRequest) -> Option<HttpResponse> {
+        let host = request.headers().get(HOST).map(|host| host.to_str().unwrap_or("?"));
+        let text = "unknown host name: use the IP address, or add the name to KEYWAY_ADMIN_HOSTS\n";
+        host.filter(|host| !self.hosts.accepts(host))
+            .map(|_| reply::text(StatusCode::FORBIDDEN, text))
+    }
+
     /// Returns the response for callers that may not read.
     fn refuse_reader(&self, request: &HttpRequest) -> Option<HttpResponse> {
-        let host = request.headers().get(HOST).map(|host| host.to_str().unwrap_or("?"));
-        if host.is_some_and(|host| !self.hosts.accepts(host)) {
-            let text =
-                "unknown host name: use the IP address, or add the name to KEYWAY_ADMIN_HOSTS\n";
-            return Some(reply::text(StatusCode::FORBIDDEN, text));
-        }
         let config = &self.admin.config;
         let mut secrets = config.admin_passwords();
         secrets.push(&config.admin_read_token);
@@ -187,7 +189,7 @@ fn routes(app: &mut web::ServiceConfig) {
 }
 
 async fn config_page(request: HttpRequest, state: StateData) -> HttpResponse {
-    let refused = state.refuse_reader(&request);
+    let refused = state.refuse_host(&request).or_else(|| state.refuse_reader(&request));
     refused.unwrap_or_else(|| {
         HttpResponse::Ok().content_type(JSON).body(state.admin.running.borrow().config_page.clone())
     })

@@ -76,7 +76,7 @@ fn report_of(keys: &[HotKeyRate]) -> Vec<u8> {
     for hot in keys {
         let counter = logarithmic_counter(hot.requests * 60.0);
         text.extend(format!("\ncounter: {counter}  keyname: ").into_bytes());
-        text.extend(hot.key.bytes());
+        text.extend(hot.key.name());
     }
     text
 }
@@ -94,7 +94,7 @@ fn write_key(worker: &Worker, hot: &HotKeyRate, reply: &mut ReplyWriter<'_>) {
     let server = server.and_then(|server| worker.backends.addr_of(server));
     reply.map(7);
     reply.bulk(b"key");
-    reply.bulk(hot.key.bytes());
+    reply.bulk(&hot.key.name());
     for (name, rate) in [
         ("requests_per_second", hot.requests),
         ("reads_per_second", hot.reads),
@@ -268,7 +268,7 @@ fn write_costs(name: &str, keys: &[(Key, u64)], reply: &mut ReplyWriter<'_>) {
     reply.bulk(name.as_bytes());
     reply.array(2 * keys.len());
     for (key, cost) in keys {
-        reply.bulk(key.bytes());
+        reply.bulk(&key.name());
         reply.unsigned(*cost);
     }
 }

@@ -1,0 +1,69 @@
+//! Long and binary keys in the lists of hot keys, and in `keyway admin find`.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::Command;
+
+use integration::proxy::program;
+use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
+use serde_json::Value;
+
+#[test]
+fn each_hot_key_has_its_own_name() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    // The limit is in the middle of a character.
+    let start = format!("k{}", "я".repeat(40));
+    let long = ["a", "b"].map(|end| format!("{start}{end}"));
+    let keys = [long[0].as_bytes(), long[1].as_bytes(), b"\xff", b"\\xff"];
+    let (mut client, mut admin) = (proxy.client(), proxy.admin());
+    let labels = wait_until("all keys are hot", DEADLINE, || {
+        for key in keys.repeat(20) {
+            client.command(&[&b"GET"[..], key]);
+        }
+        let metrics = admin.get("/metrics").text();
+        let label = |line: &str| {
+            let rest = line.strip_prefix("keyway_hot_key_requests_per_second{key=\"")?;
+            Some(rest.rsplit_once("\"}")?.0.to_owned())
+        };
+        let labels: Vec<String> = metrics.lines().filter_map(label).collect();
+        if labels.len() == keys.len() { Ok(labels) } else { Err(labels) }
+    });
+    let labels: BTreeSet<String> = labels.into_iter().collect();
+    assert_eq!(labels.len(), keys.len(), "{labels:?}");
+    assert!(labels.contains(r"\\xff") && labels.contains(r"\\\\xff"), "{labels:?}");
+    let cut = format!("k{}... (82 bytes, hash ", "я".repeat(31));
+    let names: Vec<&String> = labels.iter().filter(|label| label.starts_with(&cut)).collect();
+    assert_eq!(names.len(), 2, "{labels:?}");
+
+    let [hot_keys, hot_key] = ["HOTKEYS", "HOTKEY"]
+        .map(|command| String::from_utf8_lossy(&client.command(&[command])).into_owned());
+    let addr = proxy.admin_addr().to_string();
+    let table = Command::new(program()).args(["admin", "--proxy", &addr, "hotkeys"]).output();
+    let table = String::from_utf8(table.expect("run keyway").stdout).expect("text");
+    for list in [hot_keys, hot_key, admin.get("/keyway/live").text(), table] {
+        assert!(names.iter().all(|name| list.contains(*name)), "{names:?} in {list}");
+    }
+}
+
+#[test]
+fn keys_that_are_not_text_are_found() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let key = b"a \xff%";
+    let slot = routing::slot_of(key).number();
+    for query in ["key=a+%ff%", "key=a%20%FF%25", "hex=6120ff25"] {
+        let found = proxy.admin().get(&format!("/keyway/find?{query}")).json();
+        assert_eq!((&found["slot"], &found["key"]), (&slot.into(), &r"a \xff%".into()), "{query}");
+    }
+    for query in ["", "hex=6", "hex=6x", "name=a"] {
+        assert_eq!(proxy.admin().get(&format!("/keyway/find?{query}")).status, 400, "{query}");
+    }
+    let mut command = Command::new(program());
+    command.args(["admin", "--proxy", &proxy.admin_addr().to_string(), "--json", "find"]);
+    let output = command.arg(OsStr::from_bytes(key)).output().expect("run keyway");
+    assert!(output.status.success(), "{output:?}");
+    let found: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert_eq!(found["slot"], slot);
+}
