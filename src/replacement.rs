@@ -8,6 +8,8 @@
 //!   starts its actors                  ◄─── Slots
 //!   Serving ──────────────────────────────►    accepts no more clients
 //!   continues the sessions             ◄─── Client: socket and state, one after the other
+//!   subscribes                         ◄─── Subscriber: the same with its subscriptions
+//!   continues its session              ◄─── Released: the old process has written its last message
 //!   End ──────────────────────────────────►    disconnects the rest and ends
 //! ```
 //!
@@ -21,12 +23,13 @@
 //!
 //! * [`old`]: the side of the process that is replaced;
 //! * [`new`]: the other one;
-//! * [`link`]: the messages;
+//! * [`link`]: the messages, and [`mod@format`]: their version;
 //! * [`progress`]: whether this process can be replaced now;
 //! * [`services`]: the same for a process with several services;
 //! * [`spawn`]: starts a new process on SIGUSR2, with [`detach`].
 
 pub(crate) mod detach;
+mod format;
 mod link;
 pub(crate) mod new;
 pub(crate) mod old;
@@ -40,11 +43,12 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr as UnixAddr;
 use std::path::PathBuf;
 
-use actors::handed_client::HandedState;
+use actors::handed_client::{HandedState, HandedSubscriptions};
 use actors::users::ChangedPassword;
 use admin_api::lease::LeaseForm;
 use serde::{Deserialize, Serialize};
 
+use self::format::Format;
 pub(crate) use self::link::Link;
 pub(crate) use self::progress::Progress;
 use crate::state::SavedState;
@@ -52,10 +56,28 @@ use crate::state::SavedState;
 /// What the new process sends.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    Begin { version: String },
+    Begin(Begin),
     Take,
     Serving,
     End,
+}
+
+/// The first message.
+#[derive(Debug, Serialize, Deserialize)]
+struct Begin {
+    version: String,
+    #[serde(default)]
+    format: Format,
+    /// The newest format that the new process reads.
+    #[serde(default)]
+    format_max: Format,
+}
+
+impl Begin {
+    fn new() -> Self {
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        Self { version, format: Format::default(), format_max: Format::NEWEST }
+    }
 }
 
 /// What the old process sends.
@@ -69,11 +91,24 @@ enum Answer {
     Slots(TakenSlots),
     /// With the socket of the client, and its unprocessed bytes.
     Client(HandedState),
+    /// The same for a client to which the old process still writes.
+    Subscriber {
+        state: HandedState,
+        subscriptions: HandedSubscriptions,
+    },
+    /// The old process writes no more to a subscriber, or keeps it.
+    Released {
+        id: u64,
+        is_released: bool,
+    },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Offer {
     version: String,
+    /// The format of this and the following messages.
+    #[serde(default)]
+    format: Format,
     pid: u32,
     state_dir: Option<PathBuf>,
     is_online: bool,

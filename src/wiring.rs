@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 use actix_rt::Arbiter;
+use actors::handed_client::ClientReceiver;
 use actors::listener::{ClientSocket, ListenerActor, StopListening};
 use actors::server_info::ServerInfoActor;
 use actors::stats::Workers;
@@ -63,6 +64,9 @@ const WORKERS_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time for requests in flight when the process that replaces this one wants to update slots.
 const LAST_REQUESTS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The least time for a shutdown with blocked clients. Their servers may have taken elements for them.
+const BLOCKED_CLIENTS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The length of the prefix of the token that identifies the mover at servers.
 const MOVER_NAME_CHARS: usize = 12;
@@ -106,6 +110,7 @@ impl Launch {
 
 /// The running actors.
 pub(crate) struct Proxy {
+    shared: Arc<Shared>,
     client_listener: Addr<ListenerActor>,
     supervisors: Vec<Addr<SupervisorActor>>,
     /// The threads of the workers.
@@ -174,11 +179,16 @@ impl Proxy {
         let admin_server = server.handle();
         actix_rt::spawn(server);
         go_online(online, &shared, mover.clone()).await;
-        let client_listener =
-            ListenerActor::new(shared, supervisors.clone(), client_socket, log.clone())
-                .reserving_from(limits::client_descriptor_end()?)
-                .start();
+        let client_listener = ListenerActor::new(
+            Arc::clone(&shared),
+            supervisors.clone(),
+            client_socket,
+            log.clone(),
+        )
+        .reserving_from(limits::client_descriptor_end()?)
+        .start();
         Ok(Self {
+            shared,
             client_listener,
             supervisors,
             arbiters,
@@ -221,13 +231,12 @@ impl Proxy {
         &self,
         handed: Handed,
         state_dir: Option<PathBuf>,
-        shared: &Arc<Shared>,
         progress: Progress,
     ) -> Replaceable {
         Replaceable {
             handed,
             state_dir,
-            shared: Arc::clone(shared),
+            shared: Arc::clone(&self.shared),
             topology: self.topology.clone(),
             mover: self.mover.clone(),
             sentinels: self.sentinels.clone(),
@@ -248,12 +257,14 @@ impl Proxy {
         let _ = self.client_listener.send(StopListening).await;
         actix_rt::spawn(self.admin_server.stop(true));
         let (sender, clients) = unbounded_channel();
+        let accepts_subscribers = successor.accepts_subscribers();
+        let receiver = ClientReceiver { clients: sender, accepts_subscribers };
         let leaving: Vec<_> = self
             .supervisors
             .iter()
-            .map(|supervisor| actix_rt::spawn(supervisor.send(HandOverClients(sender.clone()))))
+            .map(|supervisor| actix_rt::spawn(supervisor.send(HandOverClients(receiver.clone()))))
             .collect();
-        drop(sender);
+        drop(receiver);
         let all_left = async {
             for left in leaving {
                 let _ = left.await;
@@ -284,7 +295,9 @@ impl Proxy {
             let _ = mover.send(HaltMoves).await;
         }
         let _ = self.client_listener.send(StopListening).await;
-        if tokio::time::timeout(deadline, drain(&self.supervisors)).await.is_ok() {
+        let least = self.shared.has_blocked_clients().then_some(BLOCKED_CLIENTS_TIMEOUT);
+        let limit = deadline.max(least.unwrap_or_default());
+        if tokio::time::timeout(limit, drain(&self.supervisors)).await.is_ok() {
             info!(self.log, "all requests are finished");
         } else {
             warn!(self.log, "clients were disconnected: their requests did not finish within \

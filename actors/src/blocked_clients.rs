@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
+use crate::worker::Shared;
+
 /// How a command ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unblock {
@@ -72,6 +74,14 @@ impl BlockedClients {
     /// The number of blocked clients.
     pub(crate) fn count(&self) -> usize {
         self.entries().values().filter(|entry| entry.is_blocked).count()
+    }
+}
+
+impl Shared {
+    /// Whether a server may take an element for a client at any moment.
+    #[must_use]
+    pub fn has_blocked_clients(&self) -> bool {
+        !self.blocked_clients.entries().is_empty()
     }
 }
 

@@ -11,6 +11,7 @@ use routing::BackendAddr;
 use tokio::time::Instant;
 
 use crate::conn_mode::ConnMode;
+use crate::log_limit::LogLimit;
 
 /// Idle connections per server and mode.
 const IDLE_MAX: usize = 16;
@@ -23,7 +24,11 @@ pub(crate) type ConnKey = (BackendAddr, ConnMode);
 
 /// The idle connections of a worker.
 #[derive(Debug, Default)]
-pub(crate) struct IdleConns(RefCell<HashMap<ConnKey, Vec<(Instant, OpenConn)>>>);
+pub(crate) struct IdleConns {
+    conns: RefCell<HashMap<ConnKey, Vec<(Instant, OpenConn)>>>,
+    /// The failures to open a connection. BOUND: the servers that have ever had slots.
+    failures: RefCell<HashMap<BackendAddr, LogLimit>>,
+}
 
 /// An open connection.
 #[derive(Debug)]
@@ -31,8 +36,8 @@ pub(crate) struct OpenConn {
     pub(crate) client: RedisClient,
     /// The server refuses RESP3, so its replies must be converted.
     pub(crate) is_converting: bool,
-    /// Its id on the server, for CLIENT UNBLOCK, after the first query. The inner value is `None` before
-    /// Redis 5.
+    /// Its id on the server, for CLIENT UNBLOCK, after the first query. The inner value is `None` if the
+    /// server does not accept this command.
     pub(crate) id: Option<Option<i64>>,
 }
 
@@ -40,15 +45,25 @@ impl IdleConns {
     /// Closes the connections that have been idle for too long.
     pub(crate) fn close_idle(&self) {
         let now = Instant::now();
-        self.0.borrow_mut().retain(|_, idle| {
+        self.conns.borrow_mut().retain(|_, idle| {
             idle.retain(|(since, _)| now.duration_since(*since) < IDLE_TIMEOUT);
             !idle.is_empty()
         });
     }
 
+    /// Closes the connections to a server that has become a replica. New ones resolve its name again.
+    pub(crate) fn close_all(&self, server: &BackendAddr) {
+        self.conns.borrow_mut().retain(|(addr, _), _| addr != server);
+    }
+
+    /// Records a failure to open a connection. Returns the number of failures if this one is to be logged.
+    pub(crate) fn record_failure(&self, server: &BackendAddr) -> Option<u64> {
+        self.failures.borrow_mut().entry(server.clone()).or_default().occurred(Instant::now())
+    }
+
     /// An open connection, if there is one.
     pub(crate) fn take(&self, key: &ConnKey) -> Option<OpenConn> {
-        let mut conns = self.0.borrow_mut();
+        let mut conns = self.conns.borrow_mut();
         let idle = conns.get_mut(key)?;
         // The server may have closed it meanwhile.
         let mut conns = std::iter::from_fn(|| idle.pop()).map(|(_, conn)| conn);
@@ -57,7 +72,7 @@ impl IdleConns {
 
     /// Keeps a connection without any state of its last client.
     pub(crate) fn put(&self, key: ConnKey, conn: OpenConn) {
-        let mut conns = self.0.borrow_mut();
+        let mut conns = self.conns.borrow_mut();
         let idle = conns.entry(key).or_default();
         if idle.len() < IDLE_MAX {
             idle.push((Instant::now(), conn));

@@ -23,7 +23,6 @@ use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use actix::prelude::*;
-use bytes::Bytes;
 use net::socket;
 use slog::{Logger, debug, error, info, warn};
 use smallvec::SmallVec;
@@ -32,7 +31,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::client_error::text;
-use crate::handed_client::{HandedClient, HandedState};
+use crate::handed_client::{Arrival, HandedClient};
 use crate::log_limit::LogLimit;
 use crate::supervisor::{NewClient, SupervisorActor};
 use crate::worker::load::least_loaded;
@@ -216,11 +215,11 @@ impl Handler<HandedClient> for ListenerActor {
     type Result = ();
 
     fn handle(&mut self, client: HandedClient, _ctx: &mut Self::Context) {
-        let HandedClient { socket, state, unread } = client;
+        let HandedClient { socket, state, unread, subscriber } = client;
         let (peer, id) = (state.peer, state.id);
         // The options of the socket were set by the other process, such as that it does not block.
         let io = TcpStream::from_std(socket.into());
-        let handed = Some(Box::new((state, unread)));
+        let handed = Some(Box::new(Arrival { state, unread, subscriber }));
         if let Err(error) = io.and_then(|io| self.start_session(io, peer, id, handed)) {
             debug!(self.log, "client disconnected before its session started"; "peer" => %peer,
                 "error" => %error);
@@ -273,7 +272,7 @@ impl ListenerActor {
         io: TcpStream,
         peer: SocketAddr,
         id: u64,
-        handed: Option<Box<(HandedState, Bytes)>>,
+        handed: Option<Box<Arrival>>,
     ) -> std::io::Result<()> {
         let local = io.local_addr()?;
         let io = socket::hand_over(io)?;
@@ -282,7 +281,12 @@ impl ListenerActor {
             .counters
             .iter()
             .map(|worker| (worker.clients.load(Ordering::Relaxed) as u64, worker.busy.value()));
-        let index = least_loaded(&loads.collect::<SmallVec<[_; 16]>>());
+        // A worker receives the messages of a Redis Cluster from one node, which must stay the same.
+        let subscriber = handed.as_ref().and_then(|handed| handed.subscriber.as_ref());
+        let index = subscriber
+            .filter(|it| it.subscriptions.source.is_some())
+            .and_then(|it| it.subscriptions.worker.checked_rem(self.workers.len()))
+            .unwrap_or_else(|| least_loaded(&loads.collect::<SmallVec<[_; 16]>>()));
         let counters = self.shared.counters.get(index).map(Arc::clone);
         if let (Some(worker), Some(counters)) = (self.workers.get(index), counters) {
             let slot = ClientSlot::take(counters);

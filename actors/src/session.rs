@@ -17,7 +17,7 @@
 //! | message          | from                         | effect                                    |
 //! |------------------|------------------------------|-------------------------------------------|
 //! | `Reply`          | BackendConnActor, RouterActor, MigratorActor, the session | enters the window |
-//! | `CloseSession`   | SupervisorActor              | closes the connection at once             |
+//! | `CloseSession`   | SupervisorActor              | closes the connection: see `interruption` |
 //! | `DrainSession`   | SupervisorActor              | closes it after the requests in flight    |
 //! | `HandOver`       | SupervisorActor              | passes the client on to another process   |
 //! | `Suspend`        | SupervisorActor              | ends the session; the idle client stays connected |
@@ -43,6 +43,7 @@ mod forwarding;
 pub(crate) mod handover;
 mod holding;
 mod hot_keys;
+mod interruption;
 mod joined_replies;
 mod key_order;
 mod large_requests;
@@ -78,7 +79,6 @@ use slog::{debug, info};
 use tokio::task::AbortHandle;
 
 use crate::client_error::CloseReason;
-use crate::handed_client::ClientReceiver;
 use crate::io::OutBuffer;
 use crate::logins::Logins;
 use crate::router::RouterActor;
@@ -94,7 +94,7 @@ use record::ClientRecord;
 use reply_sizes::ReplySizes;
 use window::ReplyWindow;
 
-/// Closes a client at once.
+/// Closes a client at once, unless a blocking command may have taken an element for it.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct CloseSession(pub CloseReason);
@@ -168,8 +168,8 @@ pub struct SessionActor {
     replica_link: Option<Box<replica_link::ReplicaLink>>,
     /// The requests whose cost is measured for the hot keys.
     measured: hot_keys::MeasuredRequests,
-    /// Receives the client when another process replaces this one.
-    successor: Option<ClientReceiver>,
+    /// Set when another process replaces this one.
+    successor: Option<Box<handover::Successor>>,
     joined: JoinedReplies,
 }
 
@@ -282,7 +282,9 @@ impl Handler<CloseSession> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, order: CloseSession, ctx: &mut Self::Context) {
-        self.close(order.0, ctx);
+        if !interruption::close_later(self, order.0) {
+            self.close(order.0, ctx);
+        }
     }
 }
 
@@ -290,8 +292,10 @@ impl Handler<DrainSession> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: DrainSession, ctx: &mut Self::Context) {
-        // A blocking command may never end.
-        if self.cancellable.is_some() || (self.window.is_empty() && self.out.is_empty()) {
+        let is_blocked = interruption::interrupt(self, interruption::Cause::Close);
+        // Such a command takes nothing from a server.
+        let may_never_end = self.cancellable.is_some() && !is_blocked;
+        if may_never_end || (self.window.is_empty() && self.out.is_empty()) {
             self.close(CloseReason::Shutdown, ctx);
         } else if matches!(self.phase, Phase::Open | Phase::Holding | Phase::Leaving) {
             self.close_reason = CloseReason::Shutdown;

@@ -4,6 +4,7 @@
 //! | message        | from          | effect                                                   |
 //! |----------------|---------------|----------------------------------------------------------|
 //! | `NewClient`    | ListenerActor | starts a session                                         |
+//! | `SubscriberArrived` | a task   | starts the session of a subscriber of another process    |
 //! | `SessionEnded` | SessionActor  | removes the session; the last one completes a drain      |
 //! | `ClientIdle`   | SessionActor  | keeps the client without a session: see `idle_clients`   |
 //! | `ClientActive` | the socket of an idle client | starts its next session                         |
@@ -24,7 +25,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::prelude::*;
-use bytes::Bytes;
 use net::socket::{self, AcceptedSocket};
 use routing::SlotTable;
 use slog::{Logger, debug, o};
@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 
 use crate::client_error::CloseReason;
 use crate::conn_mode::ConnMode;
-use crate::handed_client::{ClientReceiver, HandedState};
+use crate::handed_client::{Arrival, ClientReceiver};
 use crate::idle_clients::{ClientActive, ClientIdle, IdleClient, SUSPENDED_MAX, Suspend};
 use crate::logins::Logins;
 use crate::reply::ReplyTo;
@@ -64,7 +64,15 @@ pub(crate) struct NewClient {
     pub(crate) id: u64,
     pub(crate) slot: ClientSlot,
     /// What the client has set, if another process has handed it over, and what it has sent.
-    pub(crate) handed: Option<Box<(HandedState, Bytes)>>,
+    pub(crate) handed: Option<Box<Arrival>>,
+}
+
+/// Another process has released a subscriber, or keeps it.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct SubscriberArrived {
+    id: u64,
+    is_released: bool,
 }
 
 /// A session has ended.
@@ -122,6 +130,8 @@ pub struct SupervisorActor {
     workers: Workers,
     links: Option<Rc<Links>>,
     clients: BTreeMap<u64, Client>,
+    /// The sessions of subscribers to which another process still writes.
+    arriving: BTreeMap<u64, (SessionActor, Rc<ClientRecord>)>,
     /// Shared by the idle clients.
     active_to: Option<Arc<Recipient<ClientActive>>>,
     /// The id at which the next search for idle clients begins.
@@ -145,6 +155,7 @@ impl SupervisorActor {
             workers,
             links: None,
             clients: BTreeMap::new(),
+            arriving: BTreeMap::new(),
             active_to: None,
             next_idle: 0,
             ticks: 0,
@@ -174,7 +185,8 @@ impl Actor for SupervisorActor {
 impl Handler<NewClient> for SupervisorActor {
     type Result = ();
 
-    fn handle(&mut self, client: NewClient, _ctx: &mut Self::Context) {
+    #[expect(clippy::disallowed_methods, reason = "BOUND: one message per client")]
+    fn handle(&mut self, client: NewClient, ctx: &mut Self::Context) {
         let Some(links) = self.links.as_ref().filter(|_| !self.is_draining) else {
             return;
         };
@@ -188,7 +200,7 @@ impl Handler<NewClient> for SupervisorActor {
         };
         self.worker.counters.clients_total.add(1);
         let now_ms = self.worker.clock.now_ms();
-        let age_ms = client.handed.as_ref().map_or(0, |handed| handed.0.age_ms);
+        let age_ms = client.handed.as_ref().map_or(0, |handed| handed.state.age_ms);
         let since_ms = now_ms.saturating_sub(age_ms);
         let record = Rc::new(ClientRecord::new(client.id, client.peer, client.local, since_ms));
         let mut session = SessionActor::new(
@@ -198,15 +210,25 @@ impl Handler<NewClient> for SupervisorActor {
             client.slot,
             io,
         );
-        if let Some((state, unread)) = client.handed.map(|handed| *handed) {
-            session.restore(&state, unread);
+        let Some(arrived) = client.handed.and_then(|handed| session.restore(*handed)) else {
+            return self.start_session(session, record);
+        };
+        let (id, me) = (client.id, ctx.address());
+        self.arriving.insert(id, (session, record));
+        actix_rt::spawn(
+            async move { me.do_send(SubscriberArrived { id, is_released: arrived.await }) },
+        );
+    }
+}
+
+impl Handler<SubscriberArrived> for SupervisorActor {
+    type Result = ();
+
+    fn handle(&mut self, arrived: SubscriberArrived, _ctx: &mut Self::Context) {
+        match self.arriving.remove(&arrived.id).filter(|_| arrived.is_released) {
+            Some((session, record)) => self.start_session(session, record),
+            None => self.finish_drain(),
         }
-        let addr = SessionAddr::new(session, Actor::start);
-        if let Some(successor) = &self.successor {
-            addr.send(HandOver(successor.clone()));
-        }
-        let link = RefCell::new(Link::Session(addr));
-        self.clients.insert(client.id, Client { link, record });
     }
 }
 
@@ -278,6 +300,7 @@ impl Handler<Drain> for SupervisorActor {
 
     fn handle(&mut self, _: Drain, _ctx: &mut Self::Context) -> Self::Result {
         self.is_draining = true;
+        self.arriving.clear();
         for session in self.clients.values().filter_map(|client| self.session_of(client)) {
             session.send(DrainSession);
         }
@@ -296,6 +319,15 @@ impl Handler<HandOverClients> for SupervisorActor {
 }
 
 impl SupervisorActor {
+    fn start_session(&mut self, session: SessionActor, record: Rc<ClientRecord>) {
+        let addr = SessionAddr::new(session, Actor::start);
+        if let Some(successor) = &self.successor {
+            addr.send(HandOver(successor.clone()));
+        }
+        let link = RefCell::new(Link::Session(addr));
+        self.clients.insert(record.id, Client { link, record });
+    }
+
     /// Waits until the last session has ended.
     fn without_sessions(&mut self) -> ResponseFuture<()> {
         let (sender, receiver) = oneshot::channel();
@@ -441,7 +473,7 @@ impl SupervisorActor {
     }
 
     fn finish_drain(&mut self) {
-        if self.clients.is_empty() {
+        if self.clients.is_empty() && self.arriving.is_empty() {
             for waiting in self.drained.drain(..) {
                 let _ = waiting.send(());
             }

@@ -24,6 +24,8 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::UnixStream;
 
+use super::format::Format;
+
 /// The most descriptors in one message: three sockets and the lock of the `state_dir`.
 const DESCRIPTORS_MAX: usize = 4;
 
@@ -145,6 +147,7 @@ impl Link {
         ensure!(numbers.next() == Some(descriptors.len()), "the limit of open files is reached");
         let json = self.read(json_len).await?;
         let data = self.read(data_len).await?.into();
+        Format::check(&json)?;
         Ok(Some(Received { message: serde_json::from_slice(&json)?, data, descriptors }))
     }
 

@@ -1,5 +1,6 @@
 //! The process that replaces another one: takes over its sockets, its slots and its clients.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::{UnixListener, UnixStream as StdUnixStream};
@@ -7,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use actix::Addr;
-use actors::handed_client::HandedClient;
+use actors::handed_client::{HandedClient, HandedSubscriber};
 use actors::listener::ListenerActor;
 use actors::topology::Predecessor;
 use actors::worker::Shared;
@@ -21,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::link::{Link, Received};
-use super::{Answer, Offer, Progress, Request, TakenSlots, socket_addr};
+use super::{Answer, Begin, Offer, Progress, Request, TakenSlots, socket_addr};
 use crate::backends::{Probed, check_password_again};
 use crate::slots::{KEY_SPACE, Source};
 use crate::start::primaries;
@@ -55,8 +56,7 @@ impl OldProcess {
         };
         let mut link = Link(stream);
         link.check_peer()?;
-        let version = env!("CARGO_PKG_VERSION").to_owned();
-        link.send(&Request::Begin { version }, b"", &[]).await?;
+        link.send(&Request::Begin(Begin::new()), b"", &[]).await?;
         let Received { message: Answer::Offer(offer), descriptors, .. } = answer(&mut link).await?
         else {
             bail!("unexpected answer of the running proxy");
@@ -239,13 +239,27 @@ pub(super) async fn receive_clients(
     link: &mut Link,
     listener: impl Fn() -> Addr<ListenerActor>,
 ) -> anyhow::Result<usize> {
-    let mut clients = 0;
+    // BOUND: one per client of the old process.
+    let (mut clients, mut releases) = (0, HashMap::<u64, oneshot::Sender<()>>::new());
     while let Some(received) = link.receive::<Answer>().await? {
-        let Answer::Client(state) = received.message else { bail!("unexpected message") };
+        let (state, subscriber) = match received.message {
+            Answer::Client(state) => (state, None),
+            Answer::Subscriber { state, subscriptions } => {
+                let (release, released) = oneshot::channel();
+                releases.insert(state.id(), release);
+                (state, Some(HandedSubscriber { subscriptions, released }))
+            }
+            Answer::Released { id, is_released } => {
+                let release = releases.remove(&id).filter(|_| is_released);
+                clients += usize::from(release.is_some_and(|release| release.send(()).is_ok()));
+                continue;
+            }
+            _ => bail!("unexpected message"),
+        };
         let socket =
             received.descriptors.into_iter().next().context("a client without a socket")?;
-        listener().send(HandedClient { socket, state, unread: received.data }).await?;
-        clients += 1;
+        clients += usize::from(subscriber.is_none());
+        listener().send(HandedClient { socket, state, unread: received.data, subscriber }).await?;
     }
     Ok(clients)
 }

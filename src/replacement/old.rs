@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
-use actors::handed_client::HandedClient;
+use actors::handed_client::{HandedClient, HandedSubscriber};
 use actors::listener::ListenerActor;
 use actors::topology::{Freeze, Thaw, TopologyActor};
 use actors::worker::Shared;
@@ -21,11 +21,13 @@ use serde::de::DeserializeOwned;
 use slog::{Logger, info, warn};
 use tokio::net::UnixListener;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::format::{Format, NewerFormat};
 use super::link::{Link, Received};
 use super::new::OldProcess;
-use super::{Answer, Offer, Progress, Request, TakenSlots, socket_addr};
+use super::{Answer, Begin, Offer, Progress, Request, TakenSlots, socket_addr};
 use crate::notify::notify;
 use crate::state::{SavedState, State};
 
@@ -43,6 +45,9 @@ const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long clients are handed over after the new process has asked for the end.
 const LAST_CLIENTS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long the last subscribers may take to report that they are released.
+const LAST_RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Why process 1 cannot be replaced.
 pub(super) const FIRST_PROCESS: &str = "the proxy is the first process of a container, which ends with it: start a new container instead";
@@ -111,9 +116,9 @@ impl Replaceable {
             let Ok((stream, _)) = listener.accept().await else { continue };
             let (mut link, _offering) = (Link(stream), self.progress.offering());
             match self.offer(&mut link).await {
-                Ok(Some(pid)) => {
+                Ok(Some((pid, format))) => {
                     announce_successor(pid, &self.progress, &self.log);
-                    return Successor::Process(link);
+                    return Successor::Process(link, format);
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -124,13 +129,14 @@ impl Replaceable {
         }
     }
 
-    /// Talks to a new process until it serves clients. Returns its id; `None` if it was refused.
-    async fn offer(&self, link: &mut Link) -> anyhow::Result<Option<i32>> {
+    /// Talks to a new process until it serves clients. Returns its id and the format; `None` if it was refused.
+    async fn offer(&self, link: &mut Link) -> anyhow::Result<Option<(i32, Format)>> {
         link.check_peer()?;
         let pid = link.peer_pid()?;
-        let Received { message: Request::Begin { version }, .. } = next(link).await? else {
+        let Request::Begin(Begin { version, format_max, .. }) = first(link).await? else {
             bail!("unexpected message");
         };
+        let format = format_max.common();
         info!(self.log, "a new process prepares to replace this one"; "pid" => pid, "version" => version);
         if let Err(reason) = self.check().await {
             link.send(&Answer::Refused(reason), b"", &[]).await?;
@@ -138,6 +144,7 @@ impl Replaceable {
         }
         let offer = Offer {
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            format,
             pid: std::process::id(),
             state_dir: self.state_dir.as_deref().map(std::path::absolute).transpose()?,
             is_online: self.shared.lifecycle.has_started(),
@@ -158,7 +165,7 @@ impl Replaceable {
             // The remaining clients need the current slots, and the new process does not wait for this one.
             let _ = self.topology.send(Thaw).await;
         }
-        Ok(taken?.then_some(pid))
+        Ok(taken?.then_some((pid, format)))
     }
 
     /// Returns the reason why the proxy cannot be replaced now.
@@ -259,6 +266,15 @@ pub(super) fn announce_successor(pid: i32, progress: &Progress, log: &Logger) {
     info!(log, "a new process replaces this one"; "pid" => pid);
 }
 
+/// The first message of a new process. If its format is newer, the process receives the reason.
+pub(super) async fn first<M: DeserializeOwned>(link: &mut Link) -> anyhow::Result<M> {
+    let received = next(link).await;
+    if let Some(newer) = received.as_ref().err().and_then(|it| it.downcast_ref::<NewerFormat>()) {
+        link.send(&Answer::Refused(newer.to_string()), b"", &[]).await?;
+    }
+    Ok(received?.message)
+}
+
 /// The next message of the new process.
 pub(super) async fn next<M: DeserializeOwned>(link: &mut Link) -> anyhow::Result<Received<M>> {
     let received = timeout(PREPARE_TIMEOUT, link.receive()).await;
@@ -269,7 +285,7 @@ pub(super) async fn next<M: DeserializeOwned>(link: &mut Link) -> anyhow::Result
 /// The proxy that replaces this one, while clients are handed over.
 pub(crate) enum Successor {
     /// In a new process.
-    Process(Link),
+    Process(Link, Format),
     /// In the same process.
     Proxy(Addr<ListenerActor>),
 }
@@ -283,7 +299,18 @@ pub(crate) enum Passed {
     MustEnd,
 }
 
+/// Returns the ids of subscribers, and whether they are released. BOUND: one task per client.
+type Releases = JoinSet<(u64, bool)>;
+
 impl Successor {
+    /// Whether it can continue subscriptions.
+    pub(crate) fn accepts_subscribers(&self) -> bool {
+        match self {
+            Self::Process(_, format) => format.has_subscribers(),
+            Self::Proxy(_) => true,
+        }
+    }
+
     /// Sends clients to the new process until `done` is ready, or until that process asks for the end.
     pub(crate) async fn pass_on(
         &mut self,
@@ -291,11 +318,12 @@ impl Successor {
         done: impl Future<Output = ()>,
     ) -> anyhow::Result<Passed> {
         let (mut done, mut last) = (std::pin::pin!(done), std::pin::pin!(sleep(Duration::MAX)));
-        let mut passed = Passed::Done;
+        let (mut passed, mut releases) = (Passed::Done, Releases::new());
         loop {
             tokio::select! {
                 biased;
-                Some(client) = clients.recv() => self.pass(client).await?,
+                Some(client) = clients.recv() => self.pass(client, &mut releases).await?,
+                Some(released) = releases.join_next() => self.release(released?).await?,
                 () = &mut done => break,
                 () = &mut last => break,
                 () = self.must_end(), if passed == Passed::Done => {
@@ -304,26 +332,46 @@ impl Successor {
                 }
             }
         }
+        clients.close();
         while let Ok(client) = clients.try_recv() {
-            self.pass(client).await?;
+            self.pass(client, &mut releases).await?;
+        }
+        while let Ok(Some(released)) = timeout(LAST_RELEASE_TIMEOUT, releases.join_next()).await {
+            self.release(released?).await?;
         }
         Ok(passed)
     }
 
-    async fn pass(&mut self, client: HandedClient) -> anyhow::Result<()> {
-        match self {
-            Self::Process(link) => {
-                let HandedClient { socket, state, unread } = client;
-                link.send(&Answer::Client(state), &unread, &[socket.as_fd()]).await
+    async fn pass(&mut self, client: HandedClient, releases: &mut Releases) -> anyhow::Result<()> {
+        let link = match self {
+            Self::Process(link, _) => link,
+            Self::Proxy(listener) => return Ok(listener.send(client).await?),
+        };
+        let HandedClient { socket, state, unread, subscriber } = client;
+        let message = match subscriber {
+            None => Answer::Client(state),
+            Some(HandedSubscriber { subscriptions, released }) => {
+                let id = state.id();
+                releases.spawn(async move { (id, released.await.is_ok()) });
+                Answer::Subscriber { state, subscriptions }
             }
-            Self::Proxy(listener) => Ok(listener.send(client).await?),
+        };
+        link.send(&message, &unread, &[socket.as_fd()]).await
+    }
+
+    async fn release(&mut self, (id, is_released): (u64, bool)) -> anyhow::Result<()> {
+        match self {
+            Self::Process(link, _) => {
+                link.send(&Answer::Released { id, is_released }, b"", &[]).await
+            }
+            Self::Proxy(_) => Ok(()),
         }
     }
 
     /// Returns when the new process asks for the end, or has ended.
     async fn must_end(&self) {
         match self {
-            Self::Process(link) => link.ready().await,
+            Self::Process(link, _) => link.ready().await,
             Self::Proxy(_) => std::future::pending().await,
         }
     }

@@ -31,13 +31,12 @@ use actors::users::ChangedPassword;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::slots::SlotRanges;
+use super::{Begin, Format};
 
 /// What the new process sends.
 #[derive(Debug, Serialize, Deserialize)]
-enum Request {
-    Begin {
-        version: String,
-    },
+pub(super) enum Request {
+    Begin(Begin),
     /// With the names that the services have in the old process.
     Serving {
         continued: Vec<String>,
@@ -46,11 +45,21 @@ enum Request {
 
 /// What the old process sends.
 #[derive(Debug, Serialize, Deserialize)]
-enum Answer {
+pub(super) enum Answer {
     /// With the socket for clients, and one end of the link.
-    Service(ServiceState),
+    Service {
+        #[serde(flatten)]
+        state: ServiceState,
+        #[serde(default)]
+        format: Format,
+    },
     /// With the sockets for the admin API and for new processes.
-    Offer { version: String, pid: u32 },
+    Offer {
+        version: String,
+        pid: u32,
+        #[serde(default)]
+        format: Format,
+    },
     /// The process cannot be replaced now.
     Refused(String),
 }

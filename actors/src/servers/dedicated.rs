@@ -2,7 +2,7 @@
 //!
 //! Transactions with WATCH and blocking commands change the state of their connection, so they cannot
 //! use the shared ones. A connection that is clean after its last request returns to the pool of the
-//! worker; any other one is closed.
+//! worker; any other one is closed. So are all idle connections to a server that has become a replica.
 //!
 //! Bounds: at most one connection per client.
 
@@ -14,15 +14,24 @@ use command::Protocol;
 use net::ClientError;
 use net::client::within;
 use resp::value::Value;
-use routing::BackendAddr;
+use routing::{BackendAddr, SlotId};
+use tokio::time::sleep;
 
-use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
+use super::{REDIRECTED_PAUSE, Servers};
+use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
+use crate::blocked_clients::Unblock;
 use crate::client_error::RequestFailure;
 use crate::idle_conns::{ConnKey, OpenConn};
 use crate::router::reservations::{Recall, Reservation};
-use crate::worker::Worker;
+use crate::worker::{Shared, Worker};
 
 const CLIENT_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";
+
+/// Has no effect, because no connection has this id.
+const UNBLOCK_NONE: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$1\r\n0\r\n";
+
+/// The pause before the server is asked again to unblock a command that may not have arrived yet.
+const UNBLOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// A connection for one client. Dropping it closes the connection, which ends a blocking command and
 /// discards a transaction.
@@ -30,25 +39,75 @@ pub(crate) struct DedicatedConn {
     worker: Rc<Worker>,
     key: ConnKey,
     conn: OpenConn,
+    /// The server has answered as a replica.
+    is_demoted: bool,
     /// Kept as long as requests may be in flight.
     pub(crate) reservation: Reservation,
 }
 
 impl DedicatedConn {
+    /// The error of a replica for a write.
+    pub(crate) const READ_ONLY: &[u8] = b"-READONLY ";
+
+    /// The error for a blocked command when its server becomes a replica.
+    pub(crate) const DEMOTED: &[u8] = b"-UNBLOCKED force unblock";
+
     pub(super) async fn open(
         worker: &Rc<Worker>,
         reservation: Reservation,
         mode: ConnMode,
     ) -> Result<Self, RequestFailure> {
-        let addr = reservation.server().clone();
-        let key = (addr.clone(), mode);
-        let worker = Rc::clone(worker);
-        if let Some(conn) = worker.idle_conns.take(&key) {
-            return Ok(Self { worker, key, conn, reservation });
-        }
+        let key = (reservation.server().clone(), mode);
+        Self::open_to(Rc::clone(worker), key, reservation).await
+    }
+
+    async fn open_to(
+        worker: Rc<Worker>,
+        key: ConnKey,
+        reservation: Reservation,
+    ) -> Result<Self, RequestFailure> {
         let limit = worker.settings.config.backend_connect_timeout;
-        let conn = open_conn(&worker, &addr, mode, limit).await?;
-        Ok(Self { worker, key, conn, reservation })
+        let conn = match worker.idle_conns.take(&key) {
+            Some(conn) => conn,
+            None => open_conn(&worker, &key.0, key.1, limit).await?,
+        };
+        Ok(Self { worker, key, conn, is_demoted: false, reservation })
+    }
+
+    /// The node of a Redis Cluster to which the reserved one has redirected a request or a transaction with ASK.
+    pub(crate) fn importing_node(&self, reply: &[u8], slots: &[SlotId]) -> Option<BackendAddr> {
+        let refusal = reply.strip_prefix(DISCARDED).or_else(|| reply.strip_prefix(b"-"))?;
+        if !self.worker.is_cluster || self.is_importing() {
+            return None;
+        }
+        match Redirection::parse(&[b"-", refusal].concat(), *slots.first()?, &self.key.0)? {
+            Redirection::Ask(node) if self.worker.shared.redirects.nodes().contains(&node) => {
+                Some(node)
+            }
+            _ => None,
+        }
+    }
+
+    /// Releases this connection, and continues with one to the node that imports the reserved slot.
+    pub(crate) async fn follow_ask(self, node: BackendAddr) -> Result<Self, RequestFailure> {
+        let Self { worker, key, conn, reservation, .. } = self;
+        let mode = key.1;
+        worker.idle_conns.put(key, conn);
+        Self::open_to(worker, (node, mode), reservation).await
+    }
+
+    /// Whether the server is a node that imports the reserved slot.
+    pub(crate) fn is_importing(&self) -> bool {
+        self.key.0 != *self.reservation.server()
+    }
+
+    /// Lets an importing node execute the next request or transaction. The caller sets the time limit.
+    pub(crate) async fn send_asking(&mut self) -> Result<(), ClientError> {
+        if self.is_importing() {
+            self.send(ASKING).await?;
+            self.read().await?;
+        }
+        Ok(())
     }
 
     /// Sends encoded requests. The caller reads one reply for each. Fails if the server is given up.
@@ -63,25 +122,66 @@ impl DedicatedConn {
     /// Reads the next reply, encoded. The caller sets the time limit. Fails if the server is given up.
     pub(crate) async fn read(&mut self) -> Result<Bytes, ClientError> {
         let dropped = self.reservation.recalled(Recall::Drop);
-        tokio::select! {
-            reply = self.conn.client.read_encoded() => reply,
-            _ = dropped => Err(ClientError::Closed),
+        let reply = tokio::select! {
+            biased;
+            reply = self.conn.client.read_encoded() => reply?,
+            _ = dropped => return Err(ClientError::Closed),
+        };
+        if is_of_replica(&reply) {
+            self.is_demoted = true;
+            self.worker.idle_conns.close_all(&self.key.0);
         }
+        Ok(reply)
     }
 
-    /// The id of the connection on the server, for CLIENT UNBLOCK; `None` before Redis 5. The caller sets
-    /// the time limit. Only the first call needs a request.
+    /// The id of the connection on the server, for CLIENT UNBLOCK. `None` before Redis 5, and without the permission
+    /// for this command. The caller sets the time limit. Only the first call needs requests.
     pub(crate) async fn id(&mut self) -> Result<Option<i64>, ClientError> {
         if let Some(id) = self.conn.id {
             return Ok(id);
         }
-        self.send(CLIENT_ID).await?;
-        let id = match Value::decode(&self.read().await?) {
-            Ok(Some((Value::Integer(id), _))) => Some(id),
+        self.send(&[CLIENT_ID, UNBLOCK_NONE].concat()).await?;
+        let (id, unblocked) = (self.read().await?, self.read().await?);
+        let id = match Value::decode(&id) {
+            Ok(Some((Value::Integer(id), _))) if unblocked.starts_with(b":") => Some(id),
             _ => None,
         };
         self.conn.id = Some(id);
         Ok(id)
+    }
+
+    /// Asks the server to unblock the command of this connection, and returns the reply to the command.
+    pub(crate) async fn unblock(
+        &mut self,
+        servers: &Servers,
+        id: i64,
+        how: Unblock,
+    ) -> Result<Bytes, ClientError> {
+        let (id, mut request) = (id.to_string(), Vec::new());
+        resp::encode::request(&mut request, &[b"CLIENT", b"UNBLOCK", id.as_bytes(), how.word()]);
+        let (request, server) = (Bytes::from(request), self.key.0.clone());
+        let is_importing = self.is_importing();
+        let asking = async {
+            loop {
+                if is_importing {
+                    // A node without slots has no shared connection.
+                    let limit = servers.reply_timeout();
+                    let opened = open_conn(&servers.worker, &server, ConnMode::own(0), limit);
+                    if let Ok(OpenConn { mut client, .. }) = opened.await
+                        && client.send(&request).await.is_ok()
+                    {
+                        let _ = within(limit, client.read_encoded()).await;
+                    }
+                } else {
+                    servers.ask(&server, &request).await;
+                }
+                sleep(UNBLOCK_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            reply = self.read() => reply,
+            never = asking => never,
+        }
     }
 
     /// Selects the database and the protocol version, if the client has changed them.
@@ -114,8 +214,34 @@ impl DedicatedConn {
     /// Returns the connection to the pool. Only for a connection without a transaction, without watched
     /// keys and without pending replies.
     pub(crate) fn release(self) {
-        self.worker.idle_conns.put(self.key, self.conn);
+        if !self.is_demoted {
+            self.worker.idle_conns.put(self.key, self.conn);
+        }
     }
+}
+
+impl Servers {
+    /// Waits for a moment in which the slots may get the new primary.
+    pub(crate) async fn wait_for_new_primary(&self) {
+        self.worker.shared.redirects.suspect();
+        sleep(REDIRECTED_PAUSE).await;
+    }
+}
+
+impl Shared {
+    /// Whether all servers have at least this major version of Redis.
+    pub(crate) fn is_redis_at_least(&self, major: u32) -> bool {
+        let version = self.redis_version().split('.').next().and_then(|it| it.parse().ok());
+        version.is_some_and(|version: u32| version >= major)
+    }
+}
+
+/// Whether a reply shows that the server is a replica. The error of a script is within the reply to EXEC.
+fn is_of_replica(reply: &[u8]) -> bool {
+    reply.starts_with(DedicatedConn::READ_ONLY)
+        || reply.starts_with(DedicatedConn::DEMOTED)
+        || reply.strip_prefix(DISCARDED).is_some_and(|error| error.starts_with(b"READONLY "))
+        || memchr::memmem::find(reply, b"\n-READONLY ").is_some()
 }
 
 /// Opens a connection to a server within a time limit.
@@ -135,8 +261,10 @@ pub(super) async fn open_conn(
             Ok(OpenConn { client, is_converting, id: None })
         }
         Err(error) => {
-            slog::warn!(worker.log, "cannot open a connection for one client";
-                "backend" => %addr, "error" => %error);
+            if let Some(failures) = worker.idle_conns.record_failure(addr) {
+                slog::warn!(worker.log, "cannot open a connection for one client";
+                    "backend" => %addr, "error" => %error, "failures" => failures);
+            }
             Err(if connect::is_script_running(&error) {
                 RequestFailure::ScriptRunning
             } else {

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use command::{Access, Protocol};
 use config::ReplicaReads;
 
+use super::interruption::Interruption;
 use super::record::ClientRecord;
 use super::refused_transaction::RefusedTransaction;
 use super::replica_link::NewLink;
@@ -57,6 +58,8 @@ pub(super) struct ClientState {
     topics: Option<Rc<RefCell<ClientTopics>>>,
     /// Receives its replies and messages.
     pub(super) replies: ReplyReceiver,
+    /// Its last blocking command.
+    pub(super) blocking: Option<Rc<Interruption>>,
     /// Set by SYNC: see `replica_link.rs`.
     pub(super) new_link: Option<NewLink>,
     /// For dialects without transactions.
@@ -100,6 +103,7 @@ impl ClientState {
             watched: WatchedKeys::default(),
             topics: None,
             replies: ReplyReceiver::new(),
+            blocking: None,
             new_link: None,
             refused: RefusedTransaction::default(),
             primary_reads_until_ms: 0,
@@ -250,6 +254,13 @@ impl ClientState {
     #[inline]
     pub(super) fn is_muted(&self) -> bool {
         self.reply_mode != ReplyMode::On
+    }
+
+    /// Makes the current request the next one again.
+    pub(super) fn repeat_request(&mut self) {
+        if self.reply_mode == ReplyMode::SkipCurrent {
+            self.reply_mode = ReplyMode::SkipNext;
+        }
     }
 
     /// The reply mode for the next request.

@@ -6,24 +6,35 @@
 //!                  └─ no: checked again after each of its requests
 //! ```
 //!
+//! A blocking command is interrupted first (`interruption.rs`). A subscriber is sent earlier, and released when it has
+//! received its last message from this process (`subscribers/client_topics/switch.rs`).
+//!
 //! A client stays while its state is on a connection to a server or in this process: in a transaction, with
-//! watched keys, subscriptions, tracking or a blocked command. The process disconnects it when it ends.
+//! watched keys, tracking or MONITOR. The process disconnects it when it ends.
+
+use std::pin::Pin;
+use std::rc::Rc;
+use std::task::{Context as TaskContext, Poll};
 
 use actix::prelude::*;
-use bytes::Bytes;
 use command::Protocol;
 use net::socket;
 use resp::request::RequestFramer;
-use slog::warn;
+use slog::{info, warn};
+use tokio::sync::oneshot;
 
 use super::authentication::request_limits;
 use super::client_state::ClientState;
+use super::interruption::{Cause, interrupt};
 use super::record::Library;
 use super::transaction::Watched;
 use super::{Phase, SessionActor};
 use crate::client_error::CloseReason;
-use crate::handed_client::{ClientReceiver, HandedClient, HandedState};
+use crate::conn_mode::ConnMode;
+use crate::handed_client::{Arrival, ClientReceiver, HandedClient, HandedState, HandedSubscriber};
 use crate::logins::{Login, Logins, is_acl_user};
+use crate::servers::Servers;
+use crate::subscribers::client_topics::switch::{self, Switch};
 use crate::worker::Settings;
 
 /// Passes the client on as soon as possible.
@@ -31,73 +42,194 @@ use crate::worker::Settings;
 #[rtype(result = "()")]
 pub(crate) struct HandOver(pub(crate) ClientReceiver);
 
+/// The proxy that receives the client.
+pub(super) struct Successor {
+    receiver: ClientReceiver,
+    /// Set when it has been sent a subscriber.
+    subscriber: Option<SentSubscriber>,
+}
+
+struct SentSubscriber {
+    stage: SwitchStage,
+    release: oneshot::Sender<()>,
+}
+
+enum SwitchStage {
+    Running(Pin<Box<dyn Future<Output = Result<Switch, &'static str>>>>),
+    /// The switch discards the messages that the successor delivers.
+    Finished {
+        _switch: Switch,
+    },
+}
+
 impl Handler<HandOver> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, order: HandOver, _ctx: &mut Self::Context) {
         // The session continues with `advance` after this message.
-        self.successor = Some(order.0);
+        self.successor = Some(Box::new(Successor { receiver: order.0, subscriber: None }));
     }
 }
 
 /// The next step after all messages were handled. Returns the reason to end when the client has left.
 #[cold]
-pub(super) fn advance(session: &mut SessionActor) -> Result<(), CloseReason> {
+pub(super) fn advance(
+    session: &mut SessionActor,
+    cx: &mut TaskContext<'_>,
+) -> Result<(), CloseReason> {
+    let Some(mut successor) = session.successor.take() else { return Ok(()) };
     // An ACL user with a long pipeline always waits for a check. The new process repeats it.
     let is_checking = session.phase == Phase::Holding && session.cancellable.is_none();
-    if (session.phase == Phase::Open || is_checking) && may_leave(session) {
+    if (session.phase == Phase::Open || is_checking) && may_hand_over(session, &successor.receiver)
+    {
         session.phase = Phase::Leaving;
+        interrupt(session, Cause::HandOver);
     }
-    if session.phase != Phase::Leaving || !session.window.is_empty() || !session.out.is_empty() {
-        return Ok(());
-    }
-    let Some(successor) = session.successor.take() else { return Ok(()) };
-    let state = session.client.to_handed(&session.links.logins, session.worker.clock.now_ms());
-    let sent =
-        socket::duplicate(&session.io).map_err(|error| error.to_string()).and_then(|socket| {
-            let unread = [&session.stalled[..], &session.input].concat().into();
-            let client = HandedClient { socket, state, unread };
-            successor.send(client).map_err(|_| "the new process has ended".to_owned())
-        });
-    match sent {
-        Ok(()) => Err(CloseReason::HandedOver),
-        Err(error) => {
-            warn!(session.worker.log, "a client was not handed over to the new process";
-                "session" => session.client.record.id, "error" => error);
-            Err(CloseReason::Shutdown)
+    let mut left = Ok(());
+    if session.phase == Phase::Leaving && session.window.is_empty() {
+        restore_withdrawn(session);
+        if session.client.record.topics.get().is_any() {
+            left = advance_subscriber(session, &mut successor, cx);
+        } else if session.out.is_empty() {
+            left = match successor.receiver.clients.send(handed(session)?) {
+                Ok(()) => Err(CloseReason::HandedOver),
+                // This process disconnects its remaining clients now.
+                Err(_) => Err(CloseReason::Shutdown),
+            };
         }
     }
+    session.successor = Some(successor);
+    left
+}
+
+/// Makes a blocking command that has taken nothing the next request.
+fn restore_withdrawn(session: &mut SessionActor) {
+    if let Some(request) = session.client.blocking.as_ref().and_then(|it| it.take_withdrawn()) {
+        session.stalled = [&request[..], &session.stalled].concat().into();
+        session.client.repeat_request();
+    }
+}
+
+/// The client with a second descriptor of its socket.
+fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
+    let socket = socket::duplicate(&session.io).map_err(|error| {
+        warn!(session.worker.log, "a client was not handed over to the new process";
+            "session" => session.client.record.id, "error" => %error);
+        CloseReason::Shutdown
+    })?;
+    let state = session.client.to_handed(&session.links.logins, session.worker.clock.now_ms());
+    let unread = [&session.stalled[..], &session.input].concat().into();
+    Ok(HandedClient { socket, state, unread, subscriber: None })
+}
+
+/// Sends a subscriber, and releases it after its last message. If that fails, the client continues here.
+fn advance_subscriber(
+    session: &mut SessionActor,
+    successor: &mut Successor,
+    cx: &mut TaskContext<'_>,
+) -> Result<(), CloseReason> {
+    let mut sent = match successor.subscriber.take() {
+        Some(sent) => sent,
+        None => send_subscriber(session, &successor.receiver)?,
+    };
+    if let SwitchStage::Running(switch) = &mut sent.stage {
+        match switch.as_mut().poll(cx) {
+            Poll::Pending => {}
+            Poll::Ready(Ok(switch)) => sent.stage = SwitchStage::Finished { _switch: switch },
+            Poll::Ready(Err(reason)) => {
+                info!(session.worker.log, "a subscriber stays in the old process";
+                    "session" => session.client.record.id, "reason" => reason);
+                successor.receiver.accepts_subscribers = false;
+                session.phase = Phase::Open;
+                // For the requests that have waited.
+                cx.waker().wake_by_ref();
+                return Ok(());
+            }
+        }
+    }
+    let is_written =
+        session.out.is_empty() && session.pushes.bytes() == 0 && session.client.replies.len() == 0;
+    if is_written && matches!(sent.stage, SwitchStage::Finished { .. }) {
+        return Err(sent
+            .release
+            .send(())
+            .map_or(CloseReason::Shutdown, |()| CloseReason::HandedOver));
+    }
+    successor.subscriber = Some(sent);
+    Ok(())
+}
+
+fn send_subscriber(
+    session: &mut SessionActor,
+    receiver: &ClientReceiver,
+) -> Result<SentSubscriber, CloseReason> {
+    let (client, clients) = (handed(session)?, receiver.clients.clone());
+    let (release, released) = oneshot::channel();
+    let topics = Rc::clone(session.client.topics(&session.links.subscribers));
+    let switch = switch::leave(topics, move |subscriptions| {
+        let subscriber = Some(HandedSubscriber { subscriptions, released });
+        let sent = clients.send(HandedClient { subscriber, ..client });
+        sent.map_err(|_| "the time for the hand-over has ended")
+    });
+    Ok(SentSubscriber { stage: SwitchStage::Running(Box::pin(switch)), release })
+}
+
+/// Whether the receiver can continue everything that the client has begun.
+fn may_hand_over(session: &SessionActor, receiver: &ClientReceiver) -> bool {
+    let (client, record) = (&session.client, &session.client.record);
+    let is_blocked = client.blocking.as_ref().is_some_and(|command| command.is_running());
+    // A client with tracking, which stays, may have redirected its messages to this one.
+    let may_keep_topics = receiver.accepts_subscribers && !record.is_addressed.get();
+    !receiver.clients.is_closed()
+        && (is_blocked || !record.runs_alone.get())
+        && (may_keep_topics || !record.topics.get().is_any())
+        && !is_bound(session)
 }
 
 /// Whether the client has no state that a session or a connection to a server keeps.
 pub(super) fn may_leave(session: &SessionActor) -> bool {
+    let record = &session.client.record;
+    !record.topics.get().is_any() && !record.runs_alone.get() && !is_bound(session)
+}
+
+/// Whether the client has state that no other session can continue.
+fn is_bound(session: &SessionActor) -> bool {
     let (client, record) = (&session.client, &session.client.record);
-    !client.transaction.is_open()
-        && !client.refused.is_open()
-        && matches!(*client.watched.borrow(), Watched::Nothing)
-        && !record.topics.get().is_any()
-        && !record.is_monitor.get()
-        && !record.runs_alone.get()
-        && record.tracking.get().is_none()
-        && client.new_link.is_none()
-        && !client.is_marked
-        && session.pushes.bytes() == 0
+    client.transaction.is_open()
+        || client.refused.is_open()
+        || !matches!(*client.watched.borrow(), Watched::Nothing)
+        || record.is_monitor.get()
+        || record.tracking.get().is_some()
+        || client.new_link.is_some()
+        || client.is_marked
+        || session.pushes.bytes() > 0
 }
 
 impl SessionActor {
-    /// Restores a client that another process has handed over.
-    pub(crate) fn restore(&mut self, state: &HandedState, unread: Bytes) {
+    /// Restores a client that another process has handed over. For a subscriber, the result returns whether the
+    /// session may start.
+    pub(crate) fn restore(
+        &mut self,
+        Arrival { state, unread, subscriber }: Arrival,
+    ) -> Option<impl Future<Output = bool> + use<>> {
         let now_ms = self.worker.clock.now_ms();
-        self.client.restore(state, &self.worker.settings, now_ms);
-        if let Some(password) = &state.acl_password
+        self.client.restore(&state, &self.worker.settings, now_ms);
+        // ORDER: before the login, whose checks include the subscriptions.
+        let arrived = subscriber.map(|subscriber| {
+            let topics = Rc::clone(self.client.topics(&self.links.subscribers));
+            let servers = Servers::new(&self.worker, &self.links.router, ConnMode::own(0));
+            switch::arrive(topics, servers, subscriber)
+        });
+        if let Some(password) = state.acl_password
             && is_acl_user(&self.worker.settings, &state.user)
         {
-            let login = Login::new(&state.user, password.clone(), &self.client.record);
+            let login = Login::new(&state.user, password, &self.client.record);
             self.client.log_in(login, &self.links.logins);
         }
         let is_authenticated = self.client.is_authenticated();
         self.framer = RequestFramer::new(request_limits(&self.worker.settings, is_authenticated));
         self.stalled = unread;
+        arrived
     }
 }
 

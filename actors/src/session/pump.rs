@@ -113,7 +113,7 @@ impl SessionActor {
             return self.finish(cx);
         }
         if self.successor.is_some() {
-            handover::advance(self)?;
+            handover::advance(self, cx)?;
         }
         self.account()
     }

@@ -14,6 +14,7 @@ use super::record::ClientRecord;
 use crate::client_error::text;
 use crate::io::OutBuffer;
 use crate::reply::Ticket;
+use crate::subscribers::client_topics::switch::is_marker;
 
 /// The start of a message about changed keys. The keys follow.
 const INVALIDATE: &[u8] = b"*2\r\n$10\r\ninvalidate\r\n";
@@ -51,7 +52,8 @@ impl Pushes {
     /// Adds a message, encoded as an array of RESP2.
     pub(super) fn add(&mut self, client: &ClientRecord, message: Bytes) {
         // A client without subscriptions would take the message for a reply.
-        if client.protocol.get() == Protocol::Resp3 || client.topics.get().is_any() {
+        let is_expected = client.protocol.get() == Protocol::Resp3 || client.topics.get().is_any();
+        if is_expected && !is_marker(&message) {
             self.push(message);
         }
     }

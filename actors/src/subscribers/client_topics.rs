@@ -4,6 +4,8 @@
 //!
 //! Bounds: [`TOPICS_MAX`] topics per client. The session counts the bytes of their names.
 
+pub(crate) mod switch;
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;

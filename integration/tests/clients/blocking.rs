@@ -2,14 +2,44 @@
 //!
 //! Their replies are compared with those of a server in the matrix tests.
 
+mod other_servers;
+
+use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
+use integration::fake_server::FakeServer;
 use integration::raw_client::encode;
 use integration::wait::{DEADLINE, Deadline, wait_until};
 use integration::{KeywayProxy, RawClient, RedisServer};
 
+/// The reply of a [`late_server`].
+pub(crate) const ELEMENT: &str = "*2\r\n$4\r\nlist\r\n$7\r\nelement\r\n";
+
+/// A server that takes an element for BLPOP just before it receives CLIENT UNBLOCK.
+pub(crate) fn late_server() -> FakeServer {
+    let unblocked = Arc::new((Mutex::new(false), Condvar::new()));
+    FakeServer::start(move |request| {
+        let (is_unblocked, changed) = &*unblocked;
+        let reply = match request.join(" ").as_str() {
+            "CLIENT ID" => ":7\r\n",
+            "CLIENT UNBLOCK 0" => ":0\r\n",
+            "CLIENT UNBLOCK 7 TIMEOUT" => {
+                *is_unblocked.lock().ok()? = true;
+                changed.notify_all();
+                ":0\r\n"
+            }
+            "BLPOP list 0" => {
+                drop(changed.wait_while(is_unblocked.lock().ok()?, |it| !*it));
+                ELEMENT
+            }
+            _ => return None,
+        };
+        Some(reply.to_owned())
+    })
+}
+
 /// Waits until INFO reports this number of blocked clients.
-fn wait_blocked(mut client: RawClient, count: usize) {
+pub(crate) fn wait_blocked(mut client: RawClient, count: usize) {
     let expected = format!("blocked_clients:{count}\r\n");
     wait_until("clients are blocked", DEADLINE, || {
         let info = client.text(&["INFO", "clients"]);
@@ -90,4 +120,53 @@ fn blocked_clients_do_not_delay_the_end_of_the_proxy() {
     proxy.terminate();
     assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     blocked.expect_closed();
+}
+
+#[test]
+fn a_client_that_the_proxy_closes_receives_the_element_that_the_server_has_taken() {
+    for (setting, is_killed) in [("10s", true), ("10s", false), ("0s", false)] {
+        let options = KeywayProxy::options().argument(&late_server().addr().to_string());
+        let mut proxy = options.config(&format!("shutdown_timeout = \"{setting}\"")).start();
+        let mut blocked = proxy.client();
+        blocked.send([encode(&["BLPOP", "list", "0"]), encode(&["PING"])].concat());
+        wait_blocked(proxy.client(), 1);
+        if is_killed {
+            assert!(proxy.client().text(&["CLIENT", "KILL", "TYPE", "normal"]).starts_with(':'));
+        } else {
+            proxy.request_stop();
+        }
+        assert_eq!(blocked.read_to_close(), ELEMENT.as_bytes(), "{setting}, {is_killed}");
+        drop(blocked);
+        if !is_killed {
+            assert!(proxy.wait_exit(DEADLINE).success());
+        }
+    }
+}
+
+#[test]
+fn a_killed_client_takes_no_element_also_without_the_permission_to_unblock() {
+    for rule in ["+client|unblock", "-client|unblock"] {
+        let server = RedisServer::start();
+        assert_eq!(server.client().text(&["ACL", "SETUSER", "default", rule]), "+OK\r\n");
+        let proxy = KeywayProxy::options().over([&server]).start();
+        let (mut blocked, mut client) = (proxy.client(), proxy.client());
+        blocked.send(encode(&["BLPOP", "list", "0"]));
+        wait_blocked(server.client(), 1);
+        assert_eq!(client.text(&["CLIENT", "KILL", "TYPE", "normal"]), ":1\r\n");
+        blocked.expect_closed();
+        assert_eq!(client.text(&["RPUSH", "list", "element"]), ":1\r\n");
+        assert_eq!(client.text(&["LLEN", "list"]), ":1\r\n");
+    }
+}
+
+#[test]
+fn a_server_before_redis_5_gets_time_limits_in_whole_seconds() {
+    let server = FakeServer::start(|request| match request {
+        [name, _, limit] if name == "BLPOP" && limit == "1" => Some(ELEMENT.to_owned()),
+        _ => None,
+    });
+    let proxy = KeywayProxy::options().argument(&server.addr().to_string()).start();
+    for limit in ["0", "1", "5"] {
+        assert_eq!(proxy.client().text(&["BLPOP", "list", limit]), ELEMENT);
+    }
 }

@@ -1,5 +1,11 @@
 //! A new process replaces the proxy: clients keep their connections.
 
+#![expect(clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+mod blocked;
+mod formats;
+mod subscribers;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::net::UnixDatagram;
@@ -30,6 +36,9 @@ const PIPELINE: u64 = 5;
 /// The exit status with which systemd restarts the service, unless it has accepted the new process.
 pub(crate) const STATUS_RELOADED: i32 = 75;
 
+/// With this setting, the old process only ends within a test if it has handed over all clients.
+const PATIENT: &str = "shutdown_timeout = \"10m\"";
+
 /// Starts a process that replaces a proxy with these options.
 fn replace(options: &ProxyOptions) -> KeywayProxy {
     options.clone().argument("--replace").start()
@@ -49,6 +58,10 @@ fn refused(home: &TempDir, servers: &[&dyn ToString], proxy: &KeywayProxy) -> St
 
 fn options(servers: &[RedisServer], home: &TempDir) -> ProxyOptions {
     KeywayProxy::options().over(servers).state_home(home.path()).ports(free_port(), free_port())
+}
+
+fn patient_options(servers: &[RedisServer], home: &TempDir) -> ProxyOptions {
+    options(servers, home).config(PATIENT)
 }
 
 fn options_without_state(server: &RedisServer) -> ProxyOptions {

@@ -18,6 +18,7 @@ use integration::{AdminClient, RawClient, RedisServer};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use crate::blocking::{ELEMENT, late_server, wait_blocked};
 use crate::replacement::{STATUS_RELOADED, count};
 use crate::service_discovery::{connect, local, wait_closed, wait_reply};
 
@@ -274,6 +275,27 @@ fn services_are_added_renamed_and_removed() {
     assert_eq!(kept.text(&["CLIENT", "ID"]), id);
     assert_ne!(named(a.1).text(&["CLIENT", "ID"]), id);
     assert_eq!(machine.services(), ["a", "b2", "d"]);
+    new.terminate();
+}
+
+#[test]
+fn blocked_clients_and_subscribers_lose_nothing() {
+    let (machine, server) = (Machine::new(), RedisServer::start());
+    let (kept, removed) = (service("a", &server), ("b", free_port(), late_server().addr().port()));
+    let old = machine.start(&[kept, removed]);
+    let [mut subscriber, mut blocked, mut closed] = [kept.1, kept.1, removed.1].map(connect);
+    subscriber.text(&["SUBSCRIBE", "news"]);
+    for (client, port) in [(&mut blocked, kept.1), (&mut closed, removed.1)] {
+        client.send("BLPOP list 0\r\n");
+        wait_blocked(connect(port), 1);
+    }
+    let new = machine.start(&[kept]);
+    assert_eq!(closed.read_to_close(), ELEMENT.as_bytes());
+    old.expect_success();
+    server.client().text(&["RPUSH", "list", "element"]);
+    assert_eq!(blocked.read_reply(), ELEMENT.as_bytes());
+    server.client().text(&["PUBLISH", "news", "today"]);
+    assert!(subscriber.read_reply().ends_with(b"today\r\n"));
     new.terminate();
 }
 

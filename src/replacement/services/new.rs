@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::old::ProcessSockets;
 use super::{Answer, OfferedService, Request, socket_addr};
-use crate::replacement::Progress;
 use crate::replacement::link::{Link, Received};
 use crate::replacement::new::{next, receive_clients};
 use crate::replacement::old::PREPARE_TIMEOUT;
+use crate::replacement::{Begin, Progress};
 
 /// How long the services may take to start, including those of a management server.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
@@ -61,8 +61,7 @@ impl OldServices {
         };
         let mut link = Link::from_std(stream)?;
         link.check_peer()?;
-        let version = env!("CARGO_PKG_VERSION").to_owned();
-        link.send(&Request::Begin { version }, b"", &[]).await?;
+        link.send(&Request::Begin(Begin::new()), b"", &[]).await?;
         let mut services = Vec::new();
         let sockets = loop {
             let Received { message, descriptors, .. } = next(&mut link).await?;
@@ -70,12 +69,14 @@ impl OldServices {
                 (Answer::Refused(reason), _) => {
                     bail!("the running proxy cannot be replaced: {reason}")
                 }
-                (Answer::Service(state), Ok([socket, clients])) => services.push(OldService {
-                    offered: OfferedService { state, socket: socket.into() },
-                    successor: None,
-                    link: Link::from_std(clients.into())?,
-                }),
-                (Answer::Offer { version, pid }, Ok([admin, requests])) => {
+                (Answer::Service { state, .. }, Ok([socket, clients])) => {
+                    services.push(OldService {
+                        offered: OfferedService { state, socket: socket.into() },
+                        successor: None,
+                        link: Link::from_std(clients.into())?,
+                    })
+                }
+                (Answer::Offer { version, pid, .. }, Ok([admin, requests])) => {
                     info!(log, "replacing the running proxy"; "pid" => pid, "version" => version);
                     break ProcessSockets::new(admin.into(), Some(requests.into()))?;
                 }

@@ -13,11 +13,11 @@ use tokio::net::UnixListener;
 use tokio::time::{sleep, timeout};
 
 use super::{Answer, OfferedService, Request, socket_addr};
-use crate::replacement::Progress;
 use crate::replacement::link::Link;
 use crate::replacement::old::{
-    PREPARE_TIMEOUT, Successor, announce_successor, bind_requests, check_process, next,
+    PREPARE_TIMEOUT, Successor, announce_successor, bind_requests, check_process, first, next,
 };
+use crate::replacement::{Begin, Format, Progress};
 
 /// The pause after a failure to accept, for example without free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -66,7 +66,7 @@ impl ProcessSockets {
         let _offering = progress.offering();
         link.check_peer()?;
         let pid = link.peer_pid()?;
-        let Request::Begin { version } = next(&mut link).await?.message else {
+        let Request::Begin(Begin { version, format_max, .. }) = first(&mut link).await? else {
             bail!("unexpected message");
         };
         info!(log, "a new process prepares to replace this one"; "pid" => pid, "version" => version);
@@ -74,7 +74,8 @@ impl ProcessSockets {
             link.send(&Answer::Refused(reason.clone()), b"", &[]).await?;
             bail!(reason);
         }
-        let sent = timeout(PREPARE_TIMEOUT, self.send(&mut link, services)).await;
+        let sent =
+            timeout(PREPARE_TIMEOUT, self.send(&mut link, services, format_max.common())).await;
         let mut successors = sent.context("the new process does not continue")??;
         let Request::Serving { continued } = next(&mut link).await?.message else {
             bail!("unexpected message");
@@ -89,17 +90,20 @@ impl ProcessSockets {
         &self,
         link: &mut Link,
         services: Vec<OfferedService>,
+        format: Format,
     ) -> anyhow::Result<BTreeMap<String, Successor>> {
         let mut successors = BTreeMap::new();
         for OfferedService { state, socket } in services {
             let (own, other) = StdUnixStream::pair()?;
-            successors.insert(state.name.clone(), Successor::Process(Link::from_std(own)?));
-            link.send(&Answer::Service(state), b"", &[socket.as_fd(), other.as_fd()]).await?;
+            successors.insert(state.name.clone(), Successor::Process(Link::from_std(own)?, format));
+            link.send(&Answer::Service { state, format }, b"", &[socket.as_fd(), other.as_fd()])
+                .await?;
         }
         let version = env!("CARGO_PKG_VERSION").to_owned();
         let mut descriptors = vec![self.admin.as_fd()];
         descriptors.extend(self.requests.as_ref().map(UnixListener::as_fd));
-        link.send(&Answer::Offer { version, pid: std::process::id() }, b"", &descriptors).await?;
+        link.send(&Answer::Offer { version, pid: std::process::id(), format }, b"", &descriptors)
+            .await?;
         Ok(successors)
     }
 }

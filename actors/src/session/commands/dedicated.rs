@@ -49,11 +49,25 @@ pub(super) async fn move_keys(
     if keys.is_empty() {
         return Ok(());
     }
-    let mut request = Vec::new();
-    let words: Vec<&[u8]> =
-        std::iter::once(&b"EXISTS"[..]).chain(keys.iter().map(|key| &**key)).collect();
-    resp::encode::request(&mut request, &words);
     let slot = slots.first().copied().unwrap_or_default();
-    let answer = servers.forward(slot, Access::Write, Bytes::from(request)).await;
+    let answer = servers.forward(slot, Access::Write, with_keys(b"EXISTS", keys)).await;
     if answer.starts_with(b":") { Ok(()) } else { Err(RequestFailure::MoveFailed) }
+}
+
+/// Whether a connection may be used for further keys. A node that imports a slot executes every request after ASKING,
+/// also if its key is still on the other node.
+pub(super) async fn serves(servers: &Servers, conn: &DedicatedConn, keys: &[Box<[u8]>]) -> bool {
+    if !conn.is_importing() || keys.is_empty() {
+        return true;
+    }
+    let answer = servers.ask(conn.reservation.server(), &with_keys(b"EXISTS", keys)).await;
+    answer.starts_with(b"-ASK ")
+}
+
+/// An encoded request whose arguments are keys.
+pub(super) fn with_keys(command: &[u8], keys: &[Box<[u8]>]) -> Bytes {
+    let words: Vec<&[u8]> = std::iter::once(command).chain(keys.iter().map(|key| &**key)).collect();
+    let mut request = Vec::new();
+    resp::encode::request(&mut request, &words);
+    Bytes::from(request)
 }

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The requests are sent only after the server has accepted MULTI, so they are executed as one unit or
-//! not at all. Keys of a migrating slot are moved to their target first.
+//! not at all. Keys of a migrating slot are moved to their target first. In a Redis Cluster, the transaction
+//! follows ASK.
 
 mod steps;
 
@@ -20,7 +21,7 @@ use net::client::within;
 use resp::value::Value;
 use routing::SlotId;
 
-use super::dedicated::{move_keys, open, reserve};
+use super::dedicated::{move_keys, open, reserve, serves, with_keys};
 use super::{Call, OnDisconnect};
 use crate::backend_conn::DISCARDED;
 use crate::client_error::{RequestFailure, text};
@@ -101,6 +102,7 @@ async fn add_watched(
     keys: &[Box<[u8]>],
     mut slots: Vec<SlotId>,
 ) -> Result<Bytes, RequestFailure> {
+    let is_first = matches!(*watched.borrow(), Watched::Nothing);
     let mut conn = match watched.replace(Watched::Changed) {
         Watched::Changed => return Ok(Bytes::from_static(b"+OK\r\n")),
         Watched::Nothing => {
@@ -115,16 +117,21 @@ async fn add_watched(
             conn
         }
     };
-    let mut request = Vec::new();
-    let words: Vec<&[u8]> =
-        std::iter::once(&b"WATCH"[..]).chain(keys.iter().map(|key| &**key)).collect();
-    resp::encode::request(&mut request, &words);
-    let answered = async {
-        conn.change_mode(servers.mode()).await?;
-        conn.send(&request).await?;
-        conn.read().await
+    let request = with_keys(b"WATCH", keys);
+    let watch = async |conn: &mut DedicatedConn| {
+        let answered = async {
+            conn.change_mode(servers.mode()).await?;
+            conn.send_asking().await?;
+            conn.send(&request).await?;
+            conn.read().await
+        };
+        within(servers.reply_timeout(), answered).await.map_err(|error| failed(&error))
     };
-    let answer = within(servers.reply_timeout(), answered).await.map_err(|error| failed(&error))?;
+    let mut answer = watch(&mut conn).await?;
+    if is_first && let Some(node) = conn.importing_node(&answer, &slots) {
+        conn = conn.follow_ask(node).await?;
+        answer = watch(&mut conn).await?;
+    }
     if servers.is_redirected(&answer).await {
         // EXEC fails, so the client tries again.
         *watched.borrow_mut() = Watched::Changed;
@@ -149,8 +156,8 @@ async fn add_watched(
     Ok(answer)
 }
 
-/// Extends the reservation of a connection to more slots. `None` if the slots are changing: the watched
-/// keys count as changed.
+/// Extends the reservation of a connection to more slots. `None` if the slots are changing, or the keys
+/// are on both nodes of a migration: the watched keys count as changed.
 async fn cover(
     servers: &Servers,
     mut conn: DedicatedConn,
@@ -159,7 +166,7 @@ async fn cover(
     slots: &[SlotId],
 ) -> Result<Option<DedicatedConn>, RequestFailure> {
     if slots.iter().all(|slot| old.contains(slot)) {
-        return Ok(Some(conn));
+        return Ok(serves(servers, &conn, keys).await.then_some(conn));
     }
     let all: Vec<SlotId> = old.iter().chain(slots).copied().collect();
     // The new reservation would wait for a change of the slots, which waits for the old one.
@@ -168,7 +175,7 @@ async fn cover(
         reservation = reserve(servers, keys, &all) => reservation?,
         _ = recalled => return Ok(None),
     };
-    if reservation.server() != conn.reservation.server() {
+    if reservation.server() != conn.reservation.server() || conn.is_importing() {
         return Err(RequestFailure::KeysApart);
     }
     // ORDER: the old reservation ends when the new one exists.
@@ -293,6 +300,13 @@ async fn execute_on_node(
 ) -> Result<Outcome, RequestFailure> {
     let watches = !matches!(watched, Watched::Nothing);
     let mut outcome = execute(servers, watched, queue).await?;
+    if !watches
+        && matches!(&outcome, Outcome::Executed { answer, .. }
+            if answer.starts_with(&discarded(DedicatedConn::READ_ONLY)))
+    {
+        // The next connection is a new one, and the name of the server may lead to the new primary.
+        outcome = execute(servers, Watched::Nothing, queue).await?;
+    }
     for _ in 0..REDIRECTED_TRIES_MAX {
         match &outcome {
             Outcome::Executed { answer, .. } if servers.is_redirected(answer).await => {}
@@ -320,7 +334,7 @@ async fn execute(
     if is_tracked(servers, &watched, queue) {
         return execute_tracked(servers, queue).await;
     }
-    let (mut conn, watches) = match watched {
+    let (conn, watches) = match watched {
         Watched::Changed => return Ok(Outcome::Changed),
         Watched::Nothing => (open(servers, &queue.keys, &queue.slots).await?, false),
         Watched::Keys { conn, slots } => {
@@ -342,30 +356,18 @@ async fn execute(
         // Only the keys of the current database have moved.
         return Err(RequestFailure::MoveFailed);
     }
-    let limit = servers.reply_timeout();
-    let begun = async |conn: &mut DedicatedConn| {
-        conn.change_mode(servers.mode()).await?;
-        servers.load_missing(conn, &queue.scripts).await?;
-        conn.send(MULTI).await?;
-        conn.read().await
-    };
-    let answer = match within(limit, begun(&mut conn)).await {
-        Ok(answer) => answer,
-        // Nothing was sent, but the server does not watch the keys any more.
-        Err(_) if watches => return Ok(Outcome::Changed),
-        // The server has closed an idle connection.
-        Err(_) => {
-            // ORDER: a change of the slot may wait for the old reservation.
-            drop(conn);
-            conn = open(servers, &queue.keys, &queue.slots).await?;
-            within(limit, begun(&mut conn)).await.map_err(|_| RequestFailure::BackendDown)?
+    let executed = match transact(servers, conn, watches, queue).await? {
+        // The importing node does not check that the keys of other databases have moved.
+        Some((conn, answer))
+            if !watches
+                && !queue.has_select()
+                && let Some(node) = conn.importing_node(&answer, &queue.slots) =>
+        {
+            transact(servers, conn.follow_ask(node).await?, false, queue).await?
         }
+        executed => executed,
     };
-    if answer.starts_with(b"-") {
-        return Ok(Outcome::Executed { answer, is_converting: false });
-    }
-    let executed = within(limit, execute_queue(&mut conn, queue)).await;
-    let answer = executed.map_err(|error| failed(&error))?;
+    let Some((mut conn, answer)) = executed else { return Ok(Outcome::Changed) };
     let is_converting = conn.is_converting();
     if let Some(database) = queue.selected_database(&answer) {
         conn.note_database(database);
@@ -378,6 +380,40 @@ async fn execute(
         return Ok(Outcome::Changed);
     }
     Ok(Outcome::Executed { answer, is_converting })
+}
+
+/// Sends MULTI and, if the server accepts it, the transaction. Returns the last reply; `None` if the server does not
+/// watch the keys any more.
+async fn transact(
+    servers: &Servers,
+    mut conn: DedicatedConn,
+    watches: bool,
+    queue: &Queue,
+) -> Result<Option<(DedicatedConn, Bytes)>, RequestFailure> {
+    let limit = servers.reply_timeout();
+    let begun = async |conn: &mut DedicatedConn| {
+        conn.change_mode(servers.mode()).await?;
+        servers.load_missing(conn, &queue.scripts).await?;
+        conn.send_asking().await?;
+        conn.send(MULTI).await?;
+        conn.read().await
+    };
+    let answer = match within(limit, begun(&mut conn)).await {
+        Ok(answer) => answer,
+        Err(_) if watches => return Ok(None),
+        // The server has closed an idle connection.
+        Err(_) => {
+            // ORDER: a change of the slot may wait for the old reservation.
+            drop(conn);
+            conn = open(servers, &queue.keys, &queue.slots).await?;
+            within(limit, begun(&mut conn)).await.map_err(|_| RequestFailure::BackendDown)?
+        }
+    };
+    if answer.starts_with(b"-") {
+        return Ok(Some((conn, answer)));
+    }
+    let executed = within(limit, execute_queue(&mut conn, queue)).await;
+    Ok(Some((conn, executed.map_err(|error| failed(&error))?)))
 }
 
 /// Sends the requests of a transaction, and returns the reply to EXEC.

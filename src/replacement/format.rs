@@ -1,0 +1,71 @@
+//! The version of the messages between the old and the new process. Pure.
+//!
+//! | format | messages                                                        |
+//! |-------:|-----------------------------------------------------------------|
+//! |      1 | those without a number                                          |
+//! |      2 | also `Subscriber` and `Released`                                |
+//!
+//! `Begin` has the newest format that the new process reads, and is itself in the oldest format that this process
+//! accepts. The old process answers in the newest format that both have. So both an upgrade and a rollback work, and
+//! a message in a newer format is refused before it is parsed.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// See the module. The default is that of messages without a number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Format(u32);
+
+/// A message has a format that this version cannot read.
+#[derive(Debug)]
+pub(super) struct NewerFormat(Format);
+
+impl Format {
+    /// The newest one that this version reads and writes.
+    pub(super) const NEWEST: Self = Self(2);
+
+    /// The format for a process that reads at most this one.
+    pub(super) fn common(self) -> Self {
+        self.min(Self::NEWEST)
+    }
+
+    pub(super) fn has_subscribers(self) -> bool {
+        self >= Self(2)
+    }
+
+    /// Checks the field `format` of a message, whatever its other fields are.
+    pub(super) fn check(json: &[u8]) -> Result<(), NewerFormat> {
+        #[derive(Deserialize)]
+        struct Fields {
+            format: Format,
+        }
+        let message: BTreeMap<String, Fields> = serde_json::from_slice(json).unwrap_or_default();
+        let newer = message.into_values().find(|fields| fields.format > Self::NEWEST);
+        newer.map_or(Ok(()), |fields| Err(NewerFormat(fields.format)))
+    }
+}
+
+impl Default for Format {
+    fn default() -> Self {
+        Self(1)
+    }
+}
+
+impl fmt::Display for NewerFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the hand-over has format {}, which is newer than format {} of version {}: restart the proxy instead",
+            self.0.0,
+            Format::NEWEST.0,
+            env!("CARGO_PKG_VERSION")
+        )
+    }
+}
+
+impl std::error::Error for NewerFormat {}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,57 @@
+//! The files contain the messages between two processes of release 08a45204, each after the name of its sender. The
+//! slot table is shortened to two slots.
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::*;
+use crate::replacement::{Answer, Begin, Request, services};
+
+/// Whether everything in `old` is also in `new`. Older versions ignore additional fields.
+fn contains(new: &Value, old: &Value) -> bool {
+    match (new, old) {
+        (Value::Object(new), Value::Object(old)) => {
+            old.iter().all(|(name, old)| new.get(name).is_some_and(|new| contains(new, old)))
+        }
+        (Value::Array(new), Value::Array(old)) => {
+            new.len() == old.len() && new.iter().zip(old).all(|(new, old)| contains(new, old))
+        }
+        _ => new == old,
+    }
+}
+
+/// Reads the messages of one sender, and checks that this version writes all their fields in the same way.
+fn read<M: Serialize + DeserializeOwned>(recorded: &str, sender: &str) -> Vec<M> {
+    let read = |json: &str| {
+        Format::check(json.as_bytes()).unwrap();
+        let message: M = serde_json::from_str(json).unwrap();
+        let written = serde_json::to_value(&message).unwrap();
+        assert!(contains(&written, &serde_json::from_str(json).unwrap()), "{written}\n{json}");
+        message
+    };
+    recorded.lines().filter_map(|line| line.strip_prefix(sender)).map(read).collect()
+}
+
+#[test]
+fn the_messages_of_release_08a45204_are_read_and_written() {
+    let recorded = include_str!("08a45204-proxy.txt");
+    let [Request::Begin(begin), Request::Take, Request::Serving] = &read(recorded, "new ")[..]
+    else {
+        panic!("other requests");
+    };
+    assert!(!begin.format_max.common().has_subscribers());
+    let answers = read(recorded, "old ");
+    assert!(matches!(answers[..], [Answer::Offer(_), Answer::Slots(_), Answer::Client(_)]));
+    let recorded = include_str!("08a45204-services.txt");
+    assert_eq!(read::<services::Request>(recorded, "new ").len(), 2);
+    assert_eq!(read::<services::Answer>(recorded, "old ").len(), 2);
+}
+
+#[test]
+fn only_a_message_in_a_newer_format_is_refused() {
+    Format::check(&serde_json::to_vec(&Request::Begin(Begin::new())).unwrap()).unwrap();
+    Format::check(br#"{"Begin":{"version":"9","format":2,"format_max":9}}"#).unwrap();
+    assert_eq!(Format(9).common(), Format::NEWEST);
+    let error = Format::check(br#"{"Unknown":{"format":9,"pid":[]}}"#).unwrap_err().to_string();
+    assert!(error.contains("format 9, which is newer than format 2"), "{error}");
+}
