@@ -99,7 +99,7 @@ pub(crate) enum AdminCommand {
     /// Show the slot and the server of a key
     Find {
         /// The key
-        key: String,
+        key: std::ffi::OsString,
     },
     /// List the commands that would fail with several servers
     ///

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Read as _};
 use std::path::Path;
 
 use admin_api::servers::BackendReport;
-use admin_api::slots::parse_request;
+use admin_api::slots::{is_saved_file, parse_file, parse_request};
 use anyhow::{Context as _, Result, anyhow, bail};
 use config::{Config, DashboardConfig, Secret};
 use routing::KeySpace;
@@ -132,7 +132,12 @@ async fn request(
             let count = count.to_string();
             proxy.page("/keyway/hotkeys", &[("n", &count), ("window", window)]).await
         }
-        AdminCommand::Find { key } => proxy.page("/keyway/find", &[("key", key)]).await,
+        AdminCommand::Find { key } => {
+            let digits = key.as_encoded_bytes().iter().map(|byte| format!("{byte:02x}"));
+            let digits = digits.collect::<Vec<_>>().concat();
+            let parameter = key.to_str().map_or(("hex", digits.as_str()), |text| ("key", text));
+            proxy.page("/keyway/find", &[parameter]).await
+        }
         AdminCommand::Fill { .. } => {
             let body = slots.map(|file| file.bytes.clone()).unwrap_or_default();
             proxy.put("fillslots/{xauth}", body).await
@@ -243,6 +248,10 @@ impl SlotFile {
         let read = read.with_context(|| format!("read `{name}`"))?;
         if u64::try_from(read).is_ok_and(|read| read > SLOT_FILE_BYTES_MAX) {
             return Err(anyhow!("{name} is larger than {SLOT_FILE_BYTES_MAX} bytes"));
+        }
+        if is_saved_file(&text) {
+            // A request is an array.
+            text = serde_json::to_string(&parse_file(&name, &text, KEY_SPACE)?)?;
         }
         let slots = parse_request(&name, text.as_bytes(), KEY_SPACE)?.len();
         Ok(Self { bytes: text.into_bytes(), slots })
