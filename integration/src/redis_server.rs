@@ -63,6 +63,13 @@ impl RedisOptions {
         self.installed("KEYWAY_REDIS8_SERVER", "redis8/bin/redis-server")
     }
 
+    /// Starts a server of Redis 7.0, whatever the default is.
+    #[must_use]
+    pub fn redis7(mut self) -> Self {
+        self.program = Some("redis-server".to_owned());
+        self
+    }
+
     fn installed(mut self, variable: &str, path: &str) -> Self {
         let installed = || format!("{}/../target/{path}", env!("CARGO_MANIFEST_DIR"));
         let program = std::env::var(variable).unwrap_or_else(|_| installed());
