@@ -33,6 +33,9 @@ const UNBLOCK_NONE: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$1\r\n0\r\n
 /// The pause before the server is asked again to unblock a command that may not have arrived yet.
 const UNBLOCK_PAUSE: Duration = Duration::from_millis(20);
 
+/// How long a server may take to unblock a command after the lease of the slots has ended.
+const LAST_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// A connection for one client. Dropping it closes the connection, which ends a blocking command and
 /// discards a transaction.
 pub(crate) struct DedicatedConn {
@@ -178,8 +181,15 @@ impl DedicatedConn {
                 sleep(UNBLOCK_PAUSE).await;
             }
         };
+        let reply = async {
+            // Without a lease, the server is given up at once, although it may have taken an element.
+            if self.worker.shared.lease.is_over(self.worker.clock.now_us()) {
+                return within(LAST_REPLY_TIMEOUT, self.conn.client.read_encoded()).await;
+            }
+            self.read().await
+        };
         tokio::select! {
-            reply = self.read() => reply,
+            reply = reply => reply,
             never = asking => never,
         }
     }

@@ -286,6 +286,12 @@ fn proxies_serve_without_dashboards_and_wait_without_the_coordinator() {
         assert_eq!(set(&scene), "+OK\r\n");
         if begun.elapsed() > DISTURBANCE * 2 { Ok(()) } else { Err(begun.elapsed()) }
     });
+    let mut blocked = scene.proxies[0].client().with_deadline(PATIENCE);
+    blocked.send("BLPOP list 0\r\n");
+    wait_until("the client is blocked", PATIENCE, || {
+        let count = scene.servers[0].info("clients", "blocked_clients");
+        if count.as_deref() == Some("1") { Ok(()) } else { Err(count) }
+    });
     scene.zookeeper.as_mut().expect("it has one").kill();
     wait_until("the proxy has no lease", PATIENCE, || {
         let ready = AdminClient::anonymous(scene.proxies[0].admin_addr()).get("/readyz");
@@ -295,6 +301,9 @@ fn proxies_serve_without_dashboards_and_wait_without_the_coordinator() {
     let mut client = scene.proxies[0].client().with_deadline(PATIENCE);
     let reply = client.text(&["SET", "key", "value"]);
     assert!(reply.starts_with('-'), "the request waits, and gets an error");
+    // The server has confirmed that the command has taken nothing.
+    let reply = String::from_utf8_lossy(&blocked.read_reply()).into_owned();
+    assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
     scene.end();
 }
 

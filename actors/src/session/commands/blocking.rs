@@ -164,12 +164,13 @@ impl Blocking {
         let (recalled, cause) = (conn.reservation.recalled(Recall::Finish), self.least_cause());
         let by_client = tokio::select! {
             biased;
+            // ORDER: the read fails if the server is given up.
+            _ = recalled => None,
             reply = conn.read() => {
                 let (reply, may_be_early) = (reply.map_err(|error| failed(&error))?, id.is_none());
                 return Ok(Answer { reply, is_unblocked: false, is_by_client: false, may_be_early });
             }
             how = self.blocked.unblocked() => Some(how),
-            _ = recalled => None,
             () = self.interruption.requested(cause) => None,
         };
         let reply = match id {
