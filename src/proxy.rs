@@ -150,7 +150,7 @@ pub(crate) async fn serve(
         state_dir: state_dir.as_deref(),
     };
     announce(&banner, host.is_none(), &model.token, &shared, &log);
-    let replaceable = handed.map(|it| proxy.replaceable(it, state_dir, progress.clone()));
+    let replaceable = handed.map(|it| proxy.replaceable(it, state_dir, &shared, progress.clone()));
     let replacement = Replacement::of(host, replaceable, &shared, &proxy);
     let failed = never_online(dashboard, &model.admin_addr, &shared, &log);
     Box::pin(run_to_end(proxy, failed, replacement, &mut signals, &progress, &shared, &log)).await

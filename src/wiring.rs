@@ -110,7 +110,6 @@ impl Launch {
 
 /// The running actors.
 pub(crate) struct Proxy {
-    shared: Arc<Shared>,
     client_listener: Addr<ListenerActor>,
     supervisors: Vec<Addr<SupervisorActor>>,
     /// The threads of the workers.
@@ -179,16 +178,11 @@ impl Proxy {
         let admin_server = server.handle();
         actix_rt::spawn(server);
         go_online(online, &shared, mover.clone()).await;
-        let client_listener = ListenerActor::new(
-            Arc::clone(&shared),
-            supervisors.clone(),
-            client_socket,
-            log.clone(),
-        )
-        .reserving_from(limits::client_descriptor_end()?)
-        .start();
+        let client_listener =
+            ListenerActor::new(shared, supervisors.clone(), client_socket, log.clone())
+                .reserving_from(limits::client_descriptor_end()?)
+                .start();
         Ok(Self {
-            shared,
             client_listener,
             supervisors,
             arbiters,
@@ -231,12 +225,13 @@ impl Proxy {
         &self,
         handed: Handed,
         state_dir: Option<PathBuf>,
+        shared: &Arc<Shared>,
         progress: Progress,
     ) -> Replaceable {
         Replaceable {
             handed,
             state_dir,
-            shared: Arc::clone(&self.shared),
+            shared: Arc::clone(shared),
             topology: self.topology.clone(),
             mover: self.mover.clone(),
             sentinels: self.sentinels.clone(),
@@ -295,7 +290,7 @@ impl Proxy {
             let _ = mover.send(HaltMoves).await;
         }
         let _ = self.client_listener.send(StopListening).await;
-        let least = self.shared.has_blocked_clients().then_some(BLOCKED_CLIENTS_TIMEOUT);
+        let least = self.workers.has_blocked_clients().then_some(BLOCKED_CLIENTS_TIMEOUT);
         let limit = deadline.max(least.unwrap_or_default());
         if tokio::time::timeout(limit, drain(&self.supervisors)).await.is_ok() {
             info!(self.log, "all requests are finished");

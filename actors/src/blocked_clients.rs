@@ -10,8 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-use crate::worker::Shared;
-
 /// How a command ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unblock {
@@ -71,17 +69,14 @@ impl BlockedClients {
         entry.is_some_and(|entry| entry.sender.send(how).is_ok())
     }
 
+    /// Whether no blocking command is running.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries().is_empty()
+    }
+
     /// The number of blocked clients.
     pub(crate) fn count(&self) -> usize {
         self.entries().values().filter(|entry| entry.is_blocked).count()
-    }
-}
-
-impl Shared {
-    /// Whether a server may take an element for a client at any moment.
-    #[must_use]
-    pub fn has_blocked_clients(&self) -> bool {
-        !self.blocked_clients.entries().is_empty()
     }
 }
 

@@ -17,7 +17,7 @@
 //! | message          | from                         | effect                                    |
 //! |------------------|------------------------------|-------------------------------------------|
 //! | `Reply`          | BackendConnActor, RouterActor, MigratorActor, the session | enters the window |
-//! | `CloseSession`   | SupervisorActor              | closes the connection: see `interruption` |
+//! | `CloseSession`   | SupervisorActor              | closes the connection: see `closing`      |
 //! | `DrainSession`   | SupervisorActor              | closes it after the requests in flight    |
 //! | `HandOver`       | SupervisorActor              | passes the client on to another process   |
 //! | `Suspend`        | SupervisorActor              | ends the session; the idle client stays connected |
@@ -34,6 +34,7 @@
 pub(crate) mod address;
 mod authentication;
 mod client_state;
+mod closing;
 mod commands;
 mod compression;
 pub(crate) mod dialect_rules;
@@ -282,7 +283,7 @@ impl Handler<CloseSession> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, order: CloseSession, ctx: &mut Self::Context) {
-        if !interruption::close_later(self, order.0) {
+        if !closing::close_later(self, order.0) {
             self.close(order.0, ctx);
         }
     }
@@ -292,7 +293,7 @@ impl Handler<DrainSession> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: DrainSession, ctx: &mut Self::Context) {
-        let is_blocked = interruption::interrupt(self, interruption::Cause::Close);
+        let is_blocked = closing::interrupt(self, interruption::Cause::Close);
         // Such a command takes nothing from a server.
         let may_never_end = self.cancellable.is_some() && !is_blocked;
         if may_never_end || (self.window.is_empty() && self.out.is_empty()) {

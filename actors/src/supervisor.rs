@@ -480,3 +480,11 @@ impl SupervisorActor {
         }
     }
 }
+
+impl Workers {
+    /// Whether a server may take an element for a client at any moment, so that [`Drain`] needs some time.
+    #[must_use]
+    pub fn has_blocked_clients(&self) -> bool {
+        !self.shared().blocked_clients.is_empty()
+    }
+}

@@ -25,7 +25,8 @@ use tokio::sync::oneshot;
 
 use super::authentication::request_limits;
 use super::client_state::ClientState;
-use super::interruption::{Cause, interrupt};
+use super::closing::interrupt;
+use super::interruption::Cause;
 use super::record::Library;
 use super::transaction::Watched;
 use super::{Phase, SessionActor};
@@ -218,7 +219,8 @@ impl SessionActor {
         let arrived = subscriber.map(|subscriber| {
             let topics = Rc::clone(self.client.topics(&self.links.subscribers));
             let servers = Servers::new(&self.worker, &self.links.router, ConnMode::own(0));
-            switch::arrive(topics, servers, subscriber)
+            let send = async move |server, request| drop(servers.ask(&server, &request).await);
+            switch::arrive(topics, send, subscriber)
         });
         if let Some(password) = state.acl_password
             && is_acl_user(&self.worker.settings, &state.user)

@@ -8,18 +8,12 @@
 //! | an element          | receives it first                                                      |
 //! | nothing was taken   | receives no reply: the request is withdrawn, and a new process repeats it |
 //!
-//! Bounds: one command per client. A client that is closed waits for at most [`UNBLOCK_TIMEOUT_MS`].
+//! Bounds: one command per client. `closing.rs` limits how long a client waits.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use tokio::sync::watch;
-
-use super::SessionActor;
-use crate::client_error::CloseReason;
-
-/// How long a server may take to unblock the command of a client that is closed.
-const UNBLOCK_TIMEOUT_MS: u64 = 5000;
 
 /// Why a command is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,33 +56,4 @@ impl Interruption {
     pub(super) fn take_withdrawn(&self) -> Option<Vec<u8>> {
         self.withdrawn.take()
     }
-}
-
-/// Interrupts the blocking command of the client. Returns false if none is running.
-pub(super) fn interrupt(session: &SessionActor, cause: Cause) -> bool {
-    let running = session.client.blocking.as_ref().filter(|command| command.is_running());
-    running.inspect(|command| command.request(cause)).is_some()
-}
-
-/// Closes the client after it has received what a server has taken for it. Returns false if it must be closed now.
-pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bool {
-    let is_running = interrupt(session, Cause::Close);
-    let record = &session.client.record;
-    if record.lingering_ms.get().is_some() {
-        if is_running {
-            slog::warn!(session.worker.log, "a blocked client is closed before its server has answered: \
-                an element that the server takes now is lost"; "session" => record.id);
-        }
-        return false;
-    }
-    let may_be_unsent = reason == CloseReason::Killed
-        && session.client.blocking.is_some()
-        && !session.out.is_empty();
-    if !is_running && !may_be_unsent {
-        return false;
-    }
-    // The supervisor closes the client after this time.
-    record.lingering_ms.set(Some(session.worker.clock.now_ms() + UNBLOCK_TIMEOUT_MS));
-    session.drain(reason);
-    true
 }

@@ -67,7 +67,7 @@ impl OldServices {
             let Received { message, descriptors, .. } = next(&mut link).await?;
             match (message, <[OwnedFd; 2]>::try_from(descriptors)) {
                 (Answer::Refused(reason), _) => {
-                    bail!("the running proxy cannot be replaced: {reason}")
+                    bail!("the running proxy cannot be replaced: {reason}");
                 }
                 (Answer::Service { state, .. }, Ok([socket, clients])) => {
                     services.push(OldService {

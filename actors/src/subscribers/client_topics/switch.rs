@@ -29,7 +29,6 @@ use tokio::time::timeout;
 use super::ClientTopics;
 use crate::handed_client::{HandedSubscriber, HandedSubscriptions, Marker};
 use crate::reply::{Reply, ReplyTo};
-use crate::servers::Servers;
 use crate::slow_log::BackendId;
 use crate::subscribers::topic::Topic;
 use crate::subscribers::{Subscribers, Tap};
@@ -125,10 +124,11 @@ pub(crate) async fn leave(
     Ok(switch)
 }
 
-/// The side of the new process. Returns whether the client continues here. Until then, its session must not run.
+/// The side of the new process. `send` executes a request on a server. Returns whether the client continues here.
+/// Until then, its session must not run.
 pub(crate) async fn arrive(
     client: Rc<RefCell<ClientTopics>>,
-    servers: Servers,
+    send: impl AsyncFn(BackendAddr, Bytes),
     HandedSubscriber { subscriptions, released }: HandedSubscriber,
 ) -> bool {
     let switch = Switch::new(&client.borrow(), &subscriptions, Side::New);
@@ -144,7 +144,7 @@ pub(crate) async fn arrive(
     // ORDER: a server that sends a marker has the earlier subscriptions of its connection.
     is_subscribed &= switch.join_markers().await.is_ok();
     is_subscribed &= source.is_none() || source == subscribers.source.get();
-    let published = switch.publish(&servers, if is_subscribed { SUBSCRIBED } else { REFUSED });
+    let published = switch.publish(send, if is_subscribed { SUBSCRIBED } else { REFUSED });
     if timeout(MARKER_TIMEOUT, published).await.is_err() || !is_subscribed {
         return false;
     }
@@ -258,14 +258,14 @@ impl Switch {
     }
 
     /// Publishes the markers. If a server refuses that, the old process waits for its marker without success.
-    async fn publish(&self, servers: &Servers, text: &[u8]) {
+    async fn publish(&self, send: impl AsyncFn(BackendAddr, Bytes), text: &[u8]) {
         for (server, topic) in &self.divider.markers {
             let is_of_slot = topic.kind == TopicKind::SlotChannel;
             let name: &[u8] = if is_of_slot { b"SPUBLISH" } else { b"PUBLISH" };
             let mut request = Vec::new();
             resp::encode::request(&mut request, &[name, &topic.name, text]);
             if let Some(addr) = self.subscribers.worker.backends.addr_of(*server) {
-                servers.ask(&addr, &Bytes::from(request)).await;
+                send(addr, Bytes::from(request)).await;
             }
         }
     }

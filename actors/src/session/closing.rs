@@ -1,0 +1,39 @@
+//! Closes a client whose blocking command may have taken an element: see `interruption.rs`.
+//!
+//! Bounds: the client is closed after at most [`UNBLOCK_TIMEOUT_MS`].
+
+use super::SessionActor;
+use super::interruption::Cause;
+use crate::client_error::CloseReason;
+
+/// How long a server may take to unblock the command of a client that is closed.
+const UNBLOCK_TIMEOUT_MS: u64 = 5000;
+
+/// Interrupts the blocking command of the client. Returns false if none is running.
+pub(super) fn interrupt(session: &SessionActor, cause: Cause) -> bool {
+    let running = session.client.blocking.as_ref().filter(|command| command.is_running());
+    running.inspect(|command| command.request(cause)).is_some()
+}
+
+/// Closes the client after it has received what a server has taken for it. Returns false if it must be closed now.
+pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bool {
+    let is_running = interrupt(session, Cause::Close);
+    let record = &session.client.record;
+    if record.lingering_ms.get().is_some() {
+        if is_running {
+            slog::warn!(session.worker.log, "a blocked client is closed before its server has answered: \
+                an element that the server takes now is lost"; "session" => record.id);
+        }
+        return false;
+    }
+    let may_be_unsent = reason == CloseReason::Killed
+        && session.client.blocking.is_some()
+        && !session.out.is_empty();
+    if !is_running && !may_be_unsent {
+        return false;
+    }
+    // The supervisor closes the client after this time.
+    record.lingering_ms.set(Some(session.worker.clock.now_ms() + UNBLOCK_TIMEOUT_MS));
+    session.drain(reason);
+    true
+}
