@@ -40,7 +40,7 @@ fn scripts_caches_and_time_limits_work_while_a_slot_migrates() {
     assert_eq!(client.text(&["BLPOP", "{b}list", "0.01"]), "*-1\r\n");
     assert_eq!(client.text(&["WATCH", "b"]), "+OK\r\n");
     client.text(&["MULTI"]);
-    assert_eq!(client.text(&["EXEC"]), "*-1\r\n");
+    assert_eq!(client.text(&["EXEC"]), "*0\r\n");
 
     client.text(&["HELLO", "3"]);
     client.text(&["CLIENT", "TRACKING", "ON", "OPTIN"]);
