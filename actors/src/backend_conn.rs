@@ -15,7 +15,8 @@
 //!
 //! Supervision: the router starts it on first use; it runs as long as its worker. When the
 //! connection is lost, requests that were written fail, except reads of a replica, which are sent to
-//! the primary. Requests that were not written are sent on the next connection.
+//! the primary. Requests that were not written are sent on the next connection. A connection that may lead to a
+//! former primary (`redirects/demotions.rs`) finishes its requests in flight and is replaced; new ones wait.
 //!
 //! Bounds: `backend_max_pipeline` requests in flight, `backend_waiting_bytes_max` unwritten bytes,
 //! and a budget of expected reply bytes ([`admission`]). Beyond these limits, up to
@@ -53,6 +54,7 @@ use command::{Protocol, ReplyShape};
 use net::{Backoff, Socket};
 use slog::warn;
 use smallvec::smallvec;
+use tokio::time::Instant;
 
 pub use crate::conn_mode::ConnMode;
 pub(crate) use failing::RetryBatch;
@@ -74,7 +76,7 @@ use crate::slow_log::BackendId;
 use crate::worker::{Tick, Worker};
 use admission::Admission;
 use conversion::Conversion;
-use failing::suspect_slots;
+use failing::{check_demotion, suspect_slots};
 use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
@@ -151,6 +153,12 @@ pub struct BackendConnActor {
     retry_ms: u64,
     /// The server's error text for requests that are refused while `Down`, if it gave one.
     refusal: Option<Box<str>>,
+    /// When the last attempt to connect began.
+    attempted: Instant,
+    /// The connection is replaced as soon as it has no requests in flight.
+    is_outdated: bool,
+    /// `backend_max_pipeline`, or 0 while the connection is outdated.
+    requests_max: usize,
     /// When the connection was established.
     connected_ms: u64,
     /// When bytes were last read or written.
@@ -172,6 +180,7 @@ impl BackendConnActor {
         Self {
             id: worker.backends.id_of(&status.target.addr),
             checks_misses: config.checks_misses() && status.target.role == BackendRole::Replica,
+            requests_max: config.backend_max_pipeline,
             worker,
             me: None,
             retry_to,
@@ -193,6 +202,8 @@ impl BackendConnActor {
             backoff,
             retry_ms: 0,
             refusal: None,
+            attempted: Instant::now(),
+            is_outdated: false,
             connected_ms: 0,
             last_io_ms: 0,
         }
@@ -267,6 +278,7 @@ impl Handler<Tick> for BackendConnActor {
     fn handle(&mut self, _: Tick, ctx: &mut Self::Context) {
         let now_ms = self.worker.clock.now_ms();
         self.refused.remove_finished();
+        check_demotion(self);
         let late_ms = self.in_flight.oldest_ms().map_or(0, |ms| now_ms.saturating_sub(ms));
         if late_ms >= busy_servers::LATE_MS && self.status.target.role == BackendRole::Primary {
             self.status.is_late.set(true);
@@ -322,6 +334,9 @@ impl BackendConnActor {
         }
         self.flush(cx)?;
         self.read(cx)?;
+        if self.is_outdated && self.in_flight.is_empty() {
+            return Err(Loss::Outdated);
+        }
         if self.take_waiting() {
             self.flush(cx)?;
         }
@@ -361,7 +376,7 @@ impl BackendConnActor {
         let config = &self.worker.settings.config;
         Admission {
             requests: self.in_flight.len(),
-            requests_max: config.backend_max_pipeline,
+            requests_max: self.requests_max,
             reply_bytes: self.in_flight.reply_bytes(),
             first_bytes: self.worker.first_replies.bytes(),
             is_writable: self.out.len() < config.backend_waiting_bytes_max,

@@ -1,16 +1,29 @@
-//! What all workers know about a Redis Cluster, besides the slot table.
+//! What all workers know about the servers, besides the slot table.
 //!
 //! The nodes of a cluster decide which of them has which slots, and redirect requests for others. The
 //! connections follow these redirections (`backend_conn/redirection.rs`) and report that the slot table may
-//! be outdated. The crate `discovery` then queries the cluster.
+//! be outdated. The crate `discovery` then queries the cluster. Other servers only report with
+//! READONLY that they are the wrong ones ([`demotions`]).
 //!
 //! Bounds: the nodes of one cluster.
 
-use std::sync::atomic::AtomicU64;
+pub(crate) mod demotions;
+pub(crate) mod node_view;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
 use routing::BackendAddr;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use crate::servers::ServerList;
+use demotions::Demotions;
+
+/// How long the result of a survey is used for further calls of SCAN.
+const SURVEY_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -18,6 +31,13 @@ pub struct Redirects {
     /// The slot table may be outdated.
     suspicion: Notify,
     nodes: RwLock<Arc<[BackendAddr]>>,
+    /// The primaries by their ids, also those without slots.
+    pub(crate) primaries: watch::Sender<BTreeMap<String, BackendAddr>>,
+    /// The nodes that had keys when they were last asked (`servers/survey.rs`).
+    survey: RwLock<Option<(Instant, ServerList)>>,
+    /// A node has refused such a question.
+    has_refused_survey: AtomicBool,
+    pub(crate) demotions: Demotions,
     /// Replace the nodes of the settings; empty if these are still valid.
     configured: RwLock<Vec<BackendAddr>>,
     /// Replies with MOVED since the start.
@@ -42,6 +62,27 @@ impl Redirects {
     /// Sets the nodes of the cluster. Requests are only redirected to these.
     pub fn set_nodes(&self, nodes: Vec<BackendAddr>) {
         *self.nodes.write().unwrap_or_else(PoisonError::into_inner) = nodes.into();
+    }
+
+    /// Sets the primaries of the cluster by their ids, also those without slots.
+    pub fn set_primaries(&self, primaries: BTreeMap<String, BackendAddr>) {
+        self.primaries.send_if_modified(|old| std::mem::replace(old, primaries) != *old);
+    }
+
+    pub(crate) fn keep_survey(&self, list: &ServerList) {
+        let survey = Some((Instant::now(), list.clone()));
+        *self.survey.write().unwrap_or_else(PoisonError::into_inner) = survey;
+    }
+
+    pub(crate) fn recent_survey(&self) -> Option<ServerList> {
+        let survey = self.survey.read().unwrap_or_else(PoisonError::into_inner);
+        let (made, list) = survey.as_ref()?;
+        (made.elapsed() < SURVEY_AGE_MAX).then(|| list.clone())
+    }
+
+    /// Records that a node has refused a survey. Returns whether it is the first one.
+    pub(crate) fn is_first_refusal(&self) -> bool {
+        !self.has_refused_survey.swap(true, Ordering::Relaxed)
     }
 
     /// Replaces the nodes of the settings, which are asked when no other node answers.

@@ -23,6 +23,7 @@ mod apart;
 mod dedicated;
 mod replicas;
 mod scripts;
+mod survey;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -49,6 +50,7 @@ use answers::{AnswerLimits, Answers};
 pub(crate) use apart::Conversation;
 pub(crate) use dedicated::DedicatedConn;
 pub(crate) use replicas::ReservedServers;
+pub(crate) use survey::SurveyError;
 
 pub(crate) use crate::router::reservations::{Recall, Reservation};
 pub(crate) use crate::router::server_list::ServerList;
@@ -104,6 +106,23 @@ impl Servers {
         access: Access,
         requests: impl Iterator<Item = (SlotId, &'r [u8])>,
     ) -> Vec<Bytes> {
+        self.forward_each_in(ConnMode::own(self.mode.database), access, requests).await
+    }
+
+    /// As [`Servers::forward_each`], to primaries, with replies in the protocol version of the client.
+    pub(crate) async fn forward_each_for_client<'r>(
+        &self,
+        requests: impl Iterator<Item = (SlotId, &'r [u8])>,
+    ) -> Vec<Bytes> {
+        self.forward_each_in(self.mode, Access::Write, requests).await
+    }
+
+    async fn forward_each_in<'r>(
+        &self,
+        mode: ConnMode,
+        access: Access,
+        requests: impl Iterator<Item = (SlotId, &'r [u8])>,
+    ) -> Vec<Bytes> {
         let mut data = Vec::new();
         let requests: SmallVec<_> = (0_u32..)
             .zip(requests)
@@ -123,7 +142,6 @@ impl Servers {
             })
             .collect();
         let (reply_to, answers) = Answers::collect(requests.len(), self.answer_limits());
-        let mode = ConnMode::own(self.mode.database);
         self.worker.batches.send(RouteBatch { reply_to, mode, data: Bytes::from(data), requests });
         answers.await
     }
@@ -236,6 +254,11 @@ impl Servers {
             }
         }
         false
+    }
+
+    /// Whether the servers are the nodes of a Redis Cluster.
+    pub(crate) fn is_cluster(&self) -> bool {
+        self.worker.is_cluster
     }
 
     /// Whether the client has a connection of its own, because it has enabled tracking.

@@ -8,17 +8,21 @@
 //! Each topic is subscribed on the primaries of all slots. So a message arrives exactly once, whichever
 //! server it is published on, and the keyspace notifications of all servers arrive. All clients of the
 //! worker share the connections (`server_conn`). The nodes of a Redis Cluster pass on messages, so fewer
-//! subscriptions are needed there (`cluster`).
+//! subscriptions are needed there (`cluster`). The `filter` of a connection removes duplicates, and notifications
+//! about keys that requests do not reach.
 //!
 //! A client receives messages from the moment on at which all reachable servers have confirmed its
 //! subscription. [`totals`] counts the subscriptions of all workers, for PUBLISH and PUBSUB.
 //!
-//! Bounds: one connection per server. Each session limits its topics, and the bytes that its client has
+//! Bounds: one connection per server, and for a moment a second one. Each session limits its topics, and the bytes that its client has
 //! not read yet.
 
 pub(crate) mod client_topics;
 mod cluster;
+mod filter;
+mod received;
 mod server_conn;
+mod succession;
 pub(crate) mod topic;
 pub(crate) mod totals;
 
@@ -30,12 +34,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use routing::BackendAddr;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::reply::{Reply, ReplyTo};
 use crate::slow_log::BackendId;
 use crate::worker::Worker;
 use server_conn::{Change, ServerConn};
+use succession::Succession;
 use topic::Topic;
 
 /// How long a client waits until the servers confirm its subscription. Servers that have not confirmed it
@@ -44,7 +49,10 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a connection is kept after its server has lost its slots, or without any topics. Another
 /// proxy may still publish there.
-const UNUSED_TIME: Duration = Duration::from_secs(1);
+const UNUSED_TIME: Duration = Duration::from_secs(2);
+
+/// How often the connections are checked if no slots change.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub(crate) struct Subscribers {
@@ -63,6 +71,8 @@ struct State {
     conns: Vec<ServerConn>,
     /// A task updates the connections.
     is_following: bool,
+    /// Since when there have been no topics.
+    idle_since: Option<Instant>,
 }
 
 /// The clients of a topic, by id.
@@ -97,47 +107,99 @@ impl Subscribers {
 
     /// Opens and closes connections when slots get other servers, until there are no topics.
     async fn follow_slots(self: Rc<Self>) {
-        let mut servers = self.worker.servers.subscribe();
+        let mut table = self.worker.servers.subscribe();
+        let mut nodes = self.worker.shared.redirects.primaries.subscribe();
+        // The table may have changed since the first connections were opened.
+        let mut is_changed = true;
         loop {
-            let current = servers.borrow_and_update().clone();
-            self.connect(&current);
-            // An error means that the worker is stopping.
-            let changed = timeout(UNUSED_TIME, servers.changed()).await;
-            if matches!(changed, Ok(Err(_))) || self.close_unused(&current) {
+            let has_all_nodes = self.needs_all_nodes(self.state.borrow().topics.keys());
+            let servers = self.servers(has_all_nodes);
+            if self.connect(&servers) || is_changed {
+                for conn in &self.state.borrow().conns {
+                    conn.link.add(Change::Slots(self.worker.slot_owners.layout()));
+                }
+            }
+            if self.close_unused(&servers) {
                 return;
             }
             self.choose_source();
-            self.check_slots();
-            if changed.is_ok() || self.is_outdated.take() {
+            if self.is_outdated.take() || is_changed {
                 self.update_conns(&self.state.borrow());
             }
+            // The worker keeps both senders.
+            is_changed = tokio::select! {
+                biased;
+                _ = table.changed() => true,
+                _ = nodes.changed() => false,
+                () = sleep(CHECK_PERIOD) => false,
+            };
         }
     }
 
-    /// Opens the missing connections.
-    fn connect(self: &Rc<Self>, servers: &[BackendAddr]) {
-        let conns = &mut self.state.borrow_mut().conns;
-        for addr in servers {
-            match conns.iter().find(|conn| conn.addr == *addr) {
-                Some(conn) => conn.unused_since.set(None),
-                None => conns.push(ServerConn::open(self, addr.clone())),
+    /// The servers that have slots, and optionally the other primaries of a Redis Cluster.
+    fn servers(&self, has_all_nodes: bool) -> Vec<BackendAddr> {
+        let mut servers = self.worker.servers.borrow().clone();
+        if has_all_nodes {
+            let nodes = self.worker.shared.redirects.primaries.borrow();
+            let others: Vec<_> = nodes.values().filter(|it| !servers.contains(it)).collect();
+            servers.extend(others.into_iter().cloned());
+        }
+        servers
+    }
+
+    /// Opens the missing connections. Returns whether they replace others.
+    fn connect(self: &Rc<Self>, servers: &[BackendAddr]) -> bool {
+        let (worker, conns) = (&self.worker, &mut self.state.borrow_mut().conns);
+        let with_slots = worker.servers.borrow();
+        for conn in conns.iter() {
+            if worker.shared.redirects.demotions.of(&conn.addr).is_outdated(conn.opened) {
+                conn.link.is_outdated.set(true);
             }
         }
+        for addr in servers {
+            if !conns.iter().any(|conn| conn.addr == *addr && !conn.link.is_outdated.get()) {
+                conns.push(ServerConn::open(self, addr.clone()));
+            }
+        }
+        let (mut old, mut new) = (Vec::new(), Vec::new());
+        for conn in conns.iter() {
+            let has_slots = with_slots.contains(&conn.addr) && !conn.link.is_outdated.get();
+            match (conn.link.has_slots.replace(has_slots), has_slots) {
+                (true, false) => old.push(conn),
+                (false, true) => new.push(conn),
+                _ => {}
+            }
+        }
+        for conn in &new {
+            conn.link.replaced_in.take();
+        }
+        let is_succession = !old.is_empty() && !new.is_empty() && !worker.is_cluster;
+        if is_succession {
+            let succession =
+                Rc::new(Succession::new(new.iter().map(|it| it.addr.clone()).collect()));
+            for conn in old {
+                conn.link.replaced_in.replace(Some(Rc::clone(&succession)));
+            }
+            for conn in new {
+                conn.link.successor_in.replace(Rc::downgrade(&succession));
+            }
+        }
+        is_succession
     }
 
     /// Closes connections that are not needed any more. Returns whether the task is done.
     fn close_unused(&self, servers: &[BackendAddr]) -> bool {
         let state = &mut *self.state.borrow_mut();
-        let (has_topics, now) = (!state.topics.is_empty(), Instant::now());
+        let now = Instant::now();
+        let is_over =
+            |since: Option<Instant>| since.is_some_and(|since| now >= since + UNUSED_TIME);
+        state.idle_since = state.topics.is_empty().then(|| state.idle_since.unwrap_or(now));
+        state.is_following = !is_over(state.idle_since);
         state.conns.retain(|conn| {
-            if has_topics && servers.contains(&conn.addr) {
-                return true;
-            }
-            let since = conn.unused_since.get().unwrap_or(now);
-            conn.unused_since.set(Some(since));
-            now.duration_since(since) < UNUSED_TIME
+            let is_unused = !servers.contains(&conn.addr) || conn.link.is_outdated.get();
+            conn.unused_since.set(is_unused.then(|| conn.unused_since.get().unwrap_or(now)));
+            state.is_following && !is_over(conn.unused_since.get())
         });
-        state.is_following = has_topics || !state.conns.is_empty();
         !state.is_following
     }
 
@@ -212,10 +274,13 @@ impl Subscribers {
         reply_to: &ReplyTo,
         topics: &[Topic],
     ) -> Vec<oneshot::Receiver<Option<Box<str>>>> {
-        if !std::mem::replace(&mut self.state.borrow_mut().is_following, true) {
-            let servers = self.worker.servers.borrow().clone();
-            self.connect(&servers);
+        let is_first = !std::mem::replace(&mut self.state.borrow_mut().is_following, true);
+        let has_all_nodes = self.needs_all_nodes(topics.iter());
+        if is_first || has_all_nodes {
+            self.connect(&self.servers(has_all_nodes));
             self.choose_source();
+        }
+        if is_first {
             actix_rt::spawn(Rc::clone(self).follow_slots());
         }
         let state = &mut *self.state.borrow_mut();

@@ -138,6 +138,10 @@ impl ClusterWatch {
                         period = RETRY_PERIOD;
                     }
                     apply(&topology, changes, &query).await;
+                    // ORDER: otherwise subscribers would count both primaries of a failover for its slots.
+                    let by_id =
+                        groups.iter().filter_map(|it| it.id.clone().zip(it.primary.clone()));
+                    shared.redirects.set_primaries(by_id.collect());
                 }
                 sleep_until(started + QUERY_PERIOD_MIN).await;
                 let _ = timeout_at(started + period, shared.redirects.suspected()).await;

@@ -31,7 +31,6 @@ enum Mode {
 /// State shared by the threads.
 #[derive(Debug)]
 struct Shared {
-    server: SocketAddr,
     state: Mutex<State>,
     changed: Condvar,
 }
@@ -39,6 +38,8 @@ struct Shared {
 #[derive(Debug)]
 struct State {
     mode: Mode,
+    // Where new connections lead.
+    server: SocketAddr,
     // Both sockets of each connection, to close them. Closed ones are removed with the next connection.
     streams: Vec<TcpStream>,
 }
@@ -59,8 +60,8 @@ impl Gate {
     /// When no port is free.
     #[must_use]
     pub fn before(server: SocketAddr) -> Self {
-        let state = State { mode: Mode::Passing, streams: Vec::new() };
-        let shared = Shared { server, state: Mutex::new(state), changed: Condvar::new() };
+        let state = State { mode: Mode::Passing, server, streams: Vec::new() };
+        let shared = Shared { state: Mutex::new(state), changed: Condvar::new() };
         let shared = Arc::new(shared);
         let (addr, listener) = wait_until("a port for the gate", DEADLINE, || {
             let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
@@ -74,6 +75,11 @@ impl Gate {
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Leads new connections to another server, like a host name that changes. Open ones stay as they are.
+    pub fn lead_to(&self, server: SocketAddr) {
+        self.shared.lock().server = server;
     }
 
     /// Forwards all data, including data that was delayed.
@@ -181,7 +187,8 @@ fn join(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
     if !shared.note(&client)? || !shared.may_pass() {
         return client.shutdown(Shutdown::Both);
     }
-    let connected = TcpStream::connect(shared.server);
+    let server = shared.lock().server;
+    let connected = TcpStream::connect(server);
     let server = match connected {
         Ok(server) if shared.note(&server)? => server,
         Ok(_) | Err(_) => return client.shutdown(Shutdown::Both),

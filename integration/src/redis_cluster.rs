@@ -92,6 +92,12 @@ impl RedisCluster {
         start_node(RedisServer::options())
     }
 
+    /// The same with options.
+    #[must_use]
+    pub fn node_with(options: RedisOptions) -> RedisServer {
+        start_node(options)
+    }
+
     /// Adds a node.
     ///
     /// # Panics

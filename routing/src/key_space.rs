@@ -13,6 +13,7 @@
 //! Invariant H-1: a key has the same slot on every machine and in every version.
 
 mod crc;
+mod notification;
 
 use memchr::memchr;
 

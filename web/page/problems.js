@@ -19,6 +19,9 @@ function problemsOf(live) {
     if (role !== "primary") add("warn", `Replica ${addr} is down: primaries serve its reads.`, cause);
     else add("bad", `${addr} is down: requests for ${plural(failing, "slot")} fail.`, cause);
   }
+  for (const { addr, last_failure: cause } of live.backends.filter(({ role, state }) => role === "primary" && state === "stale")) {
+    add("bad", `${addr} is not a primary any more: writes fail.`, cause);
+  }
   const offline = slotCount(live.slots.filter(({ state }) => state === "offline"));
   if (!live.online) {
     add("warn", "The proxy is not online and refuses requests.",

@@ -6,6 +6,7 @@ use actix::prelude::*;
 use net::ClientError;
 use net::client::within;
 use slog::{info, warn};
+use tokio::time::Instant;
 
 use super::connect::{self, Connected};
 use super::failing::suspect_slots;
@@ -16,7 +17,9 @@ use super::{BackendConnActor, BackendRole, ConnState, ConnStatus, tracking};
 struct ConnectFinished(Result<Connected, ClientError>);
 
 impl BackendConnActor {
-    pub(super) fn connect(&self, ctx: &Context<Self>) {
+    pub(super) fn connect(&mut self, ctx: &Context<Self>) {
+        (self.attempted, self.is_outdated) = (Instant::now(), false);
+        self.requests_max = self.worker.settings.config.backend_max_pipeline;
         let me = ctx.address();
         let target = self.status.target.clone();
         let settings = Arc::clone(&self.worker.settings);

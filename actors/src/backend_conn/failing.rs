@@ -37,7 +37,9 @@ impl BackendConnActor {
     pub(super) fn lose(&mut self, loss: &Loss, ctx: &Context<Self>) {
         let target = &self.status.target;
         let requests = self.in_flight.len();
-        if requests == 0 && matches!(loss, Loss::Closed) {
+        if matches!(loss, Loss::Outdated) {
+            self.backoff.reset();
+        } else if requests == 0 && matches!(loss, Loss::Closed) {
             debug!(self.worker.log, "backend closed an idle connection";
                 "backend" => %target.addr, "database" => target.mode.database);
         } else {
@@ -169,6 +171,20 @@ impl BackendConnActor {
         }
         let text = self.refusal.as_ref().filter(|_| failure == RequestFailure::BackendDown);
         reply_to.send(Reply::Failed(RepliesFailed { failed, text: text.cloned(), stamps }));
+    }
+}
+
+/// Applies what the proxy has found out after a primary has refused a write.
+pub(super) fn check_demotion(conn: &mut BackendConnActor) {
+    let target = &conn.status.target;
+    if target.role == BackendRole::Replica {
+        return;
+    }
+    let demotion = conn.worker.shared.redirects.demotions.of(&target.addr);
+    conn.status.is_demoted.set(demotion.is_replica);
+    if conn.io.is_some() && !conn.is_outdated && demotion.is_outdated(conn.attempted) {
+        conn.worker.idle_conns.close_all(&target.addr);
+        (conn.is_outdated, conn.requests_max) = (true, 0);
     }
 }
 

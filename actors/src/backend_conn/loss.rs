@@ -15,13 +15,15 @@ pub(super) enum Loss {
     Timeout,
     /// The backend sent something that is not a reply, or a reply without a request.
     Garbled(String),
+    /// The address may lead to another server now. No requests are in flight.
+    Outdated,
 }
 
 impl Loss {
     /// The failure of the requests that were sent.
     pub(super) fn to_failure(&self) -> RequestFailure {
         match self {
-            Self::Closed | Self::Io(_) => RequestFailure::BackendLost,
+            Self::Closed | Self::Io(_) | Self::Outdated => RequestFailure::BackendLost,
             Self::Timeout => RequestFailure::BackendTimeout,
             Self::Garbled(_) => RequestFailure::BackendGarbled,
         }
@@ -34,6 +36,7 @@ impl fmt::Display for Loss {
             Self::Closed => f.write_str("closed by the backend"),
             Self::Io(error) => error.fmt(f),
             Self::Timeout => f.write_str("a reply or a write timed out"),
+            Self::Outdated => f.write_str("replaced after the server refused a write (READONLY)"),
             Self::Garbled(what) => write!(f, "malformed reply: {what}"),
         }
     }

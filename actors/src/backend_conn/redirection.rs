@@ -27,6 +27,7 @@ use super::scripts::{self, Next, Origin, Stage, Support};
 use super::{
     BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, PING, Run,
 };
+use crate::redirects::demotions;
 use crate::reply::{Piece, ReplyTo};
 use crate::scripts::{Known, load_request};
 use crate::worker::Worker;
@@ -109,10 +110,7 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     if reply.starts_with(b"-NOSCRIPT ") {
         conn.worker.scripts.note_missing(conn.id, conn.worker.clock.now_ms());
     }
-    if conn.worker.is_cluster && reply.starts_with(b"-READONLY ") {
-        // The node has become a replica. Only requests without keys are not redirected.
-        conn.worker.shared.redirects.suspect();
-    }
+    note_demotion(conn, reply);
     let is_refused = conn.note_replica_refusal(reply);
     let (_, &request) = conn.in_flight.front().filter(|(run, _)| run.source.is_some())?;
     if is_refused {
@@ -155,6 +153,14 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     let conn = conn.me.clone()?;
     let refusal = Refusal { redirection, conn, overtaken, script_error, transaction_error };
     Some(Elsewhere::Node(Box::new(refusal)))
+}
+
+/// Checks a primary if a reply shows that it has become a replica.
+#[cold]
+pub(super) fn note_demotion(conn: &BackendConnActor, reply: &[u8]) {
+    if conn.status.target.role != BackendRole::Replica {
+        demotions::note_reply(&conn.worker, &conn.status.target.addr, reply);
+    }
 }
 
 /// Whether the text after TRYAGAIN or CLUSTERDOWN is that of a node. Scripts may use these codes for their own errors.

@@ -24,7 +24,7 @@ use smallvec::{SmallVec, smallvec};
 use tokio_util::io::poll_read_buf;
 
 use super::connect::refuses_reads;
-use super::redirection::{Elsewhere, end_redirection, read_transaction, take_reply};
+use super::redirection::{Elsewhere, end_redirection, note_demotion, read_transaction, take_reply};
 use super::scripts::{Next, Stage};
 use super::tracking::take_message;
 use super::{
@@ -219,6 +219,9 @@ impl BackendConnActor {
         };
         let request = *request;
         let is_answered = piece == Piece::More || self.replies.further >= request.more_replies;
+        if !is_answered && piece == Piece::Whole {
+            note_demotion(self, bytes);
+        }
         let piece = if is_answered { piece } else { Piece::More };
         let is_own = run.reply_to.is_none();
         let unanswered = run.unanswered().len();

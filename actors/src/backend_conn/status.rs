@@ -25,6 +25,9 @@ use crate::lease::Lease;
 /// The reason why a backend with an open connection is reported as down.
 const UNRESPONSIVE: &str = "connected, but does not answer";
 
+/// The reason why a primary is reported as stale.
+const DEMOTED: &str = "the server is a replica and refuses writes (READONLY)";
+
 /// The role of a backend for its slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -56,7 +59,8 @@ pub enum ConnState {
     Connecting,
     /// Requests are sent.
     Ready,
-    /// A replica that is loading, busy or has lost its primary. It gets no reads.
+    /// A replica that is loading, busy or has lost its primary. It gets no reads. Also reported for a
+    /// primary that has become a replica.
     Stale,
     /// The last attempt to connect failed; requests are refused until an attempt succeeds. Also
     /// reported for an open connection whose backend has not replied for some seconds.
@@ -127,6 +131,8 @@ pub(crate) struct ConnStatus {
     state: Cell<ConnState>,
     /// The backend has not replied for some seconds. It still gets requests.
     pub(super) is_unresponsive: Cell<bool>,
+    /// The backend should be a primary, but is a replica. It still gets requests.
+    pub(super) is_demoted: Cell<bool>,
     /// The oldest request in flight may wait for a script.
     pub(super) is_late: Cell<bool>,
     pub(super) requests_in_flight: Cell<usize>,
@@ -149,6 +155,7 @@ impl ConnStatus {
             lease: None,
             state: Cell::new(ConnState::Connecting),
             is_unresponsive: Cell::default(),
+            is_demoted: Cell::default(),
             is_late: Cell::default(),
             requests_in_flight: Cell::default(),
             requests_waiting: Cell::default(),
@@ -195,6 +202,8 @@ impl ConnStatus {
         let latency = self.latency.snapshot();
         let (state, last_failure) = if self.is_unresponsive.get() {
             (ConnState::Down, Some(UNRESPONSIVE.to_owned()))
+        } else if self.is_demoted.get() && self.is_ready() {
+            (ConnState::Stale, Some(DEMOTED.to_owned()))
         } else {
             (self.state(), self.last_failure.borrow().clone())
         };

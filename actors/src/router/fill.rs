@@ -92,6 +92,7 @@ impl Handler<PrepareFill> for RouterActor {
             for slot in prepare.slots.iter() {
                 self.routes.hold(*slot);
             }
+            self.worker.slot_owners.hold(&prepare.slots);
             self.backends.put_fence(&backends, &token);
             self.reservations.put_fence(&prepare.slots, &token);
             self.filling = Some(Filling { epoch: prepare.epoch, backends, cut: None });

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use routing::BackendAddr;
 
 use super::batch::BatchContext;
+use super::routes::BackendIndex;
 use super::{RouterActor, take_batches};
-use crate::backend_conn::{ConnMode, ForwardRequest};
+use crate::backend_conn::{BackendRole, ConnMode, ForwardRequest};
 use crate::client_error::text;
 use crate::expected_reply::ExpectedReply;
 use crate::reply::{Reply, ReplyTo, Ticket};
@@ -46,7 +47,7 @@ impl Handler<AskBackend> for RouterActor {
         let AskBackend { reply_to, ticket, mode, reply, addr, frame, more_replies } = asked;
         let addr = String::from_utf8_lossy(&addr);
         let backend = addr.parse::<BackendAddr>().ok();
-        let Some(backend) = backend.and_then(|addr| self.backends.find(&addr)) else {
+        let Some(backend) = backend.and_then(|addr| find(self, &addr)) else {
             let mut error = Vec::new();
             resp::encode::error(&mut error, &text::no_such_backend(&addr));
             return reply_to.send(Reply::Local(ticket, error));
@@ -58,4 +59,13 @@ impl Handler<AskBackend> for RouterActor {
         self.add_pending(backend, request);
         self.finish(BatchContext::new(reply_to, mode, frame));
     }
+}
+
+/// A backend of the slot table, or a primary of a Redis Cluster, which may have keys before the table has its slots.
+fn find(router: &mut RouterActor, addr: &BackendAddr) -> Option<BackendIndex> {
+    router.backends.find(addr).or_else(|| {
+        let primaries = router.worker.shared.redirects.primaries.borrow();
+        let is_primary = primaries.values().any(|primary| primary == addr);
+        is_primary.then(|| router.backends.index_of(addr, BackendRole::Primary))
+    })
 }

@@ -9,7 +9,7 @@
 //! The request is sent to the node that the reply names. The slot table changes later, when the cluster has been
 //! queried. Nodes can disagree for a moment about a slot, so a client has only one redirected request in flight:
 //! otherwise a node could refuse the first one and execute the second one. A request that no node accepts is sent
-//! again with the next tick.
+//! again with the next tick, or is split (`by_key`).
 //!
 //! When the slot table has new primaries for all requests of a queue, they are sent at once, like new requests.
 //!
@@ -20,10 +20,12 @@
 //!
 //! Bounds: the requests in the queues hold credit of their session.
 
+mod by_key;
 mod queues;
 mod scripts;
 
 use actix::prelude::*;
+use bytes::Bytes;
 use routing::{BackendAddr, SlotId};
 
 use super::RouterActor;
@@ -32,7 +34,8 @@ use super::routes::{BackendIndex, SlotRoute};
 use crate::backend_conn::fence::FenceToken;
 use crate::backend_conn::{BackendRole, ForwardRequest, PutFence, Redirection, Refusal};
 use crate::client_error::RequestFailure;
-use crate::reply::ReplyTo;
+use crate::reply::{Piece, Reply, ReplyBatch, ReplySpan, ReplyTo};
+use crate::slow_log::Stamps;
 use crate::tracking::Selection;
 use crate::worker::Worker;
 pub(super) use queues::{REDIRECTED_MS_MAX, Redirected};
@@ -223,15 +226,27 @@ fn batch_of(reply_to: &ReplyTo, refused: &Refused, progress_ms: u64) -> BatchCon
 
 /// Sends a request, for whose reply the other ones of its client wait.
 fn send_alone(router: &mut RouterActor, mut batch: BatchContext, refused: Refused) {
+    let is_split = refused.redirection == Some(Redirection::Later)
+        && by_key::send(router, &batch.reply_to, &refused);
     let Refused { since_ms, redirection, mode, frame, request, .. } = refused;
     if let Some(queue) = router.redirected.queues.get_mut(&batch.reply_to.id()) {
         queue.in_flight = Some(Sent { since_ms, mode, frame });
     }
     match redirection {
+        _ if is_split => {}
         Some(redirection) => follow(router, &mut batch, request, &redirection),
         None => router.retry(&mut batch, ForwardRequest { redirections: 1, ..request }),
     }
     router.finish(batch);
+}
+
+/// Sends an encoded reply to a refused request, or to a part of it.
+fn send_reply(worker: &Worker, reply_to: &ReplyTo, request: &ForwardRequest, data: Bytes) {
+    let (ticket, part) = (request.ticket, request.part);
+    let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
+    let replies = smallvec::smallvec![ReplySpan { ticket, part, piece: Piece::Whole, len }];
+    let stamps = Stamps::unsent(worker.clock.now_us());
+    reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps }));
 }
 
 /// Removes the queues without requests, and sends the parked requests.
@@ -246,6 +261,8 @@ fn release(router: &mut RouterActor) {
 
 /// Sends the requests that wait for the tick, and the parked ones.
 pub(super) fn tick(router: &mut RouterActor) {
+    let now_ms = router.worker.clock.now_ms();
+    router.redirected.stalled.retain(|_, split_ms| now_ms < *split_ms + by_key::STALLED_MS);
     for session in std::mem::take(&mut router.redirected.paused) {
         send_next(router, session);
     }

@@ -3,10 +3,11 @@
 //! Bounds: the router keeps one list, that of its current table.
 
 use actix::prelude::*;
-use routing::{BackendAddr, SlotTable};
+use routing::BackendAddr;
 
 use super::RouterActor;
 use crate::client_error::RequestFailure;
+use crate::slot_owners::Layout;
 
 /// Returns the servers of all slots. Refused with `SlotHeld` while any slot is held.
 #[derive(Message)]
@@ -24,17 +25,19 @@ pub(crate) struct ServerList {
     pub(crate) sources: Vec<BackendAddr>,
     /// The primaries, in the order of their first slot.
     pub(crate) primaries: Vec<BackendAddr>,
+    pub(crate) layout: Layout,
     has_locked_slot: bool,
 }
 
 impl ServerList {
-    fn of(table: &SlotTable) -> Self {
-        let mut list = Self { epoch: table.epoch(), digest: FNV_OFFSET, ..Self::default() };
+    /// `version` is a part of the digest.
+    pub(crate) fn new(epoch: u64, layout: Layout, version: &[u8]) -> Self {
+        let mut list = Self { epoch, digest: FNV_OFFSET, ..Self::default() };
+        list.add_to_digest(version);
         let mut last = None;
-        for (slot, assignment) in table.assignments() {
-            list.has_locked_slot |= assignment.is_locked;
-            let source = assignment.source.as_ref().map(|source| &source.addr);
-            let servers = (source, assignment.primary.as_ref());
+        for (slot, range) in layout.ranges() {
+            list.has_locked_slot |= range.is_locked;
+            let servers = (range.source.as_ref(), range.primary.as_ref());
             if last == Some(servers) {
                 continue;
             }
@@ -47,7 +50,7 @@ impl ServerList {
             add_once(&mut list.sources, servers.0);
             add_once(&mut list.primaries, servers.1);
         }
-        list
+        Self { layout, ..list }
     }
 
     /// All servers once, sources first: a key that migrates meanwhile is then seen on one of them.
@@ -91,7 +94,7 @@ impl Handler<QueryServers> for RouterActor {
 /// Updates what the sessions of the worker know about the table.
 pub(super) fn publish_table(router: &mut RouterActor) {
     let (worker, table) = (&router.worker, &router.table);
-    let servers = ServerList::of(table);
+    let servers = ServerList::new(table.epoch(), Layout::of_table(table), &[]);
     if servers.digest != router.server_list.digest {
         worker.tracking.invalidate_all();
     }
@@ -101,6 +104,7 @@ pub(super) fn publish_table(router: &mut RouterActor) {
     worker.has_one_server.set(!is_strict && table.only_server().is_some());
     let primaries = table.assignments().map(|(_, slot)| slot.primary.as_ref());
     worker.slot_owners.set(primaries, &worker.backends);
+    worker.slot_owners.set_layout(router.server_list.layout.clone());
     // ORDER: the subscribers use the owners of the slots.
     worker.servers.send_replace(router.server_list.all());
 }

@@ -12,7 +12,7 @@ use crate::client_error::RequestFailure;
 
 /// The maximum number of keys of a request that is split into one part per key. Parts are numbered
 /// with 16 bits.
-const KEYS_SPLIT_MAX: usize = 32 * 1024;
+pub(super) const KEYS_SPLIT_MAX: usize = 32 * 1024;
 
 /// The most memory that is reserved for the parts of a batch with the first one.
 const RESERVED_BYTES_MAX: usize = 8 * 1024;

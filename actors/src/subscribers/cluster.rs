@@ -6,7 +6,7 @@
 //! | topic | nodes |
 //! |---|---|
 //! | channel, pattern | the source |
-//! | keyspace notifications, and patterns that may match them | all primaries |
+//! | keyspace notifications, and patterns that may match them | all primaries, also those without slots, which may import their first one |
 //! | shard channel | the primary of its slot |
 //!
 //! When the source fails or loses its slots, another node becomes the source. As for every client of a
@@ -47,28 +47,19 @@ impl Subscribers {
         }
     }
 
-    /// Whether clients get a message from this server. The other servers may send the same message.
-    pub(super) fn accepts(&self, kind: TopicKind, channel: &[u8], server: BackendId) -> bool {
-        if !self.worker.is_cluster || kind == TopicKind::SlotChannel {
-            return true;
-        }
-        if !NOTIFICATIONS.iter().any(|start| channel.starts_with(start)) {
-            return self.source.get() == Some(server);
-        }
-        // A primary that has lost its slots becomes a replica, and repeats the notifications of the new primary.
-        let primaries = self.worker.servers.borrow();
-        let has_slots = |conn: &ServerConn| conn.id == server && primaries.contains(&conn.addr);
-        self.state.borrow().conns.iter().any(has_slots)
+    /// Whether clients get the messages from this node that are no keyspace notifications. Other nodes may send the same ones.
+    pub(super) fn is_source_of(&self, kind: TopicKind, node: BackendId) -> bool {
+        kind == TopicKind::SlotChannel || self.source.get() == Some(node)
     }
 
-    /// Queries the slots if clients receive keyspace notifications, so that a primary that has lost its slots is
-    /// soon known.
-    pub(super) fn check_slots(&self) {
-        let has_notifications =
-            || self.state.borrow().topics.keys().any(|topic| may_be_notification(&topic.name));
-        if self.worker.is_cluster && has_notifications() {
+    /// Whether some of these topics need a subscription on every primary, also on those without slots. Then the slots are
+    /// queried, so that new primaries and those that have become replicas are soon known.
+    pub(super) fn needs_all_nodes<'t>(&self, mut topics: impl Iterator<Item = &'t Topic>) -> bool {
+        let needs_all = self.worker.is_cluster && topics.any(|it| may_be_notification(&it.name));
+        if needs_all {
             self.worker.shared.redirects.suspect();
         }
+        needs_all
     }
 
     /// Chooses another source if the current one is not usable any more.
@@ -77,8 +68,7 @@ impl Subscribers {
             return;
         }
         let state = self.state.borrow();
-        let is_usable =
-            |conn: &&ServerConn| !conn.link.is_down.get() && conn.unused_since.get().is_none();
+        let is_usable = |conn: &&ServerConn| !conn.link.is_down.get() && conn.link.has_slots.get();
         let usable: Vec<&ServerConn> = state.conns.iter().filter(is_usable).collect();
         if usable.iter().any(|conn| self.source.get() == Some(conn.id)) {
             return;

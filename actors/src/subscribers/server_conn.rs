@@ -6,14 +6,16 @@
 //! Redis client.
 //!
 //! Bounds: changes wait only until the next write. A client waits for the confirmation of its changes.
+//! While the filter asks the server, the connection holds [`HELD_BYTES_MAX`] and reads no more.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashSet, VecDeque};
-use std::rc::Rc;
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use command::TopicKind;
 use net::client::within;
 use net::{Backoff, ClientError, RedisClient};
 use routing::BackendAddr;
@@ -22,8 +24,12 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Subscribers;
+use super::filter::Filter;
+use super::received::Received;
+use super::succession::Succession;
 use super::topic::Topic;
 use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
+use crate::slot_owners::Layout;
 use crate::slow_log::BackendId;
 use crate::worker::Worker;
 
@@ -34,7 +40,10 @@ const RETRY_DELAYS: [Duration; 2] = [Duration::from_millis(50), Duration::from_s
 const IDLE_TIME: Duration = Duration::from_secs(5);
 
 /// How long the server may take for this reply, and for accepting a request.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The bytes of the messages that one question to the server decides.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
@@ -47,6 +56,8 @@ pub(super) enum Change {
     Unsubscribe(Topic),
     /// The server has to send other topics than before, see `cluster`.
     Update,
+    /// The slots have been updated, see `filter`.
+    Slots(Layout),
 }
 
 /// What the connection shares with its owner.
@@ -57,6 +68,14 @@ pub(super) struct Link {
     added: Notify,
     /// The last attempt to connect has failed, or the connection was lost.
     pub(super) is_down: Cell<bool>,
+    /// The server has slots in the slot table.
+    pub(super) has_slots: Cell<bool>,
+    /// Its address leads to another server now, to which there is another connection.
+    pub(super) is_outdated: Cell<bool>,
+    /// Set if other servers have replaced it.
+    pub(super) replaced_in: RefCell<Option<Rc<Succession>>>,
+    /// Set while the servers that it has replaced are connected.
+    pub(super) successor_in: RefCell<Weak<Succession>>,
 }
 
 impl Link {
@@ -69,6 +88,8 @@ impl Link {
 /// A reply that the server has not sent yet.
 enum Expected {
     Pong,
+    /// The reply to the PING after an update of the slots.
+    Slots(Layout),
     Subscribed(Topic, Option<Confirmed>),
     Unsubscribed(Topic),
 }
@@ -80,6 +101,7 @@ pub(super) struct ServerConn {
     pub(super) link: Rc<Link>,
     /// Since when the connection has not been needed.
     pub(super) unused_since: Cell<Option<Instant>>,
+    pub(super) opened: Instant,
     task: AbortHandle,
 }
 
@@ -88,7 +110,7 @@ impl ServerConn {
         let (id, link) = (subscribers.worker.backends.id_of(&addr), Rc::<Link>::default());
         let task = run(Rc::clone(subscribers), addr.clone(), Rc::clone(&link));
         let task = actix_rt::spawn(task).abort_handle();
-        Self { addr, id, link, unused_since: Cell::default(), task }
+        Self { addr, id, link, unused_since: Cell::default(), opened: Instant::now(), task }
     }
 }
 
@@ -112,6 +134,7 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
                 let mut conn = Conn {
                     subscribers: &subscribers,
                     id: worker.backends.id_of(&addr),
+                    filter: Filter::new(&subscribers, &link, &addr),
                     client,
                     expected: VecDeque::new(),
                     topics: HashSet::new(),
@@ -120,7 +143,7 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
             }
             Err(error) => error,
         };
-        if !link.is_down.replace(true) {
+        if !link.is_down.replace(true) && link.has_slots.get() {
             slog::warn!(worker.log, "clients receive no messages from a server until it is connected again";
                 "backend" => %addr, "error" => %error);
         }
@@ -138,7 +161,7 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
     }
 }
 
-async fn open(worker: &Worker, addr: &BackendAddr) -> Result<RedisClient, ClientError> {
+pub(super) async fn open(worker: &Worker, addr: &BackendAddr) -> Result<RedisClient, ClientError> {
     let config = &worker.settings.config;
     let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode: ConnMode::own(0) };
     let credentials = worker.settings.credentials_of(addr);
@@ -151,6 +174,7 @@ async fn open(worker: &Worker, addr: &BackendAddr) -> Result<RedisClient, Client
 struct Conn<'s> {
     subscribers: &'s Subscribers,
     id: BackendId,
+    filter: Filter<'s>,
     client: RedisClient,
     expected: VecDeque<Expected>,
     /// The subscribed topics, if the server is a node of a Redis Cluster.
@@ -173,6 +197,10 @@ impl Conn<'_> {
                     }
                     Change::Unsubscribe(topic) => self.unsubscribe(&mut requests, topic),
                     Change::Update => self.update(&mut requests),
+                    Change::Slots(layout) => {
+                        requests.extend_from_slice(PING);
+                        self.expected.push_back(Expected::Slots(layout));
+                    }
                 }
             }
             if !requests.is_empty() {
@@ -186,8 +214,12 @@ impl Conn<'_> {
             tokio::select! {
                 received = self.client.read_encoded() => match received {
                     Ok(received) => {
+                        if !self.receive(&received, false)
+                            && let Err(error) = self.receive_after_question(received).await
+                        {
+                            return error;
+                        }
                         (read_at, has_pinged) = (Instant::now(), false);
-                        self.receive(&received);
                     }
                     Err(error) => return error,
                 },
@@ -227,17 +259,41 @@ impl Conn<'_> {
         missing.into_iter().for_each(|topic| self.subscribe(requests, topic, None));
     }
 
-    /// Handles a message or a reply.
-    fn receive(&mut self, received: &Bytes) {
+    /// Handles a message or a reply. Returns false, and does nothing, if the filter has to ask the server first.
+    fn receive(&mut self, received: &Bytes, has_asked: bool) -> bool {
         match Received::parse(received) {
-            Received::Message { topic, channel } => {
-                if self.subscribers.accepts(topic.kind, channel, self.id) {
-                    self.subscribers.deliver(self.id, &topic, received);
+            Received::Message(message) => {
+                if !has_asked && self.filter.must_ask(&message) {
+                    return false;
+                }
+                if self.filter.accepts(&message, received) {
+                    self.subscribers.deliver(self.id, &message.topic, received);
                 }
             }
             Received::Ended(topic) if !self.has_ended(&topic) => self.lose(&topic),
             Received::Ended(_) | Received::Reply => self.take_reply(received),
         }
+        true
+    }
+
+    /// Handles a message and all others that have arrived, after one question to the server.
+    async fn receive_after_question(&mut self, first: Bytes) -> Result<(), ClientError> {
+        let (mut bytes, mut held, mut result) = (first.len(), vec![first], Ok(()));
+        while bytes < HELD_BYTES_MAX && result.is_ok() {
+            let next = pin!(self.client.read_encoded());
+            let Poll::Ready(next) = next.poll(&mut Context::from_waker(Waker::noop())) else {
+                break;
+            };
+            result = next.map(|next| {
+                bytes += next.len();
+                held.push(next);
+            });
+        }
+        self.filter.ask().await;
+        for received in &held {
+            self.receive(received, true);
+        }
+        result
     }
 
     /// Whether the next reply is about a subscription that this connection has ended.
@@ -253,8 +309,10 @@ impl Conn<'_> {
     }
 
     fn take_reply(&mut self, reply: &Bytes) {
-        let Some(Expected::Subscribed(topic, confirmed)) = self.expected.pop_front() else {
-            return;
+        let (topic, confirmed) = match self.expected.pop_front() {
+            Some(Expected::Subscribed(topic, confirmed)) => (topic, confirmed),
+            Some(Expected::Slots(layout)) => return self.filter.advance(layout),
+            Some(Expected::Pong | Expected::Unsubscribed(_)) | None => return,
         };
         let error = reply
             .strip_prefix(b"-")
@@ -272,82 +330,5 @@ impl Conn<'_> {
             // The client may have disconnected.
             let _ = confirmed.send(error);
         }
-    }
-}
-
-/// What a server sends on this connection.
-#[derive(Debug, PartialEq, Eq)]
-enum Received<'r> {
-    Message {
-        topic: Topic,
-        /// The channel, also if the topic is a pattern.
-        channel: &'r [u8],
-    },
-    /// A subscription to a shard channel has ended: a reply, or because its slot has moved.
-    Ended(Topic),
-    Reply,
-}
-
-impl<'r> Received<'r> {
-    fn parse(received: &'r Bytes) -> Self {
-        Self::parse_message(received).unwrap_or(Self::Reply)
-    }
-
-    fn parse_message(received: &'r Bytes) -> Option<Self> {
-        let mut elements = resp::reply::elements(received).ok()?;
-        let (kind, is_message) = match elements.next()?.ok()? {
-            b"$7\r\nmessage\r\n" => (TopicKind::Channel, true),
-            b"$8\r\npmessage\r\n" => (TopicKind::Pattern, true),
-            b"$8\r\nsmessage\r\n" => (TopicKind::SlotChannel, true),
-            b"$12\r\nsunsubscribe\r\n" => (TopicKind::SlotChannel, false),
-            _ => return None,
-        };
-        let name = text_of(elements.next()?.ok()?)?;
-        let topic = Topic { kind, name: received.slice_ref(name) };
-        if !is_message {
-            return Some(Self::Ended(topic));
-        }
-        let channel = match kind {
-            TopicKind::Pattern => text_of(elements.next()?.ok()?)?,
-            TopicKind::Channel | TopicKind::SlotChannel => name,
-        };
-        Some(Self::Message { topic, channel })
-    }
-}
-
-/// The text of an encoded string.
-fn text_of(encoded: &[u8]) -> Option<&[u8]> {
-    let start = encoded.iter().position(|byte| *byte == b'\n')? + 1;
-    encoded.get(start..encoded.len().checked_sub(2)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[track_caller]
-    fn check(received: &'static [u8], expected: Option<(TopicKind, &str, &str)>) {
-        let expected =
-            expected.map_or(Received::Reply, |(kind, name, channel)| Received::Message {
-                topic: Topic::new(kind, name.as_bytes()),
-                channel: channel.as_bytes(),
-            });
-        assert_eq!(Received::parse(&Bytes::from_static(received)), expected);
-    }
-
-    #[test]
-    fn messages_are_distinguished_from_replies() {
-        let message = b"*3\r\n$7\r\nmessage\r\n$2\r\nab\r\n$1\r\nx\r\n";
-        check(message, Some((TopicKind::Channel, "ab", "ab")));
-        let pattern = b"*4\r\n$8\r\npmessage\r\n$1\r\n*\r\n$1\r\na\r\n$0\r\n\r\n";
-        check(pattern, Some((TopicKind::Pattern, "*", "a")));
-        let of_slot = b"*3\r\n$8\r\nsmessage\r\n$0\r\n\r\n$1\r\nx\r\n";
-        check(of_slot, Some((TopicKind::SlotChannel, "", "")));
-        check(b"*3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n", None);
-        check(b"*2\r\n$4\r\npong\r\n$0\r\n\r\n", None);
-        check(b"-NOPERM no access\r\n", None);
-        let ended = Bytes::from_static(b"*3\r\n$12\r\nsunsubscribe\r\n$1\r\na\r\n:0\r\n");
-        let topic = Topic::new(TopicKind::SlotChannel, b"a");
-        assert_eq!(Received::parse(&ended), Received::Ended(topic));
     }
 }

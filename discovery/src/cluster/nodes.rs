@@ -19,6 +19,8 @@ use super::reads::Readers;
 pub struct Group {
     /// `None` if its address is unknown.
     pub primary: Option<BackendAddr>,
+    /// The id of the primary.
+    pub id: Option<String>,
     /// Only those that are online.
     pub replicas: Vec<BackendAddr>,
     /// The first and the last slot of each range.
@@ -36,11 +38,22 @@ type Ranges = Vec<(SlotId, SlotId)>;
 pub fn from_groups(groups: &Value, slots: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
     let mut owners = owners(slots)?;
     let mut found = Vec::new();
+    let are_ports_unique = are_ports_unique(groups.as_array()?);
     for group in groups.as_array()? {
-        found.extend(groups_of(group, &mut owners, asked)?);
+        found.extend(groups_of(group, &mut owners, asked, are_ports_unique)?);
     }
     // A new node can get slots between the two replies.
     if owners.is_empty() { Some(found) } else { from_slots(slots, asked) }
+}
+
+/// Whether the port alone identifies a node. Otherwise the nodes cannot all be reached through one host.
+fn are_ports_unique(groups: &[Value]) -> bool {
+    let nodes = groups.iter().filter_map(|group| field(group, "nodes")?.as_array()).flatten();
+    let mut ips = BTreeMap::new();
+    nodes.filter(|node| field(node, "health").and_then(Value::as_str) != Some("fail")).all(|node| {
+        let (port, ip) = (field(node, "port").and_then(Value::as_integer), field(node, "ip"));
+        *ips.entry(port).or_insert(ip) == ip
+    })
 }
 
 /// The slots of each node by its id.
@@ -62,11 +75,17 @@ fn groups_of(
     value: &Value,
     owners: &mut BTreeMap<&str, Ranges>,
     asked: &BackendAddr,
+    are_ports_unique: bool,
 ) -> Option<Vec<Group>> {
     let (mut groups, mut replicas, mut zones) = (Vec::new(), Vec::new(), BTreeMap::new());
     for node in field(value, "nodes")?.as_array()? {
         let text = |name| field(node, name).and_then(Value::as_str);
-        let host = text("endpoint").filter(|host| is_host(host)).or_else(|| text("ip"));
+        let host = match text("endpoint") {
+            Some(host) if is_host(host) => Some(host),
+            // `unknown-endpoint`: the nodes are behind the host that was asked, such as a load balancer.
+            Some("") if are_ports_unique => None,
+            _ => text("ip"),
+        };
         let port = field(node, "port").and_then(Value::as_integer);
         let Some(addr) = addr(host, port, asked) else { continue };
         if let Some(zone) = text("availability-zone").filter(|zone| !zone.is_empty()) {
@@ -75,7 +94,8 @@ fn groups_of(
         let ranges = text("id").and_then(|id| owners.remove(id)).unwrap_or_default();
         let is_primary = text("role") == Some("master") && text("health") != Some("fail");
         if is_primary || !ranges.is_empty() {
-            groups.push(Group { primary: Some(addr), ranges, ..Group::default() });
+            let id = text("id").map(str::to_owned);
+            groups.push(Group { primary: Some(addr), id, ranges, ..Group::default() });
         } else if text("role") != Some("master") && text("health") == Some("online") {
             replicas.push(addr);
         }
@@ -102,13 +122,15 @@ pub fn from_slots(reply: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
     for range in reply.as_array()? {
         let [first, last, nodes @ ..] = range.as_array()? else { return None };
         let mut nodes = nodes.iter().filter_map(|node| {
-            let [host, port, ..] = node.as_array()? else { return None };
-            addr(host.as_str(), port.as_integer(), asked)
+            let [host, port, rest @ ..] = node.as_array()? else { return None };
+            let id = rest.first().and_then(Value::as_str);
+            Some((addr(host.as_str(), port.as_integer(), asked)?, id))
         });
-        let Some(primary) = nodes.next() else { continue };
+        let Some((primary, id)) = nodes.next() else { continue };
         let group = groups.entry(primary.clone()).or_default();
         group.primary = Some(primary);
-        group.replicas = nodes.collect();
+        group.id = id.map(str::to_owned);
+        group.replicas = nodes.map(|(addr, _)| addr).collect();
         group.ranges.extend(range_of(first, last));
     }
     Some(groups.into_values().collect())

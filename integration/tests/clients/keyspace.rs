@@ -1,5 +1,7 @@
 //! Commands over the keys of all servers.
 
+mod other_slots;
+
 use std::collections::BTreeSet;
 use std::process::Command;
 
@@ -42,12 +44,12 @@ fn all_keys() -> BTreeSet<String> {
 }
 
 /// The strings in a reply.
-fn strings(reply: &str) -> Vec<String> {
+pub(crate) fn strings(reply: &str) -> Vec<String> {
     reply.lines().filter(|line| !line.starts_with(['*', '$'])).map(str::to_owned).collect()
 }
 
 /// Scans to the end. Returns the keys, with duplicates, and the number of calls.
-fn scan(client: &mut RawClient, options: &[&str]) -> (Vec<String>, usize) {
+pub(crate) fn scan(client: &mut RawClient, options: &[&str]) -> (Vec<String>, usize) {
     let (mut cursor, mut keys, mut calls) = ("0".to_owned(), Vec::new(), 0);
     loop {
         let reply = client.text(&[&["SCAN", &cursor], options].concat());

@@ -3,6 +3,8 @@
 //!
 //! The replies to single requests are compared with those of a server in the matrix tests.
 
+mod promotions;
+
 use integration::raw_client::{RawClient, encode};
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RedisServer};

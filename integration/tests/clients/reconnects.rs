@@ -1,5 +1,7 @@
 //! Requests whose backend connection closes, and reconnecting.
 
+mod demotions;
+
 use std::time::Duration;
 
 use integration::groups::{Group, wait_reply};

@@ -2,6 +2,8 @@
 
 #![expect(clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+mod resharding;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -420,7 +422,16 @@ fn the_proxy_appears_as_the_only_node_of_a_cluster() {
         replies.extend(info.lines().skip(1).map(|line| line.split(':').next().unwrap().to_owned()));
         replies
     };
-    assert_eq!(replies(proxy.addr()), replies(node.addr()));
+    let (own, expected) = (replies(proxy.addr()), replies(node.addr()));
+    if node.info("server", "redis_version").is_some_and(|version| version.starts_with("7.0.")) {
+        assert_eq!(own, expected);
+    } else {
+        // Later versions have additional fields.
+        let mut expected = expected.iter().flat_map(|reply| reply.lines());
+        for line in own.iter().flat_map(|reply| reply.lines()) {
+            assert!(line.starts_with(['*', '%']) || expected.any(|it| it == line), "{line}");
+        }
+    }
     assert!(proxy.client().text(&["CLUSTER", "MYSHARDID"]).starts_with("$40\r\n"));
     assert!(proxy.client().text(&["INFO", "cluster"]).contains("cluster_enabled:1"));
 }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 
 use actix::Addr;
 use bytes::Bytes;
-use routing::BackendAddr;
+use routing::{BackendAddr, SlotId};
 
 use crate::backend_conn::{BackendConnActor, ConnMode, ForwardRequest, Overtaken, Redirection};
 use crate::client_error::RequestFailure;
@@ -33,6 +33,8 @@ pub(in crate::router) struct Redirected {
     pub(super) paused: Vec<usize>,
     /// The clients whose queue is removed when the parked requests are sent.
     pub(super) finished: Vec<usize>,
+    /// The slots whose requests are split by key at once, with the time of the last one.
+    pub(super) stalled: HashMap<SlotId, u64>,
     /// A message that sends the parked requests has been sent.
     pub(super) is_release_due: bool,
 }

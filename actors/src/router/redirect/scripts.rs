@@ -18,10 +18,10 @@ use actix::prelude::*;
 use bytes::Bytes;
 
 use super::queues::{Refused, ScriptOutcome};
-use super::send_next;
+use super::{send_next, send_reply};
 use crate::backend_conn::{ScriptError, exists_request};
 use crate::client_error::RequestFailure;
-use crate::reply::{Piece, Reply, ReplyBatch, ReplySpan, ReplyTo};
+use crate::reply::ReplyTo;
 use crate::router::RouterActor;
 use crate::servers::Servers;
 use crate::slow_log::Stamps;
@@ -83,15 +83,14 @@ pub(super) fn pass_on(worker: &Worker, refused: &Refused, reply_to: &ReplyTo) ->
     let error = refused.transaction_error.clone().filter(|_| refused.overtaken.is_set());
     let outcome = refused.script.as_ref().and_then(|outcome| outcome.get()).cloned();
     let Some(outcome) = outcome.or(error.map(ScriptOutcome::Returned)) else { return false };
-    let (ticket, part) = (refused.request.ticket, refused.request.part);
-    let stamps = Stamps::unsent(worker.clock.now_us());
-    let ScriptOutcome::Returned(data) = outcome else {
-        reply_to.fail(vec![(ticket, part, RequestFailure::ScriptAsked)], stamps);
-        return true;
-    };
-    let len = u32::try_from(data.len()).unwrap_or(u32::MAX);
-    let replies = smallvec::smallvec![ReplySpan { ticket, part, piece: Piece::Whole, len }];
-    reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps }));
+    match outcome {
+        ScriptOutcome::Returned(error) => send_reply(worker, reply_to, &refused.request, error),
+        ScriptOutcome::Unknown => {
+            let failed =
+                (refused.request.ticket, refused.request.part, RequestFailure::ScriptAsked);
+            reply_to.fail(vec![failed], Stamps::unsent(worker.clock.now_us()));
+        }
+    }
     true
 }
 

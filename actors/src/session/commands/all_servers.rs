@@ -5,8 +5,8 @@
 //!                              └─ FLUSHALL ─► server 2 ─► OK ─┴─► OK
 //! ```
 //!
-//! The list comes from the slot table, which can change meanwhile. Reads are then repeated, and writes
-//! also sent to the new servers.
+//! The list comes from the slot table; for commands over all keys of a Redis Cluster, from its nodes
+//! (`servers/survey.rs`). It can change meanwhile. Reads are then repeated, and writes also sent to the new servers.
 //!
 //! Bounds: the replies of the servers together have at most `session_output_bytes_max` bytes. Each
 //! client runs one such command at a time.
@@ -23,11 +23,14 @@ use command::AllServersCommand;
 
 use super::{Call, OnDisconnect, operator};
 use crate::client_error::RequestFailure;
-use crate::servers::{ServerList, Servers};
+use crate::servers::{ServerList, Servers, SurveyError};
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
 
 /// How often a command is repeated because the slot table has changed meanwhile.
 const PASSES_MAX: usize = 4;
+
+const UNKNOWN_NODE: &str =
+    "TRYAGAIN keys may be on a node of the cluster whose address the proxy does not have";
 
 /// The encoded reply of a command, or why it failed.
 type Merged = Result<Vec<u8>, Failure>;
@@ -66,6 +69,16 @@ pub(super) fn run(command: AllServersCommand, call: &mut Call<'_>, reply: &mut R
         AllServersCommand::FunctionStats => functions::stats(call),
         AllServersCommand::MemoryDoctor => operator::all_servers(call),
         AllServersCommand::MemoryStats => operator::memory_stats(call),
+    }
+}
+
+impl From<SurveyError> for Failure {
+    fn from(error: SurveyError) -> Self {
+        match error {
+            SurveyError::Proxy(failure) => Self::Proxy(failure),
+            SurveyError::Node(error) => Self::Server(error),
+            SurveyError::UnknownNode => Self::Text(UNKNOWN_NODE),
+        }
     }
 }
 
@@ -159,6 +172,25 @@ async fn repeated<T>(
         }
         passes += 1;
     }
+}
+
+/// As [`repeated`], for a read of keys. It begins with the servers that had keys a moment ago.
+async fn repeated_on_keys<T>(
+    servers: &Servers,
+    read: impl AsyncFn(&ServerList) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let mut list = servers.recent_survey().await?;
+    for _ in 1..PASSES_MAX {
+        let failure = match read(&list).await {
+            Ok(found) => return Ok(found),
+            Err(failure) => failure,
+        };
+        match servers.survey().await {
+            Ok(now) if now != list => list = now,
+            _ => return Err(failure),
+        }
+    }
+    read(&list).await
 }
 
 /// The replies to a read, if all servers have executed it.

@@ -14,6 +14,7 @@ fn reply(text: &str) -> Value {
             items_read.push(match (word, word.parse()) {
                 ("(", _) => Value::Array(items(words)),
                 ("null", _) => Value::NullBulk,
+                ("empty", _) => Value::Bulk(Vec::new()),
                 (_, Ok(number)) => Value::Integer(number),
                 (text, _) => Value::Bulk(text.as_bytes().to_vec()),
             });
@@ -60,6 +61,20 @@ fn slots_are_read_from_both_replies() {
     assert_eq!(shown(&groups), expected);
     assert_eq!(groups[0].zones.values().collect::<Vec<_>>(), ["east"]);
     assert_eq!(groups[2].primary.as_ref().unwrap().as_str(), "redis-5:7004");
+}
+
+#[test]
+fn nodes_without_an_endpoint_are_on_the_asked_host_if_their_ports_differ() {
+    let check = |port: u16, expected: [&str; 2]| {
+        let node = |id, port, ip| {
+            format!("( nodes ( ( id {id} port {port} ip {ip} endpoint empty role master ) ) )")
+        };
+        let groups = reply(&[node("a", 7000, "10.0.0.1"), node("b", port, "10.0.0.2")].join(" "));
+        let slots = reply(&format!("( 0 5 ( null 7000 a ) ) ( 6 16383 ( null {port} b ) )"));
+        assert_eq!(shown(&from_groups(&groups, &slots, &asked()).unwrap()), expected);
+    };
+    check(7001, ["0-5 10.0.0.9:7000", "6-16383 10.0.0.9:7001"]);
+    check(7000, ["0-5 10.0.0.1:7000", "6-16383 10.0.0.2:7000"]);
 }
 
 /// The replies of Redis 8.8 during and after a failover.

@@ -1,8 +1,12 @@
 //! The elements of encoded arrays, without their headers.
 
-use crate::client_error::RequestFailure;
+use std::collections::HashSet;
+
+use routing::BackendAddr;
 
 use super::Failure;
+use crate::client_error::RequestFailure;
+use crate::slot_owners::Layout;
 
 /// Keys of several servers.
 #[derive(Debug, Default)]
@@ -32,17 +36,42 @@ impl Elements {
         self.bytes.extend_from_slice(&other.bytes);
     }
 
+    /// The encoded strings.
+    pub(super) fn strings(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.bytes[..];
+        std::iter::from_fn(move || {
+            let (string, after) = split_string(rest)?;
+            rest = after;
+            Some(string)
+        })
+    }
+
+    fn of_strings(strings: &[&[u8]]) -> Self {
+        Self { len: strings.len(), bytes: strings.concat() }
+    }
+
     /// Removes duplicate strings, and sorts the others.
     pub(super) fn remove_duplicates(&mut self) {
-        let mut strings = Vec::with_capacity(self.len);
-        let mut rest = &self.bytes[..];
-        while let Some((string, after)) = split_string(rest) {
-            strings.push(string);
-            rest = after;
-        }
+        let mut strings: Vec<&[u8]> = self.strings().collect();
         strings.sort_unstable();
         strings.dedup();
-        *self = Self { len: strings.len(), bytes: strings.concat() };
+        *self = Self::of_strings(&strings);
+    }
+
+    /// Removes the strings that `other` has.
+    pub(super) fn remove_all(&mut self, other: &Self) {
+        let other: HashSet<&[u8]> = other.strings().collect();
+        *self =
+            Self::of_strings(&self.strings().filter(|it| !other.contains(it)).collect::<Vec<_>>());
+    }
+
+    /// Removes the keys of slots that their server does not serve.
+    pub(super) fn served_by(self, server: &BackendAddr, layout: &Layout) -> Self {
+        if layout.has_all_slots(server) {
+            return self;
+        }
+        let is_served = |key: &&[u8]| text_of(key).is_some_and(|key| layout.has_key(server, key));
+        Self::of_strings(&self.strings().filter(is_served).collect::<Vec<_>>())
     }
 
     /// Appends the elements as one array.
@@ -55,6 +84,12 @@ impl Elements {
 /// The number of elements of an encoded array, and the bytes after its header.
 pub(super) fn array_parts(array: &[u8]) -> Result<(usize, &[u8]), Failure> {
     header(array, b'*').ok_or(Failure::Proxy(RequestFailure::BackendGarbled))
+}
+
+/// The text of an encoded bulk string.
+pub(super) fn text_of(string: &[u8]) -> Option<&[u8]> {
+    let (len, rest) = header(string, b'$')?;
+    rest.get(..len)
 }
 
 /// Splits an encoded bulk string from the bytes after it.

@@ -2,38 +2,112 @@
 //!
 //! While a slot migrates, some of its keys are on the source, others on the target, and for a moment
 //! some are on both. So sources are asked before the other servers, and duplicates are removed.
+//!
+//! A pass over the servers reaches all keys of the slots that have the same servers before and after it. Passes are repeated
+//! until this was true for each slot at least once.
+//!
+//! Bounds: [`KEY_PASSES_MAX`] passes. Then the client gets an error.
+
+mod random_key;
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use resp::value::Value;
+use routing::{BackendAddr, SlotId};
 
 use super::elements::Elements;
-use super::{
-    Failure, Merged, PASSES_MAX, all_read, all_written, encoded, follow_failover, has_changed,
-    list, repeated,
-};
+use super::{Failure, Merged, all_read, all_written, encoded, follow_failover, list};
 use crate::client_error::RequestFailure;
-use crate::servers::Servers;
+use crate::servers::{ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
+pub(super) use random_key::random_key;
 
+/// A migration changes the servers of a slot twice, so this is sufficient for several migrations in a row.
+const KEY_PASSES_MAX: usize = 8;
+
+/// DBSIZE accepts a sum in which keys may count twice from this pass on.
+const EXACT_PASSES: usize = 3;
+
+const KEEPS_CHANGING: &str =
+    "TRYAGAIN slots keep changing their servers, the command may have missed keys: repeat it";
 const TOO_MANY_KEYS: &str = "ERR the keys are larger than session_output_bytes_max, use SCAN";
 const SEVERAL_SERVERS: &str = "ERR SWAPDB is only possible while one server has all slots, because \
                                several servers cannot swap databases at the same time";
 
-/// The sum over all servers. Keys that are being migrated may count twice.
+/// The slots whose keys all passes so far may have missed.
+#[derive(Default)]
+struct Missed(Option<BTreeSet<SlotId>>);
+
+impl Missed {
+    /// Adds a pass between two surveys. Returns whether all keys were reached.
+    fn is_complete_after(&mut self, before: &ServerList, after: &ServerList) -> bool {
+        let changed = before.layout.changed_slots(&after.layout);
+        let missed = self.0.take().map_or_else(|| changed.clone(), |missed| &missed & &changed);
+        self.0.insert(missed).is_empty()
+    }
+}
+
+/// The servers after a pass, and its result. `None` if it has failed while the servers have changed: the proxy disconnects from
+/// servers without slots.
+async fn after_pass<T>(
+    servers: &Servers,
+    before: &ServerList,
+    result: Result<T, Failure>,
+) -> Result<(ServerList, Option<T>), Failure> {
+    match (result, servers.survey().await) {
+        (Ok(found), after) => Ok((after?, Some(found))),
+        (Err(_), Ok(after)) if after != *before => Ok((after, None)),
+        (Err(failure), _) => Err(failure),
+    }
+}
+
 pub(super) fn dbsize(call: &mut Call<'_>) {
     let servers = call.servers();
     call.merge(OnDisconnect::Finish, async move {
-        let sizes = repeated(&servers, async |list| sizes(&servers, &list.all()).await).await?;
         let mut encoded = Vec::new();
-        let sum = sizes.iter().sum::<u64>();
-        resp::encode::integer(&mut encoded, i64::try_from(sum).unwrap_or(i64::MAX));
+        resp::encode::integer(
+            &mut encoded,
+            i64::try_from(count(&servers).await?).unwrap_or(i64::MAX),
+        );
         Ok(encoded)
     });
 }
 
+/// The sum over all servers. It includes their keys of other slots, and keys that migrate may count twice.
+async fn count(servers: &Servers) -> Result<u64, Failure> {
+    let mut before = servers.survey().await?;
+    // The servers that have lost slots in the last pass, as the source of a resharding does in every pass.
+    let mut losers = Vec::new();
+    for pass in 1..=KEY_PASSES_MAX {
+        let is_first = |addr: &BackendAddr| before.sources.contains(addr) || losers.contains(addr);
+        let (first, second): (Vec<_>, Vec<_>) = before.all().into_iter().partition(is_first);
+        // ORDER: a key that migrates after this is counted on its source, any other one later.
+        let sizes = async { Ok([sizes(servers, &first).await?, sizes(servers, &second).await?]) };
+        let (after, sizes) = after_pass(servers, &before, sizes.await).await?;
+        let changed = before.layout.changed_slots(&after.layout);
+        let is_counted = |slot: &SlotId| {
+            let path = before.layout.of(*slot).iter().chain(after.layout.of(*slot).iter());
+            let mut path: Vec<&BackendAddr> = path.collect();
+            path.dedup();
+            matches!(path[..], [source, target] if first.contains(source) && second.contains(target))
+        };
+        if let Some(sizes) = sizes
+            && (changed.is_empty() || (pass >= EXACT_PASSES && changed.iter().all(is_counted)))
+        {
+            return Ok(sizes.iter().flatten().sum());
+        }
+        losers =
+            changed.iter().filter_map(|it| before.layout.of(*it).iter().next().cloned()).collect();
+        losers.dedup();
+        before = after;
+    }
+    Err(Failure::Text(KEEPS_CHANGING))
+}
+
 /// The number of keys on each server.
-async fn sizes(servers: &Servers, of: &[routing::BackendAddr]) -> Result<Vec<u64>, Failure> {
+async fn sizes(servers: &Servers, of: &[BackendAddr]) -> Result<Vec<u64>, Failure> {
     let replies = all_read(servers.ask_all(of, &encoded(&[b"DBSIZE"])).await)?;
     let size = |reply: &Bytes| match Value::decode(reply) {
         Ok(Some((Value::Integer(size), _))) => Ok(u64::try_from(size).unwrap_or(0)),
@@ -45,98 +119,69 @@ async fn sizes(servers: &Servers, of: &[routing::BackendAddr]) -> Result<Vec<u64
 pub(super) fn keys(call: &mut Call<'_>) {
     let (servers, request) = (call.servers(), call.request());
     call.merge(OnDisconnect::Finish, async move {
-        let mut keys = Elements::default();
-        let mut has_duplicates = false;
-        for _ in 0..PASSES_MAX {
-            let pass = repeated(&servers, async |list| {
-                let mut found = Elements::default();
-                // ORDER: a key that migrates after this is found on its source, any other one later.
-                for group in [&list.sources, &list.primaries] {
-                    for reply in all_read(servers.ask_all(group, &request).await)? {
-                        found.append(&Elements::of(&reply)?);
-                    }
+        let (mut keys, mut missed) = (Elements::default(), Missed::default());
+        let mut before = servers.survey().await?;
+        for pass in 0..KEY_PASSES_MAX {
+            let found = keys_of(&servers, &before, &request).await;
+            let (after, found) = after_pass(&servers, &before, found).await?;
+            if let Some(found) = found {
+                keys.append(&found);
+                if pass > 0 || before.is_migrating() {
+                    keys.remove_duplicates();
                 }
-                Ok((found, list.clone()))
-            });
-            let (found, list) = pass.await?;
-            has_duplicates |= list.is_migrating() || keys.len() > 0;
-            keys.append(&found);
-            if has_duplicates {
-                keys.remove_duplicates();
+                if keys.size() > servers.reply_bytes_max() {
+                    return Err(Failure::Text(TOO_MANY_KEYS));
+                }
+                if missed.is_complete_after(&before, &after) {
+                    let mut encoded = Vec::new();
+                    keys.encode(&mut encoded);
+                    return Ok(encoded);
+                }
             }
-            if keys.size() > servers.reply_bytes_max() {
-                return Err(Failure::Text(TOO_MANY_KEYS));
-            }
-            if !has_changed(&servers, &list).await? {
-                break;
-            }
+            before = after;
         }
-        let mut encoded = Vec::new();
-        keys.encode(&mut encoded);
-        Ok(encoded)
+        Err(Failure::Text(KEEPS_CHANGING))
     });
 }
 
-/// A key of a random server. Servers with more keys are chosen more often.
-pub(super) fn random_key(call: &mut Call<'_>) {
-    let (servers, format) = (call.servers(), call.format);
-    call.merge(OnDisconnect::Finish, async move {
-        let found = repeated(&servers, async |list| {
-            let all = list.all();
-            let mut sizes = if all.len() == 1 { vec![1] } else { sizes(&servers, &all).await? };
-            while let Some(index) = weighted(&sizes) {
-                let Some((server, size)) = all.get(index).zip(sizes.get_mut(index)) else { break };
-                let reply = servers.ask(server, &encoded(&[b"RANDOMKEY"])).await;
-                match all_read(vec![reply])?.pop() {
-                    // Its keys have expired or were deleted meanwhile.
-                    Some(reply) if &*reply == b"$-1\r\n" => *size = 0,
-                    reply => return Ok(reply),
-                }
-            }
-            Ok(None)
-        });
-        Ok(found.await?.map_or_else(
-            || {
-                let mut encoded = Vec::new();
-                ReplyWriter::new(&mut encoded, format).null_bulk();
-                encoded
-            },
-            |reply| reply.to_vec(),
-        ))
-    });
-}
-
-/// A random index, in proportion to the weights. `None` if all are zero.
-fn weighted(weights: &[u64]) -> Option<usize> {
-    let sum: u64 = weights.iter().sum();
-    let mut chosen = if sum == 0 { return None } else { fastrand::u64(..sum) };
-    weights.iter().position(|weight| match chosen.checked_sub(*weight) {
-        Some(rest) => {
-            chosen = rest;
-            false
+/// One pass of KEYS.
+async fn keys_of(
+    servers: &Servers,
+    list: &ServerList,
+    request: &Bytes,
+) -> Result<Elements, Failure> {
+    let mut found = Elements::default();
+    // ORDER: a key that migrates after this is found on its source, any other one later.
+    for group in [&list.sources, &list.primaries] {
+        for (server, reply) in group.iter().zip(all_read(servers.ask_all(group, request).await)?) {
+            found.append(&Elements::of(&reply)?.served_by(server, &list.layout));
         }
-        None => true,
-    })
+    }
+    Ok(found)
 }
 
 pub(super) fn flush(call: &mut Call<'_>) {
     let (servers, request) = (call.servers(), call.request());
     call.merge(OnDisconnect::Finish, async move {
-        let mut merged = Ok(Vec::new());
-        for _ in 0..PASSES_MAX {
-            let list = list(&servers).await?;
+        let (mut before, mut missed) = (servers.survey().await?, Missed::default());
+        for _ in 0..KEY_PASSES_MAX {
             // ORDER: a key that migrates after this is deleted on its source, any other one on its target.
-            let mut replies = servers.ask_all(&list.sources, &request).await;
-            replies.extend(servers.ask_all(&list.primaries, &request).await);
-            merged = all_written(&replies);
-            // Otherwise, a key may have moved to a server that was empty already.
-            if !follow_failover(&servers, &list, &merged).await
-                && !has_changed(&servers, &list).await?
-            {
-                break;
+            let mut replies = servers.ask_all(&before.sources, &request).await;
+            replies.extend(servers.ask_all(&before.primaries, &request).await);
+            let merged = all_written(&replies);
+            follow_failover(&servers, &before, &merged).await;
+            let is_executed = merged.is_ok();
+            let (after, reply) = match after_pass(&servers, &before, merged).await {
+                Err(Failure::Server(error)) if is_executed => return Err(Failure::Partial(error)),
+                Err(_) if is_executed => return Err(Failure::Text(KEEPS_CHANGING)),
+                result => result?,
+            };
+            if let Some(reply) = reply.filter(|_| missed.is_complete_after(&before, &after)) {
+                return Ok(reply);
             }
+            before = after;
         }
-        merged
+        Err(Failure::Text(KEEPS_CHANGING))
     });
 }
 
@@ -152,22 +197,5 @@ async fn swap(servers: &Servers, request: &Bytes) -> Merged {
     match &list(servers).await?.all()[..] {
         [server] => all_written(&[servers.ask(server, request).await]),
         _ => Err(Failure::Text(SEVERAL_SERVERS)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn servers_are_chosen_in_proportion_to_their_keys() {
-        assert_eq!(weighted(&[0, 0]), None);
-        assert_eq!(weighted(&[]), None);
-        let mut chosen = [0; 4];
-        for _ in 0..4000 {
-            chosen[weighted(&[0, 1, 3, 0]).unwrap()] += 1;
-        }
-        assert_eq!([chosen[0], chosen[3]], [0, 0]);
-        assert!((800..1200).contains(&chosen[1]), "{chosen:?}");
     }
 }

@@ -6,12 +6,13 @@
 //! Bounds: [`SERVERS_PER_CALL_MAX`], and the limit for replies. A cursor has no state in the proxy.
 
 mod cursor;
+mod rounding;
 
-use bytes::Bytes;
 use resp::value::Value;
+use routing::BackendAddr;
 
 use super::elements::{Elements, array_parts};
-use super::{Failure, all_read, encoded, repeated};
+use super::{Failure, all_read, encoded, repeated_on_keys};
 use crate::client_error::{RequestFailure, text};
 use crate::servers::{ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
@@ -28,7 +29,7 @@ const CURSOR_TOO_LARGE: &str = "ERR the cursor of the server is too large for SC
                                 or there are too many servers";
 
 /// The request of a client.
-struct Scan {
+pub(super) struct Scan {
     /// The words after the cursor.
     options: Vec<Box<[u8]>>,
     count: usize,
@@ -43,7 +44,8 @@ pub(super) fn scan(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     call.merge(OnDisconnect::Finish, async move {
         let mut keys = Elements::default();
         for _ in 0..SERVERS_PER_CALL_MAX {
-            let step = repeated(&servers, async |list| step(&servers, list, &scan, cursor).await);
+            let step =
+                repeated_on_keys(&servers, async |list| step(&servers, list, &scan, cursor).await);
             let step = step.await?;
             if keys.len() > 0 && keys.size() + step.keys.size() > servers.reply_bytes_max() {
                 // The next call returns these keys.
@@ -75,12 +77,41 @@ impl Scan {
         Self { options, count: count.unwrap_or(COUNT) }
     }
 
-    fn request(&self, cursor: u64) -> Bytes {
+    /// A scan for all keys.
+    pub(super) fn of_all() -> Self {
+        Self { options: Vec::new(), count: COUNT }
+    }
+
+    /// Sends one request to a server. `count` replaces that of the client.
+    pub(super) async fn read(
+        &self,
+        servers: &Servers,
+        server: &BackendAddr,
+        cursor: u64,
+        count: Option<usize>,
+    ) -> Result<Page, Failure> {
         let cursor = cursor.to_string();
+        let count = count.map(|count| count.min(isize::MAX.unsigned_abs()).to_string());
         let mut words: Vec<&[u8]> = vec![b"SCAN", cursor.as_bytes()];
         words.extend(self.options.iter().map(|word| &**word));
-        encoded(&words)
+        words.extend(count.iter().flat_map(|count| [b"COUNT", count.as_bytes()]));
+        let reply = all_read(vec![servers.ask(server, &encoded(&words)).await])?;
+        let (_, parts) = array_parts(reply.first().map_or(&[], |reply| reply))?;
+        let garbled = || Failure::Proxy(RequestFailure::BackendGarbled);
+        let Ok(Some((Value::Bulk(next), len))) = Value::decode(parts) else {
+            return Err(garbled());
+        };
+        Ok(Page {
+            keys: Elements::of(parts.get(len..).unwrap_or_default())?,
+            next: cursor::parse(&next).ok_or_else(garbled)?,
+        })
     }
+}
+
+/// Keys of a server, and its next cursor.
+pub(super) struct Page {
+    pub(super) keys: Elements,
+    pub(super) next: u64,
 }
 
 /// The reply of one server.
@@ -99,26 +130,31 @@ async fn step(
     let mut all = list.all();
     // The same order in every proxy.
     all.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
-    let table = Table::new(list.digest, list.is_migrating(), all.len());
-    let position = Position::at(cursor, table);
-    let Some(server) = all.get(position.server()) else {
+    let mut table = table_of(list);
+    let mut position = Position::at(cursor, table);
+    let start = position.server_cursor();
+    let (keys, next) = match all.get(position.server()) {
+        Some(server) => {
+            let page = if servers.is_cluster() {
+                rounding::read(servers, server, scan, start, position.exact_bits()).await?
+            } else {
+                scan.read(servers, server, start, None).await?
+            };
+            (page.keys.served_by(server, &list.layout), page.next)
+        }
         // The server has no slots anymore, or the cursor is not from a proxy.
-        let next = encode(position.after(0, table))?;
-        return Ok(Step { keys: Elements::default(), next, is_server_done: true });
+        None => (Elements::default(), 0),
     };
-    let reply = servers.ask(server, &scan.request(position.server_cursor())).await;
-    let reply = all_read(vec![reply])?.pop().unwrap_or_default();
-    let (_, parts) = array_parts(&reply)?;
-    let garbled = || Failure::Proxy(RequestFailure::BackendGarbled);
-    let Ok(Some((Value::Bulk(next), len))) = Value::decode(parts) else {
-        return Err(garbled());
-    };
-    let next = cursor::parse(&next).ok_or_else(garbled)?;
-    Ok(Step {
-        keys: Elements::of(parts.get(len..).unwrap_or_default())?,
-        next: encode(position.after(next, table))?,
-        is_server_done: next == 0,
-    })
+    if next == 0 && position.server() + 1 >= all.len() {
+        // The pass is only complete if the servers are still the same.
+        table = table_of(&servers.survey().await?);
+        position = position.with(table);
+    }
+    Ok(Step { keys, next: encode(position.after(next, table))?, is_server_done: next == 0 })
+}
+
+fn table_of(list: &ServerList) -> Table {
+    Table::new(list.digest, list.is_migrating(), list.all().len())
 }
 
 fn encode(position: Option<Position>) -> Result<u64, Failure> {

@@ -15,7 +15,7 @@
 //!
 //! Some clients read the cursor as a floating-point number, which is exact up to 2^53. The cursor of a
 //! server is less than the size of its hash table. So the number stays below that with up to 16 servers
-//! that have a billion keys each.
+//! that have a billion keys each. The nodes of a Redis Cluster have longer cursors, see `rounding`.
 //!
 //! Pure. All proxies with the same slots understand the same cursors.
 
@@ -33,6 +33,9 @@ const SERVER_BITS: [u32; 2] = [4, 12];
 
 /// Clients may read the cursor as a signed number.
 const CURSOR_BITS: u32 = 63;
+
+/// The bits that a floating-point number stores exactly.
+const EXACT_BITS: u32 = 53;
 
 /// What a scan must know about the slot table.
 #[derive(Clone, Copy, Debug)]
@@ -100,19 +103,23 @@ impl Position {
         }
         let mut bits = Bits(cursor);
         let server_bits = if bits.take(1) == 0 { SERVER_BITS[0] } else { SERVER_BITS[1] };
-        let mut position = Self {
+        let position = Self {
             server: bits.take(server_bits),
             pass: bits.take(2),
             later_passes: bits.take(2),
             digest: bits.take(DIGEST_BITS),
             server_cursor: bits.0,
         };
-        if position.digest != table.digest {
-            position.digest = table.digest;
-            // During a migration, a key can move once more in the next pass.
-            position.later_passes = 1 + migrating;
+        position.with(table)
+    }
+
+    /// The same position with the current table. Further passes follow if it has changed.
+    pub(super) fn with(self, table: Table) -> Self {
+        if self.digest == table.digest {
+            return self;
         }
-        position
+        // During a migration, a key can move once more in the next pass.
+        Self { digest: table.digest, later_passes: 1 + u64::from(table.is_migrating), ..self }
     }
 
     /// The place of the server in the sorted list.
@@ -137,19 +144,28 @@ impl Position {
         Some(Self { server: 0, pass, later_passes, server_cursor, ..self })
     }
 
-    /// The cursor, which is never 0. `None` if it does not fit.
-    pub(super) fn encode(&self) -> Option<u64> {
+    /// The values below the cursor of the server, each with its bits.
+    fn parts(&self) -> [(u64, u32); 5] {
         let is_wide = self.server >> SERVER_BITS[0] != 0;
         let server_bits = if is_wide { SERVER_BITS[1] } else { SERVER_BITS[0] };
-        let parts = [
+        [
             (u64::from(is_wide), 1),
             (self.server, server_bits),
             (self.pass, 2),
             (self.later_passes, 2),
             (self.digest, DIGEST_BITS),
-        ];
+        ]
+    }
+
+    /// The bits that the cursor of the server may have, so that the whole cursor is exact as a floating-point number.
+    pub(super) fn exact_bits(&self) -> u32 {
+        EXACT_BITS - self.parts().iter().map(|(_, bits)| bits).sum::<u32>()
+    }
+
+    /// The cursor, which is never 0. `None` if it does not fit.
+    pub(super) fn encode(&self) -> Option<u64> {
         let (mut cursor, mut used) = (0, 0);
-        for (value, bits) in parts {
+        for (value, bits) in self.parts() {
             if value >> bits != 0 {
                 return None;
             }

@@ -1,0 +1,163 @@
+//! Primaries that have become replicas, while the slot table still has their address.
+//!
+//! Managed services and operators fail over behind a host name or a virtual IP. Open connections stay with the old primary,
+//! which refuses writes with READONLY.
+//!
+//! ```text
+//! READONLY ─► new connection and name lookup ─┬─ a primary ─► all older connections are outdated
+//!                        ▲                    └─ a replica ─► reported
+//!                        └──────── every second ──────────────────┘
+//! ```
+//!
+//! Every worker replaces its outdated connections when they have no requests in flight. The nodes of a Redis Cluster
+//! report their roles themselves.
+//!
+//! Bounds: one check per server at a time, at most one per [`CHECK_PERIOD`]. One entry per server that has ever refused a write.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use net::client::{info_field, within};
+use net::{ClientError, RedisClient};
+use routing::BackendAddr;
+use slog::{info, warn};
+use tokio::time::{Instant, sleep};
+
+use crate::worker::Worker;
+
+/// The time between two checks of a server.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// The limit for the reply to INFO.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Demotions {
+    has_entries: AtomicBool,
+    servers: Mutex<HashMap<BackendAddr, Demotion>>,
+}
+
+/// What is known about an address.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Demotion {
+    /// New connections reach a replica, too.
+    pub(crate) is_replica: bool,
+    /// When a new connection has last reached a primary after a refusal.
+    replaced: Option<Instant>,
+    is_checking: bool,
+}
+
+impl Demotion {
+    /// Whether a connection whose opening began at this time may lead to the old primary.
+    pub(crate) fn is_outdated(&self, opened: Instant) -> bool {
+        self.replaced.is_some_and(|replaced| opened < replaced)
+    }
+}
+
+impl Demotions {
+    pub(crate) fn of(&self, addr: &BackendAddr) -> Demotion {
+        if !self.has_entries.load(Ordering::Relaxed) {
+            return Demotion::default();
+        }
+        let servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        servers.get(addr).copied().unwrap_or_default()
+    }
+
+    fn change<T>(&self, addr: &BackendAddr, change: impl FnOnce(&mut Demotion) -> T) -> T {
+        self.has_entries.store(true, Ordering::Relaxed);
+        let mut servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        change(servers.entry(addr.clone()).or_default())
+    }
+}
+
+/// Starts to check a primary if its reply shows that it has become a replica.
+pub(crate) fn note_reply(worker: &Rc<Worker>, addr: &BackendAddr, reply: &[u8]) {
+    if !is_refusal_of_replica(reply) {
+        return;
+    }
+    let redirects = &worker.shared.redirects;
+    if worker.is_cluster {
+        // Only requests without keys are not redirected.
+        return redirects.suspect();
+    }
+    if !redirects.demotions.change(addr, |it| std::mem::replace(&mut it.is_checking, true)) {
+        actix_rt::spawn(check(Rc::clone(worker), addr.clone()));
+    }
+}
+
+fn is_refusal_of_replica(reply: &[u8]) -> bool {
+    const CODE: &[u8] = b"-READONLY ";
+    reply.starts_with(CODE)
+        || reply.starts_with(b"-UNBLOCKED force unblock ")
+        // Before Redis 7.0.
+        || (reply.starts_with(b"-ERR Error running script ")
+            && reply.windows(CODE.len()).any(|window| window == CODE))
+}
+
+/// Checks an address until it leads to a primary, or has no slots any more.
+async fn check(worker: Rc<Worker>, addr: BackendAddr) {
+    let (demotions, mut replica_answers) = (&worker.shared.redirects.demotions, 0_u64);
+    while worker.servers.borrow().contains(&addr) {
+        let answer = match is_replica(&worker, &addr).await {
+            // Not every user may execute INFO.
+            Err(ClientError::Refused { command, .. }) if command.starts_with("INFO") => Ok(false),
+            answer => answer,
+        };
+        match answer {
+            Ok(true) => replica_answers += 1,
+            Ok(false) => {
+                info!(worker.log, "primary has refused a write, replacing its connections";
+                    "backend" => %addr);
+                let replaced = Some(Instant::now());
+                demotions.change(&addr, |it| *it = Demotion { replaced, is_replica: false, ..*it });
+                sleep(CHECK_PERIOD).await;
+                break;
+            }
+            // The old connections still serve reads.
+            Err(_) => {}
+        }
+        // During a failover, the first answer may come before the name or the slot table changes.
+        if replica_answers > 1
+            && !demotions.change(&addr, |it| std::mem::replace(&mut it.is_replica, true))
+        {
+            warn!(worker.log, "primary is a replica and refuses writes"; "backend" => %addr,
+                "hint" => "promote it, or give its address or its slots to the new primary");
+        }
+        sleep(CHECK_PERIOD).await;
+    }
+    demotions.change(&addr, |it| (it.is_checking, it.is_replica) = (false, false));
+}
+
+/// Whether a new connection reaches a replica.
+pub(crate) async fn is_replica(worker: &Worker, addr: &BackendAddr) -> Result<bool, ClientError> {
+    let credentials = worker.settings.credentials_of(addr);
+    let asked = async {
+        let client = RedisClient::connect(addr, credentials, Duration::ZERO, REPLY_BYTES_MAX);
+        client.await?.info("replication").await
+    };
+    let info = within(worker.settings.config.backend_connect_timeout, asked).await?;
+    Ok(matches!(info_field(&info, "role"), Some("slave" | "replica")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_errors_of_a_replica_are_recognized() {
+        for (reply, expected) in [
+            ("-READONLY You can't write against a read only replica.", true),
+            ("-UNBLOCKED force unblock from blocking operation, instance state changed", true),
+            ("-ERR Error running script (call to f_1): @user_script:1: -READONLY You can't", true),
+            ("-UNBLOCKED client unblocked via CLIENT UNBLOCK", false),
+            ("-ERR unknown command '-READONLY '", false),
+            ("+READONLY ", false),
+        ] {
+            assert_eq!(is_refusal_of_replica(reply.as_bytes()), expected, "{reply}");
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Splits MGET, MSET, DEL and similar commands by key while their slot is on two nodes.
+//!
+//! A node refuses a request with several keys if it has only some of them (TRYAGAIN). Most slots migrate within milliseconds, so
+//! the request waits for a moment and stays atomic. After that, the proxy sends one request per key, which the nodes execute or
+//! redirect, and merges the replies. Together they are the client's redirected request in flight, so its later ones wait.
+//!
+//! Bounds: one request per client at a time, with at most [`KEYS_SPLIT_MAX`] keys. One time per slot.
+
+use actix::prelude::*;
+
+use super::queues::Refused;
+use super::{end, send_reply};
+use crate::backend_conn::ConnMode;
+use crate::reply::ReplyTo;
+use crate::router::RouterActor;
+use crate::router::split::KEYS_SPLIT_MAX;
+use crate::servers::Servers;
+
+/// How long a request waits for the end of the migration, in milliseconds.
+const WAIT_MS: u64 = 500;
+
+/// For this time after a request was split, those for the same slot do not wait.
+pub(super) const STALLED_MS: u64 = 10_000;
+
+/// The request of a client has its reply.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct PartsAnswered(ReplyTo);
+
+impl Handler<PartsAnswered> for RouterActor {
+    type Result = ();
+
+    fn handle(&mut self, answered: PartsAnswered, _ctx: &mut Self::Context) {
+        end(self, answered.0.id());
+    }
+}
+
+/// Sends one request per key if a request has waited long enough and can be split. Returns whether it has done so.
+pub(super) fn send(router: &mut RouterActor, reply_to: &ReplyTo, refused: &Refused) -> bool {
+    let (worker, request, now_ms) = (&router.worker, refused.request, router.worker.clock.now_ms());
+    let stalled = &mut router.redirected.stalled;
+    let Some(me) = router.me.clone() else { return false };
+    if now_ms < refused.since_ms + WAIT_MS && !stalled.contains_key(&request.slot) {
+        return false;
+    }
+    let keys = worker.with_args(&refused.frame, |args| worker.commands.by_key(args)).flatten();
+    let mut data = Vec::new();
+    let keys = keys.filter(|keys| keys.keys() <= KEYS_SPLIT_MAX);
+    let split = keys.and_then(|keys| keys.split(&refused.frame, |place, _| place, &mut data));
+    let Some((parts, mut merge)) = split else { return false };
+    stalled.insert(request.slot, now_ms);
+    // `end` invalidates the keys that CLIENT CACHING has marked.
+    let servers = Servers::new(worker, &me, ConnMode { is_marked: false, ..refused.mode });
+    let (worker, reply_to) = (worker.clone(), reply_to.clone());
+    actix_rt::spawn(async move {
+        let requests =
+            parts.iter().map(|it| (it.slot, data.get(it.range.clone()).unwrap_or_default()));
+        for (part, reply) in servers.forward_each_for_client(requests).await.into_iter().enumerate()
+        {
+            merge.settle(part, reply);
+        }
+        let mut merged = Vec::new();
+        merge.finish(&mut merged);
+        send_reply(&worker, &reply_to, &request, merged.into());
+        #[expect(clippy::disallowed_methods, reason = "BOUND: one message per client")]
+        me.do_send(PartsAnswered(reply_to));
+    });
+    true
+}

@@ -1,0 +1,160 @@
+//! Decides which messages of one server reach the clients.
+//!
+//! * A keyspace notification only counts if its server serves the slot of the key (`slot_owners/layout.rs`).
+//! * A replaced primary may repeat the messages of its successor (`succession`).
+//! * All nodes of a Redis Cluster send the other messages, and one of them counts (`cluster`).
+//!
+//! A message can be older than the slot table. So the connection sends PING after each update, and the former slots of the
+//! server count until the reply. A message can also be newer: a node of a cluster may have got its slot, or a replaced primary
+//! may have become a replica. Then the connection holds its messages and asks the server.
+//!
+//! Bounds: one further connection to the server, and one question at a time.
+
+use std::rc::Rc;
+
+use command::TopicKind;
+use net::client::within;
+use net::{ClientError, RedisClient};
+use routing::{BackendAddr, SlotId};
+
+use super::Subscribers;
+use super::received::Message;
+use super::server_conn::{ANSWER_TIMEOUT, Link, open};
+use super::succession::{Side, Succession};
+use crate::redirects::demotions;
+use crate::redirects::node_view::{CLUSTER_NODES, NodeView};
+use crate::slot_owners::Layout;
+use crate::slow_log::BackendId;
+
+/// See the module.
+pub(super) struct Filter<'s> {
+    subscribers: &'s Subscribers,
+    link: &'s Link,
+    addr: &'s BackendAddr,
+    id: BackendId,
+    /// The slots at the time at which the server has sent the next message.
+    layout: Layout,
+    /// Set if the server had been replaced at this time.
+    replaced_in: Option<Rc<Succession>>,
+    /// The replaced server is known to be a replica.
+    is_replica: bool,
+    /// The last answer of a node of a cluster; `None` if it has given none.
+    view: Option<NodeView>,
+    /// The slots have not been updated since that answer.
+    is_view_current: bool,
+    /// The connection for questions to a node.
+    questions: Option<RedisClient>,
+}
+
+impl<'s> Filter<'s> {
+    pub(super) fn new(subscribers: &'s Subscribers, link: &'s Link, addr: &'s BackendAddr) -> Self {
+        let worker = &subscribers.worker;
+        Self {
+            subscribers,
+            link,
+            addr,
+            id: worker.backends.id_of(addr),
+            layout: worker.slot_owners.layout(),
+            replaced_in: link.replaced_in.borrow().clone(),
+            is_replica: false,
+            view: None,
+            is_view_current: false,
+            questions: None,
+        }
+    }
+
+    /// All messages from before an update of the slots have arrived.
+    pub(super) fn advance(&mut self, layout: Layout) {
+        self.layout = layout;
+        self.replaced_in.clone_from(&self.link.replaced_in.borrow());
+        self.is_replica &= self.replaced_in.is_some();
+        self.is_view_current = false;
+    }
+
+    /// Whether the decision about a message requires [`Self::ask`] first.
+    pub(super) fn must_ask(&self, message: &Message<'_>) -> bool {
+        if !self.subscribers.worker.is_cluster {
+            return self.replaced_in.is_some() && !self.is_replica();
+        }
+        self.slot_of(message).is_some_and(|slot| {
+            let view = self.view.as_ref().filter(|_| self.is_view_current);
+            !self.has_in_table(slot) && !view.is_some_and(|view| view.serves(slot))
+        })
+    }
+
+    /// Asks the server for its slots or its role. The answer applies to all messages that have arrived before.
+    pub(super) async fn ask(&mut self) {
+        let worker = &self.subscribers.worker;
+        if worker.is_cluster {
+            self.view = within(ANSWER_TIMEOUT, self.ask_node()).await.ok().flatten();
+            self.is_view_current = true;
+        } else {
+            self.is_replica = demotions::is_replica(worker, self.addr).await.unwrap_or(false);
+        }
+    }
+
+    async fn ask_node(&mut self) -> Result<Option<NodeView>, ClientError> {
+        let open_one = self.questions.take().and_then(|mut it| it.is_idle().then_some(it));
+        let mut client = match open_one {
+            Some(client) => client,
+            None => open(&self.subscribers.worker, self.addr).await?,
+        };
+        client.send(&CLUSTER_NODES).await?;
+        let view = NodeView::decode(&client.read_encoded().await?);
+        self.questions = Some(client);
+        Ok(view)
+    }
+
+    /// Whether clients get a message. `encoded` is the whole message.
+    pub(super) fn accepts(&self, message: &Message<'_>, encoded: &[u8]) -> bool {
+        let (worker, slot) = (&self.subscribers.worker, self.slot_of(message));
+        if worker.is_cluster {
+            return match (slot, &self.view) {
+                (Some(slot), _) if self.has_in_table(slot) => true,
+                // A node that has become a replica repeats the notifications of its primary.
+                (Some(slot), Some(view)) => {
+                    view.serves(slot) || (view.is_primary() && self.had_in_table(slot))
+                }
+                // The node may have got the slot.
+                (Some(_), None) => self.link.has_slots.get(),
+                (None, _) => self.subscribers.is_source_of(message.topic.kind, self.id),
+            };
+        }
+        if let Some(succession) = self.replaced_in.as_ref().filter(|_| self.is_replica()) {
+            let successors = &succession.successors;
+            let is_served =
+                |slot| successors.iter().any(|it| worker.slot_owners.may_serve(it, slot));
+            return slot.is_none_or(is_served) && succession.is_first(Side::Old, encoded);
+        }
+        let succession = self.link.successor_in.borrow().upgrade();
+        slot.is_none_or(|slot| self.has_in_table(slot) || self.had_in_table(slot))
+            && succession.is_none_or(|succession| succession.is_first(Side::New, encoded))
+    }
+
+    /// The server of an outdated connection has refused a write, and new connections no longer reach it.
+    fn is_replica(&self) -> bool {
+        self.is_replica || self.link.is_outdated.get()
+    }
+
+    /// The slot that a message is about, if it is a keyspace notification.
+    fn slot_of(&self, message: &Message<'_>) -> Option<SlotId> {
+        let key_space = self.subscribers.worker.commands.key_space();
+        let slot = key_space.slot_of_notification(message.channel, message.text);
+        slot.filter(|_| message.topic.kind != TopicKind::SlotChannel)
+    }
+
+    /// Whether the current slot table lets the server serve a slot.
+    fn has_in_table(&self, slot: SlotId) -> bool {
+        let worker = &self.subscribers.worker;
+        if worker.is_cluster {
+            // A node is asked instead of accepting its messages for all held slots.
+            return worker.slot_owners.of(slot) == Some(self.id);
+        }
+        worker.slot_owners.may_serve(self.addr, slot)
+    }
+
+    /// Whether the server has lost a slot so recently that the message may be older.
+    fn had_in_table(&self, slot: SlotId) -> bool {
+        self.layout.of(slot).contains(self.addr)
+    }
+}

@@ -1,0 +1,70 @@
+//! Subscribers get each message once while a replica replaces its primary.
+
+use integration::admin::online_over;
+use integration::gate::Gate;
+use integration::wait::{DEADLINE, wait_until};
+use integration::{KeywayProxy, RawClient, RedisServer};
+use serde_json::{Value, json};
+
+use super::{expect, message, subscribed};
+
+fn assign_all(proxy: &KeywayProxy, addr: std::net::SocketAddr) {
+    let slots: Value = (0..1024).map(|id| json!({"id": id, "backend_addr": addr})).collect();
+    proxy.admin().fill(&slots).expect_ok();
+}
+
+fn wait_subscribed(server: &RedisServer) {
+    wait_until("the proxy has subscribed", DEADLINE, || {
+        let reply = server.client().text(&["PUBSUB", "NUMSUB", "news"]);
+        if reply.ends_with(":1\r\n") { Ok(()) } else { Err(reply) }
+    });
+}
+
+fn publish_and_expect(publisher: &mut RawClient, subscriber: &mut RawClient, text: &str) {
+    publisher.text(&["PUBLISH", "news", text]);
+    expect(subscriber, &message("news", text));
+}
+
+#[test]
+fn messages_that_the_old_primary_repeats_arrive_once() {
+    let new = RedisServer::options().option("notify-keyspace-events", "E$").start();
+    let old =
+        RedisServer::options().option("notify-keyspace-events", "E$").replica_of(&new).start();
+    new.client().text(&["SET", "key", "1"]);
+    old.wait_for_writes_of(&new);
+    let proxy = online_over(&old, KeywayProxy::options());
+    let events = "__keyevent@0__:set";
+    let (mut subscriber, mut publisher) =
+        (subscribed(&proxy, &["SUBSCRIBE", events, "news"]), new.client());
+    let mut gate = Gate::before(new.addr());
+    gate.freeze();
+    assign_all(&proxy, gate.addr());
+    // Another proxy uses the new primary before this one has subscribed there.
+    publish_and_expect(&mut publisher, &mut subscriber, "early");
+    publisher.text(&["SET", "early", "1"]);
+    expect(&mut subscriber, &message(events, "early"));
+    gate.pass();
+    wait_subscribed(&new);
+    for number in 0..60 {
+        publish_and_expect(&mut publisher, &mut subscriber, &(number / 3).to_string());
+        publisher.text(&["SET", "key", "1"]);
+        expect(&mut subscriber, &message(events, "key"));
+    }
+    old.wait_for_writes_of(&new);
+    publish_and_expect(&mut publisher, &mut subscriber, "last");
+    // Before the gate closes.
+    drop(proxy);
+}
+
+#[test]
+fn equal_messages_of_two_primaries_are_no_duplicates() {
+    let [old, new] = [(); 2].map(|()| RedisServer::start());
+    let proxy = online_over(&old, KeywayProxy::options());
+    let mut subscriber = subscribed(&proxy, &["SUBSCRIBE", "news"]);
+    assign_all(&proxy, new.addr());
+    wait_subscribed(&new);
+    // Another proxy still uses the old primary.
+    for server in [&new, &old, &old, &new] {
+        publish_and_expect(&mut server.client(), &mut subscriber, "same");
+    }
+}
