@@ -7,6 +7,7 @@
 //!
 //! Bounds: the nodes of one cluster.
 
+mod demoted;
 pub(crate) mod demotions;
 pub(crate) mod node_view;
 
@@ -19,8 +20,8 @@ use routing::BackendAddr;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::servers::ServerList;
-use demotions::Demotions;
+use crate::slot_owners::ServerList;
+use demoted::Demotions;
 
 /// How long the result of a survey is used for further calls of SCAN.
 const SURVEY_AGE_MAX: Duration = Duration::from_secs(1);

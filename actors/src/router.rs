@@ -69,6 +69,7 @@ use crate::expected_reply::ReplyClass;
 use crate::migrator::{MigratorActor, MoveRequest};
 use crate::reply::{Reply, ReplyTo};
 use crate::route_batch::{RouteBatch, RouteRequest};
+use crate::slot_owners::ServerList;
 use crate::slow_log::Stamps;
 use crate::worker::{Settings, Tick, Worker};
 use backends::{Backends, Conn};
@@ -80,7 +81,7 @@ use parking::{Parking, ParkingLimits};
 use redirect::{Redirected, redirect};
 use reservations::Reservations;
 use routes::{BackendIndex, RouteIndex, RoutePolicy, Routes, SlotRoute};
-use server_list::{ServerList, publish_table};
+use server_list::publish_table;
 use slot_load::SlotLoad;
 use tracking::connect_broadcasting;
 

@@ -20,10 +20,11 @@
 
 mod answers;
 mod apart;
+mod conversation;
 mod dedicated;
 mod replicas;
 mod scripts;
-mod survey;
+pub(crate) mod survey;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -47,13 +48,12 @@ use crate::router::reservations::ReserveSlots;
 use crate::router::server_list::QueryServers;
 use crate::worker::Worker;
 use answers::{AnswerLimits, Answers};
-pub(crate) use apart::Conversation;
+pub(crate) use conversation::Conversation;
 pub(crate) use dedicated::DedicatedConn;
 pub(crate) use replicas::ReservedServers;
-pub(crate) use survey::SurveyError;
 
 pub(crate) use crate::router::reservations::{Recall, Reservation};
-pub(crate) use crate::router::server_list::ServerList;
+pub(crate) use crate::slot_owners::ServerList;
 
 /// The pause before the router is asked again for a slot that is held.
 const HELD_PAUSE: Duration = Duration::from_millis(5);
@@ -109,15 +109,8 @@ impl Servers {
         self.forward_each_in(ConnMode::own(self.mode.database), access, requests).await
     }
 
-    /// As [`Servers::forward_each`], to primaries, with replies in the protocol version of the client.
-    pub(crate) async fn forward_each_for_client<'r>(
-        &self,
-        requests: impl Iterator<Item = (SlotId, &'r [u8])>,
-    ) -> Vec<Bytes> {
-        self.forward_each_in(self.mode, Access::Write, requests).await
-    }
-
-    async fn forward_each_in<'r>(
+    /// As [`Servers::forward_each`], on the connections of a mode.
+    pub(crate) async fn forward_each_in<'r>(
         &self,
         mode: ConnMode,
         access: Access,
@@ -254,11 +247,6 @@ impl Servers {
             }
         }
         false
-    }
-
-    /// Whether the servers are the nodes of a Redis Cluster.
-    pub(crate) fn is_cluster(&self) -> bool {
-        self.worker.is_cluster
     }
 
     /// Whether the client has a connection of its own, because it has enabled tracking.

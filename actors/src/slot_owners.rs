@@ -3,6 +3,7 @@
 //! Bounds: one entry per slot.
 
 mod layout;
+mod server_list;
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use routing::{BackendAddr, SlotId};
 
 use crate::slow_log::{BackendId, BackendNames};
 pub(crate) use layout::{Layout, SlotServers};
+pub(crate) use server_list::ServerList;
 
 /// See the module. The router updates it with the slot table.
 #[derive(Debug, Default)]

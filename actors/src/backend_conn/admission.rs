@@ -6,7 +6,7 @@
 //!
 //! Pure.
 
-use super::ForwardBatch;
+use super::request::ForwardBatch;
 use crate::expected_reply::ReplyClass;
 
 /// The limit of expected reply bytes on a shared connection, not counting small replies. A small reply

@@ -26,8 +26,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::ForwardRequest;
 use super::fence::FenceToken;
+use super::request::ForwardRequest;
 use super::scripts::TRANSACTION_BYTES;
 
 /// The requests of one batch.

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::ForwardBatch;
 use super::fence::FenceToken;
+use super::request::ForwardBatch;
 use crate::io::WAITING_COPY_BYTES_MAX;
 
 /// An entry of a queue.

@@ -12,12 +12,9 @@
 //! Every worker replaces its outdated connections when they have no requests in flight. The nodes of a Redis Cluster
 //! report their roles themselves.
 //!
-//! Bounds: one check per server at a time, at most one per [`CHECK_PERIOD`]. One entry per server that has ever refused a write.
+//! Bounds: one check per server at a time, at most one per [`CHECK_PERIOD`].
 
-use std::collections::HashMap;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use net::client::{info_field, within};
@@ -26,6 +23,7 @@ use routing::BackendAddr;
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
+use super::demoted::Demotion;
 use crate::worker::Worker;
 
 /// The time between two checks of a server.
@@ -33,46 +31,6 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// The limit for the reply to INFO.
 const REPLY_BYTES_MAX: usize = 1 << 20;
-
-/// See the module.
-#[derive(Debug, Default)]
-pub(crate) struct Demotions {
-    has_entries: AtomicBool,
-    servers: Mutex<HashMap<BackendAddr, Demotion>>,
-}
-
-/// What is known about an address.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Demotion {
-    /// New connections reach a replica, too.
-    pub(crate) is_replica: bool,
-    /// When a new connection has last reached a primary after a refusal.
-    replaced: Option<Instant>,
-    is_checking: bool,
-}
-
-impl Demotion {
-    /// Whether a connection whose opening began at this time may lead to the old primary.
-    pub(crate) fn is_outdated(&self, opened: Instant) -> bool {
-        self.replaced.is_some_and(|replaced| opened < replaced)
-    }
-}
-
-impl Demotions {
-    pub(crate) fn of(&self, addr: &BackendAddr) -> Demotion {
-        if !self.has_entries.load(Ordering::Relaxed) {
-            return Demotion::default();
-        }
-        let servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
-        servers.get(addr).copied().unwrap_or_default()
-    }
-
-    fn change<T>(&self, addr: &BackendAddr, change: impl FnOnce(&mut Demotion) -> T) -> T {
-        self.has_entries.store(true, Ordering::Relaxed);
-        let mut servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
-        change(servers.entry(addr.clone()).or_default())
-    }
-}
 
 /// Starts to check a primary if its reply shows that it has become a replica.
 pub(crate) fn note_reply(worker: &Rc<Worker>, addr: &BackendAddr, reply: &[u8]) {

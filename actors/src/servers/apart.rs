@@ -6,32 +6,17 @@
 //! Bounds: one connection per server and command. It is closed after the reply, or when the client
 //! disconnects.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use command::Protocol;
 use net::ClientError;
 use routing::BackendAddr;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::conversation::Conversation;
 use super::dedicated::open_conn;
 use super::{Servers, failed};
 use crate::backend_conn::ConnMode;
 use crate::client_error::RequestFailure;
-
-/// Requests that are sent together.
-#[derive(Clone, Debug)]
-pub(crate) struct Conversation {
-    /// The encoded requests.
-    pub(crate) requests: Bytes,
-    /// Their number.
-    pub(crate) requests_len: usize,
-    /// The time limit for the last reply; `None` if it may never arrive.
-    pub(crate) limit: Option<Duration>,
-    /// The protocol version of the replies.
-    pub(crate) protocol: Protocol,
-}
 
 impl Servers {
     /// Sends requests to some servers at the same time, each on a new connection. Returns the encoded

@@ -38,98 +38,89 @@ pub(crate) enum SurveyError {
     UnknownNode,
 }
 
-impl Servers {
-    /// The servers that had keys at most a second ago. Usually needs no request.
-    ///
-    /// # Errors
-    /// As [`Servers::survey`].
-    pub(crate) async fn recent_survey(&self) -> Result<ServerList, SurveyError> {
-        let table = self.list().await.map_err(SurveyError::Proxy)?;
-        if !self.worker.is_cluster {
+/// The servers that had keys at most a second ago. Usually needs no request.
+///
+/// # Errors
+/// As [`survey`].
+pub(crate) async fn recent_survey(servers: &Servers) -> Result<ServerList, SurveyError> {
+    let table = servers.list().await.map_err(SurveyError::Proxy)?;
+    if !servers.worker.is_cluster {
+        return Ok(table);
+    }
+    match servers.worker.shared.redirects.recent_survey() {
+        Some(list) if list.epoch == table.epoch => Ok(list),
+        _ => survey(servers).await,
+    }
+}
+
+/// The servers that have keys now.
+///
+/// # Errors
+/// Slots are held for too long, or a node does not answer.
+pub(crate) async fn survey(servers: &Servers) -> Result<ServerList, SurveyError> {
+    let (redirects, mut pauses) = (&servers.worker.shared.redirects, 0);
+    loop {
+        let table = servers.list().await.map_err(SurveyError::Proxy)?;
+        if !servers.worker.is_cluster || table.primaries.is_empty() {
             return Ok(table);
         }
-        match self.worker.shared.redirects.recent_survey() {
-            Some(list) if list.epoch == table.epoch => Ok(list),
-            _ => self.survey().await,
-        }
-    }
-
-    /// The servers that have keys now.
-    ///
-    /// # Errors
-    /// Slots are held for too long, or a node does not answer.
-    pub(crate) async fn survey(&self) -> Result<ServerList, SurveyError> {
-        let (redirects, mut pauses) = (&self.worker.shared.redirects, 0);
-        loop {
-            let table = self.list().await.map_err(SurveyError::Proxy)?;
-            if !self.worker.is_cluster || table.primaries.is_empty() {
+        match ask_nodes(servers, table.primaries.clone()).await {
+            Ok(claims) if claims.has_double_claim && pauses < DOUBLE_CLAIM_PAUSES_MAX => {}
+            Ok(Claims { layout, epochs, .. }) => {
+                let list = ServerList::new(table.epoch, layout, &epochs.to_le_bytes());
+                if !list.is_migrating() && list.layout != table.layout {
+                    redirects.suspect();
+                }
+                redirects.keep_survey(&list);
+                return Ok(list);
+            }
+            Err(SurveyError::Node(error)) if REFUSALS.iter().any(|it| error.starts_with(it)) => {
+                log_refusal(servers, &error);
+                redirects.keep_survey(&table);
                 return Ok(table);
             }
-            match self.ask_nodes(table.primaries.clone()).await {
-                Ok(claims) if claims.has_double_claim && pauses < DOUBLE_CLAIM_PAUSES_MAX => {}
-                Ok(Claims { layout, epochs, .. }) => {
-                    let list = ServerList::new(table.epoch, layout, &epochs.to_le_bytes());
-                    if !list.is_migrating() && list.layout != table.layout {
-                        redirects.suspect();
-                    }
-                    redirects.keep_survey(&list);
-                    return Ok(list);
-                }
-                Err(SurveyError::Node(error))
-                    if REFUSALS.iter().any(|it| error.starts_with(it)) =>
-                {
-                    self.log_refusal(&error);
-                    redirects.keep_survey(&table);
-                    return Ok(table);
-                }
-                Err(error) if pauses == PAUSES_MAX => return Err(error),
-                Err(SurveyError::UnknownNode) => redirects.suspect(),
-                // The proxy disconnects from nodes without slots.
-                Err(_) if self.list().await.is_ok_and(|now| now.epoch != table.epoch) => {}
-                Err(error) => return Err(error),
-            }
-            pauses += 1;
-            sleep(PAUSE).await;
+            Err(error) if pauses == PAUSES_MAX => return Err(error),
+            Err(SurveyError::UnknownNode) => redirects.suspect(),
+            // The proxy disconnects from nodes without slots.
+            Err(_) if servers.list().await.is_ok_and(|now| now.epoch != table.epoch) => {}
+            Err(error) => return Err(error),
         }
+        pauses += 1;
+        sleep(PAUSE).await;
     }
+}
 
-    /// Asks some nodes, and all others that may have keys according to their replies.
-    async fn ask_nodes(&self, mut next: Vec<BackendAddr>) -> Result<Claims, SurveyError> {
-        let mut views: Vec<(BackendAddr, NodeView)> = Vec::new();
-        // BOUND: no node is asked twice.
-        loop {
-            let replies = self.ask_all(&next, &CLUSTER_NODES).await;
-            for (addr, reply) in next.into_iter().zip(replies) {
-                match NodeView::decode(&reply) {
-                    Some(view) => views.push((addr, view)),
-                    None if reply.starts_with(b"-") => return Err(SurveyError::Node(reply)),
-                    None => return Err(SurveyError::Proxy(RequestFailure::BackendGarbled)),
-                }
-            }
-            let missing = match combine(&views) {
-                Ok(claims) => return Ok(claims),
-                Err(missing) => missing,
-            };
-            let primaries = self.worker.shared.redirects.primaries.borrow();
-            let is_new = |addr: &&BackendAddr| views.iter().all(|(asked, _)| asked != *addr);
-            next = missing
-                .iter()
-                .filter_map(|id| primaries.get(*id))
-                .filter(is_new)
-                .cloned()
-                .collect();
-            if next.is_empty() {
-                return Err(SurveyError::UnknownNode);
+/// Asks some nodes, and all others that may have keys according to their replies.
+async fn ask_nodes(servers: &Servers, mut next: Vec<BackendAddr>) -> Result<Claims, SurveyError> {
+    let mut views: Vec<(BackendAddr, NodeView)> = Vec::new();
+    // BOUND: no node is asked twice.
+    loop {
+        let replies = servers.ask_all(&next, &CLUSTER_NODES).await;
+        for (addr, reply) in next.into_iter().zip(replies) {
+            match NodeView::decode(&reply) {
+                Some(view) => views.push((addr, view)),
+                None if reply.starts_with(b"-") => return Err(SurveyError::Node(reply)),
+                None => return Err(SurveyError::Proxy(RequestFailure::BackendGarbled)),
             }
         }
+        let missing = match combine(&views) {
+            Ok(claims) => return Ok(claims),
+            Err(missing) => missing,
+        };
+        let primaries = servers.worker.shared.redirects.primaries.borrow();
+        let is_new = |addr: &&BackendAddr| views.iter().all(|(asked, _)| asked != *addr);
+        next = missing.iter().filter_map(|id| primaries.get(*id)).filter(is_new).cloned().collect();
+        if next.is_empty() {
+            return Err(SurveyError::UnknownNode);
+        }
     }
+}
 
-    fn log_refusal(&self, error: &[u8]) {
-        if self.worker.shared.redirects.is_first_refusal() {
-            slog::warn!(self.worker.log,
+fn log_refusal(servers: &Servers, error: &[u8]) {
+    if servers.worker.shared.redirects.is_first_refusal() {
+        slog::warn!(servers.worker.log,
                 "node refuses CLUSTER NODES, so SCAN, KEYS, DBSIZE and FLUSHALL can miss keys that migrate";
                 "error" => String::from_utf8_lossy(error).trim_end(),
                 "hint" => "allow cluster|nodes for the user of the proxy");
-        }
     }
 }

@@ -71,6 +71,10 @@ impl Layout {
         })
     }
 
+    pub(crate) fn key_space(&self) -> KeySpace {
+        self.key_space
+    }
+
     /// The first slot and the servers of each range.
     pub(crate) fn ranges(&self) -> &[(SlotId, SlotServers)] {
         &self.ranges

@@ -7,6 +7,7 @@
 //! Bounds: one request per client at a time, with at most [`KEYS_SPLIT_MAX`] keys. One time per slot.
 
 use actix::prelude::*;
+use command::Access;
 
 use super::queues::Refused;
 use super::{end, send_reply};
@@ -50,12 +51,14 @@ pub(super) fn send(router: &mut RouterActor, reply_to: &ReplyTo, refused: &Refus
     let Some((parts, mut merge)) = split else { return false };
     stalled.insert(request.slot, now_ms);
     // `end` invalidates the keys that CLIENT CACHING has marked.
-    let servers = Servers::new(worker, &me, ConnMode { is_marked: false, ..refused.mode });
+    let mode = ConnMode { is_marked: false, ..refused.mode };
+    let servers = Servers::new(worker, &me, mode);
     let (worker, reply_to) = (worker.clone(), reply_to.clone());
     actix_rt::spawn(async move {
         let requests =
             parts.iter().map(|it| (it.slot, data.get(it.range.clone()).unwrap_or_default()));
-        for (part, reply) in servers.forward_each_for_client(requests).await.into_iter().enumerate()
+        for (part, reply) in
+            servers.forward_each_in(mode, Access::Write, requests).await.into_iter().enumerate()
         {
             merge.settle(part, reply);
         }

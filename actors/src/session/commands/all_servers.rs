@@ -23,7 +23,8 @@ use command::AllServersCommand;
 
 use super::{Call, OnDisconnect, operator};
 use crate::client_error::RequestFailure;
-use crate::servers::{ServerList, Servers, SurveyError};
+use crate::servers::survey::{SurveyError, recent_survey, survey};
+use crate::servers::{ServerList, Servers};
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
 
 /// How often a command is repeated because the slot table has changed meanwhile.
@@ -179,13 +180,13 @@ async fn repeated_on_keys<T>(
     servers: &Servers,
     read: impl AsyncFn(&ServerList) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let mut list = servers.recent_survey().await?;
+    let mut list = recent_survey(servers).await?;
     for _ in 1..PASSES_MAX {
         let failure = match read(&list).await {
             Ok(found) => return Ok(found),
             Err(failure) => failure,
         };
-        match servers.survey().await {
+        match survey(servers).await {
             Ok(now) if now != list => list = now,
             _ => return Err(failure),
         }

@@ -19,6 +19,7 @@ use routing::{BackendAddr, SlotId};
 use super::elements::Elements;
 use super::{Failure, Merged, all_read, all_written, encoded, follow_failover, list};
 use crate::client_error::RequestFailure;
+use crate::servers::survey::survey;
 use crate::servers::{ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
@@ -56,7 +57,7 @@ async fn after_pass<T>(
     before: &ServerList,
     result: Result<T, Failure>,
 ) -> Result<(ServerList, Option<T>), Failure> {
-    match (result, servers.survey().await) {
+    match (result, survey(servers).await) {
         (Ok(found), after) => Ok((after?, Some(found))),
         (Err(_), Ok(after)) if after != *before => Ok((after, None)),
         (Err(failure), _) => Err(failure),
@@ -77,7 +78,7 @@ pub(super) fn dbsize(call: &mut Call<'_>) {
 
 /// The sum over all servers. It includes their keys of other slots, and keys that migrate may count twice.
 async fn count(servers: &Servers) -> Result<u64, Failure> {
-    let mut before = servers.survey().await?;
+    let mut before = survey(servers).await?;
     // The servers that have lost slots in the last pass, as the source of a resharding does in every pass.
     let mut losers = Vec::new();
     for pass in 1..=KEY_PASSES_MAX {
@@ -120,7 +121,7 @@ pub(super) fn keys(call: &mut Call<'_>) {
     let (servers, request) = (call.servers(), call.request());
     call.merge(OnDisconnect::Finish, async move {
         let (mut keys, mut missed) = (Elements::default(), Missed::default());
-        let mut before = servers.survey().await?;
+        let mut before = survey(&servers).await?;
         for pass in 0..KEY_PASSES_MAX {
             let found = keys_of(&servers, &before, &request).await;
             let (after, found) = after_pass(&servers, &before, found).await?;
@@ -163,7 +164,7 @@ async fn keys_of(
 pub(super) fn flush(call: &mut Call<'_>) {
     let (servers, request) = (call.servers(), call.request());
     call.merge(OnDisconnect::Finish, async move {
-        let (mut before, mut missed) = (servers.survey().await?, Missed::default());
+        let (mut before, mut missed) = (survey(&servers).await?, Missed::default());
         for _ in 0..KEY_PASSES_MAX {
             // ORDER: a key that migrates after this is deleted on its source, any other one on its target.
             let mut replies = servers.ask_all(&before.sources, &request).await;

@@ -9,11 +9,12 @@ mod cursor;
 mod rounding;
 
 use resp::value::Value;
-use routing::BackendAddr;
+use routing::{BackendAddr, KeySpace};
 
 use super::elements::{Elements, array_parts};
 use super::{Failure, all_read, encoded, repeated_on_keys};
 use crate::client_error::{RequestFailure, text};
+use crate::servers::survey::survey;
 use crate::servers::{ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
@@ -135,7 +136,7 @@ async fn step(
     let start = position.server_cursor();
     let (keys, next) = match all.get(position.server()) {
         Some(server) => {
-            let page = if servers.is_cluster() {
+            let page = if list.layout.key_space() == KeySpace::Cluster {
                 rounding::read(servers, server, scan, start, position.exact_bits()).await?
             } else {
                 scan.read(servers, server, start, None).await?
@@ -147,7 +148,7 @@ async fn step(
     };
     if next == 0 && position.server() + 1 >= all.len() {
         // The pass is only complete if the servers are still the same.
-        table = table_of(&servers.survey().await?);
+        table = table_of(&survey(servers).await?);
         position = position.with(table);
     }
     Ok(Step { keys, next: encode(position.after(next, table))?, is_server_done: next == 0 })

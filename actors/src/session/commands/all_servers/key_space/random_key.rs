@@ -10,6 +10,7 @@ use super::super::elements::text_of;
 use super::super::scan::Scan;
 use super::super::{Failure, all_read, encoded};
 use super::{KEEPS_CHANGING, KEY_PASSES_MAX, Missed, after_pass, sizes};
+use crate::servers::survey::recent_survey;
 use crate::servers::{ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
@@ -27,7 +28,7 @@ const ONLY_OTHER_KEYS: &str =
 pub(in super::super) fn random_key(call: &mut Call<'_>) {
     let (servers, format) = (call.servers(), call.format);
     call.merge(OnDisconnect::Finish, async move {
-        let (mut before, mut missed) = (servers.recent_survey().await?, Missed::default());
+        let (mut before, mut missed) = (recent_survey(&servers).await?, Missed::default());
         for _ in 0..KEY_PASSES_MAX {
             let found = match draw(&servers, &before).await {
                 Ok(Some(key)) => return Ok(key),

@@ -1,0 +1,54 @@
+//! What all workers know about primaries that have refused writes. `demotions` checks them.
+//!
+//! Bounds: one entry per server that has ever refused a write.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use routing::BackendAddr;
+use tokio::time::Instant;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Demotions {
+    has_entries: AtomicBool,
+    servers: Mutex<HashMap<BackendAddr, Demotion>>,
+}
+
+/// What is known about an address.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Demotion {
+    /// New connections reach a replica, too.
+    pub(crate) is_replica: bool,
+    /// When a new connection has last reached a primary after a refusal.
+    pub(super) replaced: Option<Instant>,
+    pub(super) is_checking: bool,
+}
+
+impl Demotion {
+    /// Whether a connection whose opening began at this time may lead to the old primary.
+    pub(crate) fn is_outdated(&self, opened: Instant) -> bool {
+        self.replaced.is_some_and(|replaced| opened < replaced)
+    }
+}
+
+impl Demotions {
+    pub(crate) fn of(&self, addr: &BackendAddr) -> Demotion {
+        if !self.has_entries.load(Ordering::Relaxed) {
+            return Demotion::default();
+        }
+        let servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        servers.get(addr).copied().unwrap_or_default()
+    }
+
+    pub(super) fn change<T>(
+        &self,
+        addr: &BackendAddr,
+        change: impl FnOnce(&mut Demotion) -> T,
+    ) -> T {
+        self.has_entries.store(true, Ordering::Relaxed);
+        let mut servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
+        change(servers.entry(addr.clone()).or_default())
+    }
+}
