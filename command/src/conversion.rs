@@ -31,6 +31,8 @@ pub enum ReplyShape {
     Same,
     /// A double instead of a bulk string.
     Double,
+    /// A boolean instead of 0 or 1.
+    Boolean,
     /// A verbatim string instead of a bulk string.
     Text,
     /// A set instead of an array.
@@ -39,6 +41,12 @@ pub enum ReplyShape {
     Each(&'static Self),
     /// An array whose last element has this shape.
     Last(&'static Self),
+    /// An array whose elements after the first two have this shape.
+    FromThird(&'static Self),
+    /// A map instead of an array of alternating keys and values. All values have this shape.
+    MapOf(&'static Self),
+    /// A map instead of an array in which a score and another value follow each key. These become a pair.
+    MapOfTriples,
     /// A map instead of an array of alternating keys and values. The last value has this shape.
     Map(&'static Self),
     /// An array of pairs instead of an array of alternating values. The second value of each pair has
@@ -62,6 +70,8 @@ pub struct Converter {
     body: usize,
     /// The part of this bulk string that has arrived, if it can be a double.
     double: Option<SmallVec<[u8; DOUBLE_BYTES_MAX]>>,
+    /// The last piece has ended within a long line of text.
+    is_in_line: bool,
 }
 
 /// The remaining elements of an aggregate.
@@ -75,7 +85,12 @@ struct Level {
 #[derive(Clone, Copy, Debug)]
 enum Elements {
     Each(&'static ReplyShape),
-    Last(&'static ReplyShape),
+    /// This number of elements at the end have the shape.
+    Last(usize, &'static ReplyShape),
+    /// Every second element has the shape.
+    Values(&'static ReplyShape),
+    /// The last two of each three elements get the header of an array.
+    Triples,
     /// Each two elements get the header of an array.
     Pairs(&'static ReplyShape),
 }
@@ -85,11 +100,11 @@ impl Converter {
     #[must_use]
     pub fn new(shape: &'static ReplyShape) -> Self {
         let reply = Level { elements: Elements::Each(shape), remaining: 1 };
-        Self { levels: smallvec::smallvec![reply], body: 0, double: None }
+        Self { levels: smallvec::smallvec![reply], body: 0, double: None, is_in_line: false }
     }
 
     /// Appends the conversion of the next piece. A piece must not end within a line, except in the
-    /// content of a bulk string: [`resp::reply::ReplyFramer`] returns such pieces.
+    /// content of a bulk string or in a line of text: [`resp::reply::ReplyFramer`] returns such pieces.
     ///
     /// # Errors
     ///
@@ -98,12 +113,23 @@ impl Converter {
         while !piece.is_empty() {
             let len = if self.body > 0 {
                 self.convert_body(piece, out)
+            } else if self.is_in_line {
+                self.copy_line(piece, out)
             } else {
                 self.convert_header(piece, out)?
             };
             piece = piece.get(len..).unwrap_or_default();
         }
         Ok(())
+    }
+
+    /// Copies the next part of a line of text and returns its length.
+    fn copy_line(&mut self, piece: &[u8], out: &mut Vec<u8>) -> usize {
+        let end = reply::line_end(piece);
+        self.is_in_line = end.is_none();
+        let len = end.map_or(piece.len(), |end| end + 2);
+        out.extend_from_slice(piece.get(..len).unwrap_or_default());
+        len
     }
 
     /// Converts the next part of a bulk string and returns its length.
@@ -141,6 +167,13 @@ impl Converter {
                 encode::null(out);
                 return Ok(len);
             }
+            Item::Line { len } if *shape == ReplyShape::Boolean => match piece {
+                [b':', digit @ (b'0' | b'1'), b'\r', ..] => {
+                    out.extend_from_slice(if *digit == b'1' { b"#t\r\n" } else { b"#f\r\n" });
+                    return Ok(len);
+                }
+                _ => len,
+            },
             Item::Line { len } => len,
             Item::Bulk { len, body } => {
                 self.body = body;
@@ -158,6 +191,9 @@ impl Converter {
             }
             // RESP2 has no attributes.
             Item::Attribute { .. } => return Err(ReplyError::UnknownType(b'|')),
+            Item::Incomplete if piece.first().copied().is_some_and(reply::is_text) => {
+                return Ok(self.copy_line(piece, out));
+            }
             Item::Incomplete => return Err(ReplyError::Incomplete),
         };
         out.extend_from_slice(piece.get(..len).unwrap_or_default());
@@ -179,7 +215,15 @@ impl Converter {
             }
             ReplyShape::Map(last) if is_even => {
                 encode::map_header(out, count / 2);
-                Elements::Last(last)
+                Elements::Last(1, last)
+            }
+            ReplyShape::MapOf(values) if is_even => {
+                encode::map_header(out, count / 2);
+                Elements::Values(values)
+            }
+            ReplyShape::MapOfTriples if count.is_multiple_of(3) => {
+                encode::map_header(out, count / 3);
+                Elements::Triples
             }
             ReplyShape::MapOfPairs => {
                 encode::map_header(out, count);
@@ -195,7 +239,8 @@ impl Converter {
                 encode::array_header(out, count);
                 match other {
                     ReplyShape::Each(shape) => Elements::Each(shape),
-                    ReplyShape::Last(shape) => Elements::Last(shape),
+                    ReplyShape::Last(shape) => Elements::Last(1, shape),
+                    ReplyShape::FromThird(shape) => Elements::Last(count.saturating_sub(2), shape),
                     _ => Elements::Each(&ReplyShape::Same),
                 }
             }
@@ -216,13 +261,19 @@ impl Converter {
         level.remaining -= 1;
         match level.elements {
             Elements::Each(shape) => shape,
-            Elements::Last(shape) if remaining == 1 => shape,
-            Elements::Pairs(shape) if !remaining.is_multiple_of(2) => shape,
+            Elements::Last(count, shape) if remaining <= count => shape,
+            Elements::Pairs(shape) | Elements::Values(shape) if !remaining.is_multiple_of(2) => {
+                shape
+            }
             Elements::Pairs(_) => {
                 encode::array_header(out, 2);
                 &ReplyShape::Same
             }
-            Elements::Last(_) => &ReplyShape::Same,
+            Elements::Triples if remaining % 3 == 2 => {
+                encode::array_header(out, 2);
+                &ReplyShape::Double
+            }
+            Elements::Last(..) | Elements::Values(_) | Elements::Triples => &ReplyShape::Same,
         }
     }
 

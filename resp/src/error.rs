@@ -57,12 +57,12 @@ pub enum ReplyError {
     #[error("invalid length in the header of a reply of type `{}`", Printable(*.0))]
     InvalidLength(u8),
     /// A bulk string is longer than any server sends.
-    #[error("bulk reply of `{0}` bytes is longer than 512 MiB")]
+    #[error("bulk reply of `{0}` bytes is longer than 1 TiB")]
     BulkTooLong(u64),
     /// An array, set or map has more elements than any server sends, or too many are nested.
     #[error("reply has too many elements")]
     TooManyElements,
-    /// A simple string, error or number is longer than 64 KiB.
+    /// A number, boolean or null is longer than 64 KiB.
     #[error("reply line is longer than 64 KiB")]
     LineTooLong,
     /// A bulk string is longer than its length.

@@ -13,8 +13,9 @@
 //! Used by backend connections for every reply, and for merging the replies of a fan-out
 //! ([`elements`]).
 //!
-//! Bounds: bulk strings up to 512 MiB, lines up to 64 KiB, aggregates up to `i32::MAX` elements
-//! (pairs for maps). The framer does not allocate.
+//! Bounds: bulk strings up to 1 TiB, aggregates up to `i32::MAX` elements (pairs for maps). A line
+//! of text can have any length: beyond 64 KiB it is consumed in pieces, like a bulk string. The
+//! framer does not allocate.
 
 #[cfg(test)]
 mod tests;
@@ -23,11 +24,16 @@ use crate::ReplyError;
 use crate::number;
 use crate::number::Header;
 
-/// Maximum size of a bulk string in bytes. The same as the maximum size of a value in Redis.
-const BULK_BYTES_MAX: u64 = 512 * 1024 * 1024;
+/// Maximum size of a bulk string in bytes. Servers can be configured for values of any size, and the
+/// recipient of a reply has its own limit. So this only detects invalid data.
+const BULK_BYTES_MAX: u64 = 1 << 40;
 
-/// Maximum size of a simple string, error or number in bytes, including the CRLF.
+/// Maximum size of a number in bytes, including the CRLF. Also the most bytes of a line of text that
+/// the caller has to keep.
 const LINE_BYTES_MAX: usize = 64 * 1024;
+
+/// The value of [`ReplyFramer::body`] within a long line of text, whose length is unknown.
+const IN_LINE: usize = usize::MAX;
 
 /// Maximum number of elements of an aggregate.
 const ELEMENTS_MAX: u64 = i32::MAX as u64;
@@ -38,7 +44,7 @@ pub struct ReplyFramer {
     /// The number of elements of the current reply whose header has not been parsed. Zero between
     /// replies.
     pending: u64,
-    /// The number of remaining bytes of the current bulk string, including the CRLF.
+    /// The number of remaining bytes of the current bulk string, including the CRLF, or [`IN_LINE`].
     body: usize,
 }
 
@@ -110,7 +116,7 @@ impl ReplyFramer {
     /// The number of remaining bytes of the current reply, if all belong to one bulk string.
     #[must_use]
     pub fn bytes_to_end(&self) -> Option<usize> {
-        (self.pending == 0 && self.body > 0).then_some(self.body)
+        (self.pending == 0 && self.body > 0 && self.body != IN_LINE).then_some(self.body)
     }
 
     /// Finds the end of the current reply, or stores its state if it is incomplete.
@@ -134,7 +140,9 @@ impl ReplyFramer {
     fn scan_any(&mut self, buf: &[u8]) -> Result<ReplyScan, ReplyError> {
         let mut pending = if self.is_between_replies() { 1 } else { self.pending };
         let mut position = 0;
-        if self.body > 0 {
+        if self.body == IN_LINE {
+            position = self.skip_line(buf);
+        } else if self.body > 0 {
             position = self.skip_body(buf)?;
         }
         while pending > 0 && self.body == 0 {
@@ -159,6 +167,9 @@ impl ReplyFramer {
                     position += len;
                     pending = pending.checked_add(count + 1).ok_or(ReplyError::TooManyElements)?;
                 }
+                Item::Incomplete if rest.len() >= LINE_BYTES_MAX => {
+                    position += self.skip_line(rest);
+                }
                 Item::Incomplete => {
                     pending += 1;
                     break;
@@ -170,7 +181,16 @@ impl ReplyFramer {
         if pending == 0 && self.body == 0 {
             return Ok(ReplyScan::Complete { len: position });
         }
-        Ok(ReplyScan::Partial { len: position, missing: self.body.max(1) })
+        let missing = if self.body == IN_LINE { 1 } else { self.body.max(1) };
+        Ok(ReplyScan::Partial { len: position, missing })
+    }
+
+    /// Skips the part of a long line that is in `buf`, and returns its length. Never separates a CRLF.
+    #[cold]
+    fn skip_line(&mut self, buf: &[u8]) -> usize {
+        let end = line_end(buf);
+        self.body = if end.is_some() { 0 } else { IN_LINE };
+        end.map_or_else(|| buf.strip_suffix(b"\r").unwrap_or(buf).len(), |end| end + 2)
     }
 
     /// Skips the part of the current bulk string that is in `buf`, and returns its length.
@@ -225,13 +245,22 @@ pub fn header(buf: &[u8]) -> Result<Item, ReplyError> {
         return Ok(Item::Incomplete);
     };
     match kind {
-        b'+' | b'-' | b':' | b'_' | b',' | b'#' | b'(' => line(buf),
+        b':' | b'_' | b',' | b'#' => line(buf),
+        _ if is_text(kind) => {
+            Ok(line_end(buf).map_or(Item::Incomplete, |end| Item::Line { len: end + 2 }))
+        }
         b'$' | b'*' | b'!' | b'=' | b'%' | b'~' | b'>' | b'|' => counted(kind, rest),
         _ => Err(ReplyError::UnknownType(kind)),
     }
 }
 
-/// Finds the end of a reply that consists of one line. Does not check its content.
+/// Whether lines of this type can have any length: errors repeat arguments, and scripts return any text.
+#[must_use]
+pub const fn is_text(kind: u8) -> bool {
+    matches!(kind, b'+' | b'-' | b'(')
+}
+
+/// Finds the end of a line with a limited length. Does not check its content.
 fn line(buf: &[u8]) -> Result<Item, ReplyError> {
     let window = buf.get(..LINE_BYTES_MAX).unwrap_or(buf);
     match line_end(window) {
@@ -242,7 +271,8 @@ fn line(buf: &[u8]) -> Result<Item, ReplyError> {
 }
 
 /// Returns the position of the first CRLF.
-fn line_end(buf: &[u8]) -> Option<usize> {
+#[must_use]
+pub fn line_end(buf: &[u8]) -> Option<usize> {
     let mut from = 0;
     loop {
         let rest = buf.get(from..)?;

@@ -119,6 +119,7 @@ fn contents(value: &Value, out: &mut Vec<Vec<u8>>) {
         }),
         Value::Bulk(text) | Value::Verbatim { text, .. } => out.push(text.clone()),
         Value::Double(number) => out.push(number.to_string().into_bytes()),
+        Value::Boolean(is_true) => contents(&Value::Integer((*is_true).into()), out),
         value if value.is_null() => out.push(b"null".to_vec()),
         other => {
             let mut encoded = Vec::new();

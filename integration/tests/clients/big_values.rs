@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use integration::proxy::ProxyOptions;
+use integration::raw_client::encode;
 use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, wait_until};
 
 const MB: usize = 1024 * 1024;
@@ -161,4 +162,53 @@ fn large_values_pass_through_pipes_unless_that_is_disabled() {
             open => Err(open),
         });
     }
+}
+
+/// Errors repeat arguments, and scripts can return any text.
+#[test]
+fn long_lines_in_replies_do_not_affect_other_clients() {
+    let direct = RedisServer::start();
+    let long = "x".repeat(300_000);
+    // Without HELLO, the proxy converts the replies for clients with RESP3.
+    let old = RedisServer::options().option("rename-command", "HELLO NONE");
+    for (options, protocol) in [(RedisServer::options(), "2"), (old, "3")] {
+        let server = options.start();
+        let proxy = KeywayProxy::options().workers(1).over([&server]).start();
+        let mut clients = [direct.client(), proxy.client(), proxy.client()];
+        for client in &mut clients {
+            client.text(&["HELLO", protocol]);
+        }
+        let [mut expected, mut client, mut other] = clients;
+        let requests = [
+            &["EXPIRE", "k", "1", &long[..70_000]][..],
+            &["EVAL", "return {err='ERR ' .. ARGV[1]}", "1", "k", &long],
+            &["EVAL", "return {1, {ok=ARGV[1]}, false}", "1", "k", &long],
+            &["MULTI"],
+            &["EVAL", "return {ok=ARGV[1]}", "1", "k", &long],
+            &["EXEC"],
+        ];
+        for (round, request) in requests.into_iter().enumerate() {
+            client.send(encode(request));
+            assert_eq!(other.text(&["INCR", "count"]), format!(":{}\r\n", round + 1));
+            assert!(
+                client.read_reply() == expected.command(request),
+                "{protocol}: request {round}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_reply_above_512_mb_does_not_affect_other_clients() {
+    const BYTES: usize = 513 << 20;
+    let server = RedisServer::options().option("proto-max-bulk-len", "1gb").start();
+    server.client().text(&["SETRANGE", "large", &(BYTES - 1).to_string(), "x"]);
+    let proxy = KeywayProxy::options().workers(1).over([&server]).start();
+    let mut client = proxy.client();
+    client.send("GET large\r\nINCR count\r\n");
+    let (header, mut is_first) = (format!("${BYTES}\r\n"), true);
+    client.read_pieces(1, |piece| is_first = piece == b"$");
+    assert!(is_first, "the reply is no value");
+    client.read_pieces(header.len() + BYTES + 1, |_| {});
+    assert_eq!(client.read_reply(), b":1\r\n");
 }

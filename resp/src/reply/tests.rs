@@ -133,7 +133,7 @@ fn malformed_replies_are_refused_at_every_split() {
         ("$\r\n", ReplyError::InvalidLength(b'$')),
         ("*1\n", ReplyError::InvalidLength(b'*')),
         ("$11111111111111111111111111111111", ReplyError::InvalidLength(b'$')),
-        ("$536870913\r\n", ReplyError::BulkTooLong(536_870_913)),
+        ("$1099511627777\r\n", ReplyError::BulkTooLong(1_099_511_627_777)),
         ("*2147483648\r\n", ReplyError::TooManyElements),
         ("$1\r\nabc", ReplyError::BulkNotTerminated),
         ("$1\r\na\rc", ReplyError::BulkNotTerminated),
@@ -147,10 +147,34 @@ fn malformed_replies_are_refused_at_every_split() {
 }
 
 #[test]
-fn a_line_may_have_64_kib() {
-    let longest = format!("+{}\r\n", "a".repeat(LINE_BYTES_MAX - 3));
+fn a_line_of_text_may_have_any_length() {
+    for kind in ['+', '-', '('] {
+        for len in (LINE_BYTES_MAX - 4..LINE_BYTES_MAX + 2).chain([3 * LINE_BYTES_MAX]) {
+            let line = format!("{kind}{}\r\r\n", "1".repeat(len));
+            let array = format!("*3\r\n{line}{line}:1\r\n");
+            let bytes = [&*line, &array, "+OK\r\n"].concat();
+            for pieces in [&[30_000][..], &[LINE_BYTES_MAX], &[len, 1, 1, 1, 1, 50_000], &[bytes.len()]] {
+                let expected = (vec![line.len(), array.len(), 5], Ok(()));
+                assert_eq!(stream(bytes.as_bytes(), pieces), expected, "{len} {pieces:?}");
+            }
+        }
+    }
+    let (mut framer, begun) = (ReplyFramer::default(), [b'-'; LINE_BYTES_MAX]);
+    assert_eq!(framer.scan(&begun), Ok(ReplyScan::Partial { len: LINE_BYTES_MAX, missing: 1 }));
+    assert_eq!(framer.bytes_to_end(), None);
+}
+
+#[test]
+fn a_bulk_string_may_be_larger_than_the_default_limit_of_servers() {
+    let scanned = ReplyFramer::default().scan(b"$600000000\r\n");
+    assert_eq!(scanned, Ok(ReplyScan::Partial { len: 12, missing: 600_000_002 }));
+}
+
+#[test]
+fn a_number_may_have_64_kib() {
+    let longest = format!(":{}\r\n", "a".repeat(LINE_BYTES_MAX - 3));
     assert_eq!(stream(longest.as_bytes(), &[1000]), (vec![LINE_BYTES_MAX], Ok(())));
-    let longer = format!("+a{}", &longest[1..]);
+    let longer = format!(":a{}", &longest[1..]);
     assert_eq!(stream(longer.as_bytes(), &[1000]).1, Err(ReplyError::LineTooLong));
 }
 
