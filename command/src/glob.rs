@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-/// Whether `pattern` matches the whole `text`, ignoring case.
+/// Whether `pattern` matches the whole `text`. Case matters, as for keys and channels in Redis.
 #[must_use]
 pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut pattern, mut text) = (pattern, text);
@@ -39,13 +39,11 @@ pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
 
 /// Matches one byte; returns the rest of the pattern.
 fn one(pattern: &[u8], byte: Option<u8>) -> Option<&[u8]> {
-    let byte = byte?.to_ascii_lowercase();
+    let byte = byte?;
     match pattern {
         [b'?', rest @ ..] => Some(rest),
         [b'[', rest @ ..] => class(rest, byte),
-        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => {
-            (literal.to_ascii_lowercase() == byte).then_some(rest)
-        }
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
         [] => None,
     }
 }
@@ -65,16 +63,15 @@ fn class(class: &[u8], byte: u8) -> Option<&[u8]> {
                 break;
             }
             [b'\\', literal, after @ ..] => {
-                is_in |= literal.to_ascii_lowercase() == byte;
+                is_in |= *literal == byte;
                 after
             }
             [from, b'-', to, after @ ..] => {
-                let (from, to) = (from.to_ascii_lowercase(), to.to_ascii_lowercase());
-                is_in |= (from.min(to)..=from.max(to)).contains(&byte);
+                is_in |= (*from.min(to)..=*from.max(to)).contains(&byte);
                 after
             }
             [literal, after @ ..] => {
-                is_in |= literal.to_ascii_lowercase() == byte;
+                is_in |= *literal == byte;
                 after
             }
         };
