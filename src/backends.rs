@@ -1,5 +1,6 @@
 //! Finds out version and role of the backends, when the proxy starts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,7 +86,22 @@ pub(crate) async fn probe_and_log(
     let probed = probe_all(settings, backends).await;
     let is_cluster = !settings.config.cluster.is_empty();
     probed.iter().for_each(|(addr, report)| log_report(addr, report, is_cluster, log));
+    warn_about_versions(&probed, log);
     probed
+}
+
+/// Warns if the backends can have different commands. Versions that only differ in their last number do not.
+fn warn_about_versions(probed: &[Probed], log: &Logger) {
+    let mut examples = BTreeMap::new();
+    for (addr, report) in probed {
+        let Ok(ProbeReport { server, version, .. }) = report else { continue };
+        let series = version.rsplit_once('.').map_or(&**version, |(series, _)| series);
+        examples.entry((server, series)).or_insert_with(|| format!("{server} {version} on {addr}"));
+    }
+    if examples.len() > 1 {
+        warn!(log, "backends have different versions: newer commands only work for some keys";
+            "versions" => Vec::from_iter(examples.into_values()).join(", "));
+    }
 }
 
 /// Sets the version that clients see, for a proxy whose slots are assigned after its start.

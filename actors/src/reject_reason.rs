@@ -76,6 +76,7 @@ impl From<&Rejection> for RejectReason {
             Rejection::CrossSlot | Rejection::SortBy | Rejection::SortGet => Self::CrossSlot,
             Rejection::ClusterDisabled
             | Rejection::UnknownKeys { .. }
+            | Rejection::UnnamedKeys { .. }
             | Rejection::Refused { .. } => Self::Unsupported,
         }
     }

@@ -34,6 +34,9 @@ const VALUE_TOO_LARGE: &str =
 const REPLY_TOO_LARGE: &str = "ERR the reply is larger than `session_output_bytes_max` when it is \
                                expanded, read fewer values at once";
 
+/// The longest value that a server may compare with a stored one: enough for the token of a lock.
+const COMPARED_BYTES_MAX: usize = 256;
+
 /// The compressed values of a worker.
 #[derive(Debug, Default)]
 pub struct CompressionCounts {
@@ -65,6 +68,8 @@ impl fmt::Debug for ValueCodec {
 pub(crate) struct Change {
     /// The request to send, if it differs, with the positions of its arguments.
     pub(crate) request: Option<(Vec<u8>, Vec<Span>)>,
+    /// Whether that request has another command, and no other change.
+    pub(crate) is_replaced: bool,
     /// The values in its reply.
     pub(crate) read: Option<ReadValues>,
 }
@@ -111,7 +116,7 @@ impl ValueCodec {
             }
         }
         if stored.is_empty() && replacement.is_none() {
-            return Change { request: None, read };
+            return Change { request: None, is_replaced: false, read };
         }
         let (mut request, mut spans) = (Vec::new(), Vec::with_capacity(args.len()));
         encode::array_header(&mut request, args.len());
@@ -128,7 +133,7 @@ impl ValueCodec {
             let end = request.len() - 2;
             spans.push(Span { start: place(end - value.len()), end: place(end) });
         }
-        Change { request: Some((request, spans)), read }
+        Change { request: Some((request, spans)), is_replaced: replacement.is_some(), read }
     }
 
     fn compress(&self, value: &[u8]) -> Option<Vec<u8>> {
@@ -142,6 +147,15 @@ impl ValueCodec {
         let saved = value.len().saturating_sub(stored.len());
         self.counts.saved_bytes_total.add(saved as u64);
         Some(stored)
+    }
+
+    /// Whether every proxy stores this value as it is, with any algorithm and any threshold. Then it equals a
+    /// stored value exactly if it equals the value that a client has written.
+    pub(crate) fn is_never_compressed(&self, value: &[u8]) -> bool {
+        let mut compressor = self.compressor.borrow_mut();
+        let is_unchanged = |algorithm| compressor.compress(value, algorithm, 0).is_none();
+        value.len() <= COMPARED_BYTES_MAX
+            && [Algorithm::Snappy, Algorithm::Zstd].into_iter().all(is_unchanged)
     }
 
     /// Whether replies should stay compressed until a client has read this many bytes.

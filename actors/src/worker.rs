@@ -234,6 +234,7 @@ impl Shared {
             },
             key_space: key_space(config),
         });
+        let commands = commands.with_refused(config::list_items(&config.refused_commands));
         Self {
             hot_keys: HotKeys::new(workers, started),
             users: ClientUsers::new(&settings.session_credentials.password),

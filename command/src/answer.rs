@@ -27,17 +27,22 @@ pub use others::OtherCommands;
 /// Index of the ACL categories in an entry of `COMMAND`.
 const CATEGORIES: usize = 6;
 
-/// Whether the settings allow the command, or some of its subcommands.
+/// Whether the table describes the command, and the settings allow it or some of its subcommands.
 fn is_enabled(table: &CommandTable, command: &Command) -> bool {
-    let subs = table.sub_commands(command);
-    !command.is_disabled() && (subs.is_empty() || subs.iter().any(|sub| !sub.is_disabled()))
+    !command.is_disabled()
+        && !command.is_newer
+        && (command.sub_commands.is_empty()
+            || enabled_sub_commands(table, command).next().is_some())
 }
 
 fn enabled_sub_commands<'t>(
     table: &'t CommandTable,
     container: &Command,
 ) -> impl Iterator<Item = &'t Command> {
-    table.sub_commands(container).iter().filter(|command| !command.is_disabled())
+    table
+        .sub_commands(container)
+        .iter()
+        .filter(|command| !command.is_disabled() && !command.is_newer)
 }
 
 impl CommandTable {
@@ -325,7 +330,9 @@ impl<'a> ListFilter<'a> {
                         .filter_map(|name| name.strip_prefix('@'))
                         .any(|name| name.as_bytes().eq_ignore_ascii_case(category))
                 }),
-            Self::Pattern(pattern) => glob_matches(pattern, command.name().as_bytes()),
+            Self::Pattern(pattern) => {
+                glob_matches(&pattern.to_ascii_lowercase(), command.name().as_bytes())
+            }
         }
     }
 }

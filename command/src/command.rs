@@ -1,6 +1,7 @@
 //! A command or subcommand of Redis.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::value::RawValue;
 
@@ -44,6 +45,10 @@ pub struct Command {
     pub(crate) policy: Policy,
     /// For a container: whether any of its subcommands is supported.
     pub(crate) is_supported: bool,
+    /// Whether Redis 7.0 does not have it, and the proxy cannot offer it with every server.
+    pub(crate) is_newer: bool,
+    /// A newer command is unknown until a server has confirmed that it exists.
+    pub(crate) is_unconfirmed: AtomicBool,
     pub(crate) access: Access,
     pub(crate) hides_arguments: bool,
     /// A request with at most this number of arguments has a small reply.
@@ -153,7 +158,19 @@ impl Command {
         !self.flags.no_multi
     }
 
-    /// The Redis version that introduced the command, such as `2.6.0`.
+    /// Whether the command only exists if a server has it. Servers also describe it for COMMAND.
+    #[must_use]
+    pub const fn is_newer(&self) -> bool {
+        self.is_newer
+    }
+
+    /// Whether requests get the error for an unknown command, as from the servers.
+    #[inline]
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.is_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    /// The version that introduced the command, such as `2.6.0` for Redis, or `Valkey 9.0.0`.
     #[must_use]
     pub fn since(&self) -> String {
         self.doc("since")
@@ -176,15 +193,23 @@ impl Command {
         data::map_text(&docs, key).unwrap_or_default().to_owned()
     }
 
-    /// Whether a setting (`compat`, `session_scripts`) disables the command.
+    /// Whether a setting (`compat`, `session_scripts`, `refused_commands`) disables the command.
     pub(crate) fn is_disabled(&self) -> bool {
-        matches!(self.policy, Policy::Refused(RefusalReason::Dialect | RefusalReason::Scripts))
+        use RefusalReason::{Dialect, Listed, Scripts};
+        matches!(self.policy, Policy::Refused(Dialect | Scripts | Listed))
     }
 
     /// Whether the proxy supports the command.
     #[must_use]
     pub const fn is_supported(&self) -> bool {
         self.is_supported
+    }
+
+    /// The name as servers write it: those of modules can have upper case letters.
+    pub(crate) fn spelled_name(&self) -> Box<str> {
+        let info = self.is_newer.then(|| data::parse(self.info));
+        let spelled = info.as_ref().and_then(|info| data::text(data::elements(info)?.first()?));
+        spelled.unwrap_or(&self.name).into()
     }
 
     /// The name without its container: `get` for `config|get`.
@@ -198,7 +223,7 @@ impl Command {
     pub fn only_key(&self, args: usize) -> Option<usize> {
         let is_forwarded =
             self.policy == Policy::Keyed && self.sub_commands.is_empty() && self.takes(args);
-        self.key_rule.single().filter(|_| is_forwarded)
+        self.key_rule.single().filter(|_| is_forwarded && !self.is_unknown())
     }
 
     /// Whether the command accepts this number of arguments.

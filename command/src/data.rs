@@ -10,8 +10,10 @@
 //! 5        integer            {"map": [..]}  map as key, value, key, value; in RESP2 an array
 //! ```
 //!
-//! `cargo run -p xtask -- gen-commands` writes `redis-7.0.json`. `additions.json` is written by
-//! hand and contains some newer commands and the commands of Codis.
+//! `cargo run -p xtask -- gen-commands` writes `redis-7.0.json`, and `newer.json` with the other
+//! commands of Redis 8 and Valkey 9. That file only has what planning needs: servers describe these
+//! commands to clients. `additions.json` is written by hand and contains the newer commands that the
+//! proxy answers with every server, and the commands of Codis.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +30,7 @@ mod tests;
 
 const REDIS: &str = include_str!("../data/redis-7.0.json");
 const ADDITIONS: &str = include_str!("../data/additions.json");
+const NEWER: &str = include_str!("../data/newer.json");
 
 /// A data file.
 #[derive(Deserialize)]
@@ -36,6 +39,7 @@ struct DataFile {
     /// The version of the server that returned the data.
     server: String,
     /// The replies to `HELP` for the containers that the proxy answers itself.
+    #[serde(default)]
     help: BTreeMap<String, Vec<String>>,
     commands: Vec<Entry>,
 }
@@ -56,6 +60,9 @@ pub(crate) struct Entry {
     pub(crate) name: String,
     pub(crate) info: &'static RawValue,
     pub(crate) docs: &'static RawValue,
+    /// Whether it is from `newer.json`.
+    #[serde(skip)]
+    pub(crate) is_newer: bool,
 }
 
 /// Parses a part of an entry. This cannot fail, because loading the table has already parsed all of
@@ -70,6 +77,8 @@ pub(crate) fn read() -> Result<Data, TableError> {
     let additions: DataFile = serde_json::from_str(ADDITIONS)?;
     let mut entries = redis.commands;
     entries.extend(additions.commands);
+    let newer: DataFile = serde_json::from_str(NEWER)?;
+    entries.extend(newer.commands.into_iter().map(|entry| Entry { is_newer: true, ..entry }));
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     if let Some([first, _]) = entries.array_windows().find(|[a, b]| a.name == b.name) {
         return Err(TableError::Duplicate { command: first.name.clone() });

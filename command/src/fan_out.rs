@@ -19,6 +19,7 @@
 
 #[cfg(test)]
 mod tests;
+mod with_options;
 
 use std::ops::Range;
 
@@ -44,6 +45,8 @@ const RECENT_DESTINATIONS: usize = 16;
 pub struct FanOutRequest {
     /// `None` for a command that cannot be split.
     kind: Option<FanOutKind>,
+    /// The number of arguments after the last item. Every part gets them.
+    options: u32,
     items: Vec<Item>,
 }
 
@@ -61,6 +64,8 @@ pub(crate) enum FanOut {
     WrongArity,
     /// The request need not be split.
     OneSlot(SlotId),
+    /// The request cannot be split, or is invalid.
+    Whole,
     /// The keys are in several slots.
     ManySlots(FanOutRequest),
 }
@@ -97,6 +102,9 @@ pub struct Part {
 impl FanOutRequest {
     /// Finds the keys of a request and their slots.
     pub(crate) fn plan(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> FanOut {
+        if with_options::has_options(kind) {
+            return with_options::plan(key_space, kind, args);
+        }
         // Most requests have one key and must not allocate.
         if let (2, Some(key)) = (args.len(), args.get(1))
             && kind != FanOutKind::Mset
@@ -110,22 +118,25 @@ impl FanOutRequest {
             Some((first, rest)) if rest.iter().all(|item| item.slot == first.slot) => {
                 FanOut::OneSlot(first.slot)
             }
-            _ => FanOut::ManySlots(Self { kind: Some(kind), items }),
+            _ => FanOut::ManySlots(Self { kind: Some(kind), options: 0, items }),
         }
     }
 
     /// Prepares a request for splitting by key, even if all keys are in the same slot. `None` if it
     /// has only one key or is invalid.
     pub(crate) fn by_key(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> Option<Self> {
-        let items = items(key_space, kind, args).filter(|items| items.len() > 1)?;
-        Some(Self { kind: Some(kind), items })
+        let request = match with_options::has_options(kind) {
+            true => with_options::parse(key_space, kind, args)?,
+            false => Self { kind: Some(kind), options: 0, items: items(key_space, kind, args)? },
+        };
+        (request.items.len() > 1).then_some(request)
     }
 
     /// A request that cannot be split and requires one server with all these slots.
     pub(crate) fn unsplittable(slots: impl Iterator<Item = SlotId>) -> Self {
         let nowhere = Span { start: 0, end: 0 };
         let items = slots.map(|slot| Item { slot, encoded: nowhere }).collect();
-        Self { kind: None, items }
+        Self { kind: None, options: 0, items }
     }
 
     /// The number of keys.
@@ -167,6 +178,9 @@ impl FanOutRequest {
     ) -> Option<(SmallVec<[Part; 4]>, Merge)> {
         let kind = self.kind?;
         let (mut parts, owners) = self.assign(destination_of)?;
+        if with_options::has_options(kind) {
+            return with_options::split(self, frame, parts, owners, out);
+        }
         let mut sizes: SmallVec<[PartSize; 4]> = smallvec![PartSize::default(); parts.len()];
         let (sizes, items) = (sizes.as_mut_slice(), self.items.iter().zip(owners.as_slice()));
         for (item, owner) in items.clone() {
@@ -177,7 +191,7 @@ impl FanOutRequest {
         out.reserve(frame.len() + parts.len() * BEGINNING_BYTES_MAX);
         for (part, size) in parts.iter_mut().zip(&*sizes) {
             let start = out.len();
-            encode_beginning(kind, size.keys, out);
+            encode_beginning(kind, size.keys, 0, out);
             part.range = start..out.len();
             out.resize(out.len() + size.bytes, 0);
         }
@@ -230,16 +244,19 @@ struct PartSize {
     bytes: usize,
 }
 
-/// Appends a request for this number of keys, up to its first key.
-fn encode_beginning(kind: FanOutKind, keys: usize, out: &mut Vec<u8>) {
+/// Appends a request for this number of keys and other arguments, up to the end of its name.
+#[inline]
+fn encode_beginning(kind: FanOutKind, keys: usize, other_args: usize, out: &mut Vec<u8>) {
     let (name, args_per_key) = match kind {
         FanOutKind::Mget => ("$4\r\nMGET\r\n", 1),
         FanOutKind::Mset => ("$4\r\nMSET\r\n", 2),
+        FanOutKind::Msetex => ("$6\r\nMSETEX\r\n", 2),
+        FanOutKind::JsonMget => ("$9\r\nJSON.MGET\r\n", 1),
         FanOutKind::Del => ("$3\r\nDEL\r\n", 1),
         FanOutKind::Unlink => ("$6\r\nUNLINK\r\n", 1),
         FanOutKind::Exists => ("$6\r\nEXISTS\r\n", 1),
         FanOutKind::Touch => ("$5\r\nTOUCH\r\n", 1),
     };
-    encode::array_header(out, 1 + keys * args_per_key);
+    encode::array_header(out, 1 + other_args + keys * args_per_key);
     out.extend_from_slice(name.as_bytes());
 }

@@ -168,6 +168,12 @@ impl KeySpec {
         Some(Self { begin: Begin::Index(index), find, flags: Vec::new() })
     }
 
+    /// The keys after the argument with this index, which is their number.
+    pub(crate) fn counted(index: usize) -> Self {
+        let find = Find::KeyNum { number: 0, first_key: 1, step: 1 };
+        Self { begin: Begin::Index(index), find, flags: Vec::new() }
+    }
+
     /// Whether it describes the positions of all its keys.
     pub(crate) fn is_complete(&self) -> bool {
         !matches!(self.begin, Begin::Unknown)
@@ -290,7 +296,7 @@ fn find_from(
         Find::KeyNum { number, first_key, step } => {
             let count = args.get(begin + number).and_then(strict_count).ok_or(KeysNotFound)?;
             let first = begin + first_key;
-            // MSETEX of Valkey has a value after each key.
+            // MSETEX has a value after each key.
             let others = count.checked_sub(1).and_then(|others| others.checked_mul(step));
             let last = others.and_then(|others| first.checked_add(others));
             (first, last.ok_or(KeysNotFound)?, step)
@@ -317,7 +323,7 @@ fn last_of_range(first: usize, args: usize, last_key: i64, limit: i64) -> Option
 }
 
 /// Parses a number of keys like Redis: only digits, without leading zeros.
-fn strict_count(text: &[u8]) -> Option<usize> {
+pub(crate) fn strict_count(text: &[u8]) -> Option<usize> {
     let is_number = match text {
         [b'0'] => true,
         [b'1'..=b'9', rest @ ..] => rest.iter().all(u8::is_ascii_digit),

@@ -1,19 +1,23 @@
-//! Commands that the table does not contain: those of modules and of newer servers.
+//! Commands that the table does not contain: those of modules and of future servers.
 //!
 //! The servers describe them in the reply to `COMMAND INFO`, from which [`Learned`] is read. A session asks
 //! for each unknown name once; all workers share the result.
 //!
 //! ```text
-//! JSON.SET k $ 1 ─► plan: unknown ─► must_learn ─► COMMAND INFO json.set ─► learn ─► plan: forward to the slot of k
+//! JSON.SET k $ 1 ─► plan: unknown ─► name_to_learn ─► COMMAND INFO json.set ─► learn ─► plan: forward to the slot of k
 //! ```
 //!
 //! Only commands whose keys are known and that do not concern the connection are forwarded. If one server
-//! has all slots, their keys may be unknown.
+//! has all slots, their keys may be unknown. `modules.rs` corrects the descriptions of some modules.
+//!
+//! The newer commands of the table are confirmed in the same way. Until then they are unknown, so clients of an
+//! older server get the errors of that server, also for a wrong number of arguments and in transactions.
 //!
 //! This crate has no clock, so the callers pass the time.
 //!
 //! Bounds: [`NAMES_MAX`] names of at most [`NAME_BYTES_MAX`] bytes.
 
+mod modules;
 #[cfg(test)]
 mod tests;
 
@@ -21,6 +25,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::PoisonError;
 use std::sync::RwLock;
+use std::sync::atomic::Ordering;
 
 use resp::value::Value as Reply;
 use routing::KeySpace;
@@ -29,15 +34,19 @@ use smallvec::SmallVec;
 
 use crate::Access;
 use crate::Args;
+use crate::CommandTable;
 use crate::FanOutRequest;
 use crate::Plan;
 use crate::Rejection;
 use crate::command::takes;
 use crate::data;
+use crate::fan_out::FanOut;
 use crate::keys;
 use crate::keys::KeyPosition;
 use crate::keys::KeySpec;
+use crate::policy::FanOutKind;
 use crate::policy::RefusalReason;
+use modules::Correction;
 
 /// The most names that are remembered. If there are more, all are forgotten and asked for again.
 const NAMES_MAX: usize = 1024;
@@ -50,17 +59,57 @@ const UNKNOWN_MS: u64 = 10_000;
 
 /// Commands with these flags or categories may change the connection, which clients share, or block it. A renamed
 /// command for scripts would bypass the rules for scripts.
-const UNFIT: [&str; 9] = [
-    "admin",
-    "blocking",
-    "pubsub",
-    "@admin",
-    "@blocking",
-    "@connection",
-    "@pubsub",
-    "@scripting",
-    "@transaction",
-];
+const UNFIT: [&str; 7] =
+    ["blocking", "pubsub", "@blocking", "@connection", "@pubsub", "@scripting", "@transaction"];
+
+/// The flag and the category of commands for administrators.
+const FOR_ADMINISTRATORS: [&str; 2] = ["admin", "@admin"];
+
+/// What the servers have replied to `COMMAND INFO` with one name.
+#[derive(Debug)]
+pub enum Description {
+    /// The entry of a server that has the command.
+    Found(Reply),
+    /// The servers do not have it.
+    Missing,
+    /// No server has replied, or they refuse the request.
+    Unavailable,
+}
+
+impl CommandTable {
+    /// The name that the servers should describe before this request is planned. `None` if the dialect
+    /// forbids it: the servers of Codis know commands such as SLOTSDEL.
+    #[must_use]
+    pub fn name_to_learn<'a>(&'a self, args: &Args<'a>, now_ms: u64) -> Option<&'a [u8]> {
+        let given = args.get(0)?;
+        let name = match self.lookup(given) {
+            None => Learned::is_name(given).then_some(given)?,
+            Some(command) if command.is_unknown() => command.name.as_bytes(),
+            Some(container) => {
+                let command = self.sub_command(container, args.get(1)?)?;
+                command.is_unknown().then_some(command.name.as_bytes())?
+            }
+        };
+        (!self.dialect().forbids_name(given) && self.learned.must_learn(name, now_ms))
+            .then_some(name)
+    }
+
+    /// Stores what the servers have replied about a name. Without a reply, a command of the table is
+    /// assumed to exist: a server that lacks it returns the error itself.
+    pub fn learn(&self, name: &[u8], description: &Description, now_ms: u64) {
+        match (self.lookup_full(name), description) {
+            (Some(command), Description::Found(_) | Description::Unavailable) => {
+                for command in self.sub_commands(command).iter().chain([command]) {
+                    command.is_unconfirmed.store(false, Ordering::Relaxed);
+                }
+            }
+            (None, Description::Found(info)) => self.learned.learn(name, Some(info), now_ms),
+            (_, Description::Missing | Description::Unavailable) => {
+                self.learned.learn(name, None, now_ms);
+            }
+        }
+    }
+}
 
 /// A command as a server describes it.
 #[derive(Debug)]
@@ -68,7 +117,9 @@ pub(crate) struct Learned {
     name: Box<str>,
     arity: i32,
     access: Access,
-    is_fit: bool,
+    /// Why it is never forwarded.
+    refusal: Option<RefusalReason>,
+    correction: Option<Correction>,
     /// `None` if the positions of its keys are unknown.
     key_specs: Option<Vec<KeySpec>>,
     sub_commands: Vec<Learned>,
@@ -103,16 +154,12 @@ impl LearnedCommands {
     }
 
     pub(crate) fn must_learn(&self, name: &[u8], now_ms: u64) -> bool {
-        let is_name = (1..=NAME_BYTES_MAX).contains(&name.len())
-            && name.iter().all(u8::is_ascii_graphic)
-            && !name.contains(&b'|');
         let entries = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        is_name
-            && match entries.get(&*name.to_ascii_lowercase()) {
-                None => true,
-                Some(Entry::Known(_)) => false,
-                Some(Entry::Unknown { until_ms }) => *until_ms <= now_ms,
-            }
+        match entries.get(&*name.to_ascii_lowercase()) {
+            None => true,
+            Some(Entry::Known(_)) => false,
+            Some(Entry::Unknown { until_ms }) => *until_ms <= now_ms,
+        }
     }
 
     pub(crate) fn learn(&self, name: &[u8], info: Option<&Reply>, now_ms: u64) {
@@ -133,13 +180,33 @@ impl LearnedCommands {
 }
 
 impl Learned {
+    /// The description of a request's command, if that is not in the table.
+    pub(crate) fn of(table: &CommandTable, args: &Args<'_>) -> Option<Arc<Self>> {
+        args.get(0).filter(|name| table.lookup(name).is_none())?;
+        table.learned.find(args)
+    }
+
+    /// Whether a command can have this name.
+    fn is_name(name: &[u8]) -> bool {
+        (1..=NAME_BYTES_MAX).contains(&name.len())
+            && name.iter().all(u8::is_ascii_graphic)
+            && !name.contains(&b'|')
+    }
+
     /// Reads an entry of the reply to `COMMAND INFO`. Servers before 7.0 have no key specs.
     fn read(info: &Value) -> Option<Self> {
         let fields = data::elements(info)?;
         let number = |index: usize| fields.get(index).and_then(Value::as_i64);
         let flags: Vec<&str> = data::texts(fields.get(2)?).collect();
         let categories = fields.get(6).into_iter().flat_map(data::texts);
-        let is_fit = !flags.iter().copied().chain(categories).any(|flag| UNFIT.contains(&flag));
+        let marks: Vec<&str> = flags.iter().copied().chain(categories).collect();
+        let has_any = |wanted: &[&str]| marks.iter().any(|mark| wanted.contains(mark));
+        let refusal = match has_any(&FOR_ADMINISTRATORS) {
+            true => Some(RefusalReason::OperatorOnly),
+            false => has_any(&UNFIT).then_some(RefusalReason::SharedConnection),
+        };
+        let name = data::text(fields.first()?)?.to_ascii_lowercase();
+        let correction = Correction::of(&name);
         let key_specs = match fields.get(8).and_then(data::elements) {
             Some(specs) => specs.iter().map(KeySpec::read).collect::<Option<Vec<_>>>(),
             None => KeySpec::range(number(3)?, number(4)?, number(5)?)
@@ -150,12 +217,14 @@ impl Learned {
         let key_specs = key_specs.filter(|specs| {
             !specs.is_empty() && !is_computed && specs.iter().all(KeySpec::is_complete)
         });
+        let key_specs = correction.and_then(corrected_keys).or(key_specs);
         let sub_commands = fields.get(9).and_then(data::elements).unwrap_or_default();
         Some(Self {
-            name: data::text(fields.first()?)?.to_ascii_lowercase().into(),
+            name: name.into(),
             arity: i32::try_from(number(1)?).ok()?,
             access: if flags.contains(&"readonly") { Access::Read } else { Access::Write },
-            is_fit,
+            refusal,
+            correction,
             key_specs,
             sub_commands: sub_commands.iter().filter_map(Self::read).collect(),
         })
@@ -189,8 +258,14 @@ impl Learned {
         found
     }
 
+    /// How the command is split, if it can be.
+    pub(crate) fn fan_out(&self) -> Option<FanOutKind> {
+        (self.correction == Some(Correction::JsonMget)).then_some(FanOutKind::JsonMget)
+    }
+
     /// How to handle a request.
-    pub(crate) fn plan(&self, key_space: KeySpace, args: &Args<'_>) -> Plan {
+    pub(crate) fn plan(&self, table: &CommandTable, args: &Args<'_>) -> Plan {
+        let key_space = table.key_space();
         let called = match self.called(args) {
             Ok(called) => called,
             Err(rejection) => return Plan::Reject(rejection),
@@ -199,11 +274,19 @@ impl Learned {
         if !takes(called.arity, args.len()) {
             return Plan::Reject(Rejection::WrongArity { command });
         }
-        if !called.is_fit {
-            return Plan::Reject(Rejection::Refused {
-                command,
-                refusal: RefusalReason::SharedConnection,
-            });
+        let listed = table.is_refused(&command).then_some(RefusalReason::Listed);
+        let blocks = called.correction.is_some_and(|correction| correction.blocks(args));
+        let blocks = blocks.then_some(RefusalReason::SharedConnection);
+        if let Some(refusal) = listed.or(called.refusal).or(blocks) {
+            return Plan::Reject(Rejection::Refused { command, refusal });
+        }
+        if called.correction == Some(Correction::AllKeys) {
+            return Plan::Reject(Rejection::UnnamedKeys { command });
+        }
+        if let Some(kind) = called.fan_out()
+            && let FanOut::ManySlots(request) = FanOutRequest::plan(key_space, kind, args)
+        {
+            return Plan::FanOut(request);
         }
         let keys = self.keys(args);
         let mut slots = keys.iter().map(|key| key_space.slot_of(key));
@@ -220,6 +303,17 @@ impl Learned {
     pub(crate) fn plan_on_one_server(key_space: KeySpace) -> Plan {
         Plan::FanOut(FanOutRequest::unsplittable(key_space.slots()))
     }
+}
+
+/// The positions of the keys according to a correction. `None` if the description of the server applies.
+fn corrected_keys(correction: Correction) -> Option<Vec<KeySpec>> {
+    Some(match correction {
+        Correction::AllKeys => Vec::new(),
+        Correction::JsonMget => vec![KeySpec::range(1, -2, 1)?],
+        Correction::Keys(first, last, step) => vec![KeySpec::range(first, last, step)?],
+        Correction::Merge => vec![KeySpec::range(1, 1, 1)?, KeySpec::counted(2)],
+        Correction::BlockOption => return None,
+    })
 }
 
 /// Converts a reply to the format of the data files.

@@ -1,7 +1,7 @@
 //! The table of Redis commands, and how the proxy handles each request.
 //!
 //! ```text
-//!                data/redis-7.0.json (from a real server)       policy/table.rs (our policies)
+//!                data/*.json (from real servers)                policy/table.rs (our policies)
 //!                                         \                        /
 //!   Args (one framed request) --> CommandTable::plan --> Plan: Local | Forward | FanOut | Reject ...
 //!                                                                                 |
@@ -54,6 +54,7 @@ pub use error::TableError;
 pub use fan_out::FanOutRequest;
 pub use fan_out::Part;
 pub use glob::glob_matches;
+pub use learned::Description;
 pub use merge::Merge;
 pub use named_slot::SlotFault;
 pub use named_slot::named_slot;
@@ -77,5 +78,7 @@ pub use policy::TrackingCommand;
 pub use policy::TransactionCommand;
 pub use rejection::Rejection;
 pub use resp::request::Span;
-pub use stored_values::{ReadValues, SortPatterns, StoredValues, WrittenValues, stored_values};
+pub use stored_values::{
+    ReadValues, SortPatterns, StoredValues, WrittenValues, compared_value, stored_values,
+};
 pub use table::{CommandRules, CommandTable};

@@ -44,8 +44,8 @@ enum Join {
     Values { owners: Owners },
     /// Return the sum of the integers.
     Sum,
-    /// Return `OK` if all parts do.
-    AllOk,
+    /// Return this reply if all parts do.
+    All(&'static [u8]),
     /// Return the only reply.
     Same,
     /// Return this number instead of the only reply, which must be an integer.
@@ -65,13 +65,17 @@ impl Merge {
     /// the keys.
     pub(crate) fn new(kind: FanOutKind, parts: usize, owners: Owners) -> Self {
         let join = match kind {
-            FanOutKind::Mget => Join::Values { owners },
-            FanOutKind::Mset => Join::AllOk,
+            FanOutKind::Mget | FanOutKind::JsonMget => Join::Values { owners },
+            FanOutKind::Mset => Join::All(b"+OK\r\n"),
+            FanOutKind::Msetex => Join::All(b":1\r\n"),
             FanOutKind::Del | FanOutKind::Unlink | FanOutKind::Exists | FanOutKind::Touch => {
                 Join::Sum
             }
         };
-        let is_write = matches!(kind, FanOutKind::Mset | FanOutKind::Del | FanOutKind::Unlink);
+        let is_write = matches!(
+            kind,
+            FanOutKind::Mset | FanOutKind::Msetex | FanOutKind::Del | FanOutKind::Unlink
+        );
         Self { join, is_write, replies: smallvec::smallvec![None; parts], missing: parts }
     }
 
@@ -161,13 +165,13 @@ impl Merge {
                 }
                 encode::integer(out, *number);
             }
-            Join::AllOk => {
+            Join::All(expected) => {
                 for reply in self.checked_replies() {
-                    if reply?.as_ref() != b"+OK\r\n" {
+                    if reply?.as_ref() != *expected {
                         return Err(Failure::WrongForm);
                     }
                 }
-                encode::simple_string(out, "OK");
+                out.extend_from_slice(expected);
             }
         }
         Ok(())

@@ -31,7 +31,7 @@ use crate::policy::RefusalReason;
 use crate::policy::TopicKind;
 use crate::sort;
 use crate::sort::SortOption;
-use crate::stored_values::{compares_stored_value, is_incompatible};
+use crate::stored_values::compares_stored_value;
 
 /// Requests without a key are sent to the backend of slot 0. Any backend could execute them.
 const KEYLESS_SLOT: SlotId = match KeySpace::Codis.slot(0) {
@@ -112,18 +112,26 @@ impl CommandTable {
         let command = match self.resolve(args) {
             Ok(command) => command,
             Err(rejection) => {
-                return Planned { command: None, plan: self.plan_unknown(rejection, args) };
+                return Planned { command: None, plan: plan_unknown(self, rejection, args) };
             }
         };
-        let plan = if self.compresses_values() && compares_values(command, args) {
+        let plan = if self.rules.compresses_values && compares_values(command, args) {
             Plan::Reject(refused_because_of_compression(&command.name))
-        } else if command.takes(args.len()) {
-            plan_of(self.key_space(), command, args)
-                .unwrap_or_else(|rejection| one_server(self, rejection, command, args))
         } else {
-            Plan::Reject(Rejection::wrong_arity(command))
+            plan_command(self, command, args)
         };
         Planned { command: Some(command), plan }
+    }
+
+    /// Plans a request again that was refused because of compression: the server can compare its
+    /// [value](crate::compared_value), which is never stored compressed.
+    #[cold]
+    #[must_use]
+    pub fn plan_uncompressed<'t>(&self, planned: Planned<'t>, args: &Args<'_>) -> Planned<'t> {
+        match planned.command {
+            Some(command) => Planned { plan: plan_command(self, command, args), ..planned },
+            None => planned,
+        }
     }
 
     /// Plans a request again that was refused because of its slots. All slots are on one server, so it
@@ -171,22 +179,11 @@ impl CommandTable {
         planned
     }
 
-    /// Plans a request whose command the table does not contain, if a server has described it.
-    #[cold]
-    fn plan_unknown(&self, rejection: Rejection, args: &Args<'_>) -> Plan {
-        let Some(learned) = self.learned(args) else { return Plan::Reject(rejection) };
-        let name = String::from_utf8_lossy(args.get(0).unwrap_or_default()).to_lowercase();
-        if self.compresses_values() && is_incompatible(&name) {
-            return Plan::Reject(refused_because_of_compression(&name));
-        }
-        learned.plan(self.key_space(), args)
-    }
-
     /// Returns the keys of a request in order, without duplicates.
     #[must_use]
     pub fn request_keys<'a>(&self, args: &Args<'a>) -> SmallVec<[&'a [u8]; 4]> {
         let Ok(command) = self.resolve(args) else {
-            return self.learned(args).map(|learned| learned.keys(args)).unwrap_or_default();
+            return Learned::of(self, args).map(|learned| learned.keys(args)).unwrap_or_default();
         };
         command_keys(command, args)
     }
@@ -195,20 +192,24 @@ impl CommandTable {
     /// cannot be split.
     #[must_use]
     pub fn by_key(&self, args: &Args<'_>) -> Option<FanOutRequest> {
-        match self.resolve(args).ok()?.policy {
-            Policy::FanOut(kind) => FanOutRequest::by_key(self.key_space(), kind, args),
-            _ => None,
-        }
+        let kind = match self.resolve(args).map(Command::policy) {
+            Ok(Policy::FanOut(kind)) => kind,
+            Ok(_) => return None,
+            Err(_) => Learned::of(self, args)?.fan_out()?,
+        };
+        FanOutRequest::by_key(self.key_space(), kind, args)
     }
 
     /// Finds the command or subcommand of a request. Returns the container if there is no
     /// subcommand.
     pub(crate) fn resolve(&self, args: &Args<'_>) -> Result<&Command, Rejection> {
         let name = args.get(0).unwrap_or_default();
-        let command = self.lookup(name).ok_or_else(|| Rejection::unknown_command(args))?;
+        let command = self.lookup(name).filter(|command| !command.is_unknown());
+        let command = command.ok_or_else(|| Rejection::unknown_command(args))?;
         match args.get(1) {
             Some(sub) if !command.sub_commands.is_empty() => self
                 .sub_command(command, sub)
+                .filter(|command| !command.is_unknown())
                 .ok_or_else(|| Rejection::unknown_subcommand(name, sub)),
             _ => Ok(command),
         }
@@ -234,6 +235,23 @@ pub fn command_keys<'a>(command: &Command, args: &Args<'a>) -> SmallVec<[&'a [u8
         keys.extend(named.filter(|key| seen.insert(*key)));
     }
     keys
+}
+
+/// Plans a request with a command of the table.
+#[inline(always)]
+fn plan_command(table: &CommandTable, command: &Command, args: &Args<'_>) -> Plan {
+    if !command.takes(args.len()) {
+        return Plan::Reject(Rejection::wrong_arity(command));
+    }
+    plan_of(table.key_space(), command, args)
+        .unwrap_or_else(|rejection| one_server(table, rejection, command, args))
+}
+
+/// Plans a request whose command the table does not contain, if a server has described it.
+#[cold]
+fn plan_unknown(table: &CommandTable, rejection: Rejection, args: &Args<'_>) -> Plan {
+    let Some(learned) = Learned::of(table, args) else { return Plan::Reject(rejection) };
+    learned.plan(table, args)
 }
 
 /// Whether the server would compare compressed values.
@@ -308,6 +326,7 @@ fn plan_of(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Pl
         }
         Policy::FanOut(kind) => match FanOutRequest::plan(key_space, kind, args) {
             FanOut::WrongArity => Err(Rejection::wrong_arity(command)),
+            FanOut::Whole => forward(key_space, command, args),
             FanOut::OneSlot(slot) => Ok(Plan::Forward { slot, access: command.access }),
             FanOut::ManySlots(request) => Ok(Plan::FanOut(request)),
         },

@@ -96,8 +96,13 @@ impl Policy {
                 "forwarded, with BLOCK on its own connection; all keys in one slot"
             }
             Self::Sort => "forwarded; all keys and patterns in one slot",
+            Self::FanOut(FanOutKind::Msetex) => {
+                "any keys; split over the backends. With NX or XX: forwarded; all keys in one slot"
+            }
             Self::FanOut(_) => "any keys; split over the backends, replies merged",
-            Self::Local(LocalCommand::AllServers(_)) => "sent to all servers, replies merged",
+            Self::Local(LocalCommand::AllServers(_) | LocalCommand::ScriptShow) => {
+                "sent to all servers, replies merged"
+            }
             Self::Local(_) => "answered by the proxy",
             Self::Publish(_) => "forwarded to the slot of its channel",
             Self::AnyBackend => "forwarded to one backend",
@@ -145,6 +150,10 @@ pub enum FanOutKind {
     Mget,
     /// `MSET key value...`: `OK`. Not atomic over several backends.
     Mset,
+    /// `MSETEX count key value... [option...]`: 1. Not with NX or XX, which need all keys on one server.
+    Msetex,
+    /// `JSON.MGET key... path`, a command of a module: values in the order of the keys.
+    JsonMget,
     /// `DEL key...`: the sum.
     Del,
     /// `UNLINK key...`: the sum.
@@ -194,6 +203,8 @@ pub enum LocalCommand {
     Transaction(TransactionCommand),
     /// `COMMAND` and its subcommands: [`crate::CommandTable::answer_command`].
     Command,
+    /// `SCRIPT SHOW sha1`, of Valkey: any server may have the script.
+    ScriptShow,
     /// `CONFIG GET pattern...`
     ConfigGet,
     /// `CONFIG HELP`: [`crate::CommandTable::answer_help`].
@@ -232,6 +243,7 @@ impl LocalCommand {
             | Self::Blocking
             | Self::MergedKeys
             | Self::HotKeys
+            | Self::ScriptShow
             | Self::Transaction(TransactionCommand::Exec | TransactionCommand::Watch)
             | Self::Tracking(TrackingCommand::Change)
             | Self::PubSub(PubSubCommand::Subscribe(_)) => true,
@@ -307,10 +319,10 @@ pub enum ClientCommand {
     Unblock,
     /// `CLIENT REPLY ON|OFF|SKIP`
     Reply,
-    /// `CLIENT NO-EVICT ON|OFF`
+    /// `CLIENT NO-EVICT ON|OFF`, and `CLIENT NO-TOUCH ON|OFF` (since 7.2), which is answered in the same way
     NoEvict,
-    /// `CLIENT NO-TOUCH ON|OFF`, since 7.2
-    NoTouch,
+    /// `CLIENT CAPA capability...`, of Valkey. It has no effect, because the proxy never redirects.
+    Capabilities,
     /// `CLIENT HELP`: [`crate::CommandTable::answer_help`].
     Help,
 }
@@ -339,12 +351,14 @@ pub enum RefusalReason {
     OperatorOnly,
     /// It would affect all clients of the proxy, and the setting `operator_commands` is off.
     OperatorCommands,
-    /// A server describes it as a command that concerns the connection, or blocks it.
+    /// It changes or blocks its connection to the server.
     SharedConnection,
     /// The proxy whose behavior Keyway imitates (setting `compat`) refuses it.
     Dialect,
     /// Scripts are disabled by the setting `session_scripts`.
     Scripts,
+    /// The setting `refused_commands` lists it.
+    Listed,
     /// It would see compressed values (setting `compression`).
     Compression,
 }
@@ -361,6 +375,7 @@ impl RefusalReason {
             Self::SharedConnection => "it may change or block connections that clients share",
             Self::Dialect => "disabled by the setting compat",
             Self::Scripts => "scripts are disabled",
+            Self::Listed => "disabled by the setting refused_commands",
             Self::Compression => "it does not work with the setting compression",
         }
     }
@@ -374,6 +389,7 @@ impl RefusalReason {
             Self::SharedConnection => "refused: it may change or block shared connections",
             Self::Dialect => "refused: disabled by the setting compat",
             Self::Scripts => "refused: scripts are disabled",
+            Self::Listed => "refused: disabled by the setting refused_commands",
             Self::Compression => "refused: it does not work with the setting compression",
         }
     }

@@ -29,6 +29,10 @@ pub(crate) const UNEXPECTED_PART_REPLY: &str =
 /// Appended to the error of a part if other parts of the same request may have succeeded.
 pub(crate) const OTHER_PARTS: &str = "; other parts of this request may have been executed";
 
+/// The error for a pattern of SORT, after the name of its option. It begins like that of a Redis Cluster.
+const SORT_PATTERN: &str = " option of SORT denied: its pattern can select keys on other servers, \
+                            give it the hash tag of the sorted key";
+
 /// Why a request is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rejection {
@@ -81,6 +85,11 @@ pub enum Rejection {
         /// The full name of the command.
         command: Box<str>,
     },
+    /// The command uses keys that the request does not name, such as those of an index.
+    UnnamedKeys {
+        /// The full name of the command.
+        command: Box<str>,
+    },
     /// The proxy never forwards the command.
     Refused {
         /// The full name of the command.
@@ -114,7 +123,7 @@ impl Rejection {
     }
 
     pub(crate) fn wrong_arity(command: &Command) -> Self {
-        Self::WrongArity { command: command.name.clone() }
+        Self::WrongArity { command: command.spelled_name() }
     }
 
     pub(crate) fn refused(command: &Command, refusal: RefusalReason) -> Self {
@@ -128,7 +137,14 @@ impl Rejection {
     /// Whether the request is valid if one server has all slots.
     #[must_use]
     pub const fn is_about_slots(&self) -> bool {
-        matches!(self, Self::CrossSlot | Self::SortBy | Self::SortGet | Self::UnknownKeys { .. })
+        matches!(
+            self,
+            Self::CrossSlot
+                | Self::SortBy
+                | Self::SortGet
+                | Self::UnknownKeys { .. }
+                | Self::UnnamedKeys { .. }
+        )
     }
 
     /// Whether Redis returns this error even if the client has not authenticated.
@@ -149,6 +165,7 @@ impl Rejection {
             | Self::GetKeysWrongArity
             | Self::GetKeysInvalidArguments
             | Self::UnknownKeys { .. }
+            | Self::UnnamedKeys { .. }
             | Self::Refused { .. } => false,
         }
     }
@@ -175,8 +192,8 @@ impl Rejection {
                 b"' command",
             ]),
             Self::CrossSlot => b"CROSSSLOT Keys in request don't hash to the same slot".to_vec(),
-            Self::SortBy => b"ERR BY option of SORT denied in Cluster mode.".to_vec(),
-            Self::SortGet => b"ERR GET option of SORT denied in Cluster mode.".to_vec(),
+            Self::SortBy => one_line(&[b"ERR BY", SORT_PATTERN.as_bytes()]),
+            Self::SortGet => one_line(&[b"ERR GET", SORT_PATTERN.as_bytes()]),
             Self::ClusterDisabled => b"ERR This instance has cluster support disabled".to_vec(),
             Self::NamedSlot { given, fault } => {
                 one_line(&[b"ERR parse slotnum '", given, b"' failed, ", &fault.describe(given)])
@@ -194,6 +211,11 @@ impl Rejection {
                 b"ERR command '",
                 command.as_bytes(),
                 b"' works only if one server has all slots, because the proxy does not know its keys",
+            ]),
+            Self::UnnamedKeys { command } => one_line(&[
+                b"ERR command '",
+                command.as_bytes(),
+                b"' works only if one server has all slots, because it uses keys that the request does not name",
             ]),
             Self::Refused { command, refusal } => one_line(&[
                 b"ERR command '",
@@ -245,9 +267,11 @@ impl Rejection {
     fn to_samaritan_client(&self, args: &Args<'_>) -> Vec<u8> {
         let name = c_text(args.get(0).unwrap_or_default(), SHOWN_BYTES_MAX);
         match self {
-            Self::Refused { refusal: RefusalReason::Compression, .. } => {
-                one_line(&[b"ERR command '", name, b"' is disabled in compress mode"])
-            }
+            Self::Refused { refusal: RefusalReason::Compression, .. } => one_line(&[
+                b"ERR command '",
+                &name.to_ascii_lowercase(),
+                b"' is disabled in compress mode",
+            ]),
             Self::UnknownCommand { .. } | Self::UnknownSubcommand { .. } | Self::Refused { .. } => {
                 one_line(&[b"ERR unsupported command '", name, b"'"])
             }

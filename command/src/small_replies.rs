@@ -6,14 +6,16 @@
 
 /// The names of the commands.
 const ALWAYS: &str = "\
-    append bitcount bitop bitpos copy decr decrby del exists expire expireat expiretime geoadd \
-    geodist geosearchstore getbit hdel hexists hincrby hincrbyfloat hlen hmset hset hsetnx hstrlen \
-    incr incrby incrbyfloat linsert llen lpush lpushx lrem lset ltrim move mset msetnx persist \
-    pexpire pexpireat pexpiretime pfadd pfcount pfmerge psetex pttl rename renamenx restore rpush \
-    rpushx sadd scard sdiffstore setbit setex setnx setrange sintercard sinterstore sismember \
-    smove srem strlen sunionstore touch ttl type unlink xack xadd xdel xlen xsetid xtrim zadd \
-    zcard zcount zdiffstore zincrby zinterstore zlexcount zrangestore zrank zrem zremrangebylex \
-    zremrangebyrank zremrangebyscore zrevrank zscore zunionstore";
+    append arcount ardel ardelrange arinsert arlen armset arnext arring arseek arset bitcount \
+    bitop bitpos copy decr decrby del delex delifeq digest exists expire expireat expiretime \
+    geoadd geodist geosearchstore getbit hdel hexists hincrby hincrbyfloat hlen hmset hset hsetex \
+    hsetnx hstrlen incr incrby incrbyfloat increx linsert llen lpush lpushx lrem lset ltrim move \
+    mset msetex msetnx persist pexpire pexpireat pexpiretime pfadd pfcount pfmerge psetex pttl \
+    rename renamenx restore rpush rpushx sadd scard sdiffstore setbit setex setnx setrange \
+    sintercard sinterstore sismember smove srem strlen sunionstore touch ttl type unlink vadd \
+    vcard vdim vismember vrem vsetattr xack xadd xcfgset xdel xidmprecord xlen xnack xsetid xtrim \
+    zadd zcard zcount zdiffstore zincrby zinterstore zlexcount zrangestore zrank zrem \
+    zremrangebylex zremrangebyrank zremrangebyscore zrevrank zscore zunionstore";
 
 /// `SET key value`. With more arguments it may return the old value.
 const SET_ARGS: usize = 3;

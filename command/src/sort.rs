@@ -2,8 +2,7 @@
 //!
 //! `SORT key BY weight_* GET data_*->name` reads a key per element, whose name is the pattern with
 //! the `*` replaced by the element. These keys are in the slot of `key` only if the pattern has a
-//! hash tag of that slot before the `*`. Other patterns are refused with the error texts of Redis
-//! Cluster.
+//! hash tag of that slot before the `*`. Other patterns are refused.
 //!
 //! ```text
 //!   nosort          no `*`: Redis reads no key          {user1}:*   the hash tag is before the `*`

@@ -5,6 +5,7 @@
 //! refused, see [`is_incompatible`].
 
 use crate::Args;
+use crate::keys::strict_count;
 use crate::sort::{self, SortOption};
 
 /// Where the values are in a request and in its reply.
@@ -25,6 +26,13 @@ pub enum WrittenValues {
     At(usize),
     /// This one, and every second after it.
     EverySecondFrom(usize),
+    /// The second arguments of the pairs after this one, which is their number. Options follow them.
+    CountedPairs {
+        /// The index of the number.
+        index: usize,
+        /// The number.
+        count: usize,
+    },
 }
 
 /// The values in a reply.
@@ -78,29 +86,48 @@ fn bit(index: usize) -> u64 {
 
 /// These commands do not work with compressed values.
 const INCOMPATIBLE: &str = "\
-    append bitcount bitfield bitfield_ro bitop bitpos eval eval_ro evalsha evalsha_ro fcall fcall_ro \
+    append bitcount bitfield bitfield_ro bitop bitpos digest eval eval_ro evalsha evalsha_ro fcall fcall_ro \
     getbit getrange lcs setbit setrange substr";
 
-/// Commands of newer servers that write or read values. The proxy knows them only from the servers.
-const UNKNOWN: &str = "delex digest hgetdel hgetex hsetex msetex";
+/// The options of SET and DELEX that compare the stored value. The last two compare its digest.
+const CONDITIONS: [&str; 4] = ["ifeq", "ifne", "ifdeq", "ifdne"];
 
 /// Whether a command in lower case does not work with compressed values.
 pub(crate) fn is_incompatible(name: &str) -> bool {
-    [INCOMPATIBLE, UNKNOWN].iter().any(|names| names.split_whitespace().any(|known| known == name))
+    INCOMPATIBLE.split_whitespace().any(|known| known == name)
 }
 
-/// Whether it is a SET that depends on the stored value, as newer servers support it.
+/// The indexes of the [`CONDITIONS`] of a SET.
+fn conditions_of_set(args: &Args<'_>) -> impl Iterator<Item = usize> {
+    (3..args.len()).filter(|index| CONDITIONS.iter().any(|word| args.is_word(*index, word)))
+}
+
+/// Whether the result of a request depends on a comparison with the stored value.
 pub(crate) fn compares_stored_value(args: &Args<'_>) -> bool {
-    const CONDITIONS: [&str; 4] = ["ifeq", "ifne", "ifdeq", "ifdne"];
-    args.is_word(0, "set")
-        && (3..args.len()).any(|index| CONDITIONS.iter().any(|word| args.is_word(index, word)))
+    (args.is_word(0, "set") && conditions_of_set(args).next().is_some())
+        || (args.len() > 2 && (args.is_word(0, "delex") || args.is_word(0, "delifeq")))
+}
+
+/// The value that the server compares with the stored one, if that is the only condition of a request.
+#[must_use]
+pub fn compared_value<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
+    let condition = if args.is_word(0, "set") {
+        let mut conditions = conditions_of_set(args);
+        conditions.next().filter(|_| conditions.next().is_none())?
+    } else if args.is_word(0, "delex") && args.len() == 4 {
+        2
+    } else {
+        return args.get(2).filter(|_| args.is_word(0, "delifeq"));
+    };
+    let is_of_value = args.is_word(condition, "ifeq") || args.is_word(condition, "ifne");
+    args.get(condition + 1).filter(|_| is_of_value)
 }
 
 /// Finds the values in a request and its reply.
 #[must_use]
 pub fn stored_values(args: &Args<'_>) -> StoredValues {
     use ReadValues::{All, EverySecond, Length, Scanned, Sorted, Whole};
-    use WrittenValues::{At, EverySecondFrom};
+    use WrittenValues::{At, CountedPairs, EverySecondFrom};
     let mut name = [0; 12];
     let given = args.get(0).unwrap_or_default();
     let Some(name) = name.get_mut(..given.len()) else { return StoredValues::default() };
@@ -108,6 +135,11 @@ pub fn stored_values(args: &Args<'_>) -> StoredValues {
     name.make_ascii_lowercase();
     let writes = |written| StoredValues { written: Some(written), ..StoredValues::default() };
     let reads = |read| StoredValues { read: Some(read), ..StoredValues::default() };
+    let pairs_after = |index: Option<usize>| {
+        let count = index.and_then(|index| strict_count(args.get(index)?));
+        let written = index.zip(count).map(|(index, count)| CountedPairs { index, count });
+        StoredValues { written, ..StoredValues::default() }
+    };
     let has_option = |option| (2..args.len()).any(|index| args.is_word(index, option));
     match &*name {
         b"set" | b"getset" => StoredValues { read: Some(Whole), ..writes(At(2)) },
@@ -115,8 +147,10 @@ pub fn stored_values(args: &Args<'_>) -> StoredValues {
         b"setex" | b"psetex" | b"hsetnx" => writes(At(3)),
         b"mset" | b"msetnx" => writes(EverySecondFrom(2)),
         b"hset" | b"hmset" => writes(EverySecondFrom(3)),
+        b"msetex" => pairs_after(Some(1)),
+        b"hsetex" => pairs_after((3..args.len()).find(|index| args.is_word(index - 1, "FIELDS"))),
         b"get" | b"getdel" | b"getex" | b"hget" => reads(Whole),
-        b"mget" | b"hmget" | b"hvals" => reads(All),
+        b"mget" | b"hmget" | b"hgetex" | b"hgetdel" | b"hvals" => reads(All),
         b"hgetall" => reads(EverySecond),
         b"hrandfield" if has_option("WITHVALUES") => reads(EverySecond),
         b"hscan" => reads(Scanned),
@@ -134,6 +168,11 @@ impl WrittenValues {
         match self {
             Self::At(value) => index == value,
             Self::EverySecondFrom(first) => index >= first && (index - first).is_multiple_of(2),
+            Self::CountedPairs { index: before, count } => {
+                index > before
+                    && (index - before).is_multiple_of(2)
+                    && (index - before) / 2 <= count
+            }
         }
     }
 }
@@ -150,10 +189,42 @@ mod tests {
         for name in INCOMPATIBLE.split_whitespace() {
             assert!(table.lookup(name.as_bytes()).is_some(), "{name}");
         }
-        for name in UNKNOWN.split_whitespace() {
-            assert!(table.lookup(name.as_bytes()).is_none(), "{name} is in the table now");
-        }
         assert!(is_incompatible("append") && !is_incompatible("get"));
+    }
+
+    /// A new command for strings or hashes needs a decision, or it would return compressed bytes.
+    #[test]
+    fn every_command_for_strings_and_hashes_is_decided() {
+        const WITHOUT_VALUES: &str = "decr decrby hdel hexists hexpire hexpireat hexpiretime hincrby \
+            hincrbyfloat hkeys hlen hpersist hpexpire hpexpireat hpexpiretime hpttl httl incr incrby \
+            incrbyfloat increx";
+        let table = CommandTable::load().unwrap();
+        let undecided = table.commands().filter(|command| {
+            let request = Request::words(&format!("{} 1 FIELDS 1 WITHVALUES", command.name()));
+            ["string", "hash"].contains(&&*command.group())
+                && !is_incompatible(command.name())
+                && !compares_stored_value(&request.args())
+                && stored_values(&request.args()) == StoredValues::default()
+        });
+        assert!(undecided.map(crate::Command::name).eq(WITHOUT_VALUES.split_whitespace()));
+    }
+
+    #[test]
+    fn compared_values_are_found() {
+        for (line, compares, value) in [
+            ("SET ifeq ifeq EX 1", false, None),
+            ("SET k v GET IFEQ old EX 1", true, Some("old")),
+            ("SET k v IFEQ a IFEQ b", true, None),
+            ("SET k v IFDNE 00", true, None),
+            ("DELEX k", false, None),
+            ("DELEX k IFNE old", true, Some("old")),
+            ("DELEX k IFDEQ 00", true, None),
+            ("DELIFEQ k old", true, Some("old")),
+        ] {
+            let request = Request::words(line);
+            assert_eq!(compares_stored_value(&request.args()), compares, "{line}");
+            assert_eq!(compared_value(&request.args()), value.map(str::as_bytes), "{line}");
+        }
     }
 
     #[track_caller]
@@ -178,6 +249,10 @@ mod tests {
         let patterns = SortPatterns { len: 2, elements: 1 };
         check("sort k by w_* get # get v_*", &[], Some(ReadValues::Sorted(patterns)));
         assert_eq!([0, 1, 2, 3].map(|index| patterns.is_value(index)), [false, true, false, true]);
+        check("MSETEX 2 a 1 b 2 EX 10", &[3, 5], None);
+        check("MSETEX x a 1", &[], None);
+        check("HSETEX fields EX 10 FIELDS 2 fields 1 b 2 PX 5", &[7, 9], None);
+        check("HGETDEL k FIELDS 1 a", &[], Some(ReadValues::All));
         check("lpush k v", &[], None);
         check("a-very-long-name k", &[], None);
     }

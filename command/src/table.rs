@@ -1,7 +1,8 @@
 //! The table of all commands, with lookup by name.
 //!
 //! It is built once from the data files and the policies, which must contain the same commands.
-//! After that it is immutable and shared by all sessions.
+//! After that it is shared by all sessions, and only learns which other commands the servers have
+//! (`learned.rs`).
 //!
 //! Every request needs a lookup. For speed, the name is packed into three machine words in lower
 //! case, which are the key of an open-addressing hash table that is less than half full.
@@ -12,13 +13,11 @@ mod tests;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use routing::KeySpace;
 use serde_json::Value;
 
 use crate::Access;
-use crate::Args;
 use crate::Command;
 use crate::CommandId;
 use crate::Dialect;
@@ -27,7 +26,6 @@ use crate::command::Flags;
 use crate::data;
 use crate::keys::KeyRule;
 use crate::keys::KeySpec;
-use crate::learned::Learned;
 use crate::learned::LearnedCommands;
 use crate::policy::LocalCommand;
 use crate::policy::OperatorCommand;
@@ -87,10 +85,12 @@ pub struct CommandRules {
 pub struct CommandTable {
     commands: Vec<Command>,
     places: Box<[Place]>,
-    rules: CommandRules,
+    pub(crate) rules: CommandRules,
     server_version: String,
     /// Commands that are not in the table.
-    learned: LearnedCommands,
+    pub(crate) learned: LearnedCommands,
+    /// The full names in the setting `refused_commands`.
+    refused: Vec<String>,
     /// The lines of the reply to `HELP`, by container.
     pub(crate) help: BTreeMap<String, Vec<String>>,
 }
@@ -164,7 +164,7 @@ impl CommandTable {
         let (server_version, help) = (data.server_version, data.help);
         let rules = CommandRules::default();
         let learned = LearnedCommands::default();
-        Ok(Self { commands, places, rules, server_version, learned, help })
+        Ok(Self { commands, places, rules, server_version, learned, refused: Vec::new(), help })
     }
 
     /// The same commands with other rules.
@@ -197,15 +197,36 @@ impl CommandTable {
         self
     }
 
+    /// The same commands, of which these are refused. A name can be that of a subcommand, such as
+    /// `config|get`, or of a command that is not in the table.
+    #[must_use]
+    pub fn with_refused<'n>(mut self, names: impl Iterator<Item = &'n str>) -> Self {
+        self.refused = names.map(str::to_ascii_lowercase).collect();
+        for command in &mut self.commands {
+            if command.policy != Policy::Container && is_listed(&self.refused, &command.name) {
+                command.policy = Policy::Refused(RefusalReason::Listed);
+            }
+        }
+        link_sub_commands(&mut self.commands);
+        self
+    }
+
+    /// The names of [`Self::with_refused`] that are not in the table.
+    pub fn unknown_refused(&self) -> impl Iterator<Item = &str> {
+        let names = self.refused.iter().map(String::as_str);
+        names.filter(|name| self.lookup_full(name.as_bytes()).is_none())
+    }
+
+    /// Whether [`Self::with_refused`] has named a command or its container.
+    #[must_use]
+    pub fn is_refused(&self, full_name: &str) -> bool {
+        is_listed(&self.refused, full_name)
+    }
+
     /// Whether requests with keys in several slots that cannot be split are always refused.
     #[must_use]
     pub fn is_strict(&self) -> bool {
         self.rules.is_strict
-    }
-
-    /// Whether values may be compressed.
-    pub(crate) fn compresses_values(&self) -> bool {
-        self.rules.compresses_values
     }
 
     /// The dialect of the table.
@@ -258,27 +279,6 @@ impl CommandTable {
         self.commands.get(container.sub_commands.clone()).unwrap_or_default()
     }
 
-    /// Whether the servers should be asked to describe an unknown command. Not if the dialect forbids
-    /// it: the servers of Codis know commands such as SLOTSDEL.
-    #[must_use]
-    pub fn must_learn(&self, name: &[u8], now_ms: u64) -> bool {
-        self.lookup(name).is_none()
-            && !self.dialect().forbids_name(name)
-            && self.learned.must_learn(name, now_ms)
-    }
-
-    /// Adds the description of a command: an element of the reply to `COMMAND INFO`. `None` if no server
-    /// knows it.
-    pub fn learn(&self, name: &[u8], info: Option<&resp::value::Value>, now_ms: u64) {
-        self.learned.learn(name, info, now_ms);
-    }
-
-    /// The description of a command that is not in the table.
-    pub(crate) fn learned(&self, args: &Args<'_>) -> Option<Arc<Learned>> {
-        args.get(0).filter(|name| self.lookup(name).is_none())?;
-        self.learned.find(args)
-    }
-
     /// Returns the command with this id.
     #[must_use]
     pub fn get(&self, id: CommandId) -> Option<&Command> {
@@ -309,7 +309,11 @@ impl CommandTable {
     }
 }
 
-/// Returns the policies by name of the command.
+fn is_listed(names: &[String], full_name: &str) -> bool {
+    let container = full_name.split('|').next().unwrap_or_default();
+    names.iter().any(|name| name == full_name || name == container)
+}
+
 /// The policy of a command if operators are allowed to use theirs.
 fn for_operators(policy: Policy) -> Policy {
     match policy {
@@ -328,6 +332,7 @@ fn for_operators(policy: Policy) -> Policy {
 /// Commands without options in Redis 7.0, but with options in newer servers.
 const WITH_NEWER_OPTIONS: [&str; 2] = ["zrank", "zrevrank"];
 
+/// Returns the policies by name of the command.
 fn policies() -> Result<HashMap<&'static str, Policy>, TableError> {
     let mut policies = HashMap::new();
     for (policy, names) in POLICIES {
@@ -378,6 +383,8 @@ fn command(id: CommandId, entry: data::Entry, policy: Policy) -> Result<Command,
         flags,
         policy,
         is_supported: policy.is_supported(),
+        is_newer: entry.is_newer,
+        is_unconfirmed: entry.is_newer.into(),
         access: if is_for_replicas { Access::Read } else { Access::Write },
         hides_arguments: WITH_SECRETS.contains(&entry.name.as_str()),
         small_reply_args_max: small_replies::args_max(&entry.name),
@@ -423,7 +430,9 @@ fn places(commands: &[Command]) -> Result<Box<[Place]>, TableError> {
     if commands.len() > PLACES / 2 {
         return Err(TableError::TooMany);
     }
-    for command in commands.iter().filter(|command| !command.name.contains('|')) {
+    // Newer commands come last, so that they do not take the first choice of a common one.
+    let (newer, older): (Vec<_>, Vec<_>) = commands.iter().partition(|command| command.is_newer);
+    for command in older.into_iter().chain(newer).filter(|command| !command.name.contains('|')) {
         let wrong = || TableError::Form { command: command.name.to_string(), part: "name" };
         let name = PackedName::new(command.name.as_bytes()).ok_or_else(wrong)?;
         let mut at = name.hash() % PLACES;

@@ -7,6 +7,7 @@ use resp::request::Span;
 
 use crate::Args;
 use crate::CommandTable;
+use crate::Description;
 use crate::Plan;
 
 /// A request with the positions of its arguments.
@@ -40,10 +41,15 @@ impl Request {
     }
 }
 
-/// The command table, shared by all tests.
+/// The command table of servers that have all commands, shared by all tests.
 pub(crate) fn table() -> &'static CommandTable {
-    static TABLE: LazyLock<CommandTable> =
-        LazyLock::new(|| CommandTable::load().expect("the embedded data is valid"));
+    static TABLE: LazyLock<CommandTable> = LazyLock::new(|| {
+        let table = CommandTable::load().expect("the embedded data is valid");
+        for command in table.commands() {
+            table.learn(command.name().as_bytes(), &Description::Unavailable, 0);
+        }
+        table
+    });
     &TABLE
 }
 

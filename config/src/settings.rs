@@ -233,6 +233,9 @@ settings! {
     /// Allow commands for operators: CONFIG SET, ACL, DEBUG, SAVE, CLIENT PAUSE and others. The
     /// proxy sends them to all servers and merges the replies. Every client may then use them.
     operator_commands: Switch = false;
+    /// Commands that the proxy refuses, such as `flushall, flushdb, keys`. Write a subcommand as in
+    /// an ACL, with a vertical bar after its command. Scripts can still call these commands.
+    refused_commands: List = String::new();
     /// Disconnect a client after an error reply that the proxy itself caused, for example because a
     /// backend is down.
     session_break_on_failure: Switch = false;

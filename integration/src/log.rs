@@ -13,6 +13,10 @@ use serde_json::Value;
 
 use crate::wait::DEADLINE;
 
+/// The beginnings of warnings about setups that many tests have on purpose.
+const EXPECTED: [&str; 2] =
+    ["backends have different versions", "clients may use commands that Samaritan refuses"];
+
 /// A line of the log.
 #[derive(Clone, Debug)]
 pub struct LogLine {
@@ -38,12 +42,14 @@ impl LogLine {
         self.fields.get(name)?.as_str()
     }
 
-    /// Whether the line is a warning, an error, or not a valid log line.
+    /// Whether the line is an unexpected warning, an error, or not a valid log line.
     #[must_use]
     pub fn is_alarm(&self) -> bool {
-        self.field("level").is_none_or(|level| {
-            ["WARN", "ERR", "CRIT"].iter().any(|alarm| level.starts_with(alarm))
-        })
+        let message = self.field("msg").unwrap_or_default();
+        !EXPECTED.iter().any(|expected| message.starts_with(expected))
+            && self.field("level").is_none_or(|level| {
+                ["WARN", "ERR", "CRIT"].iter().any(|alarm| level.starts_with(alarm))
+            })
     }
 }
 

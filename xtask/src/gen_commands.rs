@@ -4,6 +4,8 @@
 //! and maps from arrays. The server replies in random order, so the entries are sorted: running
 //! this again with the same version changes nothing.
 
+mod newer;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::io::BufRead;
@@ -14,6 +16,7 @@ use std::net::Ipv4Addr;
 use std::net::TcpListener;
 use std::net::TcpStream;
 use std::path::Path;
+use std::path::PathBuf;
 use std::process::Child;
 use std::process::ChildStdout;
 use std::process::Command;
@@ -38,9 +41,12 @@ pub(crate) struct Options {
     /// Path of the server to query.
     #[arg(long, default_value = "redis-server")]
     redis_server: String,
+    /// Paths of the servers whose additional commands `newer.json` contains.
+    #[arg(long, default_values = ["target/redis8/bin/redis-server", "target/valkey/bin/valkey-server"])]
+    newer_server: Vec<PathBuf>,
 }
 
-/// Writes the data file.
+/// Writes the data files.
 pub(crate) fn run(options: &Options) -> Result<()> {
     let server = Server::start(&options.redis_server)?;
     let mut conn = server.connect()?;
@@ -56,9 +62,11 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for container in LOCAL_CONTAINERS {
         helps.push(format!("{}: {}", json!(container.to_lowercase()), help(&mut conn, container)?));
     }
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../command/data/redis-7.0.json");
-    fs::write(&path, data_file(&version, &helps, &infos, &docs)?)
-        .with_context(|| format!("write {}", path.display()))
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../command/data");
+    let file = data_file(&version, &helps, &infos, &docs)?;
+    fs::write(folder.join("redis-7.0.json"), file).context("write redis-7.0.json")?;
+    let file = newer::data_file(&folder, &options.newer_server)?;
+    fs::write(folder.join("newer.json"), file).context("write newer.json")
 }
 
 /// Returns the lines of the reply to HELP, which are simple strings.

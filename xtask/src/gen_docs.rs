@@ -46,7 +46,7 @@ pub(crate) fn expected() -> Result<String> {
 }
 
 /// The groups of Redis in the order of the document, with their titles.
-const GROUPS: [(&str, &str); 17] = [
+const GROUPS: [(&str, &str); 19] = [
     ("generic", "Keys of any type"),
     ("string", "Strings"),
     ("bitmap", "Bits"),
@@ -57,6 +57,8 @@ const GROUPS: [(&str, &str); 17] = [
     ("geo", "Geospatial indexes"),
     ("hyperloglog", "HyperLogLogs"),
     ("stream", "Streams"),
+    ("array", "Arrays"),
+    ("module", "Vector sets"),
     ("scripting", "Scripts and functions"),
     ("transactions", "Transactions"),
     ("pubsub", "Publishing and subscribing"),
@@ -79,7 +81,8 @@ fn document(table: &CommandTable, coverage: &Coverage) -> Result<String> {
     let version = table.server_version();
     writeln!(
         text,
-        "The commands are those of Redis {version}. The last column names the [test](#tests).\n"
+        "The commands are those of Redis {version}, and the [newer ones](#newer-commands) of Redis 8.8 and Valkey 9.1.\n\
+         The last column names the [test](#tests).\n"
     )?;
     let mut commands: Vec<_> =
         table.commands().filter(|command| command.policy() != Policy::Container).collect();
@@ -105,7 +108,7 @@ const TESTS: &str = "\
 
 Most names in the last column are those of a family of the matrix: the file `integration/tests/matrix/families/NAME.txt` contains valid and invalid requests.
 They are sent to a single server and to proxies with one and with three servers, with RESP2 and RESP3, one by one, in a pipeline and in
-transactions. The replies must be equal byte by byte. The other names are:
+transactions, with Redis 7.0, Redis 8.8 and Valkey 9.1. The replies must be equal byte by byte. The other names are:
 ";
 
 const INTRODUCTION: &str = "\
@@ -125,7 +128,8 @@ How the proxy handles each command:
 * **answered by the proxy**: the reply does not come from a single backend. For subscriptions, see [pubsub.md](pubsub.md).
 * **refused**: the reply is an error with the reason.
 
-Commands that are not listed, such as those of modules and of newer servers, are [learned](#other-commands) from the servers.
+Commands that are not listed, such as those of modules, are [learned](#other-commands) from the servers. The setting `refused_commands`
+[refuses any command](#refusing-commands).
 
 With `compat = \"codis\"` and the other Codis dialects, forwarded commands can have keys in several slots if one server has all of them.
 See [coming-from-codis.md](coming-from-codis.md#keys-in-several-slots).
@@ -149,7 +153,8 @@ DBSIZE, must be at its end.
 
 ## Keys in several slots
 
-MGET, MSET, DEL, UNLINK, EXISTS and TOUCH accept keys in any slots. For all other commands and for transactions, `cross_slot` decides:
+MGET, MSET, MSETEX without NX and XX, DEL, UNLINK, EXISTS, TOUCH and JSON.MGET accept keys in any slots.
+For all other commands and for transactions, `cross_slot` decides:
 
 | setting | one server has all slots | several servers |
 |---|---|---|
@@ -166,16 +171,49 @@ PFCOUNT and XREAD without BLOCK, and of SORT with BY and GET patterns. Limits:
 
 `PROXY READINESS` lists the commands that work only because there is one server. See [readiness.md](readiness.md).
 
+## Newer commands
+
+Commands that Redis 7.0 does not have work if the servers have them. At the first request with such a command, the proxy asks the servers
+(COMMAND INFO). If none has it, the client gets the error for an unknown command, and the servers are asked again after ten seconds.
+
+All servers should have the same version. Otherwise a newer command only works for some keys, and the proxy logs a warning at its start and at
+the first request with such a command.
+
+What the proxy answers itself follows Redis 7.0 with every server. For example, MULTI or WATCH within a transaction does not discard it, as it
+does on Valkey.
+
 ## Other commands
 
 At the first request with an unknown command, the proxy asks the servers to describe it (COMMAND INFO), and remembers the answer. So the
-commands of JSON, Bloom and Search modules work, and those of Redis 8 and Valkey 9.
+commands of modules and of future servers work.
 
 * The command is forwarded to the slot of its keys. Keys in several slots cause a `CROSSSLOT` error if there are several servers.
 * If the server does not describe the positions of its keys, or if it has none, the command only works while one server has all slots.
 * Commands for administrators, pub/sub, transactions and connections are refused, and those that can block.
 * A command that no server knows gets the error of Redis. The servers are asked again after ten seconds.
 * The statistics of commands and the slow log do not contain these commands. Unknown subcommands of known commands are always refused.
+
+Some modules describe fewer keys than their commands use. The proxy corrects these:
+
+| commands | with several servers |
+|---|---|
+| JSON.MGET | split over the backends |
+| JSON.MSET, CMS.MERGE, TDIGEST.MERGE, TS.MADD, TS.CREATERULE, TS.DELETERULE | all keys in one slot |
+| `FT.*`, except for the commands for suggestions (`FT.SUG*`) | refused: an index only contains the keys of its own server |
+| TS.MGET, TS.MRANGE, TS.MREVRANGE, TS.QUERYINDEX, TS.QUERYLABELS | refused: they search all keys |
+| TS.READ with BLOCK | refused, also with one server: it blocks its connection |
+
+While one server has all slots, `PROXY READINESS` lists the commands of modules that need this.
+
+## Refusing commands
+
+```toml
+refused_commands = \"flushall, flushdb, keys, script|flush\"
+```
+
+Clients get an error for these commands, also in transactions, and COMMAND does not list them. The name of a command includes all its
+subcommands. Commands of modules can be listed, too. The log has a warning for each name that is not on this page, because it may be misspelled.
+[Scripts can still call](#scripts-can-run-refused-commands) these commands.
 
 ## Commands for operators
 
@@ -244,8 +282,8 @@ those of the same client. These settings control it:
 ## INFO and COMMAND
 
 `INFO` has the sections and fields of Redis 7.0, with the sums of all servers. See [info.md](info.md). `COMMAND` describes all commands,
-also those that the proxy refuses, because libraries and tools use it to find the keys of a request. Commands that are not listed here are described
-by a server.
+also those that the proxy refuses, because libraries and tools use it to find the keys of a request. Newer commands and those of modules are
+described by a server.
 
 ## SLOWLOG and LATENCY
 

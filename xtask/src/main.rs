@@ -19,7 +19,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Queries the commands of a redis-server and writes `command/data/redis-7.0.json`.
+    /// Queries the commands of Redis and Valkey servers and writes them to `command/data`.
     GenCommands(gen_commands::Options),
     /// Writes `docs/commands.md` from the command table.
     GenDocs(gen_docs::Options),

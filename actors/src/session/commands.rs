@@ -112,6 +112,7 @@ pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyW
         LocalCommand::Role => server::role(reply),
         LocalCommand::Lolwut => server::lolwut(call, reply),
         LocalCommand::Command => server::command(call, reply),
+        LocalCommand::ScriptShow => server::show_script(call),
         LocalCommand::AllServers(command) => all_servers::run(command, call, reply),
         LocalCommand::Blocking => blocking::block(call),
         LocalCommand::MergedKeys => merged_keys::merge(call),
@@ -133,9 +134,8 @@ pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyW
         LocalCommand::Client(ClientCommand::Kill) => client::kill(call, reply),
         LocalCommand::Client(ClientCommand::Unblock) => client::unblock(call, reply),
         LocalCommand::Client(ClientCommand::Reply) => client::reply_mode(call, reply),
-        LocalCommand::Client(ClientCommand::NoEvict | ClientCommand::NoTouch) => {
-            client::no_evict(call, reply);
-        }
+        LocalCommand::Client(ClientCommand::NoEvict) => client::no_evict(call, reply),
+        LocalCommand::Client(ClientCommand::Capabilities) => reply.ok(),
         LocalCommand::Monitor => server::monitor(call, reply),
         LocalCommand::Tracking(TrackingCommand::Change) => tracking::change(call, reply),
         LocalCommand::Tracking(TrackingCommand::Caching) => tracking::caching(call, reply),

@@ -23,7 +23,7 @@ impl SessionActor {
         batch: &mut Batch,
     ) -> bool {
         match self.worker.value_codec.clone() {
-            None => self.enter(commands, data, frame, spans, batch),
+            None => self.enter(commands, data, (frame.clone(), frame), spans, batch),
             Some(codec) => enter(self, &codec, commands, (data, frame), spans, batch),
         }
     }
@@ -42,13 +42,24 @@ pub(super) fn enter(
     let change = codec.prepare(&Args::new(data.get(frame.clone()).unwrap_or_default(), spans));
     let (next, queued) = (session.window.next_ticket(), session.client.transaction.requests_len());
     let has_entered = match change.request {
-        None => session.enter(commands, data, frame, spans, batch),
-        Some((request, spans)) => {
+        None => session.enter(commands, data, (frame.clone(), frame), spans, batch),
+        Some((request, changed_spans)) => {
+            // Statistics, permissions and errors are those of the command that the client has sent.
+            let (request, frames, spans) = match data.get(frame).filter(|_| change.is_replaced) {
+                Some(given) => {
+                    let frames = (0..given.len(), given.len()..given.len() + request.len());
+                    ([given, &request].concat(), frames, spans)
+                }
+                None => {
+                    let frames = (0..request.len(), 0..request.len());
+                    (request, frames, changed_spans.as_slice())
+                }
+            };
             let request = Bytes::from(request);
             // ORDER: earlier requests are sent first.
             session.route(batch);
             let mut own = Batch::new(&request);
-            let has_entered = session.enter(commands, &request, 0..request.len(), &spans, &mut own);
+            let has_entered = session.enter(commands, &request, frames, spans, &mut own);
             session.route(&mut own);
             has_entered
         }

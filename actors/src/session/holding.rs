@@ -3,7 +3,7 @@
 //! | reason                                                         | until                    |
 //! |----------------------------------------------------------------|--------------------------|
 //! | CLIENT PAUSE (`worker/pause.rs`)                               | the end of the pause     |
-//! | the command is unknown (`command::CommandTable::must_learn`)   | a server has described it |
+//! | the command is unknown (`command::CommandTable::name_to_learn`)| a server has described it |
 //!
 //! The request stays in `stalled`, and the session reads no others, so TCP limits the waiting data. A task
 //! wakes the session, which then plans the request again. The task is cancelled if the client disconnects.
@@ -13,9 +13,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use command::{
-    Args, CommandTable, LocalCommand, OperatorCommand, Plan, Planned, TransactionCommand,
+    Args, CommandTable, Description, LocalCommand, OperatorCommand, Plan, Planned,
+    TransactionCommand,
 };
 use resp::value::Value;
+use slog::{Logger, warn};
 use tokio::time::timeout;
 
 use super::commands::ANSWER_TIMEOUT;
@@ -64,19 +66,18 @@ pub(super) fn learn_before(
     commands: &Arc<CommandTable>,
     args: &Args<'_>,
 ) -> bool {
-    let name = args.get(0).unwrap_or_default();
-    if !session.client.is_authenticated()
-        || authentication::is_http(args)
-        || !commands.must_learn(name, session.worker.clock.now_ms())
-    {
+    if !session.client.is_authenticated() || authentication::is_http(args) {
         return false;
     }
+    let Some(name) = commands.name_to_learn(args, session.worker.clock.now_ms()) else {
+        return false;
+    };
+    let name: Box<[u8]> = name.into();
     let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
     let (commands, worker) = (Arc::clone(commands), Rc::clone(&session.worker));
-    let name: Box<[u8]> = name.into();
     hold_until(session, async move {
-        let info = timeout(ANSWER_TIMEOUT, description(&servers, &name)).await;
-        commands.learn(&name, info.ok().flatten().as_ref(), worker.clock.now_ms());
+        let info = timeout(ANSWER_TIMEOUT, description(&servers, &name, &worker.log)).await;
+        commands.learn(&name, &info.unwrap_or(Description::Unavailable), worker.clock.now_ms());
     });
     true
 }
@@ -99,15 +100,27 @@ pub(super) fn resume(session: &mut SessionActor) {
 }
 
 /// What the first server that knows a command returns for it.
-async fn description(servers: &Servers, name: &[u8]) -> Option<Value> {
-    let list = servers.list().await.ok()?;
+async fn description(servers: &Servers, name: &[u8], log: &Logger) -> Description {
+    let Ok(list) = servers.list().await else { return Description::Unavailable };
     let mut request = Vec::new();
     resp::encode::request(&mut request, &[b"COMMAND", b"INFO", name]);
     let replies = servers.ask_all(&list.primaries, &Bytes::from(request)).await;
-    replies.iter().find_map(|reply| match Value::decode(reply) {
-        Ok(Some((Value::Array(entries), _))) => {
-            entries.into_iter().next().filter(|entry| matches!(entry, Value::Array(_)))
+    let (mut found, mut without) = (None, None);
+    for (server, reply) in list.primaries.iter().zip(&replies) {
+        let Ok(Some((Value::Array(mut entries), _))) = Value::decode(reply) else { continue };
+        match entries.pop() {
+            Some(entry @ Value::Array(_)) => found = found.or(Some(entry)),
+            _ => without = Some(server),
         }
-        _ => None,
-    })
+    }
+    if let Some(server) = without.filter(|_| found.is_some()) {
+        // Once per command, because it is known from now on.
+        warn!(log, "backends have different versions or modules: a command only works for some keys";
+            "command" => %name.escape_ascii(), "missing_on" => %server);
+    }
+    match (found, without) {
+        (Some(entry), _) => Description::Found(entry),
+        (None, Some(_)) => Description::Missing,
+        (None, None) => Description::Unavailable,
+    }
 }

@@ -1,9 +1,10 @@
 //! Plans requests again whose first plan depends on the servers: those that work only because one server
-//! has all slots, and commands that are not in the table.
+//! has all slots, and commands that only some servers have. Also comparisons with values that are never compressed.
 
 use std::sync::Arc;
 
-use command::{Args, CommandTable, Plan, Planned, Rejection};
+use command::Rejection::{Refused, UnknownCommand, UnknownSubcommand};
+use command::{Args, CommandTable, Plan, Planned, RefusalReason, compared_value};
 use config::CrossSlot;
 
 use super::SessionActor;
@@ -29,10 +30,16 @@ pub(super) fn plan_again<'t>(
     planned: Planned<'t>,
     args: &Args<'_>,
 ) -> Option<(Planned<'t>, Option<Reason>)> {
-    if matches!(planned.plan, Plan::Reject(Rejection::UnknownCommand { .. }))
+    if matches!(planned.plan, Plan::Reject(UnknownCommand { .. } | UnknownSubcommand { .. }))
         && learn_before(session, commands, args)
     {
         return None;
+    }
+    if matches!(planned.plan, Plan::Reject(Refused { refusal: RefusalReason::Compression, .. }))
+        && let Some((codec, value)) = session.worker.value_codec.as_ref().zip(compared_value(args))
+        && codec.is_never_compressed(value)
+    {
+        return Some((commands.plan_uncompressed(planned, args), None));
     }
     let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
     if !session.worker.has_one_server.get() {

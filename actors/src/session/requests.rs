@@ -100,13 +100,13 @@ impl SessionActor {
     }
 
     /// Enters one request into the window, and answers it or adds it to the batch. `data` is the data
-    /// of the batch, and `frame` the position of the request in it. Returns false if the request must
-    /// wait for the replies to all earlier ones.
+    /// of the batch, `frame` the position of the request in it, and `sent` that of the request for the
+    /// server, usually the same. Returns false if the request must wait for the replies to all earlier ones.
     pub(super) fn enter(
         &mut self,
         commands: &Arc<CommandTable>,
         data: &[u8],
-        frame: Range<usize>,
+        (frame, sent): (Range<usize>, Range<usize>),
         spans: &[Span],
         batch: &mut Batch,
     ) -> bool {
@@ -149,7 +149,7 @@ impl SessionActor {
             return true;
         }
         if is_queued {
-            let frame = data.get(frame).unwrap_or_default();
+            let frame = data.get(sent).unwrap_or_default();
             queueing::queue(self, commands, ticket, &planned, &args, frame);
             return true;
         }
@@ -162,7 +162,7 @@ impl SessionActor {
             return true;
         }
         let is_marked = self.client.is_marked;
-        self.execute(data, frame, &args, (planned, ticket, tag), batch);
+        self.execute(data, (frame, sent), &args, (planned, ticket, tag), batch);
         if is_marked {
             tracking::finish_marked(self, tag.command, batch);
         }
@@ -207,12 +207,12 @@ impl SessionActor {
     fn execute(
         &mut self,
         data: &[u8],
-        frame: Range<usize>,
+        (frame, sent): (Range<usize>, Range<usize>),
         args: &Args<'_>,
         (planned, ticket, tag): (Planned<'_>, Ticket, Tag),
         batch: &mut Batch,
     ) {
-        let (start, len) = (as_u32(frame.start), as_u32(frame.len()));
+        let (start, len) = (as_u32(sent.start), as_u32(sent.len()));
         match (planned.command, &planned.plan) {
             // A refused request may contain anything, such as a password in the wrong place.
             (None, _) | (_, Plan::Reject(_)) => {}

@@ -1,4 +1,4 @@
-//! Commands that the table does not contain, in the replies to COMMAND: those of newer servers and of modules.
+//! Commands that the table does not describe, in the replies to COMMAND: those of newer servers and of modules.
 //!
 //! A server describes them. `request` returns what to ask it next, and `take` reads its reply:
 //!
@@ -169,9 +169,13 @@ impl OtherCommands {
     }
 }
 
-/// Whether servers can describe a command or subcommand: the table does not contain it, and the dialect does
-/// not forbid it.
+/// Whether servers can describe a command or subcommand: it is a newer one or not in the table, and no setting
+/// forbids it.
 fn is_other(table: &CommandTable, name: &[u8]) -> bool {
     let command = name.split(|byte| *byte == b'|').next().unwrap_or_default();
-    table.lookup(command).is_none() && !table.dialect().forbids_name(command)
+    let is_described = table.lookup(command).is_some_and(|command| !command.is_newer)
+        && table.lookup_full(name).is_none_or(|command| !command.is_newer);
+    !is_described
+        && !table.dialect().forbids_name(command)
+        && !table.is_refused(&String::from_utf8_lossy(name).to_ascii_lowercase())
 }

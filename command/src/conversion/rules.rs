@@ -1,17 +1,21 @@
 //! The types of replies in RESP3, by command.
 //!
 //! The table contains every command that servers execute and whose reply differs in RESP3 by more than
-//! nulls. The types are those of Redis 7.0, which a test compares with a server
+//! nulls. The types are those of Redis 7.0 and of newer commands, which a test compares with servers
 //! (`integration/tests/matrix/resp3.rs`).
 
 use crate::Args;
 use crate::CommandTable;
 use crate::conversion::ReplyShape;
+use crate::conversion::ReplyShape::Boolean;
 use crate::conversion::ReplyShape::Double;
 use crate::conversion::ReplyShape::Each;
+use crate::conversion::ReplyShape::FromThird;
 use crate::conversion::ReplyShape::Last;
 use crate::conversion::ReplyShape::Map;
+use crate::conversion::ReplyShape::MapOf;
 use crate::conversion::ReplyShape::MapOfPairs;
+use crate::conversion::ReplyShape::MapOfTriples;
 use crate::conversion::ReplyShape::Pairs;
 use crate::conversion::ReplyShape::Same;
 use crate::conversion::ReplyShape::Set;
@@ -25,6 +29,8 @@ enum Condition {
     Args(usize, usize),
     /// This option occurs at or after this argument.
     Option(usize, &'static str),
+    /// Both options do.
+    Options(usize, &'static str, &'static str),
     /// This option follows the keys, whose number is this argument.
     OptionAfterKeys(usize, &'static str),
 }
@@ -57,6 +63,7 @@ const RULES: &[(&str, Condition, ReplyShape)] = &[
     ("zrange zrevrange zrangebyscore zrevrangebyscore", With(4, "WITHSCORES"), Pairs(&Double)),
     ("zrandmember", With(3, "WITHSCORES"), Pairs(&Double)),
     ("zunion zinter zdiff", WithAfterKeys(1, "WITHSCORES"), Pairs(&Double)),
+    ("zrank zrevrank", Count(4, 4), SCORED),
     ("zpopmin zpopmax", Count(2, 2), SCORED),
     ("zpopmin zpopmax", Count(3, 3), Pairs(&Double)),
     ("bzpopmin bzpopmax", Always, SCORED),
@@ -67,6 +74,15 @@ const RULES: &[(&str, Condition, ReplyShape)] = &[
     ("xinfo|groups xinfo|consumers module|list", Always, Each(&Map(&Same))),
     ("xinfo|stream", Count(3, 3), Map(&Same)),
     ("xinfo|stream", With(3, "FULL"), FULL_STREAM),
+    ("increx", Always, Each(&Double)),
+    ("arinfo vinfo", Always, MapOf(&Double)),
+    ("vadd vismember vrem vsetattr", Always, Boolean),
+    ("vemb", With(3, "RAW"), FromThird(&Double)),
+    ("vemb", Always, Each(&Double)),
+    ("vlinks", With(3, "WITHSCORES"), Each(&MapOf(&Double))),
+    ("vsim", Condition::Options(4, "WITHSCORES", "WITHATTRIBS"), MapOfTriples),
+    ("vsim", With(4, "WITHSCORES"), MapOf(&Double)),
+    ("vsim", With(4, "WITHATTRIBS"), Map(&Same)),
     ("function|list", Always, LIBRARIES),
     ("function|stats", Always, Map(&Map(&Map(&Same)))),
     ("info lolwut", Always, Text),
@@ -94,6 +110,7 @@ impl Condition {
             Self::Always => true,
             Self::Args(least, most) => (least..=most).contains(&args.len()),
             Self::Option(start, option) => has_option(start, option),
+            Self::Options(start, one, other) => has_option(start, one) && has_option(start, other),
             Self::OptionAfterKeys(count, option) => {
                 let keys = args.get(count).and_then(|text| std::str::from_utf8(text).ok());
                 let keys = keys.and_then(|text| text.parse::<usize>().ok());

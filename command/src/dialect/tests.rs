@@ -92,8 +92,12 @@ fn servers_are_not_asked_about_forbidden_commands() {
     for (dialect, is_asked) in
         [(Dialect::Codis1, false), (Dialect::Codis2, false), (Dialect::Codis3, true)]
     {
-        assert_eq!(speaking(dialect).must_learn(b"SlotsDel", 0), is_asked, "{dialect:?}");
-        assert!(speaking(dialect).must_learn(b"json.set", 0));
+        assert_eq!(
+            speaking(dialect).name_to_learn(&Request::words("SlotsDel").args(), 0).is_some(),
+            is_asked,
+            "{dialect:?}"
+        );
+        assert!(speaking(dialect).name_to_learn(&Request::words("json.set").args(), 0).is_some());
     }
 }
 

@@ -59,6 +59,7 @@ const CASES: &[(&str, &str)] = &[
     ("sintercard 2 a b LIMIT 1", "a b"),
     ("lmpop 2 a b LEFT COUNT 2", "a b"),
     ("zmpop 1 a MIN", "a"),
+    ("msetex 2 a 1 b 2 EX 9", "a b"),
     ("blmpop 0 2 a b LEFT", "a b"),
     ("bzmpop 0 1 a MAX", "a"),
     ("georadius k 1 2 3 km STORE dest", "k dest"),

@@ -179,7 +179,7 @@ fn local_commands_are_distinguished() {
         ("config get maxmemory", LocalCommand::ConfigGet),
         ("CLIENT SetName x", LocalCommand::Client(ClientCommand::SetName)),
         ("client setinfo LIB-NAME x", LocalCommand::Client(ClientCommand::SetInfo)),
-        ("client no-touch ON", LocalCommand::Client(ClientCommand::NoTouch)),
+        ("client no-touch ON", LocalCommand::Client(ClientCommand::NoEvict)),
     ];
     for (line, expected) in cases {
         assert_eq!(plan(line), Plan::Local(expected), "{line}");

@@ -15,7 +15,7 @@ pub enum AllServersCommand {
     Flush,
     /// `SWAPDB index1 index2`, with one server only
     SwapDb,
-    /// `WAIT numreplicas timeout`
+    /// `WAIT numreplicas timeout` and `WAITAOF numlocal numreplicas timeout`
     Wait,
     /// `SCRIPT LOAD script`
     ScriptLoad,

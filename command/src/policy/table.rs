@@ -1,4 +1,4 @@
-//! The policies of all commands of Redis 7.0, and of the commands in `additions.json`.
+//! The policies of all commands of Redis 8.8 and Valkey 9.1, and of the commands in `additions.json`.
 //!
 //! To support a new command, add it here and to the data. Names are the same as in the data:
 //! subcommands have the form `container|subcommand`. Each name occurs only once.
@@ -48,13 +48,23 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     // Strings, bits, HyperLogLogs.
     (Keyed, "append decr decrby get getdel getex getrange getset incr incrby incrbyfloat lcs"),
     (Keyed, "msetnx psetex set setex setnx setrange strlen substr"),
+    (Keyed, "delex delifeq digest increx"),
     (Keyed, "bitcount bitfield bitfield_ro bitop bitpos getbit setbit"),
     (Keyed, "pfadd pfcount pfmerge"),
     (FanOut(FanOutKind::Mget), "mget"),
     (FanOut(FanOutKind::Mset), "mset"),
+    (FanOut(FanOutKind::Msetex), "msetex"),
     // Hashes.
     (Keyed, "hdel hexists hget hgetall hincrby hincrbyfloat hkeys hlen hmget hmset hrandfield"),
     (Keyed, "hscan hset hsetnx hstrlen hvals"),
+    (Keyed, "hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat"),
+    (Keyed, "hpexpiretime hpttl hsetex httl"),
+    // Arrays.
+    (Keyed, "arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen"),
+    (Keyed, "armget armset arnext arop arring arscan arseek arset"),
+    // Vector sets.
+    (Keyed, "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem"),
+    (Keyed, "vsetattr vsim"),
     // Lists.
     (Keyed, "lindex linsert llen lmove lmpop lpop lpos lpush lpushx lrange lrem lset ltrim"),
     (Keyed, "rpop rpoplpush rpush rpushx"),
@@ -73,6 +83,7 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (Keyed, "georadiusbymember_ro geosearch geosearchstore"),
     // Streams.
     (Keyed, "xack xadd xautoclaim xclaim xdel xlen xpending xrange xrevrange xsetid xtrim"),
+    (Keyed, "xackdel xcfgset xdelex xidmprecord xnack"),
     (Keyed, "xgroup|create xgroup|createconsumer xgroup|delconsumer xgroup|destroy xgroup|setid"),
     (Keyed, "xinfo|consumers xinfo|groups xinfo|stream"),
     (KeyedUnlessBlocking, "xread xreadgroup"),
@@ -112,6 +123,7 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (Local(LocalCommand::AllServers(AllServersCommand::FunctionFlush)), "function|flush"),
     (Local(LocalCommand::AllServers(AllServersCommand::FunctionRestore)), "function|restore"),
     (Local(LocalCommand::AllServers(AllServersCommand::FunctionStats)), "function|stats"),
+    (Local(LocalCommand::ScriptShow), "script|show"),
     // All servers have the same functions.
     (AnyBackend, "function|dump function|help function|list script|help"),
     // The debugger needs its own connection.
@@ -155,8 +167,9 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (Local(LocalCommand::Client(ClientCommand::List)), "client|list"),
     (Local(LocalCommand::Client(ClientCommand::Kill)), "client|kill"),
     (Local(LocalCommand::Client(ClientCommand::Reply)), "client|reply"),
-    (Local(LocalCommand::Client(ClientCommand::NoEvict)), "client|no-evict"),
-    (Local(LocalCommand::Client(ClientCommand::NoTouch)), "client|no-touch"),
+    (Local(LocalCommand::Client(ClientCommand::NoEvict)), "client|no-evict client|no-touch"),
+    (Local(LocalCommand::Client(ClientCommand::Capabilities)), "client|capa"),
+    (Refused(RefusalReason::SharedConnection), "client|import-source"),
     (Local(LocalCommand::Client(ClientCommand::Help)), "client|help"),
     (Local(LocalCommand::Tracking(TrackingCommand::Change)), "client|tracking"),
     (Local(LocalCommand::Tracking(TrackingCommand::Caching)), "client|caching"),
@@ -215,7 +228,7 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (Local(LocalCommand::Latency(LatencyCommand::Help)), "latency|help"),
     (ALL_SERVERS, "latency|graph"),
     (Local(LocalCommand::Monitor), "monitor"),
-    (Local(LocalCommand::AllServers(AllServersCommand::Wait)), "wait"),
+    (Local(LocalCommand::AllServers(AllServersCommand::Wait)), "wait waitaof"),
     (Container, "latency slowlog"),
     (ALL_SERVERS, "bgrewriteaof bgsave lastsave pfselftest save"),
     (operator(OperatorCommand::Debug), "debug"),
@@ -223,6 +236,9 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     // These apply to a single server, and the client cannot specify which one.
     (Refused(RefusalReason::OneServer), "shutdown"),
     (Refused(RefusalReason::OneServer), "failover replicaof slaveof"),
+    (Refused(RefusalReason::OneServer), "commandlog|get commandlog|len commandlog|reset"),
+    (AnyBackend, "commandlog|help"),
+    (Container, "commandlog"),
     // For operators: it moves a key to a server where the proxy may not find it.
     (Operator(OperatorPolicy::Keyed), "migrate"),
     (operator(OperatorCommand::Replicate), "psync replconf sync"),
@@ -243,6 +259,8 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (ClusterDisabled, "cluster|links cluster|meet cluster|migration cluster|replicas"),
     (ClusterDisabled, "cluster|replicate cluster|reset cluster|saveconfig"),
     (ClusterDisabled, "cluster|set-config-epoch cluster|setslot cluster|slaves"),
-    (ClusterDisabled, "cluster|slot-stats cluster|syncslots"),
+    (ClusterDisabled, "cluster|slot-stats cluster|syncslots clusterscan trimslots"),
+    (ClusterDisabled, "cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations"),
+    (ClusterDisabled, "cluster|migrateslots"),
     (Container, "cluster"),
 ];

@@ -44,8 +44,10 @@ fn error_texts_are_unchanged() {
         "ERR unknown subcommand 'nosuch'. Try CLIENT HELP.",
         "ERR wrong number of arguments for 'get' command",
         "CROSSSLOT Keys in request don't hash to the same slot",
-        "ERR BY option of SORT denied in Cluster mode.",
-        "ERR GET option of SORT denied in Cluster mode.",
+        "ERR BY option of SORT denied: its pattern can select keys on other servers, \
+    give it the hash tag of the sorted key",
+        "ERR GET option of SORT denied: its pattern can select keys on other servers, \
+    give it the hash tag of the sorted key",
         "ERR This instance has cluster support disabled",
         "ERR syntax error",
         "ERR Invalid command specified",

@@ -4,8 +4,10 @@ use crate::testing::plan;
 use crate::testing::rejection;
 use crate::{Access, Plan};
 
-const DENIED_BY: &str = "ERR BY option of SORT denied in Cluster mode.";
-const DENIED_GET: &str = "ERR GET option of SORT denied in Cluster mode.";
+const DENIED_BY: &str = "ERR BY option of SORT denied: its pattern can select keys on other servers, \
+    give it the hash tag of the sorted key";
+const DENIED_GET: &str = "ERR GET option of SORT denied: its pattern can select keys on other servers, \
+    give it the hash tag of the sorted key";
 
 #[test]
 fn patterns_that_stay_in_the_slot_are_forwarded() {

@@ -233,3 +233,61 @@ fn a_cached_value_is_invalidated_after_a_reply_that_has_stayed_compressed() {
     assert_eq!(replies.next().unwrap(), b"$3\r\nold\r\n");
     assert_eq!(replies.next().unwrap(), invalidation);
 }
+
+#[test]
+fn newer_commands_never_see_or_return_compressed_bytes() {
+    let (long, token) = ("0".repeat(94), "9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d");
+    let refused = "-ERR command 'NAME' is not allowed through this proxy (it does not work with the \
+                   setting compression)\r\n";
+    let values = format!("*2\r\n{}$-1\r\n", bulk(&long));
+    let both = [
+        ("MSETEX 4 a LONG b LONG c LONG d LONG EX 100", ":1\r\n"),
+        ("MGET d none", &values),
+        ("HSETEX h EX 100 FIELDS 2 f LONG LONG LONG", ":1\r\n"),
+        ("HGETEX h PERSIST FIELDS 2 LONG none", &values),
+        ("HGETDEL h FIELDS 2 f none", &values),
+        ("SET a new IFEQ LONG", refused),
+        ("SET lock TOKEN", "+OK\r\n"),
+        ("SET lock LONG IFEQ TOKEN", "+OK\r\n"),
+        ("SET lock new IFEQ TOKEN", "$-1\r\n"),
+        ("MGET lock none", &values),
+        ("SET lock TOKEN", "+OK\r\n"),
+    ];
+    let of_redis = [
+        ("DIGEST a", refused),
+        ("DELEX a IFNE LONG", refused),
+        ("DELEX a IFDNE 0000000000000000", refused),
+        ("DELEX a", ":1\r\n"),
+        ("DELEX lock IFEQ TOKEN", ":1\r\n"),
+    ];
+    let of_valkey = [("DELIFEQ a LONG", refused), ("DELIFEQ lock TOKEN", ":1\r\n")];
+    let (redis, valkey) = (RedisServer::options().redis8(), RedisServer::options().valkey());
+    for (options, own) in [(redis, &of_redis[..]), (valkey, &of_valkey)] {
+        let servers = [options.clone().start(), options.start()];
+        let proxy = proxy("zstd", &servers);
+        let mut client = proxy.client();
+        for (line, expected) in both.iter().chain(own) {
+            let request = line.replace("LONG", &long).replace("TOKEN", token);
+            let request = Vec::from_iter(request.split(' '));
+            let expected = expected.replace("NAME", &request[0].to_lowercase());
+            assert_eq!(client.text(&request), expected, "{line}");
+        }
+        for request in [&["GET", "d"][..], &["HVALS", "h"]] {
+            let stored = servers.each_ref().map(|server| server.client().text(request)).concat();
+            assert!(stored.contains("(P$"), "{stored}");
+        }
+    }
+}
+
+#[test]
+fn lengths_are_counted_and_checked_as_the_commands_of_the_client() {
+    let servers = [RedisServer::start()];
+    let proxy = proxy("snappy", &servers);
+    let mut client = proxy.client();
+    client.text(&["SET", "a", &"0".repeat(94)]);
+    client.send("STRLEN a\r\nMULTI\r\nSTRLEN a\r\nEXEC\r\n");
+    assert_eq!(client.read_replies(4), b":94\r\n+OK\r\n+QUEUED\r\n*1\r\n:94\r\n");
+    assert_eq!(client.text(&["STRLEN"]), "-ERR wrong number of arguments for 'strlen' command\r\n");
+    let stats = client.text(&["INFO", "commandstats"]);
+    assert!(stats.contains("cmdstat_strlen:") && !stats.contains("cmdstat_get:"), "{stats}");
+}

@@ -1,9 +1,7 @@
-//! Commands that the table does not contain: those of newer servers and of modules. The proxy learns them
-//! from the servers.
+//! Commands that only some servers have. The proxy asks the servers for them.
 
+use integration::groups::Group;
 use integration::{KeywayProxy, RedisServer};
-
-const MODULE: &str = "/usr/lib/redis/modules/redisearch.so";
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -60,6 +58,8 @@ fn commands_of_a_newer_server_are_described() {
             "COMMAND GETKEYSANDFLAGS HSETEX k EX 10 FIELDS 1 a b",
             "COMMAND GETKEYS HSETEX k",
             "COMMAND LIST FILTERBY PATTERN hsetex",
+            "COMMAND INFO client|capa",
+            "COMMAND LIST FILTERBY PATTERN CLIENT|CAP?",
             "CLUSTER MYSHARDID",
             "CLUSTER SLOT-STATS SLOTSRANGE 0 1",
         ] {
@@ -77,22 +77,58 @@ fn commands_of_a_newer_server_are_described() {
 }
 
 #[test]
-fn commands_of_a_module_work() {
-    let start = || RedisServer::options().option("loadmodule", MODULE).start();
-    let (direct, servers) = (start(), [start(), start()]);
+fn an_older_server_does_not_seem_to_have_newer_commands() {
+    let servers = [RedisServer::options().redis7().start()];
     let proxy = KeywayProxy::options().over(&servers).start();
-    let mut clients = [direct.client(), proxy.client()];
+    let mut clients = [servers[0].client(), proxy.client()];
     for line in [
-        "FT.CREATE index SCHEMA title TEXT",
-        "FT.ADD index doc1 1.0 FIELDS title hello",
-        "FT.ADD index doc2 1.0 FIELDS title other",
-        "FT.SEARCH index hello",
-        "FT.SEARCH index",
-        "FT.GET index doc1",
+        "HSETEX k",
+        "MSETEX 2 a 1 b 2 NX",
+        "COMMANDLOG LEN slow",
+        "CLIENT IMPORT-SOURCE on",
+        "COMMAND INFO hsetex client|capa waitaof",
+        "COMMAND DOCS hsetex",
+        "COMMAND GETKEYS DIGEST k",
+        "COMMAND LIST FILTERBY PATTERN *expire?t",
     ] {
-        let [expected, seen] = clients.each_mut().map(|client| client.text(&words(line)));
+        let [expected, seen] = clients.each_mut().map(|client| {
+            let mut lines = Vec::from_iter(client.text(&words(line)).lines().map(str::to_owned));
+            lines.sort();
+            lines
+        });
         assert_eq!(seen, expected, "{line}");
     }
+}
+
+#[test]
+fn newer_commands_are_refused_with_their_true_reason() {
+    let servers = [RedisServer::options().valkey().start()];
+    let proxy = KeywayProxy::options().over(&servers).start();
+    for (line, reason) in [
+        ("COMMANDLOG LEN slow", "(it applies to a single server)"),
+        ("CLIENT IMPORT-SOURCE on", "(it may change or block connections that clients share)"),
+    ] {
+        let reply = proxy.client().text(&words(line));
+        assert!(reply.contains(reason), "{line}: {reply}");
+    }
+}
+
+#[test]
+fn servers_of_different_versions_cause_warnings() {
+    let servers =
+        [RedisServer::options().redis7().start(), RedisServer::options().redis8().start()];
+    let proxy = KeywayProxy::options().over(&servers).start();
+    let at_start = "backends have different versions: newer commands only work for some keys";
+    proxy.wait_logged(at_start);
+    let versions = proxy.log().field_of(at_start, "versions").unwrap();
+    assert!(versions.contains(" 7.0.") && versions.contains(" 8."), "{versions}");
+    let mut client = proxy.client();
+    let reply = client.text(&["MSETEX", "2", &Group::One.key("a"), "1", &Group::Two.key("a"), "2"]);
+    assert!(reply.starts_with("-ERR unknown command 'MSETEX'"), "{reply}");
+    assert!(reply.ends_with("other parts of this request may have been executed\r\n"), "{reply}");
+    let later = "backends have different versions or modules: a command only works for some keys";
+    proxy.wait_logged(later);
+    assert_eq!(proxy.log().field_of(later, "missing_on"), Some(servers[0].addr().to_string()));
 }
 
 #[test]

@@ -128,7 +128,7 @@ fn clients_get_the_replies_of_samaritan() {
         (&["NoSuch", "a"], "-ERR unsupported command 'NoSuch'\r\n"),
         (&["GET"], "-invalid request\r\n"),
         (&["SCAN", "x"], "-invalid cursor\r\n"),
-        (&["APPEND", "a", "b"], "-ERR command 'APPEND' is disabled in compress mode\r\n"),
+        (&["APPEND", "a", "b"], "-ERR command 'append' is disabled in compress mode\r\n"),
         (&["MSET", "a", "1", "b", "2"], "+OK\r\n"),
         (&["MGET", "a", "b", "c"], "*3\r\n$1\r\n1\r\n$1\r\n2\r\n$-1\r\n"),
         (&["DEL", "a", "b", "c"], ":2\r\n"),
@@ -156,6 +156,8 @@ fn the_admin_api_has_the_routes_of_samaritan() {
     for _ in 0..7 {
         first.text(&["GET", "a"]);
     }
+    first.text(&["STRLEN", "a"]);
+    first.text(&["HSTRLEN", "a", "b"]);
     second.text(&["LPUSH", "a", "x"]);
     second.text(&["GET", "a"]);
     let mut admin = services.admin();
@@ -172,6 +174,8 @@ fn the_admin_api_has_the_routes_of_samaritan() {
         "service.cluster_a.downstream.cx_active: 1",
         "service.cluster_a.redis.get.total: 7",
         "service.cluster_a.redis.get.success: 7",
+        "service.cluster_a.redis.strlen.total: 1",
+        "service.cluster_a.redis.hstrlen.success: 1",
         "service.single.redis.get.error: 1",
         "service.single.downstream.rq_total: 2",
         "service.single.downstream.rq_failure_total: 1",

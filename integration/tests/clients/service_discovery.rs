@@ -124,7 +124,7 @@ fn clients_stay_connected_while_a_service_changes() {
     management.set("shop-cache", redis(service), [port(&servers[2])]);
     wait_reply(&mut client, &["GET", "server"], "$1\r\n2\r\n");
     management.set("shop-cache", compressed(service), [port(&servers[2])]);
-    let refused = "-ERR command 'APPEND' is disabled in compress mode\r\n";
+    let refused = "-ERR command 'append' is disabled in compress mode\r\n";
     wait_reply(&mut client, &["APPEND", "a", "b"], refused);
     management.set("shop-cache", compressed(moved), [port(&servers[2])]);
     assert_eq!(connect(moved).text(&["GET", "server"]), "$1\r\n2\r\n");
@@ -263,7 +263,7 @@ fn a_removed_service_leaves_no_threads_and_files() {
         let mut client = connect(service);
         wait_reply(&mut client, &["APPEND", "a", ""], ":0\r\n");
         management.set("a", compressed(service), [port(&server)]);
-        let refused = "-ERR command 'APPEND' is disabled in compress mode\r\n";
+        let refused = "-ERR command 'append' is disabled in compress mode\r\n";
         wait_reply(&mut client, &["APPEND", "a", ""], refused);
     }
     management.remove("a");

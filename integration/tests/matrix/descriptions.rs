@@ -1,9 +1,9 @@
 //! COMMAND and its subcommands describe every command exactly as a single server does, also those
-//! that the proxy refuses.
+//! that the proxy refuses. The commands of Redis 7.0 always have the descriptions of that version.
 
 use crate::refusals::is_known_to_redis;
 use crate::script::{self, Request};
-use crate::servers::{Servers, cases};
+use crate::servers::{Servers, cases, is_redis7};
 use crate::{called, is_forwarded, table};
 
 /// Requests that the proxy refuses, each with `|` between the arguments.
@@ -48,6 +48,7 @@ fn commands_are_described_as_on_a_single_server() {
     let requests: Vec<Request> = table
         .commands()
         .filter(|command| is_known_to_redis(command) && !is_container(command.name()))
+        .filter(|command| is_redis7() || command.is_newer())
         .flat_map(|command| {
             ["INFO", "DOCS"].map(|question| words(&["COMMAND", question, command.name()]))
         })
@@ -64,7 +65,10 @@ fn command_getkeys_finds_the_same_keys_as_a_single_server() {
         .map(|case| case.request.clone());
     let refused = REFUSED.iter().map(|line| words(&line.split('|').collect::<Vec<_>>()));
     let mut requests = Vec::new();
-    for inner in forwarded.chain(refused) {
+    let is_of_server = |inner: &Request| {
+        inner.len() > 1 && called(&table, inner).is_some_and(command::Command::is_newer)
+    };
+    for inner in forwarded.chain(refused).filter(|inner| is_redis7() || is_of_server(inner)) {
         for question in ["GETKEYS", "GETKEYSANDFLAGS"] {
             let mut request = words(&["COMMAND", question]);
             request.extend(inner.iter().cloned());
@@ -82,7 +86,7 @@ fn help_describes_the_supported_subcommands() {
     for container in ["client", "config", "latency", "slowlog"] {
         let help = client.text(&[container, "HELP"]);
         let described: Vec<_> = help.lines().filter_map(|line| line.split(' ').next()).collect();
-        for command in table.commands() {
+        for command in table.commands().filter(|command| !command.is_newer()) {
             if let Some(name) = command.name().strip_prefix(&format!("{container}|")) {
                 let line = format!("+{}", name.to_uppercase());
                 let is_described = described.contains(&&*line);

@@ -12,13 +12,14 @@ use crate::script::{self, Request, Step};
 use crate::servers::{Servers, cases, is_error, run, run_pipelined, shown};
 
 /// Requests with another reply: the start of the request, the start of the reply, and the reason.
-const DIFFERENCES: [(&str, &str, &str); 6] = [
+const DIFFERENCES: [(&str, &str, &str); 7] = [
     ("MOVE ", "-ERR MOVE is not allowed in cluster mode", "there is only database 0"),
     ("COPY ", "-ERR Copying to another database is not allowed", "there is only database 0"),
     ("SORT", "-ERR BY option of SORT denied", "a node cannot compute the slot of a pattern"),
     ("SORT", "-ERR GET option of SORT denied", "a node cannot compute the slot of a pattern"),
     ("MEMORY USAGE ", ":", "a node stores more data for each key"),
     ("WAIT ", ":", "each primary has a replica"),
+    ("WAITAOF ", "-ERR command 'waitaof' is not allowed", "see `written_replicas`"),
 ];
 
 /// Starts a cluster. Also returns its replicas.

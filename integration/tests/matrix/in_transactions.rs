@@ -12,7 +12,7 @@ use integration::{RawClient, RedisServer};
 
 use crate::relation::Relation;
 use crate::script::{self, Request, Step};
-use crate::servers::{Servers, check_none, difference, prepare};
+use crate::servers::{Servers, check_none, difference, is_redis7, prepare};
 use crate::{called, resp3, table};
 
 /// An error that the proxy may return instead of `QUEUED`.
@@ -65,6 +65,9 @@ const DIFFERENCES: [Difference; 3] = [
     },
 ];
 
+/// Valkey discards a transaction with these commands. The proxy does not, like Redis.
+const ABORTING_ON_VALKEY: [&str; 3] = ["multi", "watch", "client|reply"];
+
 /// Returns the replies to MULTI, a request and EXEC.
 fn transaction(client: &mut RawClient, request: &Request) -> [Vec<u8>; 3] {
     client.send([encode(&["MULTI"]), encode(request), encode(&["EXEC"])].concat());
@@ -101,6 +104,10 @@ fn check(servers: &Servers, steps: &[Step], mut single: RawClient, mut proxy: Ra
             }
             Step::Case(case) => case,
         };
+        let name = called(&table, &case.request).map(Command::name);
+        if !is_redis7() && name.is_some_and(|name| ABORTING_ON_VALKEY.contains(&name)) {
+            continue;
+        }
         let seen = transaction(&mut proxy, &case.request);
         let is_same = if is_known(&table, &case.request, &seen[1], has_one_server) {
             assert!(seen[2].starts_with(b"-EXECABORT"));

@@ -13,7 +13,7 @@
 //! * [`descriptions`]: the output of COMMAND.
 //!
 //! The command table ensures that no command is missing in the script. The expected replies always
-//! come from a real server.
+//! come from a real server: Redis 7.0, or the one in `KEYWAY_REDIS_SERVER`.
 
 mod descriptions;
 mod in_cluster;
@@ -32,7 +32,9 @@ use command::{Command, CommandTable, Policy};
 use integration::RedisServer;
 
 use crate::script::Request;
-use crate::servers::{Servers, cases, check_none, difference, is_error, run, run_pipelined};
+use crate::servers::{
+    Servers, cases, check_none, difference, is_error, is_redis7, run, run_pipelined,
+};
 
 /// Commands that the proxy answers itself, with the reason why the script does not contain them.
 const LOCAL_WITHOUT_CASE: &[(&str, &str)] = &[
@@ -116,14 +118,16 @@ fn the_script_covers_success_and_failure_of_every_forwarded_command() {
     for command in table.commands() {
         let name = command.name();
         let has_case = succeeds.contains(name) || fails.contains(name);
-        if is_forwarded(command) {
+        if is_forwarded(command) && has_command(&single, command) {
             if !succeeds.contains(name) {
                 missing.push(format!("{name}: no case that succeeds"));
             }
             if !fails.contains(name) {
                 missing.push(format!("{name}: no case that fails"));
             }
-        } else if let Policy::Local(_) = command.policy() {
+        } else if is_redis7()
+            && (is_forwarded(command) || matches!(command.policy(), Policy::Local(_)))
+        {
             let is_excused = LOCAL_WITHOUT_CASE.iter().any(|(excused, _)| *excused == name);
             if has_case == is_excused {
                 missing.push(format!("{name}: has a case {has_case}, excused {is_excused}"));
@@ -161,6 +165,11 @@ fn client_reply_works_as_on_a_single_server() {
 
 fn table() -> CommandTable {
     CommandTable::load().expect("the table is whole")
+}
+
+/// Returns whether a server has a command or a subcommand.
+fn has_command(server: &RedisServer, command: &Command) -> bool {
+    server.client().text(&["COMMAND", "INFO", command.name()]).starts_with("*1\r\n*")
 }
 
 /// Returns whether it is a command of Codis or Keyway, which the single server does not know.
@@ -201,4 +210,18 @@ fn called<'t>(table: &'t CommandTable, request: &Request) -> Option<&'t Command>
         Some(sub) if is_container => table.lookup_full(&[prefix.as_bytes(), sub].concat()),
         _ => Some(command),
     }
+}
+
+#[test]
+fn patterns_of_channels_match_as_on_a_single_server() {
+    let servers = Servers::start();
+    let [single, proxy] = [servers.single.addr(), servers.proxy.addr()].map(|addr| {
+        let [mut subscriber, mut client] = [addr; 2].map(integration::RawClient::connect);
+        subscriber.text(&["PSUBSCRIBE", "News.*"]);
+        subscriber.text(&["SUBSCRIBE", "Sport"]);
+        client.send("PUBLISH news.a x\r\nPUBLISH News.a x\r\n");
+        client.send("PUBSUB CHANNELS sport*\r\nPUBSUB CHANNELS [R-T]port\r\n");
+        client.read_replies(4).escape_ascii().to_string()
+    });
+    assert_eq!(proxy, single);
 }

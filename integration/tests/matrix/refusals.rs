@@ -7,8 +7,8 @@ use command::{Command, Policy};
 
 use crate::relation::values;
 use crate::script::{self, Request};
-use crate::servers::{Servers, cases, check_none, difference, shown};
-use crate::{called, is_of_codis, table};
+use crate::servers::{Servers, cases, check_none, difference, is_redis7, shown};
+use crate::{called, has_command, is_forwarded, is_of_codis, table};
 
 const CROSSSLOT: &[u8] = b"-CROSSSLOT Keys in request don't hash to the same slot\r\n";
 
@@ -32,10 +32,10 @@ fn arguments_min(command: &Command) -> usize {
     command.arity().unsigned_abs() as usize
 }
 
-/// Returns whether the single server knows the command.
+/// Returns whether the proxy only has the command if the single server has it.
 pub(crate) fn is_known_to_redis(command: &Command) -> bool {
-    let is_newer = ["7.2", "8."].iter().any(|version| command.since().starts_with(version));
-    !is_of_codis(command) && !is_newer && command.name() != "hotkey"
+    let is_added = ["7.2", "8."].iter().any(|version| command.since().starts_with(version));
+    command.is_newer() || (!is_of_codis(command) && !is_added && command.name() != "hotkey")
 }
 
 fn words(line: &str) -> Request {
@@ -46,7 +46,14 @@ fn words(line: &str) -> Request {
 fn errors_for_wrong_numbers_of_arguments_are_the_same_as_in_redis() {
     let servers = Servers::start();
     let mut requests = Vec::new();
-    for command in table().commands().filter(|command| is_known_to_redis(command)) {
+    // Newer servers have changed the arity of some commands that the proxy does not forward.
+    let is_compared = |command: &&Command| match is_redis7() {
+        true => is_known_to_redis(command),
+        false => {
+            (command.is_newer() || is_forwarded(command)) && has_command(&servers.single, command)
+        }
+    };
+    for command in table().commands().filter(is_compared) {
         let bare = request_of(command, 0).len();
         let wanted = arguments_min(command);
         requests.extend((bare..wanted).map(|arguments| request_of(command, arguments)));
@@ -93,6 +100,8 @@ fn errors_for_unknown_commands_are_the_same_as_in_redis() {
             requests.push(words(&format!("{} nosuch a b", container.name())));
         }
     }
+    // Without arguments, Redis 8 has a shorter text.
+    requests.retain(|request| is_redis7() || request.len() > 1);
     servers.check_same_replies(&requests);
 }
 
@@ -107,6 +116,8 @@ fn cluster_commands_are_rejected_as_without_cluster_mode() {
     // `newer_commands` tests those that the single server does not have.
     let requests: Vec<Request> = of_cluster
         .filter(|command| is_known_to_redis(command))
+        // Valkey answers READONLY and CLUSTER KEYSLOT without cluster mode, too.
+        .filter(|command| is_redis7() || command.policy() == Policy::ClusterDisabled)
         .map(|command| request_of(command, arguments_min(command)))
         .collect();
     servers.check_same_replies(&requests);
@@ -120,7 +131,9 @@ fn unsupported_commands_are_rejected_by_name() {
     let before = servers.executed();
     let mut requests: Vec<(String, Request)> = Vec::new();
     for command in table().commands() {
-        if matches!(command.policy(), Policy::Refused(_) | Policy::Operator(_)) {
+        if matches!(command.policy(), Policy::Refused(_) | Policy::Operator(_))
+            && has_command(&servers.single, command)
+        {
             let request = request_of(command, arguments_min(command));
             requests.push((command.name().to_owned(), request));
         }
@@ -197,7 +210,10 @@ fn sort_patterns_outside_the_slot_are_rejected() {
         ("SORT a GET data_*", "GET"),
         ("SORT_RO {a} BY {a}* GET # GET data_*", "GET"),
     ] {
-        let expected = format!("-ERR {option} option of SORT denied in Cluster mode.\r\n");
+        let expected = format!(
+            "-ERR {option} option of SORT denied: its pattern can select keys on other servers, \
+             give it the hash tag of the sorted key\r\n"
+        );
         assert_eq!(client.text(&words(line)), expected, "{line}");
     }
     assert_eq!(servers.executed(), before);

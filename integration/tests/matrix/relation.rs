@@ -35,7 +35,7 @@ impl Relation {
         match self {
             Self::Equal => expected == seen,
             Self::Sorted => sorted(expected) == sorted(seen),
-            Self::Shape => shape(expected) == shape(seen),
+            Self::Shape => shape(&without_modules(expected)) == shape(seen),
             Self::About => match (number(expected), number(seen)) {
                 (Some(expected), Some(seen)) => {
                     expected.abs_diff(seen) <= seen.unsigned_abs() / 1000
@@ -44,6 +44,15 @@ impl Relation {
             },
             Self::Newer => expected.starts_with(b"-ERR unknown subcommand ") && seen == b"+OK\r\n",
         }
+    }
+}
+
+/// The reply to HELLO ends with the modules of a server. The proxy has none.
+fn without_modules(reply: &[u8]) -> Vec<u8> {
+    const FIELD: &[u8] = b"$6\r\nmaster\r\n$7\r\nmodules\r\n";
+    match reply.windows(FIELD.len()).position(|bytes| bytes == FIELD) {
+        Some(start) => [reply.split_at(start).0, FIELD, b"*0\r\n"].concat(),
+        None => reply.to_vec(),
     }
 }
 

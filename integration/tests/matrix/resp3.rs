@@ -27,22 +27,21 @@ pub(crate) fn with_resp3(mut client: RawClient) -> RawClient {
     client
 }
 
-fn check(servers: &Servers) {
-    let steps = steps();
+fn check(servers: &Servers, steps: &[Step]) {
     let backends: Vec<_> = servers.backends.iter().collect();
-    let expected = run(&steps, &mut with_resp3(servers.single.client()), &[&servers.single]);
-    let seen = run(&steps, &mut with_resp3(servers.proxy.client()), &backends);
-    check_relations(&steps, &expected, &seen);
+    let expected = run(steps, &mut with_resp3(servers.single.client()), &[&servers.single]);
+    let seen = run(steps, &mut with_resp3(servers.proxy.client()), &backends);
+    check_relations(steps, &expected, &seen);
 }
 
 #[test]
 fn every_command_gets_the_resp3_reply_of_a_single_server() {
-    check(&Servers::start());
+    check(&Servers::start(), &steps());
 }
 
 #[test]
 fn every_command_gets_the_resp3_reply_with_one_server() {
-    check(&Servers::with(1, &RedisServer::options()));
+    check(&Servers::with(1, &RedisServer::options()), &steps());
 }
 
 /// Redis 5 and the servers of Codis do not know HELLO. The proxy converts their replies.
@@ -51,7 +50,10 @@ fn every_command_gets_the_resp3_reply_of_servers_without_resp3() {
     let servers = Servers::with(3, &RedisServer::options().option("rename-command", "HELLO NONE"));
     let refused = servers.backends[0].client().text(&["HELLO", "3"]);
     assert!(refused.starts_with("-ERR unknown command"), "{refused}");
-    check(&servers);
+    // WAITAOF needs HELLO, which all servers with this command have.
+    let mut steps = steps();
+    steps.retain(|step| !matches!(step, Step::Case(case) if case.request[0] == b"WAITAOF"));
+    check(&servers, &steps);
 }
 
 #[test]

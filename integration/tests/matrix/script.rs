@@ -5,7 +5,12 @@
 //!   SET {str}a "a \"quoted\"\r\n argument"     a request; the replies must be equal
 //!   ~sorted SMEMBERS {set}words                a request with another relation between the replies
 //!   ! CONFIG SET maxmemory-policy allkeys-lfu  sent directly to every server
+//!   @7.0 ROLE                                  only if the single server is Redis 7.0
+//!   @newer ZRANK {z}a b WITHSCORE              only if it is a newer server
 //! ```
+//!
+//! What the proxy answers itself follows Redis 7.0. `@7.0` marks the requests for which a newer server has
+//! changed such a reply.
 //!
 //! Each family has its own keys, so all files together can run as one pipeline. Quoted arguments
 //! support the escapes `\r \n \t \" \\ \xHH`.
@@ -13,6 +18,7 @@
 #![expect(clippy::panic, reason = "a malformed script fails its tests")]
 
 use crate::relation::Relation;
+use crate::servers::is_redis7;
 
 const FAMILIES: &[(&str, &str)] = &[
     ("strings", include_str!("families/strings.txt")),
@@ -25,6 +31,9 @@ const FAMILIES: &[(&str, &str)] = &[
     ("streams", include_str!("families/streams.txt")),
     ("keys", include_str!("families/keys.txt")),
     ("fan_out", include_str!("families/fan_out.txt")),
+    ("newer", include_str!("families/newer.txt")),
+    ("arrays", include_str!("families/arrays.txt")),
+    ("vector_sets", include_str!("families/vector_sets.txt")),
     ("scripts", include_str!("families/scripts.txt")),
     ("transactions", include_str!("families/transactions.txt")),
     ("blocking", include_str!("families/blocking.txt")),
@@ -73,6 +82,11 @@ pub(crate) fn parse<'t>(family: &'t str, text: &'t str) -> impl Iterator<Item = 
     text.lines()
         .enumerate()
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+        .filter_map(|(number, line)| match line.split_once(' ') {
+            Some(("@7.0", line)) => is_redis7().then_some((number, line)),
+            Some(("@newer", line)) => (!is_redis7()).then_some((number, line)),
+            _ => Some((number, line)),
+        })
         .map(move |(number, line)| step(line, &format!("{family}.txt:{}", number + 1)))
 }
 
@@ -84,7 +98,8 @@ fn step(line: &str, place: &str) -> Step {
         None => (Relation::Equal, line),
         Some(named) => {
             let (name, request) = named.split_once(' ').unwrap_or((named, ""));
-            let relation = Relation::named(name);
+            let is_same = name == "newer" && !is_redis7();
+            let relation = if is_same { Some(Relation::Equal) } else { Relation::named(name) };
             (relation.unwrap_or_else(|| panic!("{place}: no relation `{name}`")), request)
         }
     };

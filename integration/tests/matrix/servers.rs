@@ -1,6 +1,7 @@
 //! A single server, and a proxy with three other servers.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use integration::raw_client::encode;
 use integration::redis_server::RedisOptions;
@@ -9,7 +10,14 @@ use integration::{KeywayProxy, RawClient, RedisServer};
 use crate::script::{Case, Request, Step};
 
 /// Commands that the proxy itself sends to servers.
-const COMMANDS_OF_THE_PROXY: [&str; 3] = ["info", "ping", "select"];
+const COMMANDS_OF_THE_PROXY: [&str; 4] = ["command|info", "info", "ping", "select"];
+
+/// Whether the servers are those of Redis 7.0. `KEYWAY_REDIS_SERVER` selects others.
+pub(crate) fn is_redis7() -> bool {
+    static VERSION: LazyLock<Option<String>> =
+        LazyLock::new(|| RedisServer::start().info("server", "redis_version"));
+    VERSION.as_ref().expect("a version").starts_with("7.0.")
+}
 
 /// A single server, and a proxy with several servers.
 #[derive(Debug)]

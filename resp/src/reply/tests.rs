@@ -153,7 +153,9 @@ fn a_line_of_text_may_have_any_length() {
             let line = format!("{kind}{}\r\r\n", "1".repeat(len));
             let array = format!("*3\r\n{line}{line}:1\r\n");
             let bytes = [&*line, &array, "+OK\r\n"].concat();
-            for pieces in [&[30_000][..], &[LINE_BYTES_MAX], &[len, 1, 1, 1, 1, 50_000], &[bytes.len()]] {
+            for pieces in
+                [&[30_000][..], &[LINE_BYTES_MAX], &[len, 1, 1, 1, 1, 50_000], &[bytes.len()]]
+            {
                 let expected = (vec![line.len(), array.len(), 5], Ok(()));
                 assert_eq!(stream(bytes.as_bytes(), pieces), expected, "{len} {pieces:?}");
             }

@@ -165,7 +165,7 @@ fn families(root: &Path, table: &CommandTable) -> Result<BTreeMap<String, String
 
 /// The command or subcommand in a line of a family.
 fn called<'t>(table: &'t CommandTable, line: &str) -> Option<&'t Command> {
-    let mut words = line.split(' ').skip(usize::from(line.starts_with('~')));
+    let mut words = line.split(' ').skip_while(|word| word.starts_with(['@', '~']));
     let name = words.next().filter(|name| !matches!(*name, "#" | "!"))?;
     let command = table.lookup(name.as_bytes())?;
     let sub = words.next().map(|sub| format!("{name}|{sub}"));

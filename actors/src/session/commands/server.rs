@@ -1,4 +1,4 @@
-//! TIME, ROLE, LOLWUT, COMMAND and the HELP subcommands.
+//! TIME, ROLE, LOLWUT, COMMAND, SCRIPT SHOW and the HELP subcommands.
 
 use std::rc::Rc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,6 +9,7 @@ use resp::value::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ANSWER_TIMEOUT, Call, OnDisconnect};
+use crate::client_error::RequestFailure;
 use crate::monitors::LineReceiver;
 use crate::script_monitor::ScriptMonitor;
 use crate::servers::Servers;
@@ -71,6 +72,30 @@ async fn ask_any(servers: &Servers, request: Bytes) -> Option<Value> {
         }
     }
     last
+}
+
+/// SCRIPT SHOW. EVAL only leaves a script on the server of its keys, so all servers are asked.
+pub(super) fn show_script(call: &mut Call<'_>) {
+    let (servers, format, mut request) = (call.servers(), call.format, Vec::new());
+    resp::encode::request(&mut request, &call.args.iter().collect::<Vec<_>>());
+    call.defer(OnDisconnect::Finish, async move {
+        let failure = match servers.list().await {
+            Ok(list) => {
+                let replies = servers.ask_all(&list.all(), &request.into()).await;
+                // The script, or else an error of a server that may have it.
+                let rank =
+                    |reply: &&Bytes| (reply.starts_with(b"-"), reply.starts_with(b"-NOSCRIPT"));
+                match replies.iter().filter(|reply| !reply.is_empty()).min_by_key(rank) {
+                    Some(reply) => return reply.to_vec(),
+                    None => RequestFailure::SlotOffline,
+                }
+            }
+            Err(failure) => failure,
+        };
+        let mut encoded = Vec::new();
+        ReplyWriter::new(&mut encoded, format).error(failure.to_client(format.dialect));
+        encoded
+    });
 }
 
 pub(super) fn help(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {

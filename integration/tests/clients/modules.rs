@@ -1,0 +1,82 @@
+//! Commands of modules, also of those that describe too few keys.
+
+use integration::fake_server::FakeServer;
+use integration::groups::Group;
+use integration::raw_client::encode;
+use integration::{KeywayProxy, RedisServer};
+
+const SEARCH: &str = "/usr/lib/redis/modules/redisearch.so";
+
+fn with_search() -> RedisServer {
+    RedisServer::options().redis7().option("loadmodule", SEARCH).start()
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+#[test]
+fn an_index_works_with_one_server_and_is_listed() {
+    let (direct, server) = (with_search(), with_search());
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let mut clients = [direct.client(), proxy.client()];
+    for line in [
+        "FT.CREATE index SCHEMA title TEXT",
+        "FT.ADD index doc1 1.0 FIELDS title hello",
+        "FT.ADD index doc2 1.0 FIELDS title other",
+        "FT.SEARCH index hello",
+        "FT.SEARCH index",
+        "FT.MGET index doc1",
+        "FT.SUGADD words hello 1",
+    ] {
+        let [expected, seen] = clients.each_mut().map(|client| client.text(&words(line)));
+        assert_eq!(seen, expected, "{line}");
+    }
+    let findings = proxy.client().text(&["PROXY", "READINESS"]);
+    for listed in ["ft.search", "ft.mget", "the proxy cannot find all its keys in the request"] {
+        assert!(findings.contains(listed), "{listed}: {findings}");
+    }
+    assert!(!findings.contains("ft.sugadd"), "{findings}");
+}
+
+#[test]
+fn an_index_is_refused_with_several_servers() {
+    let servers = [with_search(), with_search()];
+    let proxy = KeywayProxy::options().over(&servers).start();
+    let mut client = proxy.client();
+    let expected = "-ERR command 'ft.search' works only if one server has all slots, because it uses \
+                    keys that the request does not name\r\n";
+    assert_eq!(client.text(&words("FT.SEARCH index hello")), expected);
+    assert_eq!(client.text(&words("FT.SUGADD words hello 1")), ":1\r\n");
+    assert_eq!(client.text(&words("FT.SUGGET words he")), "*1\r\n$5\r\nhello\r\n");
+}
+
+/// A server that only declares the first key of its commands, as RedisJSON and RedisBloom do. Each value is its
+/// own name, the key and the path.
+fn with_json(own: &'static str) -> FakeServer {
+    FakeServer::start(move |request| match request {
+        [command, _, name] if command == "COMMAND" => {
+            let name = format!("${}\r\n{name}\r\n", name.len());
+            Some(format!("*1\r\n*6\r\n{name}:-3\r\n*1\r\n+readonly\r\n:1\r\n:1\r\n:1\r\n"))
+        }
+        [command, keys @ .., path] if command == "JSON.MGET" => {
+            let values = Vec::from_iter(keys.iter().map(|key| format!("{own} {key} {path}")));
+            String::from_utf8(encode(&values)).ok()
+        }
+        _ => None,
+    })
+}
+
+#[test]
+fn undeclared_keys_are_read_on_their_own_servers() {
+    let [one, two] = [with_json("one"), with_json("two")].map(|server| server.addr().to_string());
+    let proxy = KeywayProxy::options().argument(&one).argument(&two).start();
+    let mut client = proxy.client();
+    let [a, b, c] = [Group::One.key("a"), Group::Two.key("b"), Group::One.key("c")];
+    let expected = [format!("one {a} $.x"), format!("two {b} $.x"), format!("one {c} $.x")];
+    assert_eq!(client.command(&["JSON.MGET", &a, &b, &c, "$.x"]), encode(&expected));
+    for request in [&["CMS.MERGE", &a, "1", &b][..], &["JSON.MSET", &a, "$", "1", &b, "$", "2"]] {
+        let reply = client.text(request);
+        assert!(reply.starts_with("-CROSSSLOT"), "{reply}");
+    }
+}
