@@ -1,91 +1,187 @@
-//! WAIT: the number of replicas that have the writes of this client.
+//! WAIT and WAITAOF: how many replicas have the writes of this client.
 //!
-//! WAIT refers to the writes of its own connection, but the writes of clients use shared ones. A server
-//! notes its replication offset after every command of a connection, also after PING. All writes of the
-//! client have their replies by then, so WAIT after a PING includes them.
+//! On a server, these commands refer to the writes of their own connection, but the writes of clients use
+//! shared ones. All writes of the client have their replies when the command begins, so the proxy waits for
+//! everything that each primary has executed until then. The result is the minimum over all primaries.
 //!
-//! The client may have written to any server, so the result is the minimum over all of them.
+//! | file         | method                                         | for                                   |
+//! |--------------|------------------------------------------------|---------------------------------------|
+//! | `offsets.rs` | compares the replication offsets in INFO       | WAIT                                  |
+//! | `marker.rs`  | sends a replicated request before the command  | WAITAOF, and WAIT if INFO is refused  |
+//!
+//! If neither is possible, the client gets an error, never a count that may be too high.
 
-use std::time::Duration;
+mod marker;
+mod offsets;
+
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use command::Protocol;
 use resp::value::Value;
 use routing::BackendAddr;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Failure, Merged, PASSES_MAX, encoded, follow_failover, list};
-use crate::blocked_clients::{Blocked, Unblock};
+use crate::blocked_clients::Unblock;
 use crate::client_error::RequestFailure;
 use crate::servers::{Conversation, Servers};
-use crate::session::commands::{Call, OnDisconnect};
+use crate::session::commands::{Call, OnDisconnect, parse_integer};
 
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
+/// Longer time limits are treated like none.
+const LIMIT_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// What a client waits for.
+#[derive(Clone, Copy, Debug)]
+struct Goal {
+    /// The first argument of WAITAOF. `None` for WAIT.
+    local: Option<i64>,
+    replicas: i64,
+    /// `None` without a time limit.
+    deadline: Option<Instant>,
+}
+
+/// The numbers in a reply: one for WAIT, two for WAITAOF.
+type Counts = Vec<i64>;
+
 pub(super) fn wait(call: &mut Call<'_>) {
-    let (servers, mut request) = (call.servers(), call.request());
-    let replicas = Bytes::copy_from_slice(call.args.get(1).unwrap_or_default());
-    let limit_ms = call.args.get(2).and_then(|limit| std::str::from_utf8(limit).ok()?.parse().ok());
-    // The servers refuse an invalid limit.
-    let limit = match limit_ms {
-        Some(0) => None,
-        limit => Some(Duration::from_millis(limit.unwrap_or(0)) + servers.reply_timeout()),
+    let goal = match Goal::of(call) {
+        Ok(goal) => goal,
+        Err(text) => return call.merge(OnDisconnect::Finish, async { Err(Failure::Text(text)) }),
     };
+    let servers = call.servers();
+    // EXEC runs the commands of its transaction, which never block.
+    if call.client.record.last_command.get() != Some(call.command.id()) {
+        let counted = async move { count(&servers, goal.at_once()).await };
+        return call.merge(OnDisconnect::Finish, counted);
+    }
     let mut blocked = call.worker.shared.blocked_clients.add(call.client.record.id);
     blocked.record_blocked();
     call.merge(OnDisconnect::Cancel, async move {
-        let (mut merged, started) = (Ok(Vec::new()), Instant::now());
-        for _ in 0..PASSES_MAX {
-            let list = list(&servers).await?;
-            merged = minimum(&servers, &list.all(), &request, limit, &mut blocked).await;
-            if !follow_failover(&servers, &list, &merged).await {
-                break;
-            }
-            if let Some(limit_ms @ 1..) = limit_ms {
-                let left_ms =
-                    u128::from(limit_ms).saturating_sub(started.elapsed().as_millis()).max(1);
-                request = encoded(&[b"WAIT", &replicas, left_ms.to_string().as_bytes()]);
-            }
+        tokio::select! {
+            merged = count(&servers, goal) => merged,
+            how = blocked.unblocked() => match how == Unblock::Error {
+                true => Err(Failure::Text(UNBLOCKED)),
+                false => count(&servers, goal.at_once()).await,
+            },
         }
-        merged
     });
 }
 
-async fn minimum(
-    servers: &Servers,
-    all: &[BackendAddr],
-    request: &Bytes,
-    limit: Option<Duration>,
-    blocked: &mut Blocked,
-) -> Merged {
-    let conversation = |wait: &[u8], limit| Conversation {
-        requests: [&encoded(&[b"PING"]), wait].concat().into(),
-        requests_len: 2,
-        limit,
-        protocol: Protocol::Resp2,
-    };
-    let waiting = conversation(request, limit);
-    let replies = tokio::select! {
-        replies = servers.ask_apart(all, &waiting) => replies,
-        how = blocked.unblocked() => {
-            if how == Unblock::Error {
-                return Err(Failure::Text(UNBLOCKED));
-            }
-            let current = encoded(&[b"WAIT", b"0", b"0"]);
-            let at_once = conversation(&current, Some(servers.reply_timeout()));
-            servers.ask_apart(all, &at_once).await
-        }
-    };
-    let mut minimum = i64::MAX;
-    for reply in replies {
-        let reply = reply.map_err(Failure::Proxy)?;
-        match Value::decode(&reply) {
-            Ok(Some((Value::Integer(replicas), _))) => minimum = minimum.min(replicas),
-            Ok(Some((Value::Error(_), _))) => return Err(Failure::Server(reply)),
-            _ => return Err(Failure::Proxy(RequestFailure::BackendGarbled)),
-        }
+impl Goal {
+    /// Parses the arguments, with the error texts of Redis. The servers check the ranges of the counts.
+    fn of(call: &Call<'_>) -> Result<Self, &'static str> {
+        let number = |index| call.args.get(index).and_then(parse_integer);
+        let count = |index| number(index).ok_or("ERR value is not an integer or out of range");
+        let last = call.args.len().saturating_sub(1);
+        let local = (call.command.name() == "waitaof").then(|| count(1)).transpose()?;
+        let replicas = count(last.saturating_sub(1))?;
+        let limit_ms = number(last).ok_or("ERR timeout is not an integer or out of range")?;
+        let limit_ms = u64::try_from(limit_ms).map_err(|_| "ERR timeout is negative")?;
+        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
+        i64::try_from(now_ms + u128::from(limit_ms)).map_err(|_| "ERR timeout is out of range")?;
+        let limit = Some(Duration::from_millis(limit_ms));
+        let limit = limit.filter(|limit| !limit.is_zero() && *limit <= LIMIT_MAX);
+        Ok(Self { local, replicas, deadline: limit.map(|limit| Instant::now() + limit) })
     }
-    let mut merged = Vec::new();
-    resp::encode::integer(&mut merged, minimum);
+
+    fn at_once(self) -> Self {
+        Self { deadline: Some(Instant::now()), ..self }
+    }
+
+    fn is_over(self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= Instant::now())
+    }
+
+    /// Sends the command with the remaining time on a new connection, after the request `first`.
+    async fn ask(
+        self,
+        servers: &Servers,
+        server: &BackendAddr,
+        first: Option<Bytes>,
+    ) -> Result<Counts, Failure> {
+        let remaining = self.deadline.map(|end| end.saturating_duration_since(Instant::now()));
+        let limit_ms = remaining.map_or(0, |remaining| remaining.as_millis() + 1).to_string();
+        let (replicas, limit_ms) = (self.replicas.to_string(), limit_ms.as_bytes());
+        let request = match self.local.map(|local| local.to_string()) {
+            Some(local) => encoded(&[b"WAITAOF", local.as_bytes(), replicas.as_bytes(), limit_ms]),
+            None => encoded(&[b"WAIT", replicas.as_bytes(), limit_ms]),
+        };
+        let limit = remaining.map(|remaining| remaining + servers.reply_timeout());
+        let requests: Vec<Bytes> = first.into_iter().chain([request]).collect();
+        let counts = match talk(servers, server, &requests, limit).await? {
+            Value::Array(counts) => counts.iter().map(Value::as_integer).collect(),
+            count => count.as_integer().map(|count| vec![count]),
+        };
+        counts.ok_or(Failure::Proxy(RequestFailure::BackendGarbled))
+    }
+}
+
+/// Sends requests on a new connection. Returns the last reply, or the first error.
+async fn talk(
+    servers: &Servers,
+    server: &BackendAddr,
+    requests: &[Bytes],
+    limit: Option<Duration>,
+) -> Result<Value, Failure> {
+    let (requests_len, requests) = (requests.len(), requests.concat().into());
+    let conversation = Conversation { requests, requests_len, limit, protocol: Protocol::Resp2 };
+    let reply = servers.ask_apart(std::slice::from_ref(server), &conversation).await.pop();
+    decoded(reply.unwrap_or(Err(RequestFailure::NoReply)).map_err(Failure::Proxy)?)
+}
+
+fn decoded(reply: Bytes) -> Result<Value, Failure> {
+    match Value::decode(&reply) {
+        Ok(Some((Value::Error(_), _))) => Err(Failure::Server(reply)),
+        Ok(Some((value, _))) => Ok(value),
+        _ => Err(Failure::Proxy(RequestFailure::BackendGarbled)),
+    }
+}
+
+/// The reply for the client. A failover in a Redis Cluster repeats the command.
+async fn count(servers: &Servers, goal: Goal) -> Merged {
+    let mut passes = 1;
+    loop {
+        let list = list(servers).await?;
+        let merged = minimum(servers, list.all(), goal).await;
+        if passes == PASSES_MAX || !follow_failover(servers, &list, &merged).await {
+            return merged;
+        }
+        passes += 1;
+    }
+}
+
+async fn minimum(servers: &Servers, all: Vec<BackendAddr>, goal: Goal) -> Merged {
+    let mut running = JoinSet::new();
+    for server in all {
+        let servers = servers.clone();
+        running.spawn_local(async move {
+            if goal.local.is_none()
+                && let Ok(offsets) = offsets::read(&servers, &server).await
+            {
+                return offsets::wait(&servers, &server, offsets, goal).await;
+            }
+            marker::wait(&servers, &server, goal).await
+        });
+    }
+    let mut least: Option<Counts> = None;
+    while let Some(counts) = running.join_next().await {
+        let counts = counts.map_err(|_| Failure::Proxy(RequestFailure::NoReply))??;
+        least = Some(match least {
+            Some(least) => least.into_iter().zip(counts).map(|(a, b)| a.min(b)).collect(),
+            None => counts,
+        });
+    }
+    let (least, mut merged) =
+        (least.ok_or(Failure::Proxy(RequestFailure::SlotOffline))?, Vec::new());
+    if goal.local.is_some() {
+        resp::encode::array_header(&mut merged, least.len());
+    }
+    for count in least {
+        resp::encode::integer(&mut merged, count);
+    }
     Ok(merged)
 }
