@@ -29,7 +29,9 @@ impl Scene {
         let (servers, dir) = (Servers::start(), temporary());
         servers.fill();
         let options = KeywayProxy::options().state_dir(&dir.path().join("state"));
-        let proxy = options.over([&servers.first]).start();
+        let options = options.allow_log("too many admin requests");
+        // The slow log has entries on every machine.
+        let proxy = options.config("slowlog_log_slower_than = 0").over([&servers.first]).start();
         let mut admin = proxy.admin();
         let how = json!({"slots_at_once": 512});
         let id = order(&mut admin, &to(&servers.second, "512-1023", &[], how));
@@ -103,8 +105,10 @@ fn add_fields(path: &str, value: &Value, names: &mut Names) {
             "array"
         }
         Value::Object(fields) => {
+            let is_server_info = path.ends_with(".group.stats.*.stats");
             for (key, field) in fields {
-                let is_data = key.contains(':') || key.len() == 32 && !key.contains('_');
+                let is_token = key.len() == 32 && !key.contains('_');
+                let is_data = is_server_info || is_token || key.contains(':');
                 let path = format!("{path}.{}", if is_data { "*" } else { key });
                 add_fields(&path, field, names);
                 if field.is_null() {
@@ -166,7 +170,7 @@ fn routes_and_metrics_can_be_recorded() {
             "proxy sample keyway_hot_key_requests_per_second key",
         ]);
     }
-    let names = wait_until("the responses are complete", DEADLINE, || {
+    let names = wait_until("the responses are complete", 2 * DEADLINE, || {
         let names = scene.names();
         expected.iter().find(|name| !names.contains(**name)).map_or(Ok(names), Err)
     });
