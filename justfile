@@ -18,11 +18,11 @@ test *args:
 
 # Run the integration tests against a fresh build.
 it *args:
-    cargo build --features etcd,samaritan-discovery --package keyway && cargo nextest run --workspace -E 'package(integration)' {{args}}
+    cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace -E 'package(integration)' {{args}}
 
 # Run the test suite of Redis and write docs/compatibility.md, or run some units: just compat unit/multi
 compat *units:
-    cargo build --profile fast --features etcd,samaritan-discovery --package keyway && KEYWAY_BIN=target/fast/keyway integration/redis_suite/run {{units}}
+    cargo build --profile fast --features samaritan-discovery --package keyway && KEYWAY_BIN=target/fast/keyway integration/redis_suite/run {{units}}
 
 # Run the simulations with this number of seeds. KEYWAY_SEED=7 repeats one seed, KEYWAY_TRACE=1 prints every event.
 sim seeds="1000":
@@ -34,11 +34,11 @@ sim-day:
 
 # Let this many primaries fail, alone and together with others, with four promotions each, and print the time until clients are served, also with Redis Sentinels.
 failovers count="50":
-    cargo build --profile fast --features etcd --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package integration --test dashboard -- --nocapture --test-threads 1 endurance::no_write failover::a_dead failover::the_dashboard_follows
+    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package integration --test dashboard -- --nocapture --test-threads 1 endurance::no_write failover::a_dead failover::the_dashboard_follows
 
 # Suspend processes, and hold and cut connections, for this many minutes: no primary may be replaced.
 disturbances minutes="60":
-    cargo build --profile fast --features etcd --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_DISTURBANCE={{minutes}} cargo test --package integration --test dashboard -- --nocapture endurance::disturbances
+    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_DISTURBANCE={{minutes}} cargo test --package integration --test dashboard -- --nocapture endurance::disturbances
 
 # Run each fuzz target for this many seconds.
 fuzz-smoke seconds="10":

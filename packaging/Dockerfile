@@ -2,16 +2,12 @@
 #   docker build --file packaging/Dockerfile --tag keyway .
 
 FROM rust:1.95-slim-trixie AS build
-# The features etcd and samaritan-discovery require protoc.
-RUN apt-get update && \
-    apt-get install --yes --no-install-recommends protobuf-compiler libprotobuf-dev && \
-    rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
 # The caches keep the dependencies, so that a change of the source only compiles the crates that it concerns.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --release --features etcd,samaritan-discovery --locked --package keyway && \
+    cargo build --release --features samaritan-discovery --locked --package keyway && \
     cp target/release/keyway /usr/local/bin/
 
 FROM debian:trixie-slim

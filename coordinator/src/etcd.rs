@@ -1,4 +1,4 @@
-//! etcd, version 3, with the crate `etcd-client`.
+//! etcd, version 3, through its gRPC API ([`client`]).
 //!
 //! etcd has a flat map of keys instead of a tree of nodes:
 //!
@@ -19,17 +19,17 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::Client;
-use etcd_client::ConnectOptions;
-use etcd_client::Error;
-use etcd_client::GetOptions;
-use etcd_client::KeyValue;
-use etcd_client::Txn;
-use etcd_client::TxnOp;
-use etcd_client::TxnOpResponse;
 use tokio::time::Instant;
 use tokio::time::timeout;
+use tonic::Status;
 
+use self::client::Client;
+use self::client::INVALID_TOKEN;
+use self::client::cause;
+use self::messages::KeyValue;
+use self::messages::RangeRequest;
+use self::messages::RequestOp;
+use self::messages::TxnRequest;
 use crate::Change;
 use crate::Coordinator;
 use crate::CoordinatorError;
@@ -46,8 +46,10 @@ use crate::Watch;
 use crate::session::OwnedTask;
 use crate::session::Session;
 
+mod client;
 mod commit;
 mod events;
+mod messages;
 
 /// A session with etcd.
 #[derive(Debug)]
@@ -87,35 +89,23 @@ impl EtcdSession {
     ) -> Result<Self, CoordinatorError> {
         let unreachable =
             |cause: String| CoordinatorError::Unreachable { at: addrs.to_owned(), cause };
-        let endpoints: Vec<_> = addrs.split(',').map(str::trim).collect();
-        // Detects a server that hangs or a broken network within the session's timeout.
-        let alive = timeouts.session / 3;
-        let mut options = ConnectOptions::new()
-            .with_connect_timeout(timeouts.connect)
-            .with_keep_alive(alive, alive)
-            .with_keep_alive_while_idle(true)
-            .with_require_leader(true);
-        if let Some(credentials) = credentials {
-            let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
-            options = options.with_user(user, password).with_auto_token_refresh(true);
-        }
         let connect = async {
-            let mut client = Client::connect(endpoints, Some(options)).await?;
+            let client = Client::connect(addrs, credentials, timeouts).await?;
             let sent = Instant::now();
-            let lease = client.lease_grant(seconds(timeouts.session), None).await?;
-            Ok::<_, Error>((client, lease, sent))
+            let lease = client.grant_lease(seconds(timeouts.session)).await?;
+            Ok::<_, Status>((client, lease, sent))
         };
         let (client, lease, sent) = timeout(timeouts.connect, connect)
             .await
             .map_err(|_| unreachable(format!("no session after {:?}", timeouts.connect)))?
             .map_err(|error| match refusal(&error) {
                 true => CoordinatorError::Refused { at: addrs.to_owned() },
-                false => unreachable(error.to_string()),
+                false => unreachable(cause(&error)),
             })?;
-        let session = Duration::from_secs(u64::try_from(lease.ttl()).unwrap_or_default());
+        let session = Duration::from_secs(u64::try_from(lease.ttl).unwrap_or_default());
         let connection = Arc::new(Connection {
             client,
-            lease: lease.id(),
+            lease: lease.id,
             session: Session::new(Timeouts { session, ..timeouts }, sent),
             at: addrs.to_owned(),
         });
@@ -132,8 +122,8 @@ fn seconds(timeout: Duration) -> i64 {
     i64::try_from(whole).unwrap_or(i64::MAX)
 }
 
-fn refusal(error: &Error) -> bool {
-    let text = error.to_string();
+fn refusal(error: &Status) -> bool {
+    let text = error.message();
     // Wrong credentials, or none where the server requires them.
     text.contains("authentication failed") || text.contains("user name is empty")
 }
@@ -144,37 +134,31 @@ impl Drop for EtcdSession {
         self.connection.session.end(SessionState::Closed);
         // Revoke the lease in the background if there is a runtime; otherwise it expires.
         if let (false, Ok(runtime)) = (is_over, tokio::runtime::Handle::try_current()) {
-            let (mut client, lease) = (self.connection.client.clone(), self.connection.lease);
+            let (client, lease) = (self.connection.client.clone(), self.connection.lease);
             runtime.spawn(async move {
-                let _ = timeout(Duration::from_secs(5), client.lease_revoke(lease)).await;
+                let _ = timeout(Duration::from_secs(5), client.revoke_lease(lease)).await;
             });
         }
     }
 }
 
-/// Options to get all keys with a prefix, without their values.
-fn keys() -> GetOptions {
-    GetOptions::new().with_prefix().with_keys_only()
-}
-
 impl Connection {
     async fn send_heartbeat(&self) -> Result<(), CoordinatorError> {
-        let root = NodePath::root();
-        let answer = self.client.clone().lease_keep_alive(self.lease).await;
-        answer.map(|_| ()).map_err(|error| match error {
-            Error::LeaseKeepAliveError(_) => CoordinatorError::SessionOver,
-            error => self.fault(&error, "reach", &root),
-        })
+        match self.client.keep_lease(self.lease).await {
+            Ok(lease) if lease.ttl > 0 => Ok(()),
+            Ok(_) => Err(CoordinatorError::SessionOver),
+            Err(error) => Err(self.fault(&error, "reach", &NodePath::root())),
+        }
     }
 
-    /// Converts an error of the library for a call about this node.
-    fn fault(&self, error: &Error, action: &'static str, path: &NodePath) -> CoordinatorError {
-        let (path, cause) = (path.clone(), error.to_string());
+    /// Converts the error of a call about this node.
+    fn fault(&self, error: &Status, action: &'static str, path: &NodePath) -> CoordinatorError {
+        let (path, cause) = (path.clone(), cause(error));
         if cause.contains("lease not found") {
             CoordinatorError::SessionOver
         } else if cause.contains("permission denied") {
             CoordinatorError::Denied { path }
-        } else if refusal(error) || cause.contains("invalid auth token") {
+        } else if refusal(error) || cause.contains(INVALID_TOKEN) {
             CoordinatorError::Refused { at: self.at.clone() }
         } else if cause.contains("too many operations") {
             CoordinatorError::Broken { cause: "too many changes for one transaction".to_owned() }
@@ -184,38 +168,34 @@ impl Connection {
     }
 
     fn node(&self, kv: &KeyValue) -> Node {
-        let is_bound = kv.lease() != 0;
+        let is_bound = kv.lease != 0;
         let stat = Stat {
-            version: Version(kv.version() - 1),
-            created: kv.create_revision(),
+            version: Version(kv.version - 1),
+            created: kv.create_revision,
             lifetime: if is_bound { Lifetime::Session } else { Lifetime::Persistent },
-            is_ours: kv.lease() == self.lease,
+            is_ours: kv.lease == self.lease,
         };
-        Node { data: kv.value().to_vec(), stat }
+        Node { data: kv.value.clone(), stat }
     }
 
     /// Reads several ranges of keys at the same revision. Returns the revision first.
     async fn ranges(
         &self,
-        ranges: Vec<(String, Option<GetOptions>)>,
+        ranges: Vec<RangeRequest>,
         action: &'static str,
         path: &NodePath,
     ) -> Result<(i64, Vec<Vec<KeyValue>>), CoordinatorError> {
-        let gets: Vec<_> =
-            ranges.into_iter().map(|(key, options)| TxnOp::get(key, options)).collect();
-        let answer = self.client.clone().txn(Txn::new().and_then(gets)).await;
+        let success = ranges.into_iter().map(RequestOp::range).collect();
+        let answer = self.client.txn(TxnRequest { compare: Vec::new(), success }).await;
         let answer = answer.map_err(|error| self.fault(&error, action, path))?;
-        let revision = answer.header().map_or(0, |header| header.revision());
-        let found = answer.op_responses().into_iter().map(|response| match response {
-            TxnOpResponse::Get(mut got) => got.take_kvs(),
-            _ => Vec::new(),
-        });
+        let revision = answer.header.map_or(0, |header| header.revision);
+        let found = answer.responses.into_iter().map(|op| op.range.unwrap_or_default().kvs);
         Ok((revision, found.collect()))
     }
 
     async fn read(&self, path: &NodePath) -> Result<(i64, Option<Node>), CoordinatorError> {
         let (revision, found) =
-            self.ranges(vec![(path.as_str().to_owned(), None)], "read", path).await?;
+            self.ranges(vec![RangeRequest::key(path.as_str())], "read", path).await?;
         let node = found.first().and_then(|kvs| kvs.first()).map(|kv| self.node(kv));
         let root = || Node {
             data: Vec::new(),
@@ -230,8 +210,8 @@ impl Connection {
     }
 
     async fn list(&self, path: &NodePath) -> Result<(i64, Option<Vec<String>>), CoordinatorError> {
-        let node = (path.as_str().to_owned(), Some(GetOptions::new().with_keys_only()));
-        let ranges = vec![node, (path.prefix(), Some(keys()))];
+        let node = RangeRequest { keys_only: true, ..RangeRequest::key(path.as_str()) };
+        let ranges = vec![node, RangeRequest::keys_below(&path.prefix())];
         let (revision, found) = self.ranges(ranges, "list", path).await?;
         let [node, below] = found.as_slice() else {
             return Err(CoordinatorError::Broken {
@@ -241,7 +221,7 @@ impl Connection {
         if node.is_empty() && *path != NodePath::root() {
             return Ok((revision, None));
         }
-        let names = below.iter().filter_map(|kv| path.child_name(kv.key_str().ok()?));
+        let names = below.iter().filter_map(|kv| path.child_name(kv.key_text()?));
         Ok((revision, Some(names.map(str::to_owned).collect())))
     }
 
@@ -311,7 +291,7 @@ impl Coordinator for EtcdSession {
             connection.session.begin_close();
             let root = NodePath::root();
             let revoke = async {
-                let revoked = connection.client.clone().lease_revoke(connection.lease).await;
+                let revoked = connection.client.revoke_lease(connection.lease).await;
                 revoked.map(|_| ()).map_err(|error| connection.fault(&error, "close", &root))
             };
             let closed = connection.session.call("close", &root, revoke).await;

@@ -5,7 +5,7 @@
 //!        │
 //!   Coordinator           read, list, watch, multi, session: the semantics of ZooKeeper
 //!        ├── ZooKeeper    the crate zookeeper-client
-//!        ├── Etcd         v3, the crate etcd-client (feature `etcd`)
+//!        ├── Etcd         v3, its gRPC API (feature `etcd`)
 //!        ├── Directory    a local directory: one file, a lock, renames
 //!        ├── Filesystem   the directory of a codis-dashboard without a coordinator
 //!        └── Memory       for tests and simulations

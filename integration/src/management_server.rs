@@ -16,16 +16,21 @@ use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
-use self::wire::discovery_service_server::{DiscoveryService, DiscoveryServiceServer};
+use self::generated::discovery_service_server::{DiscoveryService, DiscoveryServiceServer};
 use self::wire::{
     Address, Config, ConfigResponse, DependencyRequest, DependencyResponse, Endpoint,
     EndpointResponse, Listener, Service, Subscription,
 };
 
-/// The messages.
-#[allow(missing_docs, clippy::all, clippy::str_to_string, reason = "generated code")]
-pub mod wire {
-    tonic::include_proto!("api");
+#[expect(missing_docs, reason = "the names are those of the protocol")]
+#[path = "../../discovery/src/services/messages/wire.rs"]
+pub mod wire;
+
+#[allow(unreachable_pub, clippy::all, clippy::str_to_string, reason = "generated code")]
+mod generated {
+    use super::wire;
+
+    tonic::include_proto!("api.DiscoveryService");
 }
 
 /// Responses that wait for a client.

@@ -13,16 +13,13 @@
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 
-use etcd_client::Compare;
-use etcd_client::CompareOp;
-use etcd_client::GetOptions;
-use etcd_client::KeyValue;
-use etcd_client::PutOptions;
-use etcd_client::Txn;
-use etcd_client::TxnOp;
-
 use super::Connection;
-use super::keys;
+use super::messages::Compare;
+use super::messages::KeyValue;
+use super::messages::PutRequest;
+use super::messages::RangeRequest;
+use super::messages::RequestOp;
+use super::messages::TxnRequest;
 use crate::Change;
 use crate::CoordinatorError;
 use crate::NodePath;
@@ -53,13 +50,13 @@ impl Connection {
             let mut tried = copy.tree.clone();
             let paths = tried.apply(changes, owner(self.lease).unwrap_or_default())?;
             let transaction = self.transaction(changes, &paths, &copy, &tried)?;
-            let answer = self.client.clone().txn(transaction).await;
+            let answer = self.client.txn(transaction).await;
             let answer = answer.map_err(|error| {
                 let first =
                     changes.first().map_or_else(NodePath::root, |first| first.path().clone());
                 self.fault(&error, "change", &first)
             })?;
-            if answer.succeeded() {
+            if answer.succeeded {
                 return Ok(paths);
             }
             attempt += 1;
@@ -77,10 +74,11 @@ impl Connection {
         });
         // One more than this transaction can delete.
         let limit = i64::try_from(changes.len()).unwrap_or(i64::MAX - 1) + 1;
-        let below = deleted.map(|path| (path.prefix(), Some(keys().with_limit(limit))));
-        let mut ranges: Vec<(String, Option<GetOptions>)> =
-            nodes.iter().map(|path| (path.as_str().to_owned(), None)).collect();
-        ranges.extend(parents.iter().map(|parent| (counter(parent), None)));
+        let below =
+            deleted.map(|path| RangeRequest { limit, ..RangeRequest::keys_below(&path.prefix()) });
+        let mut ranges: Vec<_> =
+            nodes.iter().map(|path| RangeRequest::key(path.as_str())).collect();
+        ranges.extend(parents.iter().map(|parent| RangeRequest::key(&counter(parent))));
         ranges.extend(below);
 
         let first = changes.first().map_or_else(NodePath::root, |first| first.path().clone());
@@ -97,12 +95,15 @@ impl Connection {
             if let Some(kv) = &kv {
                 copy.tree.learn(&path, known(kv));
             }
-            copy.nodes.insert(path, kv.map_or(0, |kv| kv.mod_revision()));
+            copy.nodes.insert(path, kv.map_or(0, |kv| kv.mod_revision));
         }
         for parent in parents {
             let kv = found.next().and_then(|kvs| kvs.into_iter().next());
-            let count = kv.as_ref().and_then(|kv| kv.value_str().ok()?.parse().ok()).unwrap_or(0);
-            copy.counters.insert(parent.clone(), kv.map_or(0, |kv| kv.mod_revision()));
+            let count = kv
+                .as_ref()
+                .and_then(|kv| str::from_utf8(&kv.value).ok()?.parse().ok())
+                .unwrap_or(0);
+            copy.counters.insert(parent.clone(), kv.map_or(0, |kv| kv.mod_revision));
             if let Some(mut known) = copy.tree.known(&parent) {
                 // Another node may already have this name.
                 known.children_ever = count + attempt;
@@ -110,7 +111,7 @@ impl Connection {
             }
         }
         for kv in found.flatten() {
-            let path = kv.key_str().ok().and_then(|key| NodePath::new(key).ok());
+            let path = kv.key_text().and_then(|key| NodePath::new(key).ok());
             if let Some(path) = path.filter(|path| copy.tree.known(path).is_none()) {
                 copy.tree.learn(&path, known(&kv));
             }
@@ -125,25 +126,27 @@ impl Connection {
         paths: &[NodePath],
         copy: &Copy,
         tried: &Tree,
-    ) -> Result<Txn, CoordinatorError> {
-        let mut conditions: Vec<_> =
-            copy.nodes.iter().map(|(path, read)| unchanged(path.as_str(), *read)).collect();
-        conditions
-            .extend(copy.counters.iter().map(|(path, read)| unchanged(&counter(path), *read)));
+    ) -> Result<TxnRequest, CoordinatorError> {
+        let mut conditions: Vec<_> = copy
+            .nodes
+            .iter()
+            .map(|(path, read)| Compare::changed_at(path.as_str(), *read))
+            .collect();
+        conditions.extend(
+            copy.counters.iter().map(|(path, read)| Compare::changed_at(&counter(path), *read)),
+        );
         let mut writes = Vec::new();
         let named: BTreeSet<_> = copy.nodes.keys().chain(paths).collect();
         for path in named {
             if !copy.nodes.contains_key(path) {
                 // Its name comes from the counter, so it was not read before.
-                conditions.push(unchanged(path.as_str(), 0));
+                conditions.push(Compare::changed_at(path.as_str(), 0));
             }
             match (copy.tree.known(path), tried.known(path)) {
                 (None, Some(new)) => {
-                    let options = match new.owner {
-                        Some(_) => PutOptions::new().with_lease(self.lease),
-                        None => PutOptions::new(),
-                    };
-                    writes.push(TxnOp::put(path.as_str(), new.data, Some(options)));
+                    let lease = new.owner.map_or(0, |_| self.lease);
+                    let put = PutRequest::new(path.as_str(), new.data);
+                    writes.push(RequestOp::put(PutRequest { lease, ..put }));
                 }
                 (Some(old), Some(new)) if new.created != old.created => {
                     let cause =
@@ -156,32 +159,25 @@ impl Connection {
                         return Err(CoordinatorError::Denied { path: path.clone() });
                     }
                     // A node of a session remains bound to it, even if another client writes it.
-                    let options = PutOptions::new().with_ignore_lease();
-                    writes.push(TxnOp::put(path.as_str(), new.data, Some(options)));
+                    let put = PutRequest::new(path.as_str(), new.data);
+                    writes.push(RequestOp::put(PutRequest { ignore_lease: true, ..put }));
                 }
                 (Some(_), None) => {
-                    conditions.push(
-                        Compare::mod_revision(path.prefix(), CompareOp::Less, copy.revision + 1)
-                            .with_prefix(),
-                    );
-                    writes.push(TxnOp::delete(path.as_str(), None));
-                    writes.push(TxnOp::delete(counter(path), None));
+                    conditions.push(Compare::unchanged_below(&path.prefix(), copy.revision));
+                    writes.push(RequestOp::delete(path.as_str()));
+                    writes.push(RequestOp::delete(&counter(path)));
                 }
                 (Some(_), Some(_)) | (None, None) => {}
             }
         }
         for parent in sequential_parents(changes) {
             if let Some(known) = tried.known(&parent) {
-                writes.push(TxnOp::put(counter(&parent), known.children_ever.to_string(), None));
+                let count = known.children_ever.to_string().into();
+                writes.push(RequestOp::put(PutRequest::new(&counter(&parent), count)));
             }
         }
-        Ok(Txn::new().when(conditions).and_then(writes))
+        Ok(TxnRequest { compare: conditions, success: writes })
     }
-}
-
-/// The condition that a key has not changed since this revision.
-fn unchanged(key: &str, read: i64) -> Compare {
-    Compare::mod_revision(key, CompareOp::Equal, read)
 }
 
 /// The key of the counter for sequential children.
@@ -211,10 +207,10 @@ fn touched(changes: &[Change]) -> BTreeSet<NodePath> {
 
 fn known(kv: &KeyValue) -> Known {
     Known {
-        data: kv.value().to_vec(),
-        version: kv.version() - 1,
-        created: kv.create_revision(),
-        owner: owner(kv.lease()),
+        data: kv.value.clone(),
+        version: kv.version - 1,
+        created: kv.create_revision,
+        owner: owner(kv.lease),
         children_ever: 0,
     }
 }

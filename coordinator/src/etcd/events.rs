@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use etcd_client::Client;
-use etcd_client::Event;
-use etcd_client::EventType;
-use etcd_client::WatchOptions;
 use tokio::time::sleep;
 
+use super::client::Client;
+use super::messages::DELETED;
+use super::messages::Event;
+use super::messages::WatchCreateRequest;
+use super::messages::end_of;
 use crate::NodePath;
 
 /// The delay before a broken stream is opened again.
@@ -18,47 +19,43 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Completes with the first change of a node after the revision.
 pub(super) async fn data(client: Client, path: NodePath, revision: i64) {
-    let options = WatchOptions::new().with_start_revision(revision + 1);
-    first(client, path.as_str(), options, |_| true).await;
+    first(&client, &path, Vec::new(), revision, |_| true).await;
 }
 
 /// Completes with the first created or deleted child after the revision, or when the node itself is
 /// created or deleted.
 pub(super) async fn children(client: Client, path: NodePath, revision: i64) {
-    // The range contains the node and all nodes below it: `0` follows `/`. It also contains some
-    // other keys, such as `a-b`.
-    let end = match path.as_str() {
-        "/" => "0".to_owned(),
-        path => format!("{path}0"),
-    };
-    let options = WatchOptions::new().with_start_revision(revision + 1).with_range(end);
     let is_match = |event: &Event| {
-        let Some(kv) = event.kv() else {
+        let Some(kv) = &event.kv else {
             return false;
         };
-        let Ok(key) = kv.key_str() else {
+        let Some(key) = kv.key_text() else {
             return false;
         };
-        let is_created_or_deleted = event.event_type() == EventType::Delete || kv.version() == 1;
+        let is_created_or_deleted = event.kind == DELETED || kv.version == 1;
         is_created_or_deleted && (key == path.as_str() || path.child_name(key).is_some())
     };
-    first(client, path.as_str(), options, is_match).await;
+    // The range contains the node and all nodes below it. It also contains some other keys, such as `a-b`.
+    first(&client, &path, end_of(&path.prefix()), revision, is_match).await;
 }
 
-/// Completes with the first event that matches.
+/// Completes with the first event that matches, in the range from the node to `range_end`.
 async fn first(
-    mut client: Client,
-    key: &str,
-    options: WatchOptions,
+    client: &Client,
+    path: &NodePath,
+    range_end: Vec<u8>,
+    revision: i64,
     is_match: impl Fn(&Event) -> bool,
 ) {
+    let request =
+        WatchCreateRequest { key: path.as_str().into(), range_end, start_revision: revision + 1 };
     loop {
-        if let Ok(mut stream) = client.watch(key, Some(options.clone())).await {
-            while let Ok(Some(response)) = stream.message().await {
-                if response.compact_revision() > 0 || response.events().iter().any(&is_match) {
+        if let Ok(mut stream) = client.watch(request.clone()).await {
+            while let Ok(response) = stream.next().await {
+                if response.compact_revision > 0 || response.events.iter().any(&is_match) {
                     return;
                 }
-                if response.canceled() {
+                if response.canceled {
                     break;
                 }
             }

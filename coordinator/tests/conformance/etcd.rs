@@ -10,7 +10,11 @@ use coordinator::Lifetime;
 use coordinator::Permissions;
 use coordinator::SessionState;
 use coordinator::Timeouts;
+use serde_json::Value;
 use tempfile::TempDir;
+use tokio::io::AsyncReadExt as _;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
 
 use super::CALM;
 use super::World;
@@ -129,15 +133,38 @@ async fn etcd_that_is_not_reachable_is_reported_in_time() {
     assert!(error.to_string().contains(&addrs), "{error}");
 }
 
-/// Goal: correct credentials are accepted, others are refused. Method: the library enables
-/// authentication.
+/// Sends a request to the JSON gateway of etcd, with the token of a user if there is one.
+async fn post(world: &EtcdWorld, path: &str, token: Option<&str>, body: &str) -> Value {
+    let user = token.map_or_else(String::new, |token| format!("Authorization: {token}\r\n"));
+    let length = body.len();
+    let request =
+        format!("POST /v3/{path} HTTP/1.0\r\n{user}Content-Length: {length}\r\n\r\n{body}");
+    let mut stream = TcpStream::connect(world.addrs()).await.expect("connect");
+    stream.write_all(request.as_bytes()).await.expect("send the request");
+    let mut response = String::new();
+    soon("etcd responds", stream.read_to_string(&mut response)).await.expect("a response");
+    let (head, body) = response.split_once("\r\n\r\n").expect("a body");
+    assert!(head.contains(" 200 "), "{response}");
+    serde_json::from_str(body).expect("JSON")
+}
+
+#[tokio::test]
+async fn etcd_is_found_in_a_list_of_addresses_and_urls() {
+    let world = EtcdWorld::start().await;
+    let addrs = format!("http://{0}, {0}", world.addrs());
+    let session = EtcdSession::connect(&addrs, None, CALM).await.unwrap();
+    assert_eq!(session.read(&path("/absent")).await.unwrap(), None);
+    let error = EtcdSession::connect(&format!("https://{}", world.addrs()), None, CALM).await;
+    assert!(error.unwrap_err().to_string().contains("TLS is not supported"));
+}
+
 #[tokio::test]
 async fn etcd_accepts_only_correct_credentials() {
     let world = EtcdWorld::start().await;
-    let mut admin = etcd_client::Client::connect([world.addrs()], None).await.unwrap();
-    admin.user_add("root", "s3cret", None).await.unwrap();
-    admin.user_grant_role("root", "root").await.unwrap();
-    admin.auth_enable().await.unwrap();
+    let root = r#"{"name": "root", "password": "s3cret"}"#;
+    post(&world, "auth/user/add", None, root).await;
+    post(&world, "auth/user/grant", None, r#"{"user": "root", "role": "root"}"#).await;
+    post(&world, "auth/enable", None, "{}").await;
 
     let hasty = Timeouts { connect: Duration::from_secs(5), ..CALM };
     let right = EtcdSession::connect(&world.addrs(), Some("root:s3cret"), hasty).await.unwrap();
@@ -145,6 +172,12 @@ async fn etcd_accepts_only_correct_credentials() {
     let node = path("/private");
     client.create(&node, "1", Lifetime::Session, Permissions::File).await.unwrap();
     assert_eq!(client.read(&node).await.unwrap().unwrap().data, b"1");
+    // Setting the password ends all tokens of the user, so the session has to log in again.
+    let login = post(&world, "auth/authenticate", None, root).await;
+    post(&world, "auth/user/changepw", login["token"].as_str(), root).await;
+    let (_, watch) = client.watch(&node).await.unwrap();
+    client.delete(&node, None).await.unwrap();
+    soon("the watch fires", watch.changed()).await.unwrap();
     for credentials in ["root:wrong", "nobody:s3cret", "root"] {
         let error =
             EtcdSession::connect(&world.addrs(), Some(credentials), hasty).await.unwrap_err();

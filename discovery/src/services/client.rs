@@ -11,21 +11,30 @@ use std::error::Error;
 use std::time::Duration;
 
 use net::Backoff;
+use prost::Message;
 use slog::{Logger, debug, info, warn};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
+use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Response, Status, Streaming};
+use tonic::{Request, Status};
+use tonic_prost::ProstCodec;
 
-use super::messages::wire::discovery_service_client::DiscoveryServiceClient;
 use super::messages::wire::{
     ConfigResponse, DependencyRequest, DependencyResponse, EndpointResponse, Instance, Subscription,
 };
 use super::view::View;
 use super::{ManagementServer, Services};
+
+/// The streams: the services that an instance proxies, their settings, and their servers.
+const DEPENDENCIES: &str = "/api.DiscoveryService/StreamDependencies";
+const CONFIGS: &str = "/api.DiscoveryService/StreamSvcConfigs";
+const ENDPOINTS: &str = "/api.DiscoveryService/StreamSvcEndpoints";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -105,10 +114,9 @@ impl Client {
             .tcp_keepalive_interval(Some(interval))
             .tcp_keepalive_retries(Some(retries));
         let channel = endpoint.connect().await.map_err(|error| text(&error))?;
-        let client =
-            DiscoveryServiceClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let client = Grpc::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         self.view.begin();
-        let mut streams = Streams::open(client, server);
+        let mut streams = Streams::open(&client, server);
         let mut progress = Progress::Silent(Instant::now() + NAMES_TIMEOUT);
         loop {
             let next = async {
@@ -202,27 +210,25 @@ struct Streams {
 }
 
 impl Streams {
-    fn open(client: DiscoveryServiceClient<Channel>, server: &ManagementServer) -> Self {
+    fn open(client: &Grpc<Channel>, server: &ManagementServer) -> Self {
         let (sender, updates) = channel(UPDATES_WAITING_MAX);
         let (configs, config_requests) = channel(SUBSCRIPTIONS_WAITING_MAX);
         let (endpoints, endpoint_requests) = channel(SUBSCRIPTIONS_WAITING_MAX);
         let ManagementServer { id, version, belong, .. } = server.clone();
         let request = DependencyRequest { instance: Some(Instance { id, version, belong }) };
         let mut tasks = JoinSet::new();
-        let (mut own, to) = (client.clone(), sender.clone());
-        tasks.spawn(async move {
-            receive(own.stream_dependencies(request).await?, &to, Update::Dependencies).await
-        });
-        let (mut own, to) = (client.clone(), sender.clone());
-        tasks.spawn(async move {
-            let response = own.stream_svc_configs(ReceiverStream::new(config_requests)).await?;
-            receive(response, &to, Update::Configs).await
-        });
-        let (mut own, to) = (client, sender);
-        tasks.spawn(async move {
-            let response = own.stream_svc_endpoints(ReceiverStream::new(endpoint_requests)).await?;
-            receive(response, &to, Update::Endpoints).await
-        });
+        let requests = tokio_stream::once(request);
+        tasks.spawn(receive(
+            client.clone(),
+            DEPENDENCIES,
+            requests,
+            sender.clone(),
+            Update::Dependencies,
+        ));
+        let requests = ReceiverStream::new(config_requests);
+        tasks.spawn(receive(client.clone(), CONFIGS, requests, sender.clone(), Update::Configs));
+        let requests = ReceiverStream::new(endpoint_requests);
+        tasks.spawn(receive(client.clone(), ENDPOINTS, requests, sender, Update::Endpoints));
         Self { tasks, updates, configs, endpoints }
     }
 
@@ -236,13 +242,17 @@ impl Streams {
     }
 }
 
-/// Passes the responses of a stream on until its end.
-async fn receive<T>(
-    response: Response<Streaming<T>>,
-    updates: &Sender<Update>,
+/// Opens a stream, and passes its responses on until its end.
+async fn receive<Q: Message + 'static, T: Message + Default + 'static>(
+    mut client: Grpc<Channel>,
+    path: &'static str,
+    requests: impl Stream<Item = Q> + Send + 'static,
+    updates: Sender<Update>,
     update: fn(T) -> Update,
 ) -> Result<(), Status> {
-    let mut stream = response.into_inner();
+    client.ready().await.map_err(|error| Status::unavailable(text(&error)))?;
+    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    let mut stream = client.streaming(Request::new(requests), path, codec).await?.into_inner();
     while let Some(message) = stream.message().await? {
         if updates.send(update(message)).await.is_err() {
             break;

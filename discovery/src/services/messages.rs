@@ -11,17 +11,8 @@ use samaritan::{
 };
 use thiserror::Error;
 
-/// Generated from `proto/samaritan.proto`.
-#[allow(
-    missing_docs,
-    unreachable_pub,
-    clippy::all,
-    clippy::str_to_string,
-    reason = "generated code"
-)]
-pub(super) mod wire {
-    tonic::include_proto!("api");
-}
+#[expect(unreachable_pub, reason = "the crate `integration` exports the same file")]
+pub(super) mod wire;
 
 /// The number of the protocol of Redis.
 const REDIS: i32 = 3;

@@ -1,5 +1,11 @@
 //! Black-box tests: the names and the stored state of earlier releases keep working. See `README.md`.
 
+#![expect(
+    clippy::indexing_slicing,
+    reason = "a missing JSON field is null, and fails an assertion"
+)]
+
+mod builds;
 mod command_line;
 mod formats;
 mod http;

@@ -6,11 +6,13 @@ use super::Finding;
 use super::source::Source;
 
 /// Names of one thing that has several types.
-const SHARED: [&str; 5] = [
+const SHARED: [&str; 6] = [
     // The parts of a product, in the formats of Codis 1.9, Codis 3 and Redis Cluster.
     "Dashboard Group Paths Proxy Slot",
     // The settings of Keyway and of Samaritan.
     "Compression Findings LogLevel Problem",
+    // The settings of Samaritan, in its file and in its protobuf messages.
+    "Address Endpoint Listener RedisOption Service",
     // What the simulation replaces in each crate.
     "Defect Environment",
     // With and without the simulation.

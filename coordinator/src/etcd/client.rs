@@ -1,0 +1,224 @@
+//! A gRPC client for etcd, with only the calls that this crate uses.
+//!
+//! Calls are distributed over the reachable servers. A server without a leader refuses them. When the token of the
+//! user has expired, the client logs in again and repeats the call: etcd has not executed it.
+//!
+//! Bounds: a response has at most 4 MB, the default of `tonic`. The caller limits the time of a call.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use prost::Message;
+use tokio::sync::Mutex;
+use tokio::sync::mpsc;
+use tokio::sync::watch;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Code;
+use tonic::Request;
+use tonic::Status;
+use tonic::Streaming;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::transport::Channel;
+use tonic::transport::Endpoint;
+use tonic_prost::ProstCodec;
+
+use super::messages::AuthenticateRequest;
+use super::messages::AuthenticateResponse;
+use super::messages::LeaseGrantRequest;
+use super::messages::LeaseRequest;
+use super::messages::LeaseResponse;
+use super::messages::TxnRequest;
+use super::messages::TxnResponse;
+use super::messages::WatchCreateRequest;
+use super::messages::WatchRequest;
+use super::messages::WatchResponse;
+use crate::Timeouts;
+
+/// The error of etcd for an unknown or expired token. Before version 3.5 it can have any code.
+pub(super) const INVALID_TOKEN: &str = "invalid auth token";
+
+type Token = Option<AsciiMetadataValue>;
+
+/// See the module. Clones share the connections.
+#[derive(Clone)]
+pub(super) struct Client {
+    channel: Channel,
+    user: Option<Arc<User>>,
+}
+
+struct User {
+    /// Locked during a login, so that calls with the same expired token cause only one.
+    login: Mutex<AuthenticateRequest>,
+    token: watch::Sender<Token>,
+}
+
+/// The responses to a request in a stream. The stream ends when this is dropped.
+pub(super) struct Responses<Q, R> {
+    _requests: mpsc::Sender<Q>,
+    responses: Streaming<R>,
+}
+
+impl<Q, R> Responses<Q, R> {
+    pub(super) async fn next(&mut self) -> Result<R, Status> {
+        self.responses.message().await?.ok_or_else(|| Status::unavailable("the stream has ended"))
+    }
+}
+
+impl Client {
+    /// Logs in if there are credentials. Otherwise the first call connects.
+    pub(super) async fn connect(
+        addrs: &str,
+        credentials: Option<&str>,
+        timeouts: Timeouts,
+    ) -> Result<Self, Status> {
+        let endpoints = addrs.split(',').map(|addr| endpoint(addr.trim(), timeouts));
+        let endpoints: Vec<Endpoint> = endpoints.collect::<Result<_, _>>()?;
+        let user = credentials.map(|text| {
+            let (name, password) = text.split_once(':').unwrap_or((text, ""));
+            let login = AuthenticateRequest { name: name.into(), password: password.into() };
+            Arc::new(User { login: Mutex::new(login), token: watch::Sender::default() })
+        });
+        let client = Self { channel: Channel::balance_list(endpoints.into_iter()), user };
+        if let Some(user) = &client.user {
+            client.log_in(user, None).await?;
+        }
+        Ok(client)
+    }
+
+    pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
+        self.call("/etcdserverpb.KV/Txn", request).await
+    }
+
+    pub(super) async fn grant_lease(&self, ttl: i64) -> Result<LeaseResponse, Status> {
+        self.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl }).await
+    }
+
+    pub(super) async fn revoke_lease(&self, id: i64) -> Result<LeaseResponse, Status> {
+        self.call("/etcdserverpb.Lease/LeaseRevoke", LeaseRequest { id }).await
+    }
+
+    pub(super) async fn keep_lease(&self, id: i64) -> Result<LeaseResponse, Status> {
+        let open =
+            |token| self.open("/etcdserverpb.Lease/LeaseKeepAlive", LeaseRequest { id }, token);
+        self.with_token(|token| async move { open(token).await?.next().await }).await
+    }
+
+    pub(super) async fn watch(
+        &self,
+        create: WatchCreateRequest,
+    ) -> Result<Responses<WatchRequest, WatchResponse>, Status> {
+        let request = WatchRequest { create: Some(create) };
+        self.with_token(|token| self.open("/etcdserverpb.Watch/Watch", request.clone(), token))
+            .await
+    }
+
+    async fn call<Q, R>(&self, path: &'static str, request: Q) -> Result<R, Status>
+    where
+        Q: Message + Clone + 'static,
+        R: Message + Default + 'static,
+    {
+        self.with_token(|token| self.send(path, request.clone(), token)).await
+    }
+
+    /// Runs a call with the current token, and once more if that has expired.
+    async fn with_token<T, F>(&self, call: impl Fn(Token) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let Some(user) = &self.user else { return call(None).await };
+        let token = user.token.borrow().clone();
+        match call(token.clone()).await {
+            Err(error) if is_expired(&error) => {}
+            result => return result,
+        }
+        call(self.log_in(user, token).await?).await
+    }
+
+    /// Returns another token than the expired one.
+    async fn log_in(&self, user: &User, expired: Token) -> Result<Token, Status> {
+        let login = user.login.lock().await;
+        if *user.token.borrow() == expired {
+            let AuthenticateResponse { token } =
+                self.send("/etcdserverpb.Auth/Authenticate", login.clone(), None).await?;
+            let token = token.parse().map_err(|_| Status::internal("the token is not text"))?;
+            user.token.send_replace(Some(token));
+        }
+        Ok(user.token.borrow().clone())
+    }
+
+    async fn send<Q, R>(&self, path: &'static str, message: Q, token: Token) -> Result<R, Status>
+    where
+        Q: Message + 'static,
+        R: Message + Default + 'static,
+    {
+        let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+        Ok(self.ready().await?.unary(request(message, token), path, codec).await?.into_inner())
+    }
+
+    /// Opens a stream with one request. It stays open, because a gRPC proxy of etcd would end the responses with it.
+    async fn open<Q, R>(
+        &self,
+        path: &'static str,
+        message: Q,
+        token: Token,
+    ) -> Result<Responses<Q, R>, Status>
+    where
+        Q: Message + 'static,
+        R: Message + Default + 'static,
+    {
+        let (requests, receiver) = mpsc::channel(1);
+        // The new channel has room.
+        let _ = requests.try_send(message);
+        let request = request(ReceiverStream::new(receiver), token);
+        let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+        let responses = self.ready().await?.streaming(request, path, codec).await?.into_inner();
+        Ok(Responses { _requests: requests, responses })
+    }
+
+    async fn ready(&self) -> Result<Grpc<Channel>, Status> {
+        let mut grpc = Grpc::new(self.channel.clone());
+        grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
+        Ok(grpc)
+    }
+}
+
+/// The settings for a server: `host:port`, or a URL with `http`.
+fn endpoint(addr: &str, timeouts: Timeouts) -> Result<Endpoint, Status> {
+    if addr.starts_with("https://") {
+        return Err(Status::invalid_argument("TLS is not supported: use `host:port`"));
+    }
+    let url = format!("http://{}", addr.strip_prefix("http://").unwrap_or(addr));
+    let invalid = |_| Status::invalid_argument(format!("`{addr}` is not `host:port`"));
+    // Detects a server that hangs or a broken network within the session's timeout.
+    let alive: Duration = timeouts.session / 3;
+    Ok(Endpoint::from_shared(url)
+        .map_err(invalid)?
+        .connect_timeout(timeouts.connect)
+        .http2_keep_alive_interval(alive)
+        .keep_alive_timeout(alive)
+        .keep_alive_while_idle(true))
+}
+
+fn request<T>(message: T, token: Token) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert("hasleader", AsciiMetadataValue::from_static("true"));
+    if let Some(token) = token {
+        request.metadata_mut().insert("token", token);
+    }
+    request
+}
+
+fn is_expired(error: &Status) -> bool {
+    error.code() == Code::Unauthenticated || error.message().contains(INVALID_TOKEN)
+}
+
+/// The text of an error, with its first cause.
+pub(super) fn cause(error: &Status) -> String {
+    match std::iter::successors(error.source(), |&cause| cause.source()).last() {
+        Some(first) => format!("{}: {first}", error.message()),
+        None => error.message().to_owned(),
+    }
+}
