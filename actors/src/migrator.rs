@@ -11,7 +11,7 @@
 //! | `DrainSlots`    | RouterActor      | answered when no request of the slots waits here       |
 //! | `Reply::Batch`  | BackendConnActor | replies of sources                                     |
 //! | `Reply::Failed` | BackendConnActor | a source does not reply: the requests for its keys fail|
-//! | `Tick`          | RouterActor      | sessions are notified that their requests still wait   |
+//! | `Tick`          | RouterActor      | late checks end; sessions learn that requests wait     |
 //!
 //! Supervision: the router starts it with the first slot that migrates; it runs as long as its worker.
 //!
@@ -25,13 +25,16 @@
 //! | `turns.rs`    | prevents servers from moving keys in a cycle             |
 //! | `wire.rs`     | encodes commands for sources and decodes their replies   |
 //! | `source.rs`   | sends commands to sources and handles the replies        |
+//! | `target.rs`   | checks that a target can receive keys without loss       |
 //! | `exec.rs`     | requests that the source executes itself                 |
 
 mod exec;
 mod lane;
 mod messages;
+mod migration;
 mod queues;
 mod source;
+mod target;
 mod turns;
 mod wire;
 
@@ -56,9 +59,8 @@ use source::{Source, SourceCommand};
 use turns::TurnFreed;
 use wire::MoveMethod;
 
-pub(crate) use messages::{
-    DrainSlots, ForwardFor, Migration, MoveKeys, MoveRequest, Side, SlotsDrained,
-};
+pub(crate) use messages::{DrainSlots, ForwardFor, MoveKeys, MoveRequest, Side, SlotsDrained};
+pub(crate) use migration::Migration;
 pub(crate) use turns::MoveTurns;
 
 /// Released keys that each worker remembers.
@@ -220,6 +222,7 @@ impl Handler<Tick> for MigratorActor {
     type Result = ();
 
     fn handle(&mut self, _: Tick, _ctx: &mut Self::Context) {
+        target::expire_target_checks(self);
         self.ticks = self.ticks.wrapping_add(1);
         if !self.ticks.is_multiple_of(TICKS_PER_NOTICE) {
             return;

@@ -15,8 +15,6 @@ use std::fmt::Write as _;
 
 use command::{Args, Command, CommandId, CommandTable, FanOutRequest, Plan, Rejection};
 
-use crate::worker::CommandCounts;
-
 /// The most keys in an example.
 const EXAMPLE_KEYS_MAX: usize = 4;
 
@@ -158,14 +156,14 @@ fn example(commands: &CommandTable, name: &str, args: &Args<'_>) -> String {
     text
 }
 
-/// The findings for scripts and functions among the commands that clients have called.
-pub(crate) fn scripts<'c>(called: impl Iterator<Item = (&'c str, CommandCounts)>) -> Vec<Finding> {
+/// The findings for scripts and functions among commands, each with its number of forwarded requests.
+pub(crate) fn scripts<'c>(called: impl Iterator<Item = (&'c str, u64)>) -> Vec<Finding> {
     let scripts = called
         .filter(|(name, _)| matches!(name.trim_end_matches("_ro"), "eval" | "evalsha" | "fcall"));
-    let findings = scripts.map(|(name, counts)| Finding {
+    let findings = scripts.map(|(name, calls)| Finding {
         command: name.to_owned(),
         reason: Reason::Script,
-        calls: counts.calls.saturating_sub(counts.rejected),
+        calls,
         example: format!("{} …", name.to_uppercase()),
     });
     findings.filter(|finding| finding.calls > 0).collect()

@@ -186,7 +186,10 @@ impl Workers {
             let worker = supervisor.worker();
             worker.readiness.borrow().findings(&worker.commands)
         });
-        let scripts = readiness::scripts(self.shared.called_commands());
+        let called = self.shared.called_commands();
+        let scripts = readiness::scripts(
+            called.map(|(name, counts)| (name, counts.calls.saturating_sub(counts.rejected))),
+        );
         async move { readiness::joined(answers.await.into_iter().flatten().chain(scripts)) }
     }
 

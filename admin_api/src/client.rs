@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
-use crate::http::{ClientRequest, HttpClient, HttpError, Method, Response, excerpt, send};
+use crate::http::{ClientRequest, HttpClient, HttpError, Method, Response, one_line, send};
 use crate::model::Model;
 
 /// The timeout of requests that change nothing.
@@ -37,6 +37,9 @@ const STATUS_OK: u16 = 200;
 
 /// The status of a refused request. The body contains the cause.
 const STATUS_REFUSED: u16 = 800;
+
+/// The most characters of the cause of a refusal. More than any cause of Keyway has, which ends with its advice.
+const CAUSE_CHARS_MAX: usize = 4000;
 
 /// The reason why a request to a proxy or a dashboard failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -72,7 +75,8 @@ pub fn successful(response: Response) -> Result<Bytes, ApiError> {
         STATUS_REFUSED => {
             let refusal: Option<Refusal> = serde_json::from_slice(&response.body).ok();
             let body = || String::from_utf8_lossy(&response.body).into_owned();
-            Err(ApiError::Refused(excerpt(&refusal.map_or_else(body, |refusal| refusal.cause))))
+            let cause = refusal.map_or_else(body, |refusal| refusal.cause);
+            Err(ApiError::Refused(one_line(&cause, CAUSE_CHARS_MAX)))
         }
         status => Err(ApiError::Status(status)),
     }

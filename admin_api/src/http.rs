@@ -111,8 +111,13 @@ impl From<SendRequestError> for HttpError {
 /// The beginning of a received text in one line, for logs and errors.
 #[must_use]
 pub fn excerpt(text: &str) -> String {
+    one_line(text, EXCERPT_CHARS_MAX)
+}
+
+/// The first characters of a text, without control characters.
+pub(crate) fn one_line(text: &str, chars_max: usize) -> String {
     let printable = |c: char| if c.is_control() { ' ' } else { c };
-    text.trim().chars().take(EXCERPT_CHARS_MAX).map(printable).collect()
+    text.trim().chars().take(chars_max).map(printable).collect()
 }
 
 #[cfg(test)]

@@ -7,6 +7,11 @@ use serde::{Deserialize, Serialize};
 use crate::slot_set::SlotSet;
 use crate::slots::SlotForm;
 
+/// The end of the refusal of a migration because clients use scripts. A client that has the consent of its user repeats the
+/// request with `allow_scripts`.
+pub const SCRIPTS_ADVICE: &str = "Stop these clients during the migration, or make sure that their scripts declare all \
+    keys (docs/moving-slots.md). Then confirm with `--yes`";
+
 /// The method that moves keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -76,6 +81,12 @@ pub struct MoveOptions {
     pub method: MethodChoice,
     /// What to do with stray keys.
     pub stray: StrayKeys,
+    /// Move keys even if the target evicts others for them. Omitted if false: earlier versions refuse unknown fields.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_eviction: bool,
+    /// Start even if clients use scripts or functions. Only in requests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_scripts: bool,
 }
 
 impl Default for MoveOptions {
@@ -93,6 +104,8 @@ impl Default for MoveOptions {
             verify: Comparison::Sample,
             method: MethodChoice::Auto,
             stray: StrayKeys::Refuse,
+            allow_eviction: false,
+            allow_scripts: false,
         }
     }
 }
@@ -215,6 +228,8 @@ pub struct MoveReport {
     pub error: Option<String>,
     /// The reason why it waits.
     pub waits_for: Option<String>,
+    /// What the operator should know although the move was accepted.
+    pub warning: Option<String>,
 }
 
 /// The progress of a move.
@@ -225,7 +240,7 @@ pub struct Progress {
     pub slots_done: usize,
     /// All slots of the move.
     pub slots_total: usize,
-    /// Keys on the sources before the move; null until they are counted.
+    /// Keys on the sources before the move, but at least `keys_moved`; null until they are counted.
     pub keys_total: Option<u64>,
     /// Moved keys, including those that a rollback moved back.
     pub keys_moved: u64,
@@ -287,6 +302,8 @@ pub struct ComparisonReport {
     pub changed: u64,
     /// Keys that are not on the target: deleted or expired in the meantime, or lost.
     pub missing: u64,
+    /// Keys that the target has evicted during the move, of any slot.
+    pub evicted: u64,
     /// The first keys that differ or are missing.
     pub differences: Vec<DifferenceReport>,
 }

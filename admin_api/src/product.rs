@@ -148,7 +148,7 @@ pub struct MigrationReport {
     pub keys: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// The estimated number of keys of the slots at the start.
+    /// The estimated number of keys of the slots at the start, but at least `keys`.
     pub keys_total: u64,
     /// Seconds since the start.
     pub seconds: u64,

@@ -229,7 +229,9 @@ impl Handler<Execute> for DashboardActor {
             let text = leader.control.read(|product| orders::describe(&order, product));
             let is_change = !matches!(
                 order,
-                Order::Rebalance { is_confirmed: false, .. } | Order::Drill { .. }
+                Order::Rebalance { is_confirmed: false, .. }
+                    | Order::Drill { .. }
+                    | Order::CheckMigrations { .. }
             );
             let done = match order {
                 Order::Drill { group } => {

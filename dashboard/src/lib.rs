@@ -86,6 +86,7 @@ pub use failover::SilentPrimary;
 pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
 pub use losses::FailoverRecord;
 pub use migrations::BatchProgress;
+pub use migrations::requests::Allowed;
 pub use new_servers::key_count;
 pub use observer::{Observations, Observed};
 pub use old_product::{ImportError, OldProduct, read_old_product};

@@ -12,8 +12,10 @@
 //! | finished  | all proxies forget the source                               |
 
 mod checks;
+pub(crate) mod requests;
 mod running;
 mod stray_keys;
+mod turns;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -174,6 +176,7 @@ impl Migrations {
                 }
                 Ok(None) => break,
                 Err(error) => {
+                    running.report_evictions().await;
                     let error = error.to_string();
                     warn!(control.log, "a migration makes no progress, trying again"; "slots" => %slots,
                         "source" => batch.source, "target" => batch.target, "error" => &error);
@@ -186,6 +189,7 @@ impl Migrations {
             source_users::delete(control, ends).await;
         }
         self.running.borrow_mut().remove(&key);
+        running.report_evictions().await;
         if let Some(text) = running.note_of_large_keys() {
             control.note(OWN_NAME, text, None).await;
         }
@@ -323,9 +327,11 @@ impl Migrations {
             loop {
                 // Also during a pause: a target loses the user when it restarts.
                 let admitted = source_users::admit(control, batch.target).await;
-                let is_cancelled = running.is_cancelled.get();
+                let mut is_cancelled = running.is_cancelled.get();
                 if is_cancelled {
                     self.check_servers(control, &[batch.source, batch.target]).await?;
+                    turns::check_cancellation(control, batch, &transfer, running).await;
+                    is_cancelled = running.is_cancelled.get();
                 }
                 // ORDER: after these requests, because a promotion can begin during them.
                 if running.waits_for_promotion() || !is_current(control, batch, &transfer) {
@@ -338,7 +344,7 @@ impl Migrations {
                     transfer = changed;
                 }
                 if is_cancelled {
-                    return self.turn_back(control, batch, running).await.map(Some);
+                    return turns::turn(control, batch, running).await.map(Some);
                 }
                 if running.is_paused.get() {
                     let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
@@ -352,9 +358,17 @@ impl Migrations {
                 }
                 let left = tokio::select! {
                     biased;
-                    left = move_and_check(&transfer) => left.map_err(of_server)?,
+                    left = move_and_check(&transfer) => left,
                     // A server that hangs would delay the batch until its request times out.
                     () = replaced(control, batch, &transfer) => continue,
+                };
+                let left = match left {
+                    Ok(left) => left,
+                    Err(error) => {
+                        return turns::after_failure(control, batch, &transfer, running, error)
+                            .await
+                            .map(Some);
+                    }
                 };
                 // The replica of the source may have keys that its old primary has sent.
                 let is_replaced =
@@ -367,29 +381,6 @@ impl Migrations {
         running.is_final.set(true);
         control.change(|product| Ok(batch.with_state(product, ActionState::Finished))).await?;
         Ok(Some(Batch { state: ActionState::Finished, ..batch.clone() }))
-    }
-
-    /// Swaps source and target. All proxies lock the slots again (INVARIANT D-3).
-    async fn turn_back(
-        &self,
-        control: &Control,
-        batch: &Batch,
-        running: &Rc<Running>,
-    ) -> Result<Batch, DashboardError> {
-        let (new, old) = control.read(|product| {
-            (batch.reversed(product), batch.with_state(product, ActionState::Migrating))
-        });
-        control.lock(&batch.slots, &new, &old, None).await?;
-        running.is_cancelled.set(false);
-        running.is_final.set(true);
-        let (source, target) = (batch.target, batch.source);
-        {
-            let mut progress = running.progress.borrow_mut();
-            (progress.source, progress.target) = (source, target);
-        }
-        info!(control.log, "a migration was cancelled, its keys return"; "slots" => %slot_set(&batch.slots),
-            "source" => source, "target" => target);
-        Ok(Batch { source, target, state: ActionState::Prepared, slots: batch.slots.clone() })
     }
 
     /// The transfer of a batch; `None`: there are no keys.
@@ -411,7 +402,12 @@ impl Migrations {
         }
         let (source, target): (BackendAddr, BackendAddr) =
             (addr(batch.source)?, addr(batch.target)?);
-        let options = MoveOptions { stray: StrayKeys::Refuse, ..self.options.borrow().clone() };
+        let allow_eviction = control.read(|product| batch.allows_eviction(product));
+        let options = MoveOptions {
+            stray: StrayKeys::Refuse,
+            allow_eviction,
+            ..self.options.borrow().clone()
+        };
         let request = TransferRequest {
             source,
             target,
@@ -423,7 +419,8 @@ impl Migrations {
         let context = context(control, batch.source, batch.target);
         let has_user =
             control.read(|product| batch_with_source_user(product, batch.target)).is_some();
-        Ok(Some(KeyTransfer::new(request, context, observer).with_source_user(has_user)))
+        let transfer = KeyTransfer::new(request, context, observer).with_source_user(has_user);
+        Ok(Some(transfer.with_notes(Rc::clone(&running.notes))))
     }
 }
 

@@ -23,7 +23,16 @@ use crate::servers::ServerInfo;
 /// Checks that a server answers and can belong to a group.
 pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), DashboardError> {
     config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
+    let proxy =
+        || Refusal::new(format!("{addr} is a proxy, not a server: name a Redis or Valkey server"));
+    // A `codis-proxy` answers INFO like one of its servers.
+    if control.read(|product| product.proxies().iter().any(|one| one.proxy_addr == addr)) {
+        return Err(proxy().into());
+    }
     let role = control.servers.role(addr).await.map_err(DashboardError::Server)?;
+    if role.is_proxy {
+        return Err(proxy().into());
+    }
     if let Some(known) = known_as(control, addr).await {
         return Err(Refusal::new(format!("{addr} is the same server as {known}")).into());
     }

@@ -9,8 +9,11 @@ use slog::warn;
 
 use crate::control::{Control, all_slots, slots_of};
 use crate::error::DashboardError;
+use crate::migrations::requests::{self, Allowed};
 use crate::migrations::{Migrations, slot_set};
-use crate::product::{Product, ProductChange, RebalancePlan, Refusal, Share, plan_import};
+use crate::product::{
+    Product, ProductChange, RebalancePlan, Refusal, Share, allow_eviction, plan_import,
+};
 use crate::replication::{self, Promoted, slots_of_group};
 use crate::store::Document;
 use crate::{maintenance, new_servers, sentinels, weights};
@@ -67,14 +70,32 @@ pub enum Order {
     /// Stops a proxy and removes it. With `is_forced`, also if it does not answer.
     RemoveProxy { token: String, is_forced: bool },
     /// Requests migrations: slots with their new groups.
-    Migrate { slots: Vec<(u16, u16)> },
+    Migrate {
+        slots: Vec<(u16, u16)>,
+        #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
+        allow: Allowed,
+    },
+    /// Fails if these migrations would be refused. Changes nothing.
+    CheckMigrations {
+        slots: Vec<(u16, u16)>,
+        #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
+        allow: Allowed,
+    },
     /// Requests the migration of some slots of a group.
-    MigrateSome { source: u16, target: u16, count: usize },
+    MigrateSome {
+        source: u16,
+        target: u16,
+        count: usize,
+        #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
+        allow: Allowed,
+    },
     /// Cancels the migrations of slots. If they have begun, their keys return, also those of slots that migrate
     /// together with them.
     CancelMigrations { slots: Vec<u16> },
     /// Lets a migration that waits because of stray keys delete them: the keys that its target has in these slots.
     DeleteStrayKeys { slots: Vec<u16> },
+    /// Lets all requested migrations continue if their targets evict keys.
+    AllowEviction,
     /// Pauses or resumes all migrations.
     PauseMigrations { is_paused: bool },
     /// Limits the keys and bytes per second of each migration; 0: no limit.
@@ -86,6 +107,8 @@ pub enum Order {
         is_confirmed: bool,
         #[serde(default)]
         by: Share,
+        #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
+        allow: Allowed,
     },
     /// Adds Sentinels, which monitor all groups from then on.
     AddSentinels { addrs: Vec<String> },
@@ -147,8 +170,10 @@ impl fmt::Display for Order {
             Self::ReinitProxy { token } => write!(f, "send all slots to the proxy {token}"),
             Self::DrainProxy { token } => write!(f, "drain the proxy {token}"),
             Self::RemoveProxy { token, .. } => write!(f, "remove the proxy {token}"),
-            Self::Migrate { slots } => write!(f, "migrate {} slots", slots.len()),
-            Self::MigrateSome { source, target, count } => {
+            Self::Migrate { slots, .. } => write!(f, "migrate {} slots", slots.len()),
+            Self::CheckMigrations { slots, .. } => write!(f, "check {} migrations", slots.len()),
+            Self::AllowEviction => write!(f, "let the targets of all migrations evict keys"),
+            Self::MigrateSome { source, target, count, .. } => {
                 write!(f, "migrate {count} slots from group {source} to group {target}")
             }
             Self::CancelMigrations { slots } => {
@@ -181,7 +206,14 @@ impl fmt::Display for Order {
 
 /// The text of an order for the event log: with the address of a proxy instead of its token.
 pub(crate) fn describe(order: &Order, product: &Product) -> String {
-    let text = order.to_string();
+    let mut text = order.to_string();
+    if let Order::Migrate { allow, .. }
+    | Order::MigrateSome { allow, .. }
+    | Order::Rebalance { allow, .. } = order
+    {
+        text += if allow.scripts { ", although clients use scripts" } else { "" };
+        text += if allow.eviction { ", with eviction allowed" } else { "" };
+    }
     let proxy = order.proxy_token().and_then(|token| product.proxy(token));
     proxy.map_or_else(|| text.clone(), |proxy| text.replace(&proxy.token, &proxy.admin_addr))
 }
@@ -274,11 +306,15 @@ async fn execute_for_slots(
     order: Order,
 ) -> Result<OrderResult, DashboardError> {
     match order {
-        Order::Migrate { slots } => migrate(control, &slots).await?,
-        Order::MigrateSome { source, target, count } => {
+        Order::Migrate { slots, allow } => requests::request(control, &slots, allow).await?,
+        Order::CheckMigrations { slots, allow } => requests::check(control, &slots, allow).await?,
+        Order::AllowEviction => {
+            control.change(|product| Ok(allow_eviction(product, all_slots().into_iter()))).await?;
+        }
+        Order::MigrateSome { source, target, count, allow } => {
             let slots = control.read(|product| product.some_slots(source, count))?;
             let slots: Vec<_> = slots.into_iter().map(|slot| (slot, target)).collect();
-            migrate(control, &slots).await?;
+            requests::request(control, &slots, allow).await?;
         }
         Order::CancelMigrations { slots } => {
             let withdrawn = control.change(|product| product.withdraw_migrations(&slots)).await?;
@@ -300,11 +336,11 @@ async fn execute_for_slots(
             let changes = control.change(|product| product.assign(&slots)).await?;
             control.fill(&slots_of(&changes)).await?;
         }
-        Order::Rebalance { is_confirmed, by } => {
+        Order::Rebalance { is_confirmed, by, allow } => {
             let plan = weights::plan(control, by).await?;
             if is_confirmed {
                 let slots: Vec<_> = plan.iter().map(|(slot, group)| (*slot, *group)).collect();
-                migrate(control, &slots).await?;
+                requests::request(control, &slots, allow).await?;
             }
             return Ok(OrderResult::Plan(plan));
         }
@@ -331,10 +367,6 @@ async fn one(
     plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
 ) -> Result<(), DashboardError> {
     control.change(|product| Ok(vec![plan(product)?])).await.map(drop)
-}
-
-async fn migrate(control: &Control, slots: &[(u16, u16)]) -> Result<(), DashboardError> {
-    control.change(|product| product.request_migrations(slots)).await.map(drop)
 }
 
 async fn import(

@@ -49,6 +49,7 @@ pub(crate) use promotion::undo_promotion;
 pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion, switch_primary};
 pub use rebalance::{RebalancePlan, plan_rebalance};
 pub use silence::Silence;
+pub use slots::allow_eviction;
 pub use weighted::{Share, plan_by_weight, spread_weights};
 
 /// The key space of Codis.

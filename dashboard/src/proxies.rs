@@ -11,6 +11,7 @@ use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, succe
 use admin_api::http::{HttpClient, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
+use admin_api::readiness::ReadinessReport;
 use admin_api::stats::Stats;
 use admin_api::{Model, SlotForm};
 use config::Secret;
@@ -24,6 +25,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for statistics.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout for the report about clients. Without it, a migration starts although they use scripts.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for an observer, which waits for servers itself.
 const OBSERVER_TIMEOUT: Duration = LIVENESS_TIMEOUT.saturating_add(Duration::from_millis(500));
@@ -192,6 +196,11 @@ impl Proxies {
         let client = self.client(proxy);
         let answer = timeout(STATS_TIMEOUT, client.page("/keyway/live", &[])).await;
         answer.ok()?.and_then(|body| parse(&body)).ok()
+    }
+
+    /// Reads what the clients of a proxy use. A `codis-proxy` has no such report.
+    pub(crate) async fn readiness(&self, proxy: &Proxy) -> Option<ReadinessReport> {
+        timeout(READINESS_TIMEOUT, ReadinessReport::read(&self.client(proxy))).await.ok()?.ok()
     }
 
     /// Asks a proxy which servers do not answer it.

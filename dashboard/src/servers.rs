@@ -34,6 +34,8 @@ pub(crate) struct ServerRole {
     pub(crate) replicas: Vec<String>,
     /// Whether it is a node of a Redis Cluster, which has slots of its own.
     pub(crate) is_cluster_node: bool,
+    /// Whether it is a Keyway proxy, whose keys are those of other servers.
+    pub(crate) is_proxy: bool,
 }
 
 /// See the module.
@@ -104,6 +106,7 @@ impl Servers {
             primary: info.get("master_addr").cloned(),
             replicas: replicas.collect(),
             is_cluster_node: info.get("cluster_enabled").is_some_and(|value| value == "1"),
+            is_proxy: info.contains_key(net::client::PROXY_FIELD),
         })
     }
 

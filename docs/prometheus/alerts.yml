@@ -38,10 +38,10 @@ groups:
       - alert: KeywayMoveStuck
         expr: keyway_slot_moves_stuck > 0
         for: 5m
-        labels: { severity: warning }
+        labels: { severity: critical }
         annotations:
           summary: "Slot migration on {{ $labels.instance }} is stuck"
-          description: "A step fails repeatedly. `keyway admin slots status` shows the error. Clients can still use the slots."
+          description: "A step fails repeatedly. `keyway admin slots status` shows the error. Requests for keys that cannot move fail meanwhile."
 
       - alert: KeywayCoordinatorLost
         expr: keyway_coordinator_connected == 0

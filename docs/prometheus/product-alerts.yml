@@ -91,7 +91,7 @@ groups:
       - alert: KeywayMigrationStuck
         expr: keyway_product_migration_stuck > 0
         for: 5m
-        labels: { severity: warning }
+        labels: { severity: critical }
         annotations:
           summary: "The migration from group {{ $labels.source }} to group {{ $labels.target }} makes no progress"
-          description: "The page of the dashboard shows the reason. Clients can still use the slots."
+          description: "The page of the dashboard shows the reason. Requests for keys that cannot move fail meanwhile."

@@ -9,6 +9,7 @@ use tempfile::TempDir;
 use crate::admin::AdminClient;
 use crate::ports::free_port;
 use crate::proxy::{KeywayProxy, ProxyOptions};
+use crate::raw_client::{RawClient, encode};
 use crate::redis_server::{RedisOptions, RedisServer};
 use crate::wait::wait_until;
 
@@ -245,4 +246,61 @@ pub fn check_slots_on(admin: &mut AdminClient, server: &RedisServer) {
         let rest = (field("migrate_from"), field("locked"));
         assert_eq!((primary, rest), (Some(addr.as_str()), (None, None)), "{slot}");
     }
+}
+
+/// Writes keys `key:0` and so on, with values of this length.
+///
+/// # Panics
+/// When one is refused.
+pub fn write_keys(client: &mut RawClient, count: usize, bytes: usize) {
+    let value = "x".repeat(bytes);
+    let numbers: Vec<usize> = (0..count).collect();
+    for part in numbers.chunks(500) {
+        let set = |number| encode(&["SET", &format!("key:{number}"), &value]);
+        client.send(part.iter().flat_map(set).collect::<Vec<u8>>());
+        assert_eq!(client.read_replies(part.len()), b"+OK\r\n".repeat(part.len()));
+    }
+}
+
+/// Checks that a client finds all keys of [`write_keys`].
+///
+/// # Panics
+/// When it does not.
+pub fn check_keys(client: &mut RawClient, count: usize, bytes: usize) {
+    for number in 0..count {
+        let length = client.text(&["STRLEN", &format!("key:{number}")]);
+        assert_eq!(length, format!(":{bytes}\r\n"), "key:{number}");
+    }
+}
+
+/// Sets the `maxmemory` of a server to this many bytes more than it uses now, with a policy.
+///
+/// # Panics
+/// When it refuses that.
+pub fn limit_memory(server: &RedisServer, policy: &str, room: u64) {
+    let used = server.info("memory", "used_memory").and_then(|used| used.parse::<u64>().ok());
+    let limit = (used.unwrap_or_default() + room).to_string();
+    let request = ["CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", &limit];
+    assert_eq!(server.client().text(&request), "+OK\r\n");
+}
+
+/// Returns the number of keys that a server has evicted.
+///
+/// # Panics
+/// When it does not report it.
+#[must_use]
+pub fn evicted(server: &RedisServer) -> u64 {
+    let count = server.info("stats", "evicted_keys").and_then(|count| count.parse().ok());
+    count.unwrap_or_else(|| panic!("no `evicted_keys`"))
+}
+
+/// Returns the members of a list of about 3 MB that cannot be compressed.
+#[must_use]
+pub fn large_members() -> Vec<String> {
+    let mut state = 1_u64;
+    let mut letter = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        char::from(b'0' + (state >> 58) as u8)
+    };
+    (0..30).map(|_| (0..100_000).map(|_| letter()).collect()).collect()
 }

@@ -1,9 +1,11 @@
 //! Accepts a move: checks the request, the proxies and the servers, and saves the move.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use admin_api::SlotSet;
 use admin_api::moves::MoveRequest;
+use admin_api::readiness::ReadinessReport;
 use routing::{BackendAddr, Direction, SlotId};
 
 use crate::direction::conflict;
@@ -13,19 +15,36 @@ use crate::forms::{Origin, by_source, origin};
 use crate::moves::{Moves, Reserved, Run};
 use crate::record::{Batch, Counts, MoveRecord};
 use crate::steps::{Named, ask_tables, proxies, seen, unmoved};
-use crate::transfer::prepare::check_servers;
-use crate::transfer::server::ServerConn;
-use crate::transfer::stray;
+use crate::transfer::{
+    KeyTransfer, TransferError, TransferRequest, check_clients, check_request, checks, prepare,
+    stray,
+};
+use crate::work::context;
 use crate::{adoption, options};
 
 /// Moves that wait for the one that runs.
 pub const WAITING_MAX: usize = 8;
 
+/// How long the target is searched for stray keys. The search before each batch has no limit.
+const STRAY_SEARCH_TIME: Duration = Duration::from_secs(10);
+
+/// A transfer of a new move.
+struct Planned {
+    transfer: KeyTransfer,
+    /// Its slots that do not migrate yet.
+    unmoved: SlotSet,
+    /// No slots migrate in the opposite direction.
+    is_free: bool,
+}
+
 /// Checks a request and saves the move.
 ///
 /// # Errors
 /// Why the move was refused; nothing has changed.
-pub(crate) async fn accept(moves: &Rc<Moves>, request: MoveRequest) -> Result<Rc<Run>, MoverError> {
+pub(crate) async fn accept(
+    moves: &Rc<Moves>,
+    mut request: MoveRequest,
+) -> Result<Rc<Run>, MoverError> {
     let target = options::check(&request, moves.key_space)?;
     let waiting = moves.runs().iter().filter(|run| run.record.borrow().ended_at.is_none()).count();
     if waiting > WAITING_MAX {
@@ -36,6 +55,7 @@ pub(crate) async fn accept(moves: &Rc<Moves>, request: MoveRequest) -> Result<Rc
     let reserved = Reserved::take(moves, &request.slots)?;
     let proxies = proxies(moves, &request.proxies);
     let moving = check_movers(moves, &proxies, &request.slots).await?;
+    let reports = ask_readiness(&proxies, &request).await?;
     adoption::check_owner(moves, &request).await?;
     let unfit = |text: String| MoverError::Unfit { text };
     let tables = ask_tables(&proxies).await.map_err(unfit)?;
@@ -49,22 +69,26 @@ pub(crate) async fn accept(moves: &Rc<Moves>, request: MoveRequest) -> Result<Rc
     if origins.is_empty() {
         return Err(unfit(format!("all of these slots are on {target} already")));
     }
-    let unmoved = unmoved(&request.slots, &target, tables.iter().flatten());
     let sources = by_source(origins);
-    for (source, ..) in &sources {
+    let mut planned = Vec::new();
+    for (source, _, slots) in &sources {
         let new = Direction { source: source.clone(), target: target.clone() };
         let is_own = |slot| request.slots.contains(slot);
+        let found = conflict(moves.key_space, &tables, &moving, is_own, &new);
         // The new move can wait for slots of other moves. Slots without a move would block it forever.
-        if let Some(left) = conflict(moves.key_space, &tables, &moving, is_own, &new)
-            .filter(|found| found.has_no_move)
-        {
+        if let Some(left) = found.as_ref().filter(|found| found.has_no_move) {
             return Err(unfit(left.to_string()));
         }
-        let (choice, credentials_of) = (request.options.method, &moves.deps.credentials_of);
-        let checked = check_servers(source, &target, choice, credentials_of).await;
-        checked.map_err(|error| unfit(error.to_string()))?;
+        let (Direction { source, target }, options) = (new, request.options.clone());
+        let unmoved = unmoved(slots, &target, tables.iter().flatten());
+        let keys =
+            TransferRequest { source, target, slots: slots.clone(), options, keeps_target: false };
+        let transfer = KeyTransfer::planned(keys, context(moves, "check"));
+        planned.push(Planned { transfer, unmoved, is_free: found.is_none() });
     }
-    check_strays(moves, &request, &target, &unmoved).await?;
+    let warning =
+        check_transfers(planned, &reports).await.map_err(|error| unfit(error.to_string()))?;
+    request.options.allow_scripts = false;
     let group_there = tables.iter().flatten().find_map(|form| {
         let is_there = form.backend_addr == target.as_str();
         u32::try_from(form.backend_addr_group_id).ok().filter(|group| is_there && *group > 0)
@@ -73,6 +97,7 @@ pub(crate) async fn accept(moves: &Rc<Moves>, request: MoveRequest) -> Result<Rc
     let batches = batches(sources, request.options.slots_at_once);
     let record = new_record(moves.next_id(), request, target, target_group, batches);
     let run = moves.add(record);
+    run.warning.replace(warning);
     drop(reserved);
     if let Err(error) = moves.save().await {
         let id = run.record.borrow().id;
@@ -82,19 +107,48 @@ pub(crate) async fn accept(moves: &Rc<Moves>, request: MoveRequest) -> Result<Rc
     Ok(run)
 }
 
-/// Refuses a move to a target with stray keys, unless the request says what to do with them.
-async fn check_strays(
-    moves: &Moves,
+/// Checks the servers of a move. Returns a warning for the operator.
+async fn check_transfers(
+    mut planned: Vec<Planned>,
+    reports: &[ReadinessReport],
+) -> Result<Option<String>, TransferError> {
+    // Slots that migrate already have keys on both servers. A refusal would not protect them.
+    for begun in planned.extract_if(.., |one| one.unmoved.is_empty()).collect::<Vec<_>>() {
+        prepare::check_servers(&begun.transfer).await?;
+    }
+    let transfers: Vec<KeyTransfer> = planned.iter().map(|one| one.transfer.clone()).collect();
+    check_request(&transfers, reports).await?;
+    let time = STRAY_SEARCH_TIME / u32::try_from(planned.len().max(1)).unwrap_or(u32::MAX);
+    let mut warning = None;
+    for Planned { transfer, unmoved, is_free } in &planned {
+        if *is_free {
+            checks::check_migrate(transfer, transfer.method().await?).await?;
+        }
+        stray::check(transfer, unmoved, time).await?;
+        warning = warning.or(checks::one_way_reason(transfer).await);
+    }
+    check_clients(&transfers, reports).await?;
+    Ok(warning.map(|reason| {
+        format!("keys cannot move back, and a cancel finishes the open batch on the target. For the way back: {reason}")
+    }))
+}
+
+/// What the clients of all proxies use. Fails for a proxy whose version cannot take part.
+async fn ask_readiness(
+    proxies: &[Named],
     request: &MoveRequest,
-    target: &BackendAddr,
-    slots: &SlotSet,
-) -> Result<(), MoverError> {
-    let unfit = |text: String| MoverError::Unfit { text };
-    let credentials = (moves.deps.credentials_of)(target);
-    let conn = ServerConn::connect(target, &credentials, None).await;
-    let mut conn = conn.map_err(|error| unfit(error.to_string()))?;
-    let found = stray::refusal(&mut conn, moves.key_space, slots, request.options.stray).await;
-    found.map_err(|error| unfit(error.to_string()))?.map_or(Ok(()), |text| Err(unfit(text)))
+) -> Result<Vec<ReadinessReport>, MoverError> {
+    let mut reports = Vec::with_capacity(proxies.len());
+    for (_, proxy) in proxies {
+        let unfit =
+            |reason: &str| MoverError::Unfit { text: format!("{}: {reason}", proxy.name()) };
+        let report = proxy.readiness().await.map_err(|error| unfit(&error.to_string()))?;
+        if request.options.allow_eviction && report.databases.is_none() {
+            return Err(unfit("its version does not support `--allow-eviction`: upgrade it first"));
+        }
+        reports.push(report);
+    }
+    Ok(reports)
 }
 
 fn batches(sources: Vec<(BackendAddr, u32, SlotSet)>, slots_at_once: usize) -> Vec<Batch> {

@@ -79,14 +79,20 @@ fn lost_moves(moves: &Moves, table: &SlotTable, proxies: &[String]) -> Vec<LostM
         let others = others.filter(|(index, _)| *index != lock.own_index);
         participants.entry(adopted).or_default().extend(others.map(|(_, addr)| addr.clone()));
     }
-    let lost = |((adopted, to, group), slots): ((Adopted, &str, u32), _)| LostMove {
+    let allows_eviction = |slot: &SlotId| {
+        table.assignment(*slot).source.as_ref().is_some_and(|source| source.allows_eviction)
+    };
+    let lost = |((adopted, to, group), slots): ((Adopted, &str, u32), Vec<SlotId>)| LostMove {
         participants: participants.get(&adopted).cloned().unwrap_or_default(),
         request: MoveRequest {
+            options: MoveOptions {
+                allow_eviction: slots.iter().all(allows_eviction),
+                ..MoveOptions::default()
+            },
             slots: SlotSet::of(slots),
             to: to.to_owned(),
             group: Some(group).filter(|group| *group > 0),
             proxies: proxies.to_vec(),
-            options: MoveOptions::default(),
             adopts: Some(adopted),
         },
     };

@@ -9,6 +9,8 @@
 //! | belong to a move that has not ended          | accepted          | waits          | is finished on the target     |
 //! | were left migrating, no move works on them   | refused           | waits          | is finished on the target     |
 //!
+//! A batch is also finished on the target if its keys cannot return (`transfer/checks.rs`).
+//!
 //! A waiting batch has no direction yet, and a batch with a direction never waits for another one,
 //! so no deadlock is possible. While a move waits, other moves of the same proxy may run, such as
 //! one that finishes the slots for which it waits.
@@ -31,6 +33,7 @@ use crate::engine::save;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, MoveRecord};
 use crate::steps::{Named, ask_tables, proxies, with_batch};
+use crate::transfer::checks;
 use crate::work::Work;
 
 /// The pause before a waiting batch checks again.
@@ -149,7 +152,7 @@ async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>]) {
             })
         };
         let is_pending =
-            |batch: &&mut Batch| batch.phase == MovePhase::Pending && !batch.is_rolling_back;
+            |batch: &&mut Batch| batch.phase == MovePhase::Pending && !batch.has_turned();
         let mut ended = Vec::new();
         for batch in record.batches.iter_mut().filter(is_pending) {
             let (old, rest): (Vec<_>, Vec<_>) =
@@ -208,13 +211,13 @@ pub(crate) fn is_refused(work: &Work, errors: &[String]) -> bool {
 /// The move that runs instead of a waiting one. A batch that rolls back does not wait, because
 /// others may wait for its direction.
 fn overtaking(work: &Work) -> Option<u64> {
-    let (own, is_rolling_back) = {
+    let (own, has_turned) = {
         let record = work.run.record.borrow();
-        (record.id, record.batches.get(work.index).is_some_and(|batch| batch.is_rolling_back))
+        (record.id, record.batches.get(work.index).is_some_and(Batch::has_turned))
     };
     let runs = work.moves.runs();
     let mut others = runs.iter().filter(|run| run.is_working() && run.record.borrow().id != own);
-    others.next().filter(|_| !is_rolling_back).map(|run| run.record.borrow().id)
+    others.next().filter(|_| !has_turned).map(|run| run.record.borrow().id)
 }
 
 /// Records what a batch waits for.
@@ -242,16 +245,46 @@ pub(crate) async fn can_roll_back(moves: &Rc<Moves>, run: &Rc<Run>, index: usize
     }
     let back = Direction { source: work.target.clone(), target: work.source.clone() };
     // If a proxy does not answer, the decision is made when it locks the slots.
-    let Ok(Some(conflict)) = conflict_of(&work, &own, &back).await else {
+    let reason = match conflict_of(&work, &own, &back).await {
+        Ok(Some(conflict)) => Some(conflict.to_string()),
+        _ => checks::rollback_refusal(&work.transfer()).await,
+    };
+    let Some(reason) = reason else {
+        if with_batch(&work, |batch| batch.waits_for.take()).flatten().is_some() {
+            run.warning.take();
+        }
         add_incomplete(&mut run.record.borrow_mut(), index);
         return true;
     };
-    let reason = format!("this batch cannot roll back and is finished on the target: {conflict}");
-    note(&work, Some(reason));
+    note_finishing(&work, &reason);
     if let Some(batch) = run.record.borrow_mut().batches.get_mut(index) {
         batch.must_finish = true;
     }
     false
+}
+
+/// Whether a rollback that has failed can never end, and the batch can be finished on the target instead.
+pub(crate) async fn must_turn_again(work: &Work) -> bool {
+    if with_batch(work, |batch| batch.is_rolling_back) != Some(true) {
+        return false;
+    }
+    let Some(reason) = checks::reason_to_turn(&work.transfer()).await else { return false };
+    let again = Direction { source: work.target.clone(), target: work.source.clone() };
+    let is_free = matches!(conflict_of(work, &work.slots, &again).await, Ok(None));
+    if is_free {
+        note_finishing(work, &reason);
+    }
+    is_free
+}
+
+/// Records why a cancelled batch is finished on the target.
+fn note_finishing(work: &Work, reason: &str) {
+    let text = format!(
+        "the batch with slots {} cannot roll back and is finished on the target: {reason}",
+        work.slots
+    );
+    note(work, Some(text.clone()));
+    work.run.warning.replace(Some(text));
 }
 
 /// Whether `other` has ended with slots that migrate in the same direction as `batch`.

@@ -137,6 +137,7 @@ pub(crate) fn migrating_forms(record: &MoveRecord, batch: &Batch) -> Vec<SlotFor
         migrate_from: from.0.to_string(),
         migrate_from_group_id: from.1.into(),
         migrate_keeps_target: batch.keeps_target && !batch.is_rolling_back,
+        migrate_allows_eviction: record.request.options.allow_eviction,
         ..settled(slot, to, batch.forward_method)
     };
     batch.slots.iter().map(form).collect()

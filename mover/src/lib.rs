@@ -66,7 +66,8 @@ pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};
 pub use transfer::server::CredentialsOf;
 pub use transfer::{
-    ComparedKey, KeyTransfer, Prepared, Remaining, Replicas, SourceUser, StrayDeletion,
-    TransferContext, TransferError, TransferLimits, TransferObserver, TransferRequest, Transferred,
-    fence,
+    ComparedKey, KeyTransfer, Prepared, Remaining, Replicas, SourceUser, StrayAdvice,
+    StrayDeletion, TransferContext, TransferError, TransferLimits, TransferNotes, TransferObserver,
+    TransferRequest, Transferred, check_clients, check_request, fence, reason_to_turn,
+    rollback_refusal,
 };

@@ -27,7 +27,7 @@ use crate::direction;
 use crate::engine::note_error;
 use crate::forms::migrating_forms;
 use crate::silence::unless_silent;
-use crate::steps::{Named, is_rolling_back, proxies, with_batch};
+use crate::steps::{Named, has_turned, proxies, with_batch};
 use crate::work::Work;
 
 /// A lock and its participants; the first one is this proxy.
@@ -107,7 +107,7 @@ fn take_ownership(work: &Work) -> bool {
 /// Before keys move back, waits until the old source has executed all earlier commands. A late `MIGRATE`
 /// could otherwise move keys in the wrong direction.
 async fn fence(work: &Work) -> Result<(), String> {
-    if is_rolling_back(work) {
+    if has_turned(work) {
         work.transfer().fence_target().await.map_err(|error| error.to_string())?;
     }
     Ok(())

@@ -23,8 +23,8 @@ use crate::journal::{self, ENDED_MAX, Saved};
 use crate::peers::Peers;
 use crate::record::{Batch, MoveControl, MoveRecord};
 use crate::state_file::{self, StateError};
-use crate::transfer::TransferLimits;
 use crate::transfer::server::CredentialsOf;
+use crate::transfer::{TransferLimits, TransferNotes};
 
 /// Time limit for writing the journal.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -128,10 +128,14 @@ pub(crate) struct Run {
     pub(crate) changed: Notify,
     /// Shared by all batches.
     pub(crate) limits: Rc<TransferLimits>,
+    /// Also shared by all batches.
+    pub(crate) notes: Rc<TransferNotes>,
+    /// What the checks of its request have found.
+    pub(crate) warning: RefCell<Option<String>>,
     /// Held while an operator's change is saved.
     controlling: Mutex<()>,
-    /// The change that is being saved: `is_paused` and `is_cancelled`. Not in effect yet.
-    requested: Cell<Option<(bool, bool)>>,
+    /// The change that is being saved. Not in effect yet.
+    requested: Cell<Option<MoveControl>>,
     pub(crate) rate: RefCell<Rate>,
     pub(crate) is_running: Cell<bool>,
     /// The proxy that has taken over this move.
@@ -242,17 +246,10 @@ impl Moves {
     ) -> Result<(), MoverError> {
         let run = self.run(id).ok_or(MoverError::Unknown(id))?;
         let _controlling = run.controlling.lock().await;
-        let requested = {
-            let record = run.record.borrow();
-            match control {
-                _ if record.ended_at.is_some() => return Err(MoverError::Ended(id)),
-                MoveControl::Pause => (true, record.is_cancelled),
-                MoveControl::Resume => (false, record.is_cancelled),
-                // A paused move would not roll back.
-                MoveControl::Cancel => (false, true),
-            }
-        };
-        run.requested.set(Some(requested));
+        if run.record.borrow().ended_at.is_some() {
+            return Err(MoverError::Ended(id));
+        }
+        run.requested.set(Some(control));
         let saved = timeout(CONTROL_TIMEOUT, self.save()).await;
         run.requested.set(None);
         let saved = saved.unwrap_or_else(|_| Err(self.write_error(ErrorKind::TimedOut.into())));
@@ -266,10 +263,7 @@ impl Moves {
         if has_ended {
             return Err(MoverError::Ended(id));
         }
-        {
-            let mut record = run.record.borrow_mut();
-            (record.is_paused, record.is_cancelled) = requested;
-        }
+        run.record.borrow_mut().control(control);
         info!(self.deps.log, "an operator controls a move"; "move" => id, "control" => %control);
         run.changed.notify_waiters();
         Ok(())
@@ -367,6 +361,8 @@ impl Run {
             record: RefCell::new(record),
             changed: Notify::new(),
             limits,
+            notes: Rc::default(),
+            warning: RefCell::new(None),
             controlling: Mutex::new(()),
             requested: Cell::new(None),
             rate: RefCell::new(Rate::default()),
@@ -379,7 +375,7 @@ impl Run {
     fn record_to_save(&self) -> MoveRecord {
         let mut record = self.record.borrow().clone();
         if let Some(requested) = self.requested.get() {
-            (record.is_paused, record.is_cancelled) = requested;
+            record.control(requested);
         }
         record
     }

@@ -31,6 +31,8 @@ pub enum MoveControl {
     Resume,
     /// Roll back the unfinished slots.
     Cancel,
+    /// Continue, even if the target evicts keys.
+    AllowEviction,
 }
 
 impl fmt::Display for MoveControl {
@@ -39,6 +41,7 @@ impl fmt::Display for MoveControl {
             Self::Pause => "pause",
             Self::Resume => "resume",
             Self::Cancel => "cancel",
+            Self::AllowEviction => "allow-eviction",
         })
     }
 }
@@ -76,6 +79,9 @@ pub(crate) struct Batch {
     #[serde(rename = "is_turned")]
     pub(crate) is_rolling_back: bool,
     pub(crate) is_cancelled: bool,
+    /// Its rollback was impossible, so it migrates to the target again.
+    #[serde(default)]
+    pub(crate) is_turned_again: bool,
     /// How requests move their keys, as a number of the slot forms.
     pub(crate) forward_method: u8,
     /// Where both servers have a key, the target's copy is the current one: the target had no key
@@ -114,6 +120,9 @@ pub(crate) struct Counts {
     pub(crate) equal: u64,
     pub(crate) changed: u64,
     pub(crate) missing: u64,
+    /// Keys that the target has evicted.
+    #[serde(default)]
+    pub(crate) evicted: u64,
 }
 
 /// The state of a big key.
@@ -159,6 +168,7 @@ impl Batch {
             phase,
             is_rolling_back,
             is_cancelled,
+            is_turned_again: false,
             forward_method,
             keeps_target,
             before,
@@ -181,7 +191,12 @@ impl Batch {
     /// could restore old values.
     pub(crate) fn can_be_rolled_back(&self) -> bool {
         let may_turn = self.forward_method == 0 || !self.has_migrating_keys();
-        may_turn && !self.is_cancelled && !self.must_finish
+        may_turn && !self.is_cancelled && !self.must_finish && !self.is_turned_again
+    }
+
+    /// Whether its slots have migrated in the opposite direction before. Both servers have keys from its first phase on.
+    pub(crate) fn has_turned(&self) -> bool {
+        self.is_rolling_back || self.is_turned_again
     }
 
     /// Whether its keys may be on both servers.
@@ -191,6 +206,9 @@ impl Batch {
 
     pub(crate) fn set_position(&mut self, position: BatchMove) {
         let BatchMove { phase, is_rolling_back, is_cancelled } = position;
+        if self.is_rolling_back && !is_rolling_back {
+            (self.is_turned_again, self.keeps_target) = (true, false);
+        }
         self.attempt += u64::from(phase == MovePhase::Preparing);
         self.is_lock_owner = matches!(phase, MovePhase::Preparing | MovePhase::Migrating);
         (self.phase, self.is_rolling_back, self.is_cancelled) =
@@ -232,7 +250,7 @@ impl MoveRecord {
     /// Whether proxies may have changed slots for an open batch.
     pub(crate) fn has_begun(&self) -> bool {
         self.batches.iter().any(|batch| {
-            !batch.phase.is_final() && (batch.phase != MovePhase::Pending || batch.is_rolling_back)
+            !batch.phase.is_final() && (batch.phase != MovePhase::Pending || batch.has_turned())
         })
     }
 
@@ -246,6 +264,14 @@ impl MoveRecord {
         let mut open = self.batches.iter().filter(|batch| !batch.phase.is_final());
         let is_waiting = self.batches.iter().any(|batch| batch.waits_for.is_some());
         is_waiting && open.all(|batch| batch.phase == MovePhase::Pending)
+    }
+
+    /// Applies an operator's change.
+    pub(crate) fn control(&mut self, control: MoveControl) {
+        // A paused move would not roll back.
+        self.is_paused = control == MoveControl::Pause;
+        self.is_cancelled |= control == MoveControl::Cancel;
+        self.request.options.allow_eviction |= control == MoveControl::AllowEviction;
     }
 
     /// Ends the move. An adopted one may have open batches.

@@ -52,6 +52,7 @@ fn move_report(moves: &Moves, run: &Run, now: Instant) -> MoveReport {
             .iter()
             .find_map(|batch| batch.waits_for.clone())
             .or_else(|| queued_after(moves, run, &record)),
+        warning: run.warning.borrow().clone(),
     }
 }
 
@@ -85,7 +86,8 @@ fn progress(record: &MoveRecord, run: &Run, now: Instant) -> Progress {
         // A batch that was rolled back is also `Done`, but its slots are back on the source.
         slots_done: slots(|batch| batch.phase == MovePhase::Done && !batch.is_rolling_back),
         slots_total: slots(|_| true),
-        keys_total: counts.keys_total,
+        // Clients create keys after the count, and a scan can return a key twice.
+        keys_total: counts.keys_total.map(|total| total.max(counts.keys_moved)),
         keys_moved: counts.keys_moved,
         bytes_moved: counts.bytes_moved,
         keys_per_second: keys,
@@ -128,6 +130,7 @@ fn comparison(record: &MoveRecord) -> ComparisonReport {
         equal: counts.equal,
         changed: counts.changed,
         missing: counts.missing,
+        evicted: counts.evicted,
         differences: record.differences.iter().map(difference).collect(),
     }
 }

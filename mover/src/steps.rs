@@ -27,7 +27,7 @@ use crate::lock;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, OWN};
 use crate::transfer::prepare::Method;
-use crate::transfer::{Remaining, TransferError, Transferred, stray};
+use crate::transfer::{Remaining, TransferError, Transferred, checks, stray};
 use crate::work::Work;
 
 /// A proxy with its name in the journal.
@@ -74,7 +74,7 @@ pub(crate) async fn take(
 
 /// Checks whether the batch can start, and records the current slots of the proxies.
 async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
-    if is_rolling_back(work) {
+    if has_turned(work) {
         return Ok(Some(drop_changed_slots(work).await?.unwrap_or(MoveEvent::Begun)));
     }
     let others = work.run.record.borrow().request.proxies.clone();
@@ -96,7 +96,12 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
     if let Some(ended) = end_changed_slots(work, &on_target, elsewhere) {
         return Ok(ended);
     }
-    let method = work.transfer().method().await.map_err(|error| error.to_string())?;
+    // Slots that migrate already have keys on both servers. A refusal would not protect them.
+    let method = match unmoved(&work.slots, &work.target, tables.iter().flatten()).is_empty() {
+        true => work.transfer().method().await,
+        false => checks::check_batch(&work.transfer()).await,
+    };
+    let method = method.map_err(|error| error.to_string())?;
     let target = work.target.as_str();
     let is_new = tables
         .iter()
@@ -238,11 +243,10 @@ pub(crate) async fn drop_changed_slots(work: &Work) -> Result<Option<MoveEvent>,
     let (others, source, target) = {
         let record = work.run.record.borrow();
         let batch = record.batches.get(work.index).ok_or("no such batch")?;
-        // The keys begin to move back when the slots are locked.
-        let (source, target) = match batch.phase {
-            MovePhase::Pending => (batch.source.clone(), record.target.clone()),
-            _ => record.servers(batch),
-        };
+        let (source, target) = record.servers(batch);
+        // The direction changes when the slots are locked.
+        let is_before_turn = batch.phase == MovePhase::Pending && batch.has_turned();
+        let (source, target) = if is_before_turn { (target, source) } else { (source, target) };
         (record.request.proxies.clone(), source, target)
     };
     let tables = ask_tables(&proxies(&work.moves, &others)).await?;
@@ -322,14 +326,17 @@ async fn finish(work: &Work) -> Result<MoveEvent, String> {
     Ok(MoveEvent::NotAllAgreed)
 }
 
-/// Whether the batch rolls back.
-pub(crate) fn is_rolling_back(work: &Work) -> bool {
-    with_batch(work, |batch| batch.is_rolling_back).unwrap_or_default()
+/// Whether the slots of the batch have migrated in the opposite direction before.
+pub(crate) fn has_turned(work: &Work) -> bool {
+    with_batch(work, |batch| batch.has_turned()).unwrap_or_default()
 }
 
 async fn move_keys(work: &Work) -> Result<Option<MoveEvent>, TransferError> {
-    let moved = work.transfer().move_keys().await?;
-    Ok((moved == Transferred::Finished).then_some(MoveEvent::KeysMoved))
+    match work.transfer().move_keys().await {
+        Ok(moved) => Ok((moved == Transferred::Finished).then_some(MoveEvent::KeysMoved)),
+        Err(_) if direction::must_turn_again(work).await => Ok(Some(MoveEvent::RollbackImpossible)),
+        Err(error) => Err(error),
+    }
 }
 
 async fn check_source(work: &Work) -> Result<Option<MoveEvent>, TransferError> {

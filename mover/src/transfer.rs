@@ -10,7 +10,10 @@
 //!
 //! | file                 | content                                                              |
 //! |----------------------|----------------------------------------------------------------------|
-//! | `prepare.rs`         | checks both servers, and finds the method                            |
+//! | `checks.rs`          | refuses transfers and rollbacks that would lose keys                 |
+//! | `prepare.rs`         | checks the roles of both servers, and finds the method               |
+//! | `trial.rs`           | moves a trial key                                                    |
+//! | `memory.rs`          | whether the keys fit into the target; evictions                      |
 //! | `migrate_command.rs` | checks whether a source supports the needed options of MIGRATE       |
 //! | `stray.rs`           | keys on the target that it should not have                           |
 //! | `functions.rs`       | copies function libraries to the target                              |
@@ -20,6 +23,7 @@
 //! | `codis.rs`           | moves keys between Codis servers                                     |
 //! | `compare.rs`         | compares keys on both servers                                        |
 //! | `look.rs`            | searches servers for keys; `scan.rs`                                 |
+//! | `observer.rs`        | what the driver decides and learns while keys move                   |
 //! | `server.rs`          | a connection to a server                                             |
 //!
 //! Every operation can be repeated, also after a crash: see [`TransferContext::name`].
@@ -28,35 +32,41 @@
 
 mod batch_size;
 mod bulk;
+pub(crate) mod checks;
 mod codis;
 mod compare;
 mod confirm;
-mod dump_format;
 mod functions;
 pub(crate) mod look;
+mod memory;
 mod migrate_command;
+mod observer;
 pub(crate) mod prepare;
 mod rate_limiter;
 mod scan;
 pub(crate) mod server;
 mod source_user;
 pub(crate) mod stray;
+mod trial;
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::SlotSet;
 use admin_api::moves::MoveOptions;
-use routing::{BackendAddr, KeySpace, SlotId};
+use routing::{BackendAddr, KeySpace};
 use slog::Logger;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use checks::{check_clients, check_request, reason_to_turn, rollback_refusal};
 pub use confirm::Replicas;
+pub use memory::TransferNotes;
+pub use observer::{ComparedKey, TransferObserver};
 pub use rate_limiter::TransferLimits;
 use server::{CredentialsOf, ServerConn, ServerError};
 pub use source_user::SourceUser;
-pub use stray::StrayDeletion;
+pub use stray::{StrayAdvice, StrayDeletion};
 
 use prepare::Method;
 
@@ -97,51 +107,6 @@ pub struct TransferContext {
     pub name: String,
     /// The log.
     pub log: Logger,
-}
-
-/// What the driver decides and learns while keys move. It is called on the driver's thread.
-pub trait TransferObserver {
-    /// Whether the transfer must stop at the next opportunity.
-    fn must_stop(&self) -> bool;
-
-    /// Keys were moved. Codis servers do not report bytes.
-    fn moved(&self, keys: u64, bytes: u64);
-
-    /// A key is larger than `big_key_bytes` or `max_key_bytes`. The same key can be reported several
-    /// times, at last with `was_moved` unless it is larger than `max_key_bytes`.
-    fn found_big_key(&self, slot: SlotId, database: u32, key: &str, bytes: u64, was_moved: bool);
-
-    /// The replicas of the target, if the source deletes a key only when one of them has it. So a replica that takes over
-    /// from the target has all keys that this transfer has moved. Codis servers do not support this.
-    fn replicas(&self) -> Option<Rc<Replicas>> {
-        None
-    }
-
-    /// The replicas of the source, if one of them may take over by itself.
-    fn source_replicas(&self) -> Option<Rc<Replicas>> {
-        None
-    }
-
-    /// The transfer makes no progress for this reason; `None`: it continues.
-    fn waits(&self, reason: Option<String>) {
-        let _ = reason;
-    }
-
-    /// A key was compared after it had moved.
-    fn compared(&self, slot: SlotId, database: u32, key: &str, result: ComparedKey) {
-        let _ = (slot, database, key, result);
-    }
-}
-
-/// The result of comparing a key on the source with its copy on the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ComparedKey {
-    /// Both are equal.
-    Equal,
-    /// They differ. A client may have written to the key after it had moved.
-    Changed,
-    /// The target does not have it. A client may have deleted it.
-    Missing,
 }
 
 /// The result of checking the servers.
@@ -194,7 +159,10 @@ pub enum TransferError {
 
 impl From<ServerError> for TransferError {
     fn from(error: ServerError) -> Self {
-        Self::Failed { text: format!("{error}; {}", error.advice()) }
+        match error {
+            ServerError::Unfit(text) => Self::Unfit { text },
+            error => Self::Failed { text: error.with_advice() },
+        }
     }
 }
 
@@ -205,6 +173,7 @@ pub struct KeyTransfer {
     context: TransferContext,
     observer: Rc<dyn TransferObserver>,
     limits: Rc<TransferLimits>,
+    notes: Rc<TransferNotes>,
     /// The keys return to the server from which they came.
     is_rollback: bool,
     /// The source logs in as its [`SourceUser`].
@@ -212,7 +181,7 @@ pub struct KeyTransfer {
     /// The target has no slots yet.
     is_target_new: bool,
     /// What an operator can do about stray keys.
-    stray_advice: String,
+    stray_advice: StrayAdvice,
 }
 
 impl KeyTransfer {
@@ -229,11 +198,18 @@ impl KeyTransfer {
             context,
             observer,
             limits,
+            notes: Rc::default(),
             is_rollback: false,
             has_source_user: false,
             is_target_new: false,
-            stray_advice: stray::ADVICE.to_owned(),
+            stray_advice: StrayAdvice::default(),
         }
+    }
+
+    /// A transfer that is only checked.
+    #[must_use]
+    pub fn planned(request: TransferRequest, context: TransferContext) -> Self {
+        Self::new(request, context, Rc::new(observer::Unobserved))
     }
 
     /// Which keys move, and how.
@@ -246,6 +222,12 @@ impl KeyTransfer {
     #[must_use]
     pub fn with_limits(self, limits: Rc<TransferLimits>) -> Self {
         Self { limits, ..self }
+    }
+
+    /// Shares notes with the earlier transfers of the same migration.
+    #[must_use]
+    pub fn with_notes(self, notes: Rc<TransferNotes>) -> Self {
+        Self { notes, ..self }
     }
 
     /// Sets whether the source logs in as its [`SourceUser`], which the driver has created.
@@ -262,7 +244,7 @@ impl KeyTransfer {
 
     /// Sets the end of the error for stray keys, for a driver that has other commands than `slots move`.
     #[must_use]
-    pub fn with_stray_advice(self, stray_advice: String) -> Self {
+    pub fn with_stray_advice(self, stray_advice: StrayAdvice) -> Self {
         Self { stray_advice, ..self }
     }
 
@@ -279,13 +261,11 @@ impl KeyTransfer {
     /// Only for slots that do not migrate yet: otherwise, the keys on the target are not stray.
     ///
     /// # Errors
-    /// A server is unreachable or not a primary, loads its data, or cannot move keys; both are the same;
-    /// or the target has stray keys and the options do not say what to do with them.
+    /// A server is unreachable, or a check of `checks.rs` fails; or the target has stray keys and the options do not say
+    /// what to do with them.
     pub async fn prepare(&self) -> Result<Prepared, TransferError> {
-        let TransferRequest { source, target, options, slots, .. } = &self.request;
-        let credentials_of = &self.context.credentials_of;
-        let method = prepare::check_servers(source, target, options.method, credentials_of).await?;
-        let is_clean = stray::is_clean(self, slots).await?;
+        let method = checks::check_batch(self).await?;
+        let is_clean = stray::is_clean(self, &self.request.slots).await?;
         self.copy_functions(method).await?;
         let keeps_target = is_clean && method == Method::Migrate;
         Ok(Prepared { forward_method: method.forward_method(), keeps_target })
@@ -294,8 +274,7 @@ impl KeyTransfer {
     /// Copies the functions of the source, before the target gets requests. Codis servers have none.
     pub(crate) async fn copy_functions(&self, method: Method) -> Result<(), TransferError> {
         if method == Method::Migrate {
-            let mut source = self.connect(&self.request.source).await?;
-            let mut target = self.connect(&self.request.target).await?;
+            let (mut source, mut target) = self.connect_both().await?;
             functions::copy(&mut source, &mut target, self).await?;
         }
         Ok(())
@@ -363,6 +342,11 @@ impl KeyTransfer {
     async fn connect(&self, addr: &BackendAddr) -> Result<ServerConn, ServerError> {
         let credentials = (self.context.credentials_of)(addr);
         ServerConn::connect(addr, &credentials, None).await
+    }
+
+    /// Connections to the source and to the target.
+    async fn connect_both(&self) -> Result<(ServerConn, ServerConn), ServerError> {
+        Ok((self.connect(&self.request.source).await?, self.connect(&self.request.target).await?))
     }
 
     /// Before a rollback, waits until the target has executed all commands of the transfer in the other

@@ -10,7 +10,7 @@ use slog::{Logger, info};
 
 use crate::moves::{Moves, Run};
 use crate::record::{BigKey, BigKeyState, DIFFERENCES_MAX, Difference};
-use crate::steps::is_rolling_back;
+use crate::steps::has_turned;
 use crate::transfer::{
     ComparedKey, KeyTransfer, TransferContext, TransferObserver, TransferRequest,
 };
@@ -74,20 +74,26 @@ impl Work {
             options: self.options.clone(),
             keeps_target: self.keeps_target,
         };
-        let deps = &self.moves.deps;
         let id = self.run.record.borrow().id;
-        let context = TransferContext {
-            key_space: self.moves.key_space,
-            credentials_of: Rc::clone(&deps.credentials_of),
-            name: format!("keyway-mover-{}-{id}-{}", deps.name, self.index),
-            log: self.log.clone(),
-        };
+        let context = context(&self.moves, &format!("{id}-{}", self.index));
         let (moves, run) = (Rc::clone(&self.moves), Rc::clone(&self.run));
         let (index, source) = (self.index, self.source.clone());
         let observer = BatchObserver { moves, run, index, source };
         let transfer = KeyTransfer::new(request, context, Rc::new(observer))
-            .with_limits(Rc::clone(&self.run.limits));
-        if is_rolling_back(self) { transfer.as_rollback() } else { transfer }
+            .with_limits(Rc::clone(&self.run.limits))
+            .with_notes(Rc::clone(&self.run.notes));
+        if has_turned(self) { transfer.as_rollback() } else { transfer }
+    }
+}
+
+/// The context of a transfer whose name is unique for this proxy.
+pub(crate) fn context(moves: &Moves, name: &str) -> TransferContext {
+    let deps = &moves.deps;
+    TransferContext {
+        key_space: moves.key_space,
+        credentials_of: Rc::clone(&deps.credentials_of),
+        name: format!("keyway-mover-{}-{name}", deps.name),
+        log: deps.log.clone(),
     }
 }
 
@@ -110,6 +116,10 @@ impl TransferObserver for BatchObserver {
         let totals = &self.moves.totals;
         totals.keys.set(totals.keys.get() + keys);
         totals.bytes.set(totals.bytes.get() + bytes);
+    }
+
+    fn evicted(&self, keys: u64) {
+        self.run.record.borrow_mut().counts.evicted += keys;
     }
 
     fn found_big_key(&self, slot: SlotId, database: u32, key: &str, bytes: u64, was_moved: bool) {

@@ -212,6 +212,24 @@ impl RedisClient {
         }
     }
 
+    /// Sends a request and returns the length of the string in its reply, without reading the string. `None` for other
+    /// replies.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub async fn reply_length(mut self, request: &[&[u8]]) -> Result<Option<u64>, ClientError> {
+        let mut bytes = Vec::new();
+        resp::encode::request(&mut bytes, request);
+        self.send(&bytes).await?;
+        while !self.unread.contains(&b'\n') && self.unread.len() < READ_BYTES_MIN {
+            if self.io.read_buf(&mut self.unread).await? == 0 {
+                return Err(ClientError::Closed);
+            }
+        }
+        let start = String::from_utf8_lossy(&self.unread);
+        Ok(start.lines().next().and_then(|line| line.strip_prefix('$')?.parse().ok()))
+    }
+
     /// Sets the limit for the bytes of a reply.
     #[must_use]
     pub fn with_reply_limit(self, reply_bytes_max: usize) -> Self {
@@ -245,6 +263,9 @@ pub fn command_name(request: &[&[u8]]) -> String {
 pub fn info_field<'i>(info: &'i str, name: &str) -> Option<&'i str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
 }
+
+/// The field of `INFO` that a Keyway proxy has and a server does not.
+pub const PROXY_FIELD: &str = "keyway_version";
 
 /// Longer than a connection can be lost, and shorter than the time since 1970.
 const LOST_SECONDS_MAX: i64 = 1_000_000_000;

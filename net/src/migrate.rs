@@ -1,4 +1,4 @@
-//! The arguments of `MIGRATE`, with which a server sends keys to another server.
+//! The arguments of `MIGRATE`, with which a server sends keys to another server, and the memory of that server.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use config::Secret;
 use routing::BackendAddr;
 
 use crate::Credentials;
+use crate::client::info_field;
 
 /// The start of the names of all source users.
 pub const SOURCE_USER_PREFIX: &str = "keyway-source-";
@@ -60,9 +61,64 @@ impl Migrate<'_> {
     }
 }
 
+/// A server that evicts keys is full when only this part of its limit is free. Clients write meanwhile.
+const RESERVE_DIVISOR: u64 = 20;
+const RESERVE_BYTES_MIN: u64 = 256 << 10;
+const RESERVE_BYTES_MAX: u64 = 256 << 20;
+
+/// The memory of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ServerMemory {
+    /// The bytes that count towards the limit.
+    pub used: u64,
+    /// `maxmemory`; 0: no limit.
+    pub limit: u64,
+    /// At the limit, it deletes keys instead of refusing writes.
+    pub evicts: bool,
+}
+
+impl ServerMemory {
+    /// Reads the text of `INFO memory`.
+    #[must_use]
+    pub fn parse(info: &str) -> Self {
+        let number = |name| info_field(info, name).and_then(|text| text.parse().ok()).unwrap_or(0);
+        let (used, limit): (u64, u64) = (number("used_memory"), number("maxmemory"));
+        let policy = info_field(info, "maxmemory_policy");
+        Self {
+            used: used.saturating_sub(number("mem_not_counted_for_evict")),
+            limit,
+            evicts: limit > 0 && policy.is_some_and(|policy| policy != "noeviction"),
+        }
+    }
+
+    /// The bytes that it can receive without refusing or evicting keys. `None`: it has no limit.
+    #[must_use]
+    pub fn room(self) -> Option<u64> {
+        let reserve = (self.limit / RESERVE_DIVISOR).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX);
+        let taken = self.used.saturating_add(if self.evicts { reserve } else { 0 });
+        (self.limit > 0).then(|| self.limit.saturating_sub(taken))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_server_that_evicts_keys_has_a_reserve() {
+        let memory = |limit: u64, policy: &str| {
+            let memory = ServerMemory::parse(&format!(
+                "used_memory:60000100\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n\
+                 mem_not_counted_for_evict:100\r\n"
+            ));
+            (memory.evicts, memory.room())
+        };
+        assert_eq!(memory(0, "allkeys-lru"), (false, None));
+        assert_eq!(memory(100_000_000, "noeviction"), (false, Some(40_000_000)));
+        assert_eq!(memory(100_000_000, "volatile-ttl"), (true, Some(35_000_000)));
+        assert_eq!(memory(1000, "allkeys-lru"), (true, Some(0)));
+        assert_eq!(ServerMemory::parse("").room(), None);
+    }
 
     #[test]
     fn the_arguments_depend_on_the_credentials() {

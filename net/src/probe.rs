@@ -68,8 +68,14 @@ fn parse(info: &str) -> ProbeReport {
         role: field("role"),
         replicas: field("connected_slaves").parse().unwrap_or(0),
         is_cluster: field("cluster_enabled") == "1",
-        databases: info.lines().filter_map(database).collect(),
+        databases: databases(info),
     }
+}
+
+/// The databases that have keys, from the text of `INFO`.
+#[must_use]
+pub fn databases(info: &str) -> Vec<Database> {
+    info.lines().filter_map(database).collect()
 }
 
 /// Parses a line like `db0:keys=2,expires=0,avg_ttl=0`.

@@ -21,7 +21,8 @@
 //! swapped, and the batch starts again with Preparing (V-11). This depends on the phase: a Pending
 //! batch is dropped, a Preparing one is released, and a Finishing one continues. A Migrating batch
 //! is rolled back after all proxies have confirmed this phase. If preparing the rollback fails, the
-//! batch returns to the assignment before the rollback.
+//! batch returns to the assignment before the rollback. If the keys turn out to be unable to return,
+//! the batch changes its direction once more in the same way, and ends on the target (V-14).
 //!
 //! The locked assignment is a lock that the proxies share (`slot_lock`). If the driver has not
 //! renewed its lease and the proxies have ended the lock, the batch starts again (V-12). If another
@@ -173,6 +174,8 @@ pub enum MoveEvent {
     OnlyBigKeysFound,
     /// The move was cancelled.
     Cancelled,
+    /// The keys of a batch that rolls back cannot return to the source.
+    RollbackImpossible,
 }
 
 /// An event is not possible in this phase. This is a bug in the driver.
@@ -246,6 +249,10 @@ impl BatchMove {
         }
         self.phase = match (self.phase, event) {
             (P::Pending, E::Begun) => P::Preparing,
+            (P::Moving, E::RollbackImpossible) if self.is_rolling_back => {
+                (self.is_rolling_back, self.is_cancelled) = (false, false);
+                P::Preparing
+            }
             (P::Pending | P::Moving | P::Verifying, E::FoundOnTarget) => P::Done,
             (P::Pending | P::Moving | P::Verifying, E::FoundElsewhere) => P::Dropped,
             (P::Preparing, E::AllAgreed) => P::Migrating,

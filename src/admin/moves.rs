@@ -78,6 +78,14 @@ pub(crate) fn details(report: &MoveReport, has_colours: bool) -> String {
     if let Some(ended_at) = report.ended_at {
         rows.push(plain("time", &duration(ended_at.saturating_sub(report.created_at))));
     }
+    if report.comparison.evicted > 0 {
+        let text = format!("{} keys, by the target during the move", report.comparison.evicted);
+        rows.push(line("evicted", Cell::text(&text).mark(Mark::Bad)));
+    }
+    let is_new = |warning: &&String| report.waits_for.as_ref() != Some(*warning);
+    if let Some(warning) = report.warning.as_ref().filter(is_new) {
+        rows.push(line("warning", Cell::text(warning).mark(Mark::Odd)));
+    }
     if let Some(error) = &report.error {
         rows.push(line("error", Cell::text(error).mark(Mark::Bad)));
     }

@@ -26,7 +26,8 @@ Examples:
 /// Sends a request to the admin API of a proxy, of Keyway or of Codis 3.2. The commands `status`, `events`,
 /// `group`, `promote`, `maintenance`, `drill`, `migrate`, `rebalance`, `migrations`, `proxies` and `sentinels`
 /// need a dashboard. The exit status is 0 on success and 1 if the proxy refused the request or could not be
-/// reached. `slots move --wait` also exits with 3 if it skipped large keys, and with 4 if the move was cancelled.
+/// reached. `slots move --wait` also exits with 3 if it skipped large keys or the target evicted keys, and with 4
+/// if the move was cancelled.
 #[derive(Args)]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
 pub(crate) struct AdminArgs {
@@ -101,9 +102,9 @@ pub(crate) enum AdminCommand {
         /// The key
         key: std::ffi::OsString,
     },
-    /// List the commands that would fail with several servers
+    /// List the commands that would fail with several servers, and scripts
     ///
-    /// They work only because one server has all slots.
+    /// The former work only because one server has all slots. Scripts can lose keys that they do not declare.
     Readiness,
     /// Show the keys with the most requests
     Hotkeys {
@@ -159,6 +160,9 @@ pub(crate) enum SlotsCommand {
     Resume {
         /// Id of the move [default: the only unfinished move]
         id: Option<u64>,
+        /// Move keys even if the target does not have room for them and evicts keys; only for caches
+        #[arg(long)]
+        allow_eviction: bool,
     },
     /// Cancel a move: unfinished slots return to their source, finished slots stay on the target
     Cancel {
@@ -236,8 +240,11 @@ pub(crate) struct MoveArgs {
     /// before the move
     #[arg(long, default_value = "refuse", value_parser = word::<StrayKeys>)]
     pub(crate) stray: StrayKeys,
-    /// Start even if clients use commands that will fail because their keys are on several servers; see
-    /// `keyway admin readiness`
+    /// Move keys even if the target does not have room for them and evicts keys; only for caches
+    #[arg(long)]
+    pub(crate) allow_eviction: bool,
+    /// Start even if clients use commands that will fail because their keys are on several servers, or
+    /// scripts, which can lose keys that they do not declare; see `keyway admin readiness`
     #[arg(long)]
     pub(crate) yes: bool,
 }

@@ -74,6 +74,12 @@ pub(crate) enum ProductCommand {
         /// The number of these slots
         #[arg(long, value_name = "N", requires = "from")]
         count: Option<usize>,
+        /// Start even if clients use scripts, which can lose keys that they do not declare
+        #[arg(long)]
+        yes: bool,
+        /// Move keys even if the target does not have room for them and evicts keys; only for caches
+        #[arg(long)]
+        allow_eviction: bool,
     },
     /// Spread slots, keys, memory or load evenly over all groups
     Rebalance {
@@ -81,9 +87,12 @@ pub(crate) enum ProductCommand {
         /// small differences stay
         #[arg(long, value_name = "SHARE", default_value = "slots", value_parser = word::<Share>)]
         by: Share,
-        /// Start the migrations; otherwise the plan is only shown
+        /// Start the migrations; otherwise the plan is only shown, with its risks
         #[arg(long)]
         yes: bool,
+        /// Move keys even if the target does not have room for them and evicts keys; only for caches
+        #[arg(long)]
+        allow_eviction: bool,
     },
     /// Control the migrations of the product
     Migrations {
@@ -170,7 +179,11 @@ pub(crate) enum MigrationsCommand {
     /// Pause; clients are served
     Pause,
     /// Continue
-    Resume,
+    Resume {
+        /// Move keys even if the target does not have room for them and evicts keys; only for caches
+        #[arg(long)]
+        allow_eviction: bool,
+    },
     /// Cancel the migration of slots and of those that migrate with them; their keys return
     Cancel {
         /// The slots, such as `0-1023`
@@ -178,6 +191,8 @@ pub(crate) enum MigrationsCommand {
         slots: SlotSet,
     },
     /// Delete the keys that prevent a migration: those that its target already has in the slots
+    ///
+    /// They may be the only copies. `status` names this command only if the source has them, too.
     DeleteStray {
         /// All slots of the migration, as `status` names them
         #[arg(value_parser = slots)]

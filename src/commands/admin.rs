@@ -127,7 +127,7 @@ async fn request(
         AdminCommand::Stats => proxy.get(&format!("stats/{{xauth}}/{STATS_PARTS}")).await,
         AdminCommand::Slots { .. } => proxy.get("slots/{xauth}").await,
         AdminCommand::Backends => proxy.page("/keyway/live", &[]).await,
-        AdminCommand::Readiness => proxy.page(READINESS, &[]).await,
+        AdminCommand::Readiness => proxy.page(admin_api::readiness::READINESS_PATH, &[]).await,
         AdminCommand::Hotkeys { count, window } => {
             let count = count.to_string();
             proxy.page("/keyway/hotkeys", &[("n", &count), ("window", window)]).await
@@ -153,9 +153,6 @@ async fn request(
         AdminCommand::Product(_) => bail!("this command needs a dashboard"),
     }
 }
-
-/// The path of the report about commands that need one server.
-pub(super) const READINESS: &str = "/keyway/readiness";
 
 async fn put(proxy: &Proxy, path: &str) -> Result<String> {
     proxy.put(path, Vec::new()).await

@@ -1,5 +1,6 @@
 //! `keyway admin --dashboard`: sends requests to a dashboard and shows the product.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -8,10 +9,11 @@ use admin_api::client::{ApiError, parse, successful};
 use admin_api::http::{HttpClient, Method, send};
 use admin_api::product::{EventReport, ProductReport};
 use anyhow::{Context as _, Result, anyhow, bail};
-use dashboard::Order;
 use dashboard::product::Share;
+use dashboard::{Allowed, Order};
 use routing::{BackendAddr, SlotId};
 
+use super::slots::{confirming_scripts, warn};
 use crate::admin::product;
 use crate::cli::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
@@ -65,6 +67,21 @@ impl<'a> Client<'a> {
         self.request(Method::POST, "/api/keyway/orders", &[], body).await
     }
 
+    /// The same for an order that may start migrations. `is_confirmed`: also if clients use scripts.
+    async fn confirmed_order(&self, order: &Order, is_confirmed: bool) -> Result<String> {
+        let send = async |scripts| {
+            let mut order = order.clone();
+            if let Order::Migrate { allow, .. }
+            | Order::MigrateSome { allow, .. }
+            | Order::Rebalance { allow, .. } = &mut order
+            {
+                allow.scripts = scripts;
+            }
+            self.order(&order).await
+        };
+        confirming_scripts(is_confirmed, send).await
+    }
+
     async fn request(
         &self,
         method: Method,
@@ -113,14 +130,8 @@ async fn execute(
                 parse(body.as_bytes()).map_err(|error| anyhow!("{}: {error}", dashboard.addr))?;
             Ok(product::events(&events, has_colours))
         }
-        ProductCommand::Rebalance { by, yes } => {
-            let body = dashboard.order(&Order::Rebalance { is_confirmed: *yes, by: *by }).await?;
-            if is_json {
-                return Ok(body);
-            }
-            let plan =
-                parse(body.as_bytes()).map_err(|error| anyhow!("{}: {error}", dashboard.addr))?;
-            Ok(product::plan(&plan, *by, *yes))
+        ProductCommand::Rebalance { by, yes, allow_eviction } => {
+            rebalance(dashboard, *by, *yes, *allow_eviction, is_json).await
         }
         ProductCommand::Maintenance { .. } | ProductCommand::Drill { .. } => {
             let body = dashboard.order(&order(dashboard, command).await?).await?;
@@ -129,7 +140,14 @@ async fn execute(
         }
         command => {
             let order = order(dashboard, command).await?;
-            let body = dashboard.order(&order).await?;
+            if let ProductCommand::Migrations {
+                command: MigrationsCommand::Resume { allow_eviction: true },
+            } = command
+            {
+                dashboard.order(&Order::AllowEviction).await?;
+            }
+            let is_confirmed = matches!(command, ProductCommand::Migrate { yes: true, .. });
+            let body = dashboard.confirmed_order(&order, is_confirmed).await?;
             if has_second_step(command) {
                 let resynced = dashboard.order(&Order::ResyncSentinels).await;
                 resynced.context("the change is stored, but is not complete everywhere")?;
@@ -143,6 +161,32 @@ async fn execute(
             Ok(format!("{}: {text}: {}", dashboard.addr, result.as_deref().unwrap_or("done")))
         }
     }
+}
+
+/// Starts a rebalance, or shows its plan and why it would be refused.
+async fn rebalance(
+    dashboard: &Client<'_>,
+    by: Share,
+    is_confirmed: bool,
+    eviction: bool,
+    is_json: bool,
+) -> Result<String> {
+    let allow = Allowed { eviction, scripts: false };
+    let order = Order::Rebalance { is_confirmed, by, allow };
+    let body = dashboard.confirmed_order(&order, is_confirmed).await?;
+    let plan: BTreeMap<u16, u16> =
+        parse(body.as_bytes()).map_err(|error| anyhow!("{}: {error}", dashboard.addr))?;
+    if !is_confirmed && !plan.is_empty() {
+        let slots = plan.clone().into_iter().collect();
+        if let Err(error) = dashboard.order(&Order::CheckMigrations { slots, allow }).await {
+            let text = format!("{error:#}");
+            // Earlier versions do not have this order.
+            if !text.contains("unknown variant") {
+                warn(&text);
+            }
+        }
+    }
+    Ok(if is_json { body } else { product::plan(&plan, by, is_confirmed) })
 }
 
 /// The text of an order, with the address of a proxy as the user has given it instead of its token.
@@ -171,7 +215,7 @@ async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order
         ProductCommand::Status
         | ProductCommand::Events { .. }
         | ProductCommand::Rebalance { .. } => {
-            Order::Rebalance { is_confirmed: false, by: Share::Slots }
+            Order::Rebalance { is_confirmed: false, by: Share::Slots, allow: Allowed::default() }
         }
         ProductCommand::Promote { server } => {
             let (group, addr) = (group_of(dashboard, server).await?, server.to_string());
@@ -185,28 +229,19 @@ async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order
             }
             Order::Assign { slots: slots.iter().map(|slot| (slot.number(), *to)).collect() }
         }
-        ProductCommand::Migrate { to, slots: Some(slots), .. } => {
-            Order::Migrate { slots: slots.iter().map(|slot| (slot.number(), *to)).collect() }
+        ProductCommand::Migrate { to, slots: Some(slots), allow_eviction, .. } => {
+            let allow = Allowed { eviction: *allow_eviction, scripts: false };
+            Order::Migrate { slots: slots.iter().map(|slot| (slot.number(), *to)).collect(), allow }
         }
-        ProductCommand::Migrate { to, slots: None, from, count } => Order::MigrateSome {
-            source: from.unwrap_or_default(),
-            target: *to,
-            count: count.unwrap_or_default(),
-        },
-        ProductCommand::Migrations { command } => match command {
-            MigrationsCommand::Pause => Order::PauseMigrations { is_paused: true },
-            MigrationsCommand::Resume => Order::PauseMigrations { is_paused: false },
-            MigrationsCommand::Cancel { slots } => {
-                Order::CancelMigrations { slots: slots.iter().map(SlotId::number).collect() }
+        ProductCommand::Migrate { to, slots: None, from, count, allow_eviction, .. } => {
+            Order::MigrateSome {
+                source: from.unwrap_or_default(),
+                target: *to,
+                count: count.unwrap_or_default(),
+                allow: Allowed { eviction: *allow_eviction, scripts: false },
             }
-            MigrationsCommand::DeleteStray { slots } => {
-                Order::DeleteStrayKeys { slots: slots.iter().map(SlotId::number).collect() }
-            }
-            MigrationsCommand::Limit { keys_per_second, bytes_per_second } => {
-                let (keys_per_second, bytes_per_second) = (*keys_per_second, *bytes_per_second);
-                Order::LimitMigrations { keys_per_second, bytes_per_second }
-            }
-        },
+        }
+        ProductCommand::Migrations { command } => migrations_order(command),
         ProductCommand::Group { command } => group_order(dashboard, command).await?,
         ProductCommand::Sentinels { command } => match command {
             SentinelsCommand::Add { sentinels } => {
@@ -233,6 +268,23 @@ async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order
             }
         },
     })
+}
+
+fn migrations_order(command: &MigrationsCommand) -> Order {
+    match command {
+        MigrationsCommand::Pause => Order::PauseMigrations { is_paused: true },
+        MigrationsCommand::Resume { .. } => Order::PauseMigrations { is_paused: false },
+        MigrationsCommand::Cancel { slots } => {
+            Order::CancelMigrations { slots: slots.iter().map(SlotId::number).collect() }
+        }
+        MigrationsCommand::DeleteStray { slots } => {
+            Order::DeleteStrayKeys { slots: slots.iter().map(SlotId::number).collect() }
+        }
+        MigrationsCommand::Limit { keys_per_second, bytes_per_second } => {
+            let (keys_per_second, bytes_per_second) = (*keys_per_second, *bytes_per_second);
+            Order::LimitMigrations { keys_per_second, bytes_per_second }
+        }
+    }
 }
 
 async fn check_offline(dashboard: &Client<'_>, slots: &SlotSet) -> Result<()> {

@@ -5,14 +5,14 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use admin_api::moves::{MoveOptions, MoveReport, MoveRequest, MoverReport};
-use admin_api::readiness::ReadinessReport;
+use admin_api::moves::{MoveOptions, MoveReport, MoveRequest, MoverReport, SCRIPTS_ADVICE};
+use admin_api::readiness::{READINESS_PATH, ReadinessReport};
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use super::admin::READINESS;
 use crate::admin::client::Proxy;
+use crate::admin::text::printable;
 use crate::admin::{moves, tables};
 use crate::cli::{AdminArgs, MoveArgs, SlotsCommand};
 use crate::output::{self, Failure};
@@ -26,7 +26,7 @@ const FAILED_POLLS_MAX: u32 = 240;
 /// Without a terminal, every tenth poll prints a line.
 const POLLS_PER_LINE: u32 = 10;
 
-/// The exit status of a move that skipped large keys.
+/// The exit status of a move that skipped large keys, or whose target evicted keys.
 const STATUS_INCOMPLETE: u8 = 3;
 
 /// The exit status of a move that was cancelled, or adopted by another proxy.
@@ -52,7 +52,10 @@ pub(crate) async fn run(
             print(&if args.json { json } else { moves::details(&report, has_colours) })?;
         }
         SlotsCommand::Pause { id } => control(proxy, args, *id, "pause").await?,
-        SlotsCommand::Resume { id } => control(proxy, args, *id, "resume").await?,
+        SlotsCommand::Resume { id, allow_eviction } => {
+            control(proxy, args, *id, if *allow_eviction { "allow-eviction" } else { "resume" })
+                .await?;
+        }
         SlotsCommand::Cancel { id } => control(proxy, args, *id, "cancel").await?,
         SlotsCommand::Adopt => {
             let others = others(args);
@@ -102,7 +105,7 @@ async fn control(proxy: &Proxy, args: &AdminArgs, id: Option<u64>, action: &str)
     }
     print(&match action {
         "pause" => format!("move {id} paused; its slots are still served"),
-        "resume" => format!("move {id} resumed"),
+        "resume" | "allow-eviction" => format!("move {id} resumed"),
         _ => format!("move {id} is being cancelled, see `slots status {id}`"),
     })
 }
@@ -127,7 +130,7 @@ struct Started {
 /// Fails if the move would end the time of a single server, and clients use commands that need it.
 async fn check_readiness(proxy: &Proxy, args: &MoveArgs) -> Result<()> {
     // Older proxies have no such report.
-    let Ok(body) = proxy.page(READINESS, &[]).await else { return Ok(()) };
+    let Ok(body) = proxy.page(READINESS_PATH, &[]).await else { return Ok(()) };
     let mut report: ReadinessReport =
         serde_json::from_str(&body).context("read the report about commands")?;
     // The mover checks scripts, for all proxies.
@@ -149,16 +152,47 @@ async fn check_readiness(proxy: &Proxy, args: &MoveArgs) -> Result<()> {
 async fn start(proxy: &Proxy, args: &AdminArgs, move_args: &MoveArgs) -> Result<(), Failure> {
     check_readiness(proxy, move_args).await?;
     let others = others(args);
-    let body = serde_json::to_vec(&request(move_args, others.clone())).context("write the body")?;
-    let response = proxy.post("slots/move/{xauth}", body, &others).await?;
+    let send = async |allow_scripts| {
+        let mut request = request(move_args, others.clone());
+        request.options.allow_scripts = allow_scripts;
+        let body = serde_json::to_vec(&request).context("write the body")?;
+        proxy.post("slots/move/{xauth}", body, &others).await
+    };
+    let response = confirming_scripts(move_args.yes, send).await?;
     let started: Started = serde_json::from_str(&response)
         .with_context(|| format!("{}: the response has no id of the move", proxy.addr()))?;
     let id = started.id;
+    // The move runs, even if its report cannot be read.
+    if let Some(warning) = find(proxy, id).await.ok().and_then(|report| report.warning) {
+        warn(&warning);
+    }
     if move_args.wait {
         return wait(proxy, args, id).await;
     }
     let text = format!("move {id} started, see `slots status {id}`");
     Ok(print(if args.json { &response } else { &text })?)
+}
+
+/// Sends a request for a migration. If it is refused because clients use scripts, and the user has confirmed it, shows the
+/// reason and sends it again with scripts allowed. So versions without this check never get the option.
+pub(super) async fn confirming_scripts(
+    is_confirmed: bool,
+    send: impl AsyncFn(bool) -> Result<String>,
+) -> Result<String> {
+    let error = match send(false).await {
+        Err(error) if is_confirmed => error,
+        result => return result,
+    };
+    let text = format!("{error:#}");
+    let Some((reason, _)) = text.split_once(SCRIPTS_ADVICE) else { return Err(error) };
+    warn(reason);
+    send(true).await
+}
+
+/// Shows a warning, which may be the text of a refusal.
+pub(super) fn warn(text: &str) {
+    let reason = text.split_once("request refused: ").map_or(text, |(_, reason)| reason);
+    show(&format!("warning: {}\n", printable(reason.trim_end())));
 }
 
 /// The other proxies that take part in a move.
@@ -185,6 +219,8 @@ fn request(args: &MoveArgs, proxies: Vec<String>) -> MoveRequest {
             verify: args.verify,
             method: args.method,
             stray: args.stray,
+            allow_eviction: args.allow_eviction,
+            allow_scripts: false,
         },
         adopts: None,
     }
@@ -231,6 +267,9 @@ async fn wait(proxy: &Proxy, args: &AdminArgs, id: u64) -> Result<(), Failure> {
     match &*ended.state {
         "incomplete" => Err(Failure::Status(STATUS_INCOMPLETE)),
         "cancelled" | "adopted" => Err(Failure::Status(STATUS_CANCELLED)),
+        _ if ended.comparison.evicted > 0 && !ended.options.allow_eviction => {
+            Err(Failure::Status(STATUS_INCOMPLETE))
+        }
         _ => Ok(()),
     }
 }

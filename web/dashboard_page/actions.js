@@ -9,6 +9,13 @@ let send = async () => {};
 let open = null;
 
 const NO_DOWNTIME = "Clients can use all keys during the migration.";
+const WAY_BACK = "Keys that have already moved return. If they cannot, their slots finish the migration, and the log shows why.";
+
+/** The risks that a refusal of a migration can name: by the option in its text, with the label of the consent. */
+const RISKS = [
+  ["scripts", "`--yes`", "Migrate although clients use scripts"],
+  ["eviction", "`--allow-eviction`", "This is a cache: the target may evict keys"],
+];
 
 const value = (name) => byId("form").elements[name]?.value.trim() ?? "";
 const isFirst = (addr) => productOf().groups.some((group) => group.servers[0]?.addr === addr);
@@ -57,6 +64,19 @@ function ask({ title, confirm, fields = [], effect = () => "", order }) {
 function inform(title, text) {
   ask({ title, confirm: "Close", effect: () => text });
 }
+
+/** Adds a checkbox for the risk that has caused a refusal, and names it instead of the option. */
+function offerConsent(refusal) {
+  for (const [name, option, label] of RISKS.filter(([, named]) => refusal.includes(named))) {
+    byId("dialog-error").textContent = sentence(refusal.replace(option, "the checkbox"));
+    if (byId("form").elements[name]) continue;
+    const consent = element("label", input(name, "checkbox", "on", { required: false }), label);
+    consent.className = "consent";
+    byId("dialog-fields").append(consent);
+  }
+}
+
+const allowed = () => Object.fromEntries(RISKS.map(([name]) => [name, Boolean(byId("form").elements[name]?.checked)]));
 
 function showEffect() {
   byId("dialog-effect").textContent = open?.effect() ?? "";
@@ -141,7 +161,7 @@ const dialogs = {
         const to = groupOf(value("target"));
         return `Then group ${group} has ${sizeOf(source) - count} slots and group ${to.id} has ${sizeOf(to) + count}. ${NO_DOWNTIME}`;
       },
-      order: () => ({ order: "migrate_some", source: Number(group), target: Number(value("target")), count: Number(value("count")) }),
+      order: () => ({ order: "migrate_some", source: Number(group), target: Number(value("target")), count: Number(value("count")), allow: allowed() }),
     });
   },
   rebalance: async () => {
@@ -172,7 +192,7 @@ const dialogs = {
       fields: [field("Same share for all groups:", by)],
       effect: () => effectOf(plan),
       // The plan that was shown: a new one could differ.
-      order: () => (plan.length > 0 ? { order: "migrate", slots: plan } : null),
+      order: () => (plan.length > 0 ? { order: "migrate", slots: plan, allow: allowed() } : null),
     });
   },
   limit: () => ask({
@@ -192,13 +212,13 @@ const dialogs = {
   "cancel-migration": ({ slots, source, target }) => ask({
     title: `Cancel the migration from group ${source} to group ${target}`,
     confirm: "Cancel migration",
-    effect: () => `Slots ${slots} stay in group ${source}. Keys that have already moved return. ${NO_DOWNTIME}`,
+    effect: () => `Slots ${slots} stay in group ${source}. ${WAY_BACK} ${NO_DOWNTIME}`,
     order: () => ({ order: "cancel_migrations", slots: slotNumbers(slots) }),
   }),
   "cancel-all": () => ask({
     title: "Cancel all migrations",
     confirm: "Cancel all migrations",
-    effect: () => `All slots stay in their groups. Keys that have already moved return. ${NO_DOWNTIME}`,
+    effect: () => `All slots stay in their groups. ${WAY_BACK} ${NO_DOWNTIME}`,
     order: () => ({ order: "cancel_migrations", slots: Array.from({ length: 1024 }, (_, slot) => slot) }),
   }),
   "add-sentinels": () => ask({
@@ -266,6 +286,7 @@ export function startActions(product, execute) {
       byId("dialog").close();
     } catch (error) {
       byId("dialog-error").textContent = sentence(error.message);
+      if (order?.allow) offerConsent(error.message);
     } finally {
       byId("dialog-confirm").disabled = false;
     }

@@ -100,7 +100,7 @@ pub(crate) async fn list(request: HttpRequest, admin: AdminData) -> Response {
     Ok(reply::json(&view::moves(&admin).await?))
 }
 
-/// `PUT slots/move/{id}/pause`, `resume` and `cancel`.
+/// `PUT slots/move/{id}/pause`, `resume`, `cancel` and `allow-eviction`.
 pub(crate) async fn control(request: HttpRequest, admin: AdminData) -> Response {
     accept(&request, &admin, "slots/move/control")?;
     let part = |name| request.match_info().get(name).unwrap_or_default();
@@ -110,8 +110,10 @@ pub(crate) async fn control(request: HttpRequest, admin: AdminData) -> Response 
         "pause" => MoveControl::Pause,
         "resume" => MoveControl::Resume,
         "cancel" => MoveControl::Cancel,
+        "allow-eviction" => MoveControl::AllowEviction,
         other => {
-            let text = format!("`{other}` is not one of `pause`, `resume` and `cancel`");
+            let text =
+                format!("`{other}` is not one of `pause`, `resume`, `cancel` and `allow-eviction`");
             return Err(Refusal::new(text));
         }
     };

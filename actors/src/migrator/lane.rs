@@ -10,7 +10,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::Migration;
+use super::migration::Migration;
 use super::queues::Key;
 use super::wire::MoveMethod;
 
@@ -37,6 +37,19 @@ struct Pause {
     text: String,
 }
 
+/// What is known about the target of a lane (`target.rs`).
+#[derive(Debug, Default)]
+pub(super) enum TargetState {
+    #[default]
+    Unknown,
+    /// A check is in flight.
+    Asked { sent_ms: u64 },
+    /// It accepts keys.
+    Open { until_ms: u64, is_for_one_move: bool },
+    /// It serves requests, but no keys can move to it, for this reason.
+    Closed { until_ms: u64, text: String },
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
@@ -46,6 +59,7 @@ pub(super) struct Lane {
     single: VecDeque<Key>,
     in_flight: usize,
     pause: Option<Pause>,
+    pub(super) target: TargetState,
     /// The next command waits for a turn (`turns.rs`).
     pub(super) waits_for_turn: bool,
     /// The source could not log in as its own user, so the next move uses the credentials of the proxy.
@@ -105,6 +119,16 @@ impl Lane {
         Some(keys)
     }
 
+    /// Uses the last check of the target for a command. Returns the reason if no keys can move.
+    pub(super) fn use_target(&mut self) -> Option<String> {
+        match &self.target {
+            TargetState::Closed { text, .. } => return Some(text.clone()),
+            TargetState::Open { is_for_one_move: true, .. } => self.target = TargetState::Unknown,
+            _ => {}
+        }
+        None
+    }
+
     /// Counts a command that was not returned by `next`.
     pub(super) fn begin_command(&mut self) {
         self.in_flight += 1;
@@ -129,6 +153,7 @@ impl Lane {
             && self.single.is_empty()
             && self.paused(now_ms).is_none()
             && !self.waits_for_turn
+            && !matches!(self.target, TargetState::Asked { .. })
     }
 }
 
@@ -168,6 +193,15 @@ impl Lanes {
         let waiting = self.lanes.iter().filter(|(_, lane)| lane.waits_for_turn);
         let waiting: Vec<LaneId> = waiting.map(|(id, _)| id.clone()).collect();
         waiting.into_iter().for_each(|id| self.mark_changed(id));
+    }
+
+    /// The lanes whose keys wait for a check of the target that is late, by the time at which it was sent.
+    pub(super) fn with_late_check(&self, is_late: impl Fn(u64) -> bool) -> Vec<LaneId> {
+        let late = self.lanes.iter().filter(|(id, lane)| {
+            matches!(lane.target, TargetState::Asked { sent_ms } if is_late(sent_ms))
+                && lane.is_ready(id.method)
+        });
+        late.map(|(id, _)| id.clone()).collect()
     }
 
     pub(super) fn pop_changed(&mut self) -> Option<LaneId> {

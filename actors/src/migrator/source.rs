@@ -10,11 +10,13 @@ use routing::{BackendAddr, Direction};
 use slog::{info, warn};
 use smallvec::smallvec;
 
+use super::lane::{MOVE_PAUSE_MS, TargetState};
 use super::queues::{EntryId, Key, KeyState, Keys};
 use super::turns::{MoveTurn, TurnFreed};
 use super::wire::{self, Capabilities, MoveMethod, MoveReply};
 use super::{
     LaneId, Migration, MigratorActor, RELEASED_KEYS_MAX, REMEMBERED_KEY_BYTES_MAX, Side, Waiting,
+    target,
 };
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
 use crate::client_error::RequestFailure;
@@ -22,7 +24,7 @@ use crate::reply::Ticket;
 use crate::slow_log::Stamps;
 use crate::worker::Settings;
 
-/// A command to which a source has not replied yet.
+/// A command to which a server has not replied yet. All but one are for the source.
 pub(super) enum SourceCommand {
     /// Returns the supported commands.
     Capabilities(BackendAddr),
@@ -32,6 +34,10 @@ pub(super) enum SourceCommand {
     Delete { lane: LaneId, key: Key },
     /// Executes a request.
     Exec(EntryId),
+    /// Returns the memory of the target.
+    CheckTarget(LaneId),
+    /// Returns whether the source has keys that cannot move, for this reason.
+    LookUp { lane: LaneId, keys: Vec<Key>, text: String },
 }
 
 /// What is known about a source.
@@ -135,6 +141,9 @@ impl MigratorActor {
     /// Sends the next moves of the changed lanes, as far as their limits allow.
     pub(super) fn send_moves(&mut self) {
         while let Some(lane_id) = self.lanes.pop_changed() {
+            if target::waits_for_target(self, &lane_id) {
+                continue;
+            }
             let Some(turn) = self.turn(&lane_id) else {
                 continue;
             };
@@ -146,6 +155,10 @@ impl MigratorActor {
             else {
                 continue;
             };
+            if let Some(text) = self.lanes.entry(&lane_id).use_target() {
+                target::look_up(self, &lane_id, keys, text);
+                continue;
+            }
             let has_user = lane_id.migration.has_source_user
                 && self.lanes.get_mut(&lane_id).is_some_and(|lane| !lane.lacks_source_user);
             let request = encode_move(&self.worker.settings, &lane_id, &keys, has_user);
@@ -178,7 +191,7 @@ impl MigratorActor {
         turn
     }
 
-    /// Sends a command to the source of a migration.
+    /// Sends a command to the source of a migration, or a check to its target.
     pub(super) fn send_command(
         &mut self,
         migration: &Arc<Migration>,
@@ -186,6 +199,8 @@ impl MigratorActor {
         request: Vec<u8>,
         command: SourceCommand,
     ) {
+        let is_check = matches!(command, SourceCommand::CheckTarget(_));
+        let side = if is_check { Side::Target } else { Side::Source };
         let Some(reply_to) = self.reply_to.clone() else {
             return;
         };
@@ -203,7 +218,7 @@ impl MigratorActor {
             requests: smallvec![forward],
             before: Before::Nothing,
         };
-        self.forward(migration, Side::Source, ConnMode::own(database), batch);
+        self.forward(migration, side, ConnMode::own(database), batch);
     }
 
     /// Handles the reply to a command.
@@ -222,6 +237,10 @@ impl MigratorActor {
             }
             Some(SourceCommand::Delete { lane, key }) => self.take_delete_reply(lane, key, reply),
             Some(SourceCommand::Exec(id)) => self.take_exec_reply(id, reply, stamps, ctx),
+            Some(SourceCommand::CheckTarget(lane)) => target::take_target_reply(self, lane, reply),
+            Some(SourceCommand::LookUp { lane, keys, text }) => {
+                target::take_look_up_reply(self, lane, keys, &text, reply);
+            }
             None => {}
         }
     }
@@ -237,7 +256,10 @@ impl MigratorActor {
                     }
                 }
             }
-            Some(SourceCommand::Move { lane, keys, .. }) => {
+            Some(SourceCommand::CheckTarget(lane)) => target::take_target_failure(self, lane),
+            Some(
+                SourceCommand::Move { lane, keys, .. } | SourceCommand::LookUp { lane, keys, .. },
+            ) => {
                 self.forget_capabilities(&lane.migration.source);
                 self.lanes.end_command(&lane);
                 self.fail_keys(&keys, None);
@@ -309,14 +331,22 @@ impl MigratorActor {
                 keys.into_iter().for_each(|key| self.delete_key(lane_id, key));
             }
             MoveReply::Unreachable(text) => {
-                let mut failed = lane.pause(now_ms, now_ms.saturating_sub(sent_ms), &text);
-                failed.extend(keys);
+                let mut failed = keys;
+                if is_early && method == MoveMethod::Migrate {
+                    // The target does not hang. It closes the connection for a key that is too large, for example.
+                    let (until_ms, text) = (now_ms + MOVE_PAUSE_MS, text.clone());
+                    lane.target = TargetState::Closed { until_ms, text };
+                } else {
+                    lane.target = TargetState::Unknown;
+                    failed.extend(lane.pause(now_ms, now_ms.saturating_sub(sent_ms), &text));
+                }
                 warn!(self.worker.log, "keys not moved: the source cannot reach the target";
                     "source" => %lane_id.migration.source, "target" => %lane_id.migration.target,
                     "worker" => self.worker.index, "keys" => failed.len(), "error" => &text);
                 self.fail_keys(&failed, Some((method, &text)));
             }
             MoveReply::Failed(text) => {
+                lane.target = TargetState::Unknown;
                 warn!(self.worker.log, "key not moved"; "source" => %lane_id.migration.source,
                     "target" => %lane_id.migration.target, "worker" => self.worker.index,
                     "error" => &text);
@@ -355,7 +385,7 @@ impl MigratorActor {
 
     /// The source has released these keys: it does not have them, and does not get them again while
     /// their slots migrate. Their requests can be executed at the target.
-    fn release_keys(&mut self, keys: &[Key]) {
+    pub(super) fn release_keys(&mut self, keys: &[Key]) {
         for key in keys {
             self.queues.set_state(key, KeyState::Released);
             if self.released.len() >= RELEASED_KEYS_MAX {

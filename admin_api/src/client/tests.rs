@@ -44,5 +44,7 @@ fn the_cause_of_a_refusal_is_reported() {
     check("{\"Cause\": \"invalid xauth\", \"Stack\": null}", "invalid xauth");
     check("{\"Cause\": \"two\\nlines\"}", "two lines");
     check("overloaded", "overloaded");
+    check(&"x".repeat(1000), &"x".repeat(1000));
+    check(&"x".repeat(2 * CAUSE_CHARS_MAX), &"x".repeat(CAUSE_CHARS_MAX));
     check("{\"Cause\": 7}", "{\"Cause\": 7}");
 }

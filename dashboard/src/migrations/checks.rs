@@ -1,6 +1,6 @@
 //! Checks the servers of a batch, before and while its keys move.
 
-use mover::{KeyTransfer, TransferError, TransferRequest};
+use mover::{KeyTransfer, StrayAdvice, TransferError, TransferRequest};
 
 use crate::arrivals::primary_of;
 use crate::control::Control;
@@ -17,11 +17,13 @@ pub(super) async fn prepare(
     let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
     let is_new =
         control.read(|product| product.slots().iter().all(|slot| slot.group_id != batch.target));
-    let advice = format!(
+    let for_copies = format!(
         "delete them with `keyway admin --dashboard {} migrations delete-stray {}`",
         control.settings.model.admin_addr,
         transfer.request().slots
     );
+    let for_others = "docs/dashboard.md describes how to continue".to_owned();
+    let advice = StrayAdvice { for_copies, for_others };
     let mover::Prepared { forward_method, keeps_target } =
         transfer.with_new_target(is_new).with_stray_advice(advice).prepare().await?;
     // Other sources are not replaced during a migration.

@@ -6,11 +6,12 @@ use std::rc::Rc;
 
 use config::FailoverMode;
 use coordinator::codis3::ActionState;
-use mover::{Replicas, TransferObserver};
+use mover::{Replicas, TransferNotes, TransferObserver};
 use routing::SlotId;
 use tokio::time::Instant;
 
 use crate::control::Control;
+use crate::events::OWN_NAME;
 use crate::product::{Batch, followers, is_promoting};
 
 /// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
@@ -46,6 +47,12 @@ pub(super) struct Running {
     pub(super) is_cancelled: Cell<bool>,
     /// They do, or all have arrived at the target: the batch cannot be cancelled.
     pub(super) is_final: Cell<bool>,
+    /// Its keys could not return, so it has changed its direction once more.
+    pub(super) has_turned_again: Cell<bool>,
+    /// What its transfers have found out.
+    pub(super) notes: Rc<TransferNotes>,
+    /// Keys that the target has evicted, and that are not in the event log yet.
+    evicted: Cell<u64>,
     /// The transfer has to use new limits.
     pub(super) has_new_rates: Cell<bool>,
     /// Before it begins, the target deletes the keys that it has in the slots.
@@ -72,10 +79,22 @@ impl Running {
             is_paused: Cell::new(is_paused),
             is_cancelled: Cell::new(false),
             is_final: Cell::new(batch.state == ActionState::Finished),
+            has_turned_again: Cell::new(false),
+            notes: Rc::default(),
+            evicted: Cell::new(0),
             has_new_rates: Cell::new(false),
             deletes_stray_keys: Cell::new(false),
             large_keys: RefCell::default(),
             control: Rc::clone(control),
+        }
+    }
+
+    /// Adds the keys that the target has evicted to the event log.
+    pub(super) async fn report_evictions(&self) {
+        let (keys, group) = (self.evicted.take(), self.progress.borrow().target);
+        if keys > 0 {
+            let text = format!("group {group} has evicted {keys} keys while slots migrated to it");
+            self.control.note(OWN_NAME, text, None).await;
         }
     }
 
@@ -147,6 +166,10 @@ impl TransferObserver for Running {
         let mut progress = self.progress.borrow_mut();
         progress.keys += keys;
         progress.bytes += bytes;
+    }
+
+    fn evicted(&self, keys: u64) {
+        self.evicted.set(self.evicted.get() + keys);
     }
 
     fn found_big_key(&self, _: SlotId, _: u32, key: &str, bytes: u64, was_moved: bool) {

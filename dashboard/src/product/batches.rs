@@ -73,7 +73,10 @@ impl Product {
         let first = *open.first()?;
         let way = |slot: &Slot| (slot.group_id, slot.action.target_id, slot.action.state);
         let limit = if is_pending(first) { slots_max } else { usize::MAX };
-        let same = open.iter().filter(|slot| way(slot) == way(first)).take(limit);
+        let is_same = |slot: &Slot| {
+            way(slot) == way(first) && slot.action.allows_eviction == first.action.allows_eviction
+        };
+        let same = open.iter().filter(|slot| is_same(slot)).take(limit);
         let mut slots: Vec<u16> = same.map(|slot| slot.id).collect();
         slots.sort_unstable();
         let (source, target, state) = way(first);
@@ -156,6 +159,13 @@ impl Batch {
     pub fn keeps_target(&self, product: &Product) -> bool {
         let mut slots = self.slots.iter().filter_map(|id| product.slots.get(usize::from(*id)));
         slots.all(|slot| slot.action.keeps_target)
+    }
+
+    /// Whether keys move even if the target evicts others for them.
+    #[must_use]
+    pub fn allows_eviction(&self, product: &Product) -> bool {
+        let mut slots = self.slots.iter().filter_map(|id| product.slots.get(usize::from(*id)));
+        slots.all(|slot| slot.action.allows_eviction)
     }
 
     /// The slots of the batch without their migration, which has not started.

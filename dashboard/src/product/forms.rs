@@ -50,6 +50,7 @@ fn form(product: &Product, slot: &Slot, proxy: &Proxy) -> SlotForm {
                     migrate_from_group_id: source.into(),
                     migrate_keeps_target: slot.action.keeps_target,
                     migrate_source_user: slot.action.has_source_user,
+                    migrate_allows_eviction: slot.action.allows_eviction,
                     ..form
                 },
                 None => form,

@@ -114,6 +114,17 @@ impl Product {
     }
 }
 
+/// Lets the migrations of these slots continue if their targets evict keys. Other slots do not change.
+pub fn allow_eviction(product: &Product, slots: impl Iterator<Item = u16>) -> Vec<ProductChange> {
+    let slots = slots.filter_map(|id| product.slots.get(usize::from(id)));
+    let open = slots.filter(|slot| slot.action.state != ActionState::Nothing);
+    let allowed = |slot: &Slot| Slot {
+        action: SlotAction { allows_eviction: true, ..slot.action.clone() },
+        ..slot.clone()
+    };
+    open.map(allowed).map(ProductChange::Slot).collect()
+}
+
 fn check_serving(product: &Product, group: u16) -> Result<(), Refusal> {
     match product.existing_group(group)?.servers.is_empty() {
         true => Err(Refusal::new(format!("group {group} has no server: add one first"))),

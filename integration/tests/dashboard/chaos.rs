@@ -59,8 +59,8 @@ impl Scene {
     /// Migrates slots from a group to the next one, and causes a fault meanwhile.
     fn migrate(&mut self, workload: &Workload, source: u16, fault: impl FnOnce(&mut Self)) {
         let target = source % 3 + 1;
-        let order =
-            json!({"order": "migrate_some", "source": source, "target": target, "count": 200});
+        let order = json!({"order": "migrate_some", "source": source, "target": target, "count": 200,
+                "allow": {"scripts": true}});
         self.run(workload, &order, fault);
     }
 
@@ -117,7 +117,8 @@ fn every_migration_completes_whatever_fails() {
             }
         });
         let product = scene.dashboards[0].product().expect("there is a leader");
-        let rebalance = json!({"order": "rebalance", "is_confirmed": true});
+        let rebalance =
+            json!({"order": "rebalance", "is_confirmed": true, "allow": {"scripts": true}});
         scene.run(&workload, &rebalance, |scene| {
             scene.proxies[1].crash();
             let token = &product["proxies"][1]["token"];

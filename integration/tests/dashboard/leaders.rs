@@ -35,7 +35,9 @@ fn every_dashboard_accepts_requests_and_a_new_leader_continues() {
             json!({"order": "limit_migrations", "keys_per_second": 200, "bytes_per_second": 0});
         dashboards[first].expect(&slow);
         workload.wait_requests(500);
-        dashboards[first].expect(&json!({"order": "rebalance", "is_confirmed": true}));
+        dashboards[first].expect(
+            &json!({"order": "rebalance", "is_confirmed": true, "allow": {"scripts": true}}),
+        );
         workload.wait_requests(200);
         dashboards[first].kill();
         let others: Vec<&KeywayDashboard> = dashboards

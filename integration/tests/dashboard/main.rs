@@ -14,6 +14,7 @@ mod ha;
 mod import;
 mod leaders;
 mod lost_servers;
+mod migration_checks;
 mod migrations;
 mod moving_failovers;
 mod page;

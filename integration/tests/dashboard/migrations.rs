@@ -17,7 +17,9 @@ fn a_rebalance_loses_no_write() {
     let workload = Workload::new(endpoints, &["a", "b", "c", "d"], 7);
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         workload.wait_requests(500);
-        scene.dashboard.expect(&json!({"order": "rebalance", "is_confirmed": true}));
+        scene.dashboard.expect(
+            &json!({"order": "rebalance", "is_confirmed": true, "allow": {"scripts": true}}),
+        );
         scene.dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
             is_idle(product) && sizes(product) == [342, 341, 341]
         });
@@ -128,11 +130,17 @@ fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
     let slot = routing::slot_of(b"t").number();
     let delete = json!({"order": "delete_stray_keys", "slots": [slot]});
     scene.dashboard.expect(&json!({"order": "migrate", "slots": [[slot, 2]]}));
-    let advice = format!("--dashboard {} migrations delete-stray {slot}`", scene.dashboard.addr());
     scene.dashboard.wait_product("the migration names the key", PATIENCE, |product| {
         let error = product["migrations"][0]["error"].as_str().unwrap_or_default();
-        error.contains("`{t}outdated`") && error.contains(&advice)
+        error.contains("`{t}outdated` was not found") && !product.to_string().contains("delete")
     });
+    // The deletion is advised when the source has the key, too.
+    client.command(&["SET", "{t}outdated", "1"]);
+    let advice = format!("--dashboard {} migrations delete-stray {slot}`", scene.dashboard.addr());
+    scene.dashboard.wait_product("the migration names the command", PATIENCE, |product| {
+        product["migrations"][0]["error"].as_str().is_some_and(|error| error.contains(&advice))
+    });
+    client.command(&["DEL", "{t}outdated"]);
     scene.dashboard.expect(&delete);
     scene.dashboard.wait_product("the slot has migrated", PATIENCE, |product| {
         is_idle(product) && sizes(product) == [1023, 1]

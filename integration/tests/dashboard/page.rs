@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use integration::workload::{ProxyEndpoint, Workload};
-use integration::{Browser, DEADLINE, KeywayDashboard, RedisServer};
+use integration::{Browser, DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::json;
 
 use crate::scene::{PATIENCE, Scene, is_idle, sizes};
@@ -104,10 +104,18 @@ fn the_page_controls_a_rebalance_while_clients_write() {
     let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c", "d"], 5);
     let (mut report, ()) = workload.run_while(2, || {
+        wait_until("the clients have run a script", PATIENCE, || {
+            let listed = scene.proxies[0].client().text(&["PROXY", "READINESS"]);
+            if listed.contains("eval") { Ok(()) } else { Err(listed) }
+        });
         browser.click("[data-action=rebalance]");
         let preview = has_text("#dialog-effect", "Group 3 receives 300 slots.");
         browser.wait_for("the preview is shown", &preview);
         browser.screenshot(&pictures(), "dashboard-rebalance.png");
+        browser.click("#dialog-confirm");
+        browser.wait_for("the risk is shown", &has_text("#dialog-error", "use scripts"));
+        browser.screenshot(&pictures(), "dashboard-scripts.png");
+        browser.click("input[name=scripts]");
         confirm(&mut browser);
         let progress = "return document.querySelector('#migrations progress')?.value > 0";
         browser.wait_for("keys move", progress);

@@ -16,3 +16,5 @@ mod slot_moves;
 mod slot_moves_checks;
 mod slot_moves_codis;
 mod slot_moves_failures;
+mod slot_moves_memory;
+mod slot_moves_one_way;

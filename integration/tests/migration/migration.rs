@@ -320,7 +320,7 @@ fn requests_are_not_executed_while_the_target_is_down() {
     scene.target.kill();
     let mut client = scene.proxy.client();
     let refusal = "-TRYAGAIN key could not be moved from its source, the request was not executed: \
-         IOERR error or timeout";
+         the target does not answer";
     for _ in 0..5 {
         let reply = client.text(&["INCR", "{m}key"]);
         assert!(reply.starts_with(refusal), "{reply}");

@@ -2,7 +2,10 @@
 //!
 //! If the source restarts with old data, it may have keys that clients have since changed or
 //! deleted on the target.
+//!
+//! Also targets that cannot take a key without loss.
 
+use integration::moves::{check_keys, evicted, keys, large_members, limit_memory, write_keys};
 use integration::proxy::ProxyOptions;
 use integration::{KeywayProxy, RedisServer};
 use routing::slot_of;
@@ -17,14 +20,25 @@ struct Scene {
 
 /// Starts a proxy with all slots migrating.
 fn scene(options: ProxyOptions, keeps_target: bool) -> Scene {
-    let (source, target) = (RedisServer::start(), RedisServer::start());
-    let (from, to) = (source.addr().to_string(), target.addr().to_string());
+    scene_with(options, RedisServer::start(), &json!({"migrate_keeps_target": keeps_target}))
+}
+
+/// The same with this target, and further fields for the slots.
+fn scene_with(options: ProxyOptions, target: RedisServer, fields: &Value) -> Scene {
+    let source = RedisServer::start();
     let slot = |id: u16| {
-        json!({"id": id, "backend_addr": to, "migrate_from": from,
-               "migrate_keeps_target": keeps_target})
+        let (from, to) = (source.addr().to_string(), target.addr().to_string());
+        let own = json!({"id": id, "backend_addr": to, "migrate_from": from});
+        let both = [&own, fields].into_iter().filter_map(Value::as_object).flatten();
+        both.map(|(name, value)| (name.clone(), value.clone())).collect()
     };
     let slots: Vec<Value> = (0..1024).map(slot).collect();
     Scene { proxy: options.fill_slots(slots.into()).start(), source, target }
+}
+
+/// A proxy whose keys may fail to move.
+fn failing() -> ProxyOptions {
+    KeywayProxy::options().allow_log("not moved").allow_log("backend is down")
 }
 
 #[test]
@@ -67,4 +81,55 @@ fn by_default_keys_of_the_source_have_precedence() {
     let slots = scene.proxy.admin().slots();
     assert_eq!(slots[slot]["migrate_from"], scene.source.addr().to_string());
     assert_eq!(slots[slot].get("migrate_keeps_target"), None);
+}
+
+/// `MIGRATE` would store the key in database 0, where it would count as newer than the key of the source.
+#[test]
+fn keys_of_a_database_that_the_target_lacks_do_not_arrive_in_another_one() {
+    let target = RedisServer::options().option("databases", "4").start();
+    let scene = scene_with(failing(), target, &json!({"migrate_keeps_target": true}));
+    let mut source = scene.source.client();
+    source.command(&["SET", "key", "zero"]);
+    source.command(&["SELECT", "5"]);
+    source.command(&["SET", "key", "five"]);
+    let mut client = scene.proxy.client();
+    client.command(&["SELECT", "5"]);
+    let reply = client.text(&["GET", "key"]);
+    assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
+    assert_eq!(scene.proxy.client().text(&["GET", "key"]), "$4\r\nzero\r\n");
+    assert_eq!(source.text(&["GET", "key"]), "$4\r\nfive\r\n");
+}
+
+#[test]
+fn requests_do_not_make_the_target_evict_keys_unless_that_is_allowed() {
+    for is_allowed in [false, true] {
+        let fields = if is_allowed { json!({"migrate_allows_eviction": true}) } else { json!({}) };
+        let scene = scene_with(failing(), RedisServer::start(), &fields);
+        write_keys(&mut scene.source.client(), 300, 10_000);
+        limit_memory(&scene.target, "allkeys-lru", 1 << 20);
+        let mut client = scene.proxy.client();
+        let replies: Vec<String> =
+            (0..300).map(|key| client.text(&["STRLEN", &format!("key:{key}")])).collect();
+        let refused = replies.iter().filter(|reply| reply.contains("would evict keys")).count();
+        assert_eq!((refused == 0, evicted(&scene.target) > 0), (is_allowed, is_allowed));
+        if !is_allowed {
+            assert_eq!(keys(&scene.source) + keys(&scene.target), 300);
+            assert_eq!(client.text(&["SET", "new", "1"]), "+OK\r\n", "it needs no migration");
+        }
+    }
+}
+
+#[test]
+fn a_key_that_the_target_cannot_accept_does_not_fail_keys_that_have_moved() {
+    let target = RedisServer::options().option("proto-max-bulk-len", "1mb").start();
+    let scene = scene_with(failing().workers(1), target, &json!({}));
+    let mut source = scene.source.client();
+    for member in large_members() {
+        source.command(&["RPUSH", "large", &member]);
+    }
+    write_keys(&mut scene.target.client(), 20, 1);
+    let mut client = scene.proxy.client();
+    let reply = client.text(&["LLEN", "large"]);
+    assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
+    check_keys(&mut client, 20, 1);
 }

@@ -218,7 +218,7 @@ fn impossible_migrations_are_rejected_before_slots_are_locked() {
     assert!(said.starts_with("proxy 127.0.0.1:1: cannot be reached"), "{said}");
     let said =
         refusal(json!({"slots": "0", "to": target_addr, "options": {"method": "codis-sync"}}));
-    assert!(said.contains("does not know the command"), "{said}");
+    assert!(said.contains("does not have the command SLOTSMGRTTAGSLOT"), "{said}");
     assert_eq!(admin.slots(), before);
     // Slots that are being changed by others are rejected.
     let filled = json!([

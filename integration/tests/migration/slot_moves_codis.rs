@@ -109,6 +109,7 @@ impl Server {
             "TYPE" => b"+string\r\n".to_vec(),
             "STRLEN" => b":5\r\n".to_vec(),
             "MIGRATE" if lock(&self.content).refuses_migrate => b"-ERR syntax error\r\n".to_vec(),
+            "MIGRATE" if request.iter().any(|key| key.contains("trial-key")) => b"+OK\r\n".to_vec(),
             "MIGRATE" => b"+NOKEY\r\n".to_vec(),
             "SLOTSINFO" => self.slots_info(),
             "SLOTSMGRTTAGSLOT" => self.migrate(&request[4]),

@@ -14,6 +14,9 @@
 //! both servers, or on the target alone. No client has written to a key that is on both, because
 //! requests move their keys first. So after a failure, all keys are searched and moved again.
 //!
+//! Before each MIGRATE, the target must have room for the keys (`memory.rs`), and has accepted their database. If the SELECT
+//! of a MIGRATE failed, the keys would arrive in another database, where they would count as newer than those of the source.
+//!
 //! If replicas of the target have to confirm the keys, the source copies them first, and deletes them afterwards.
 //!
 //! Big keys are moved by [`Bulk::migrate_big`] alone. A method that does not block the source can
@@ -33,6 +36,7 @@ use super::batch_size::BatchSize;
 use super::compare;
 use super::confirm::Replicas;
 use super::functions;
+use super::memory::{self, KeyLimit};
 use super::scan::{Scan, sizes};
 use super::server::{ServerConn, ServerError};
 use super::{ComparedKey, KeyTransfer, Transferred, key_text};
@@ -67,12 +71,14 @@ pub(super) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
     let options = &transfer.request.options;
     let time = Duration::from_millis(options.batch_time_ms);
     let size = BatchSize::new(options.batch_keys_max, options.batch_bytes_max, time);
+    let key_limit = KeyLimit::of(&mut target).await?;
     let (waiting, big) = (VecDeque::new(), Vec::new());
     let mut bulk = Bulk {
         transfer,
         source,
         target,
         size,
+        key_limit,
         waiting,
         big,
         refusal: None,
@@ -87,6 +93,7 @@ pub(super) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
     if bulk.move_big().await? == Transferred::Interrupted {
         return Ok(Transferred::Interrupted);
     }
+    memory::check_eviction(transfer, &mut bulk.target, 0).await?;
     match bulk.refusal {
         Some(refusal) => Err(refusal),
         None => Ok(Transferred::Finished),
@@ -98,6 +105,7 @@ struct Bulk<'t> {
     source: ServerConn,
     target: ServerConn,
     size: BatchSize,
+    key_limit: KeyLimit,
     /// Keys to move. BOUND: less than a batch, and the result of one SCAN.
     waiting: VecDeque<Sized>,
     /// From all databases.
@@ -123,7 +131,7 @@ impl Bulk<'_> {
             for (key, size) in keys.into_iter().zip(sizes) {
                 // A key without a size no longer exists.
                 if let Some(size) = size {
-                    self.sort(database, key, size);
+                    self.sort(database, key, size).await?;
                 }
             }
             if self.migrate_waiting(database, scan.is_over()).await? == Transferred::Interrupted {
@@ -133,10 +141,14 @@ impl Bulk<'_> {
         Ok(Transferred::Finished)
     }
 
-    fn sort(&mut self, database: u32, key: Vec<u8>, size: u64) {
+    async fn sort(&mut self, database: u32, key: Vec<u8>, size: u64) -> Result<(), ServerError> {
         let options = &self.transfer.request.options;
         if options.max_key_bytes > 0 && size > options.max_key_bytes {
             self.transfer.note_big_key(database, &key, size, false);
+        } else if let Some(refusal) =
+            memory::key_refusal(self.transfer, database, &key, size, self.key_limit).await?
+        {
+            self.refusal = Some(refusal);
         } else if size > options.big_key_bytes {
             self.transfer.note_big_key(database, &key, size, false);
             if self.big.len() < BIG_KEYS_MAX {
@@ -145,6 +157,7 @@ impl Bulk<'_> {
         } else {
             self.waiting.push_back((key, size));
         }
+        Ok(())
     }
 
     /// Moves whole batches, or all remaining keys.
@@ -172,8 +185,9 @@ impl Bulk<'_> {
     /// Moves keys by one MIGRATE. If the target refuses one of them, moves each on its own.
     async fn migrate(&mut self, database: u32, batch: &[Sized]) -> Result<(), ServerError> {
         self.replicas = self.transfer.observer.replicas();
-        let before = self.fingerprints(batch).await?;
         let bytes = batch.iter().map(|(_, size)| size).sum();
+        memory::check_eviction(self.transfer, &mut self.target, bytes).await?;
+        let before = self.fingerprints(batch).await?;
         let begun = Instant::now();
         match self.ask_migrate(database, batch, TIMEOUT_MS).await? {
             Migrated::Yes => {
@@ -270,6 +284,13 @@ impl Bulk<'_> {
             Value::Simple(text) if text == "NOKEY" => Ok(Migrated::Gone),
             Value::Error(reply) => {
                 let refusal = self.source.refused(&[b"MIGRATE"], reply);
+                if reply.starts_with("IOERR") {
+                    let (source, limit) = (&mut self.source, self.key_limit);
+                    let found =
+                        memory::find_refused_key(self.transfer, source, database, batch, limit)
+                            .await;
+                    return Err(found.ok().flatten().unwrap_or(refusal));
+                }
                 // Only per-key errors of the target justify trying the other keys.
                 let is_of_target = reply.starts_with("ERR Target instance replied with error");
                 if self.transfer.request.keeps_target && reply.contains("BUSYKEY") {
@@ -305,6 +326,7 @@ impl Bulk<'_> {
     async fn migrate_big(&mut self, database: u32, key: Sized) -> Result<(), ServerError> {
         let (key, size) = key;
         let timeout_ms = (TIMEOUT_MS + size / BYTES_PER_MS).min(TIMEOUT_MS_MAX);
+        memory::check_eviction(self.transfer, &mut self.target, size).await?;
         let batch = [(key, size)];
         let [(key, _)] = &batch;
         self.replicas = self.transfer.observer.replicas();
@@ -379,7 +401,8 @@ enum Migrated {
 }
 
 /// Errors of a target that refuses every key.
-const OF_ALL_KEYS: [&str; 9] = [
+const OF_ALL_KEYS: [&str; 10] = [
+    "DB index",
     "NOAUTH",
     "WRONGPASS",
     "NOPERM",

@@ -14,7 +14,7 @@ use resp::value::Value;
 use tokio::time::Instant;
 
 use super::server::{ServerConn, ServerError};
-use super::{KeyTransfer, Transferred};
+use super::{KeyTransfer, Transferred, memory};
 
 /// How long a server may wait for the other one, in milliseconds.
 const TIMEOUT_MS: u64 = 3000;
@@ -36,16 +36,18 @@ pub(super) async fn move_keys(
     transfer: &KeyTransfer,
     is_async: bool,
 ) -> Result<Transferred, ServerError> {
-    drop(transfer.connect_target().await?);
+    let mut target = transfer.connect_target().await?;
     let mut source = transfer.connect_source().await?;
     for database in source.databases().await? {
         source.select(database).await?;
         for slot in slots_with_keys(&mut source, transfer).await? {
-            if move_slot(transfer, &mut source, slot, is_async).await? == Transferred::Interrupted {
+            let moved = move_slot(transfer, (&mut source, &mut target), slot, is_async).await?;
+            if moved == Transferred::Interrupted {
                 return Ok(Transferred::Interrupted);
             }
         }
     }
+    memory::check_eviction(transfer, &mut target, 0).await?;
     Ok(Transferred::Finished)
 }
 
@@ -69,7 +71,7 @@ async fn slots_with_keys(
 
 async fn move_slot(
     transfer: &KeyTransfer,
-    source: &mut ServerConn,
+    (source, target_conn): (&mut ServerConn, &mut ServerConn),
     slot: u16,
     is_async: bool,
 ) -> Result<Transferred, ServerError> {
@@ -92,6 +94,8 @@ async fn move_slot(
         if transfer.must_stop() {
             return Ok(Transferred::Interrupted);
         }
+        // The size of the next keys is unknown.
+        memory::check_eviction(transfer, target_conn, 1).await?;
         let begun = Instant::now();
         let answer = source.ask(&request, ANSWER_TIMEOUT).await?;
         if let Some(reply) = answer.as_error() {

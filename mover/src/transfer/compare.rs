@@ -13,6 +13,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use resp::value::Value;
 
+use super::scan::sizes;
 use super::server::{Questions, ServerConn, ServerError};
 
 /// Larger keys are not compared, because reading them would block the server.
@@ -26,6 +27,33 @@ pub(super) fn is_in_sample(key: &[u8]) -> bool {
     let mut hasher = DefaultHasher::new();
     key.hash(&mut hasher);
     hasher.finish().is_multiple_of(SAMPLE)
+}
+
+/// The types whose content is part of the fingerprint.
+const COMPARED_TYPES: [&str; 6] = ["string", "hash", "set", "list", "zset", "stream"];
+
+/// The first key of a server that is not known to be equal on another one. Both have the same database selected.
+pub(super) async fn first_without_copy<'k>(
+    conn: &mut ServerConn,
+    other: &mut ServerConn,
+    keys: &'k [Vec<u8>],
+) -> Result<Option<&'k [u8]>, ServerError> {
+    let mut questions = Questions::new("TYPE");
+    keys.iter().for_each(|key| questions.push(&[b"TYPE", key]));
+    let kinds = conn.ask_all(&questions).await?;
+    let sizes = sizes(conn, keys).await?.into_iter().zip(sizes(other, keys).await?);
+    for ((key, kind), (size, other_size)) in keys.iter().zip(kinds).zip(sizes) {
+        // A key without a size has expired.
+        let Some(size) = size else { continue };
+        let is_comparable = kind.as_str().is_some_and(|kind| COMPARED_TYPES.contains(&kind))
+            && other_size.is_some_and(|other_size| size.max(other_size) <= BYTES_MAX);
+        if !is_comparable
+            || fingerprints(conn, &[key]).await? != fingerprints(other, &[key]).await?
+        {
+            return Ok(Some(key));
+        }
+    }
+    Ok(None)
 }
 
 /// The fingerprints of keys in the selected database. `None`: the key does not exist.

@@ -29,6 +29,12 @@ pub(super) async fn refusal(
     let Some(reply) = answer.as_error() else {
         return Ok(None);
     };
+    if reply.starts_with("NOPERM") {
+        return Ok(Some(source.refused(&request, reply).with_advice()));
+    }
+    if ["READONLY", "LOADING", "BUSY", "NOREPLICAS"].iter().any(|code| reply.starts_with(code)) {
+        return Err(source.refused(&request, reply));
+    }
     let reply = reply.to_owned();
     let info = source.info("server").await.unwrap_or_default();
     let version = info_field(&info, "redis_version").unwrap_or("unknown").to_owned();

@@ -1,16 +1,12 @@
 //! Checks both servers before slots are locked, and finds the method that moves their keys.
 
-use std::rc::Rc;
-
 use admin_api::moves::MethodChoice;
 use net::Credentials;
-use net::client::info_field;
+use net::client::{PROXY_FIELD, info_field};
 use routing::BackendAddr;
 
-use super::TransferError;
-use super::dump_format;
-use super::migrate_command;
-use super::server::{CredentialsOf, ServerConn, ServerError};
+use super::server::{ServerConn, ServerError};
+use super::{KeyTransfer, TransferError, TransferRequest, migrate_command};
 
 /// How keys leave a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,12 +52,23 @@ pub(super) async fn method(
             return Ok(*candidate);
         }
     }
-    let reply = "it does not know the command".to_owned();
-    Err(ServerError::Refused { addr: conn.addr().clone(), command: last.to_owned(), reply })
+    let advice = match choice {
+        MethodChoice::Auto | MethodChoice::Migrate => {
+            "It is renamed or disabled there, and keys cannot leave a stock server without it: enable it"
+        }
+        MethodChoice::CodisSync | MethodChoice::CodisAsync => {
+            "Only Codis servers have it: choose the method `migrate`"
+        }
+    };
+    let command = last.to_uppercase();
+    Err(ServerError::Unfit(format!(
+        "{} does not have the command {command}. {advice}",
+        conn.addr()
+    )))
 }
 
 /// Finds the method that a server supports, and checks the options that it needs.
-pub(crate) async fn checked_method(
+pub(super) async fn checked_method(
     source: &mut ServerConn,
     choice: MethodChoice,
     target: &BackendAddr,
@@ -76,56 +83,59 @@ pub(crate) async fn checked_method(
     Ok(method)
 }
 
-/// Checks both servers, and finds the method.
-pub(crate) async fn check_servers(
-    source: &BackendAddr,
-    target: &BackendAddr,
-    choice: MethodChoice,
-    credentials_of: &CredentialsOf,
-) -> Result<Method, TransferError> {
-    let unfit = |text: String| TransferError::Unfit { text };
-    let connect = |addr: &BackendAddr| {
-        let (addr, credentials_of) = (addr.clone(), Rc::clone(credentials_of));
-        async move { ServerConn::connect(&addr, &credentials_of(&addr), None).await }
-    };
-    let mut source_conn = connect(source).await?;
-    let mut target_conn = connect(target).await?;
-    let source_info = source_conn.info("default").await?;
-    let target_info = target_conn.info("default").await?;
+/// Returns the INFO of a server, after a check that it is not a proxy. The keys of a proxy are those of other servers.
+pub(super) async fn server_info(conn: &mut ServerConn) -> Result<String, ServerError> {
+    // For the proxies of Codis, an argument is the address of a server.
+    let answer = conn.expect(&[b"INFO"]).await?;
+    let info = String::from_utf8_lossy(answer.as_bytes().unwrap_or_default()).into_owned();
+    if info_field(&info, PROXY_FIELD).is_some() {
+        let text = format!(
+            "{} is a Keyway proxy, not a server: name a Redis or Valkey server",
+            conn.addr()
+        );
+        return Err(ServerError::Unfit(text));
+    }
+    Ok(info)
+}
+
+/// Checks that both servers are different primaries, and finds the method.
+pub(crate) async fn check_servers(transfer: &KeyTransfer) -> Result<Method, TransferError> {
+    let TransferRequest { source, target, options, .. } = &transfer.request;
+    let unfit = |text: String| Err(TransferError::Unfit { text });
+    let failed = |text: String| Err(TransferError::Failed { text });
+    let (mut source_conn, mut target_conn) = transfer.connect_both().await?;
+    let source_info = server_info(&mut source_conn).await?;
+    let target_info = server_info(&mut target_conn).await?;
     let field = |info, name| info_field(info, name).unwrap_or_default();
     let run_id = field(&target_info, "run_id");
     if !run_id.is_empty() && run_id == field(&source_info, "run_id") {
-        return Err(unfit(format!("{source} and {target} are the same server")));
+        return unfit(format!("{source} and {target} are the same server"));
     }
     for (addr, info, what) in [(target, &target_info, "target"), (source, &source_info, "source")] {
+        // Roles change during a promotion.
         if field(info, "role") == "slave" {
             let (host, port) = (field(info, "master_host"), field(info, "master_port"));
-            return Err(unfit(format!(
+            return failed(format!(
                 "the {what} {addr} is a replica of {host}:{port}: name the primary"
-            )));
+            ));
         }
         if field(info, "cluster_enabled") == "1" {
-            return Err(unfit(format!(
+            return unfit(format!(
                 "the {what} {addr} is a node of a Redis Cluster, which has slots of its own"
-            )));
+            ));
         }
         if field(info, "loading") == "1" {
-            return Err(unfit(format!("the {what} {addr} loads its data: try again later")));
+            return failed(format!("the {what} {addr} loads its data: try again later"));
         }
     }
-    let credentials = credentials_of(target);
+    let (choice, credentials) = (options.method, (transfer.context.credentials_of)(target));
     let found = checked_method(&mut source_conn, choice, target, &credentials).await?;
-    if found == Method::Migrate
-        && let Some(text) = dump_format::refusal(&mut source_conn, &mut target_conn).await?
-    {
-        return Err(unfit(text));
-    }
     // Both servers need the commands of Codis.
     if found != Method::Migrate && method(&mut target_conn, choice).await? == Method::Migrate {
-        return Err(unfit(format!(
+        return unfit(format!(
             "{source} is a Codis server and {target} is not: choose the method `migrate` for this \
              migration, and set `migration_method = \"migrate\"` on all proxies"
-        )));
+        ));
     }
     Ok(found)
 }

@@ -9,6 +9,7 @@ use resp::value::Value;
 use routing::KeySpace;
 
 use super::server::{Questions, ServerConn, ServerError};
+use super::trial::is_trial_key;
 
 /// Keys per SCAN. The server is busy with them for less than a millisecond.
 const SCAN_COUNT: &[u8] = b"1000";
@@ -22,11 +23,13 @@ pub(super) struct Scan {
     key_space: KeySpace,
     cursor: Vec<u8>,
     is_over: bool,
+    /// The keys so far, of all slots.
+    pub(super) seen: u64,
 }
 
 impl Scan {
     pub(super) fn new(key_space: KeySpace) -> Self {
-        Self { key_space, cursor: b"0".to_vec(), is_over: false }
+        Self { key_space, cursor: b"0".to_vec(), is_over: false, seen: 0 }
     }
 
     /// True at the end of the scan.
@@ -47,17 +50,18 @@ impl Scan {
         };
         self.is_over = cursor == b"0";
         self.cursor = cursor;
+        self.seen += keys.len() as u64;
         Ok(keys)
     }
 
-    /// The next keys of these slots.
+    /// The next keys of these slots, without trial keys.
     pub(super) async fn next_of(
         &mut self,
         conn: &mut ServerConn,
         slots: &SlotSet,
     ) -> Result<Vec<Vec<u8>>, ServerError> {
         let keys = self.next(conn).await?.into_iter().filter_map(|key| match key {
-            Value::Bulk(key) => Some(key),
+            Value::Bulk(key) if !is_trial_key(&key) => Some(key),
             _ => None,
         });
         let key_space = self.key_space;

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use net::client::{command_name, within};
+use net::probe::databases;
 use net::{ClientError, Credentials, RedisClient};
 use resp::value::Value;
 use routing::BackendAddr;
@@ -21,6 +22,9 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The limit for a request that is cheap for the server.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The limit for the `DUMP` of a key with some gigabytes.
+const DUMP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The limit for a reply, above the size of every reply that the mover expects.
 const REPLY_BYTES_MAX: usize = 256 << 20;
@@ -43,30 +47,41 @@ pub(crate) enum ServerError {
     /// The reply has an unexpected type.
     #[error("{addr}: `{command}` is answered by something unexpected")]
     Odd { addr: BackendAddr, command: &'static str },
+    /// The servers do not meet a condition. The text says what to do.
+    #[error("{0}")]
+    Unfit(String),
 }
 
+/// Where the password of a server belongs.
+const PASSWORD_ADVICE: &str = "correct the password or the user. Keyway logs in with `product_auth` and `product_user`. \
+    A proxy can also have the server in `servers`, as `redis://USER:PASSWORD@HOST:PORT`; such a password is for this \
+    server only. Change the settings of all proxies, and restart them";
+
 impl ServerError {
-    /// What to do about it.
-    pub(super) fn advice(&self) -> &'static str {
-        match self {
+    /// The error, and what to do about it.
+    pub(super) fn with_advice(&self) -> String {
+        let advice = match self {
+            Self::Unfit(text) => return text.clone(),
             Self::Unreachable { .. } => "start this server, or check its address and the network",
             Self::Lost { .. } => "check whether this server is overloaded, then try again",
             Self::Odd { .. } => "check whether this is a Redis or Valkey server",
             Self::Refused { reply, .. } => {
                 let has = |codes: &[&str]| codes.iter().any(|code| reply.contains(code));
                 match () {
-                    () if has(&["AUTH", "WRONGPASS"]) => {
-                        "correct the password or the user of this server"
+                    () if has(&["AUTH", "WRONGPASS"]) => PASSWORD_ADVICE,
+                    () if has(&["DB index"]) => {
+                        "raise `databases` of the server that receives the keys"
                     }
-                    () if has(&["does not know"]) => "choose another method",
                     () if has(&["NOPERM"]) => "permit this command to the user",
                     () if has(&["READONLY"]) => "it is a replica: use the primary",
                     () if has(&["OOM"]) => "give the server that receives the keys more memory",
-                    () if has(&["LOADING", "BUSY", "IOERR"]) => "try again later",
+                    () if has(&["IOERR"]) => "check whether this server reaches the target",
+                    () if has(&["LOADING", "BUSY"]) => "try again later",
                     () => "correct the cause, then try again",
                 }
             }
-        }
+        };
+        format!("{self}; {advice}")
     }
 }
 
@@ -180,8 +195,15 @@ impl ServerConn {
     /// Returns the databases that contain keys.
     pub(crate) async fn databases(&mut self) -> Result<Vec<u32>, ServerError> {
         let info = self.info("keyspace").await?;
-        let database = |line: &str| line.strip_prefix("db")?.split(':').next()?.parse().ok();
-        Ok(info.lines().filter_map(database).collect())
+        Ok(databases(&info).iter().map(|database| database.index).collect())
+    }
+
+    /// The length of a key as `MIGRATE` sends it. `None` if the key does not exist, or `DUMP` is refused.
+    pub(crate) async fn dump_length(self, key: &[u8]) -> Result<Option<u64>, ServerError> {
+        let Self { addr, client, .. } = self;
+        let length = within(DUMP_TIMEOUT, client.reply_length(&[b"DUMP", key])).await;
+        let command = "DUMP".to_owned();
+        length.map_err(|error| ServerError::Lost { addr, command, reason: error.to_string() })
     }
 
     /// Ends all other connections with this name. Afterwards the server has either executed their

@@ -1,8 +1,11 @@
 //! Stray keys: keys on a server that does not serve their slots.
 //!
 //! They remain from earlier times, or were written without a proxy. When their slots move to that
-//! server, clients would find them. So the target is searched before a move is accepted, for up to
-//! [`SEARCH_TIMEOUT`], and before each batch is locked.
+//! server, clients would find them. So the target is searched before a move is accepted, for a limited
+//! time, and before each batch is locked.
+//!
+//! They may also be the only copies of live data. So an error only advises to delete them if the source has all of them
+//! with the same values.
 //!
 //! Slots that migrate to the target already are not searched. The target may have their keys.
 
@@ -10,23 +13,49 @@ use std::time::Duration;
 
 use admin_api::SlotSet;
 use admin_api::moves::StrayKeys;
-use routing::KeySpace;
 use slog::{info, warn};
 use tokio::time::timeout;
 
 use super::scan::Scan;
 use super::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
-use super::{KeyTransfer, TransferError, key_text};
+use super::{KeyTransfer, TransferError, compare, key_text, prepare};
 
 /// Stray keys to list in the error.
-const NAMED_MAX: usize = 10;
+const NAMED_MAX: usize = 5;
 
-/// Time limit for the search before a move is accepted. The search before each batch has none.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most characters of such a key.
+const NAME_CHARS_MAX: usize = 80;
 
 /// What an operator can do about stray keys.
-pub(super) const ADVICE: &str = "order it with `--stray delete` to delete them first, or with `--stray keep` to keep \
-    those that the source does not have";
+#[derive(Clone, Debug)]
+pub struct StrayAdvice {
+    /// If the source has all of them with the same values.
+    pub for_copies: String,
+    /// Otherwise. It must not advise to delete them.
+    pub for_others: String,
+}
+
+impl Default for StrayAdvice {
+    fn default() -> Self {
+        Self {
+            for_copies: "delete them with `--stray delete`".to_owned(),
+            for_others:
+                "`--stray keep` keeps those that the source does not have, and replaces the others"
+                    .to_owned(),
+        }
+    }
+}
+
+/// The result of a search.
+#[derive(Default)]
+struct Found {
+    /// The first keys, and one more.
+    keys: Vec<Vec<u8>>,
+    /// A key that the source may not have with the same value. The search has ended there.
+    without_copy: Option<Vec<u8>>,
+    /// All keys are compared.
+    is_complete: bool,
+}
 
 /// The name of the connection of a [`StrayDeletion`].
 const DELETION_NAME: &str = "keyway-stray-keys";
@@ -52,14 +81,13 @@ impl<'t> StrayDeletion<'t> {
     /// Connects to the target.
     ///
     /// # Errors
-    /// The target does not answer or refuses a request.
+    /// The target does not answer, refuses a request, or is a proxy.
     pub async fn connect(transfer: &'t KeyTransfer) -> Result<Self, TransferError> {
         let addr = &transfer.request.target;
         let credentials = (transfer.context.credentials_of)(addr);
-        Ok(Self {
-            transfer,
-            target: ServerConn::connect(addr, &credentials, Some(DELETION_NAME)).await?,
-        })
+        let mut target = ServerConn::connect(addr, &credentials, Some(DELETION_NAME)).await?;
+        prepare::server_info(&mut target).await?;
+        Ok(Self { transfer, target })
     }
 
     /// Deletes the keys of the slots on the target.
@@ -71,19 +99,18 @@ impl<'t> StrayDeletion<'t> {
     }
 }
 
-/// The error for stray keys, if there are any and the request does not say what to do with them.
-pub(crate) async fn refusal(
-    target: &mut ServerConn,
-    key_space: KeySpace,
+/// Searches the target for some time. Fails if it has stray keys, and the request does not say what to do with them.
+pub(crate) async fn check(
+    transfer: &KeyTransfer,
     slots: &SlotSet,
-    choice: StrayKeys,
-) -> Result<Option<String>, ServerError> {
-    if choice != StrayKeys::Refuse {
-        return Ok(None);
+    time: Duration,
+) -> Result<(), TransferError> {
+    if transfer.request.options.stray != StrayKeys::Refuse {
+        return Ok(());
     }
-    let found = timeout(SEARCH_TIMEOUT, find(target, key_space, slots)).await;
-    let found = found.unwrap_or(Ok(Vec::new()))?;
-    Ok((!found.is_empty()).then(|| text(target, &found, ADVICE)))
+    let mut found = Found::default();
+    timeout(time, find(transfer, slots, &mut found)).await.unwrap_or(Ok(()))?;
+    if found.keys.is_empty() { Ok(()) } else { Err(refusal(transfer, &found)) }
 }
 
 /// Whether the target has no key of the slots. Deletes stray keys first if the request says so.
@@ -95,54 +122,76 @@ pub(crate) async fn is_clean(
     slots: &SlotSet,
 ) -> Result<bool, TransferError> {
     let KeyTransfer { request, context, .. } = transfer;
-    let (key_space, log) = (context.key_space, &context.log);
-    let mut target = transfer.connect(&request.target).await?;
     if request.options.stray == StrayKeys::Delete {
-        delete(&mut target, transfer, slots).await?;
+        delete(&mut transfer.connect(&request.target).await?, transfer, slots).await?;
         return Ok(true);
     }
-    let found = find(&mut target, key_space, slots).await?;
-    if found.is_empty() {
-        return Ok(true);
-    }
+    let mut found = Found::default();
+    find(transfer, slots, &mut found).await?;
+    let Some(first) = found.keys.first() else { return Ok(true) };
     if request.options.stray == StrayKeys::Refuse {
-        return Err(TransferError::Unfit { text: text(&target, &found, &transfer.stray_advice) });
+        return Err(refusal(transfer, &found));
     }
-    warn!(log, "the target keeps stray keys; where the source has the same key, the source's \
-        replaces it"; "target" => %request.target, "slots" => %slots,
-        "first" => found.first().map(|key| key_text(key)));
+    warn!(context.log, "the target keeps stray keys; where the source has the same key, the source's \
+        replaces it"; "target" => %request.target, "slots" => %slots, "first" => key_text(first));
     Ok(false)
 }
 
-fn text(target: &ServerConn, found: &[Vec<u8>], advice: &str) -> String {
-    let names: Vec<String> = found.iter().map(|key| format!("`{}`", key_text(key))).collect();
-    let more = if found.len() < NAMED_MAX { "" } else { " and perhaps more" };
-    format!(
-        "{} has keys of slots that it does not serve: {}{more}. Clients would find them after the move: {advice}",
-        target.addr(),
+fn refusal(transfer: &KeyTransfer, found: &Found) -> TransferError {
+    let (source, target) = (&transfer.request.source, &transfer.request.target);
+    let name = |key: &Vec<u8>| {
+        let text = key_text(key);
+        let start: String = text.chars().take(NAME_CHARS_MAX).collect();
+        format!("`{start}{}`", if start.len() < text.len() { "…" } else { "" })
+    };
+    let names: Vec<String> = found.keys.iter().take(NAMED_MAX).map(name).collect();
+    let more = if found.keys.len() > NAMED_MAX { " and more" } else { "" };
+    let StrayAdvice { for_copies, for_others } = &transfer.stray_advice;
+    let doubt = match &found.without_copy {
+        Some(key) => format!("{} was not found on {source} with the same value", name(key)),
+        None => format!("Not all of them could be compared with {source} in time"),
+    };
+    let end = match found.is_complete {
+        true => format!("{source} has all of them with the same values: {for_copies}"),
+        false => format!(
+            "{doubt}, so these may be the only copies. A script may have written them, or the slots may be assigned to \
+             the wrong server: look at them first. {for_others}"
+        ),
+    };
+    let text = format!(
+        "{target} has keys of slots that it does not serve: {}{more}. Clients would find them after the move. {end}",
         names.join(", ")
-    )
+    );
+    TransferError::Unfit { text }
 }
 
-/// The first keys of some slots.
+/// Searches the target for keys of some slots, until one has no copy on the source.
 async fn find(
-    conn: &mut ServerConn,
-    key_space: KeySpace,
+    transfer: &KeyTransfer,
     slots: &SlotSet,
-) -> Result<Vec<Vec<u8>>, ServerError> {
-    let mut found = Vec::new();
-    for database in conn.databases().await? {
-        conn.select(database).await?;
-        let mut scan = Scan::new(key_space);
+    found: &mut Found,
+) -> Result<(), ServerError> {
+    let (mut source, mut target) = transfer.connect_both().await?;
+    for database in target.databases().await? {
+        target.select(database).await?;
+        let mut scan = Scan::new(transfer.context.key_space);
         while !scan.is_over() {
-            found.extend(scan.next_of(conn, slots).await?);
-            if found.len() >= NAMED_MAX {
-                found.truncate(NAMED_MAX);
-                return Ok(found);
+            let keys = scan.next_of(&mut target, slots).await?;
+            let Some(first) = keys.first() else { continue };
+            found.keys.extend(keys.iter().take(NAMED_MAX + 1 - found.keys.len()).cloned());
+            let is_refused = transfer.request.options.stray == StrayKeys::Refuse;
+            let without_copy = match is_refused && source.select(database).await.is_ok() {
+                true => compare::first_without_copy(&mut target, &mut source, &keys).await?,
+                false => Some(first.as_slice()),
+            };
+            if let Some(key) = without_copy {
+                found.without_copy = Some(key.to_vec());
+                return Ok(());
             }
         }
     }
-    Ok(found)
+    found.is_complete = true;
+    Ok(())
 }
 
 /// Deletes all keys of some slots. No client uses them on this server, so one scan finds all.

@@ -44,6 +44,19 @@ fn unexpected_events_change_nothing() {
     }
 }
 
+#[test]
+fn an_impossible_rollback_locks_the_slots_again_and_ends_on_the_target() {
+    let mut batch = BatchMove { phase: MovePhase::Moving, ..BatchMove::default() };
+    batch.apply(MoveEvent::RollbackImpossible).unwrap_err();
+    (batch.is_rolling_back, batch.is_cancelled) = (true, true);
+    batch.apply(MoveEvent::RollbackImpossible).unwrap();
+    assert_eq!(batch, BatchMove { phase: MovePhase::Preparing, ..BatchMove::default() });
+    // Both servers have keys, so a lock that fails does not end the batch.
+    batch.apply(MoveEvent::NotAllAgreed).unwrap();
+    batch.apply(MoveEvent::AllAgreed).unwrap();
+    assert_eq!(batch.phase, MovePhase::Pending);
+}
+
 fn check_cancel(phase: MovePhase, expected: MovePhase, is_rolling_back: bool) {
     let mut batch = BatchMove { phase, ..BatchMove::default() };
     batch.apply(MoveEvent::Cancelled).unwrap();

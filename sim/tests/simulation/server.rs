@@ -139,6 +139,8 @@ struct State {
     moving: BTreeSet<Place>,
     /// A fault for the next copy that this server sends.
     next_cut: Option<Cut>,
+    /// How long the network delays the next `MIGRATE` for this server, in milliseconds.
+    migrate_delay_ms: u64,
     /// ACL users, and whether they may send keys.
     users: BTreeMap<String, bool>,
 }
@@ -282,6 +284,7 @@ impl Server {
             let mut buffer = vec![0; *self.world.random.choose(&[9, 100, 4096])];
             let count = io.read(&mut buffer).await.unwrap_or(0);
             self.world.delay().await;
+            self.delay_migrate(conn, &buffer[..count]).await;
             let mut state = self.state.borrow_mut();
             let Some(entry) = state.conns.get_mut(&conn) else {
                 return;

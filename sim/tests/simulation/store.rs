@@ -22,6 +22,8 @@ pub(crate) struct Store {
     values: BTreeMap<Place, Value>,
     /// The number of changes: the replication offset.
     changes: u64,
+    /// The trial keys of movers. Real ones expire, so they are not part of the data.
+    trials: BTreeSet<Place>,
 }
 
 /// Number of keys per SCAN.
@@ -31,7 +33,8 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 
 impl Store {
     pub(crate) fn get(&self, place: &Place) -> Option<&Value> {
-        self.values.get(place)
+        static TRIAL: Value = Value::Text(String::new());
+        self.values.get(place).or(self.trials.contains(place).then_some(&TRIAL))
     }
 
     pub(crate) fn changes(&self) -> u64 {
@@ -39,11 +42,18 @@ impl Store {
     }
 
     pub(crate) fn put(&mut self, place: Place, value: Value) {
+        if is_trial_key(&place.1) {
+            self.trials.insert(place);
+            return;
+        }
         self.changes += 1;
         self.values.insert(place, value);
     }
 
     pub(crate) fn remove(&mut self, place: &Place) -> Option<Value> {
+        if is_trial_key(&place.1) {
+            return self.trials.remove(place).then(|| Value::Text(String::new()));
+        }
         self.changes += 1;
         self.values.remove(place)
     }
@@ -72,7 +82,7 @@ impl Store {
         let at = |key: &String| (database, key.clone());
         Some(match (name.as_str(), args) {
             ("GET", [key]) => self.text(&at(key)),
-            ("SET", [key, value]) => {
+            ("SET", [key, value, ..]) | ("RESTORE", [key, _, value]) => {
                 self.put(at(key), Value::Text(value.clone()));
                 Reply::ok()
             }
@@ -111,8 +121,8 @@ impl Store {
                 .to_owned(),
             ),
             ("PTTL", [key]) => Reply::Integer(if self.get(&at(key)).is_some() { -1 } else { -2 }),
-            // Only used for missing keys.
-            ("DUMP", [_]) => Reply::Bulk(None),
+            // Only used for trial keys, like RESTORE.
+            ("DUMP", [key]) => self.text(&at(key)),
             ("RPUSH", [key, value]) => self.push(at(key), value),
             ("LRANGE", [key, first, last]) if first == "0" && last == "-1" => {
                 match self.get(&at(key)) {
@@ -164,6 +174,11 @@ impl Store {
     }
 }
 
+/// Whether a mover has created this key to check its servers.
+pub(crate) fn is_trial_key(key: &str) -> bool {
+    key.starts_with("keyway:trial-key:")
+}
+
 /// Whether a command is read-only.
 pub(crate) fn is_read(name: &str) -> bool {
     matches!(name.to_ascii_uppercase().as_str(), "GET" | "EXISTS" | "MGET" | "LRANGE")
@@ -171,7 +186,7 @@ pub(crate) fn is_read(name: &str) -> bool {
 
 /// Whether a command changes keys. Replicas refuse it.
 pub(crate) fn is_write(name: &str) -> bool {
-    matches!(name, "SET" | "DEL" | "UNLINK" | "MSET" | "RPUSH" | "MIGRATE")
+    matches!(name, "SET" | "DEL" | "UNLINK" | "MSET" | "RPUSH" | "MIGRATE" | "RESTORE")
 }
 
 #[cfg(test)]

@@ -255,15 +255,16 @@ fn group_order<'p>(parts: &[&'p str]) -> Parsed<'p> {
 }
 
 fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
+    let allow = dashboard::Allowed::default();
     Ok(Some(match parts {
         ["action", "create", xauth, slot, group] => {
             let slots = vec![(number("sid", slot)?, number("gid", group)?)];
-            (*xauth, Order::Migrate { slots })
+            (*xauth, Order::Migrate { slots, allow })
         }
         ["action", "create-some", xauth, source, target, count] => {
             let (source, target) = (number("src", source)?, number("dst", target)?);
             let count = usize::from(number("num", count)?);
-            (*xauth, Order::MigrateSome { source, target, count })
+            (*xauth, Order::MigrateSome { source, target, count, allow })
         }
         ["action", "create-range", xauth, first, last, group] => {
             let (first, last) = (number("beg", first)?, number("end", last)?);
@@ -273,7 +274,7 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
                 return Err(Refusal::new(reason));
             }
             let slots = (first..=last).map(|slot| (slot, group)).collect();
-            (*xauth, Order::Migrate { slots })
+            (*xauth, Order::Migrate { slots, allow })
         }
         ["action", "remove", xauth, slot] => {
             (*xauth, Order::CancelMigrations { slots: vec![number("sid", slot)?] })
@@ -292,9 +293,10 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
             let slots = assignments(body)?.into_iter().map(|(slot, _)| (slot, 0)).collect();
             (*xauth, Order::Assign { slots })
         }
-        ["rebalance", xauth, confirm] => {
-            (*xauth, Order::Rebalance { is_confirmed: flag("confirm", confirm)?, by: Share::Slots })
-        }
+        ["rebalance", xauth, confirm] => (
+            *xauth,
+            Order::Rebalance { is_confirmed: flag("confirm", confirm)?, by: Share::Slots, allow },
+        ),
         _ => return Ok(None),
     }))
 }

@@ -349,7 +349,7 @@ fn migration(running: &BatchProgress) -> MigrationReport {
         slots: slot_set(running.slots.iter().copied()),
         keys: running.keys,
         bytes: running.bytes,
-        keys_total: running.keys_total,
+        keys_total: running.keys_total.max(running.keys),
         seconds,
         seconds_left: (running.keys > 0).then(|| left * seconds / running.keys),
         error: running.error.clone(),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use actix::Addr;
 use dashboard::product::{Product, Share};
 use dashboard::stored::{Group, PromotingState, SyncState};
-use dashboard::{DashboardActor, DashboardRole, Execute, Order, ProductOverview, QueryOverview};
+use dashboard::{
+    Allowed, DashboardActor, DashboardRole, Execute, Order, ProductOverview, QueryOverview,
+};
 use tokio::time::timeout;
 
 use super::admin::{admin_addr, token};
@@ -45,6 +47,11 @@ pub(super) async fn insist(site: &Rc<Site>, order: Order) {
         pause(500).await;
     }
     site.stage.world.violate("end", format_args!("an order is never executed: {order}"));
+}
+
+/// The order for migrations: slots with their new groups.
+pub(super) fn migration(slots: Vec<(u16, u16)>) -> Order {
+    Order::Migrate { slots, allow: Allowed::default() }
 }
 
 /// Sends an order once.
@@ -106,7 +113,7 @@ fn random_order(site: &Site, overview: &ProductOverview) -> Option<Order> {
             if slots.is_empty() {
                 return None;
             }
-            Order::Migrate { slots }
+            migration(slots)
         }
         40..52 => Order::CancelMigrations { slots: slots.collect() },
         52..57 => Order::PauseMigrations { is_paused: random.percent(50) },
@@ -114,7 +121,9 @@ fn random_order(site: &Site, overview: &ProductOverview) -> Option<Order> {
             let keys_per_second = if random.percent(50) { 0 } else { 100 };
             Order::LimitMigrations { keys_per_second, bytes_per_second: 0 }
         }
-        60..63 => Order::Rebalance { is_confirmed: true, by: Share::Slots },
+        60..63 => {
+            Order::Rebalance { is_confirmed: true, by: Share::Slots, allow: Allowed::default() }
+        }
         63..91 => return order_for_servers(site, product, group),
         91..95 => {
             let index = random.index(site.stage.proxies.len());

@@ -216,10 +216,17 @@ impl Site {
 
     async fn delay_migrate_to_target(self: &Rc<Self>) {
         self.begin_paused_migration().await;
-        self.server(TARGET).become_frozen(true);
         // The source hangs only shortly before the failover of the target, so that it is not replaced itself.
-        pause(2500).await;
-        self.hang_in_migrate().await;
+        self.server(PRIMARY).delay_next_migrate(2700);
+        self.server(PRIMARY).hangs_in_migrate.set(true);
+        let lose_target = async {
+            // A proxy only sends `MIGRATE` after the target has answered.
+            pause(200).await;
+            self.server(TARGET).become_frozen(true);
+            pause(3000).await;
+        };
+        tokio::join!(self.request(0, "GET", Action::Read), lose_target);
+        assert!(!self.server(PRIMARY).answers(), "the key has moved before");
         pause(2500).await;
     }
 
@@ -233,7 +240,7 @@ impl Site {
     async fn replace_hanging_source(self: &Rc<Self>) {
         let slot = self.slots[0];
         self.server(PRIMARY).hangs_in_migrate.set(true);
-        operator::insist(self, Order::Migrate { slots: vec![(slot.number(), 2)] }).await;
+        operator::insist(self, operator::migration(vec![(slot.number(), 2)])).await;
         self.wait_for_primary_other_than(PRIMARY).await;
         pause(2 * SYNC_MS).await;
         let (_, overview) = operator::leader(self).await.expect("a dashboard leads");
@@ -266,7 +273,7 @@ impl Site {
     /// Lets the slot of the key migrate to the second group. Only a request moves the key.
     async fn begin_paused_migration(self: &Rc<Self>) {
         let slot = self.slots[0];
-        operator::insist(self, Order::Migrate { slots: vec![(slot.number(), 2)] }).await;
+        operator::insist(self, operator::migration(vec![(slot.number(), 2)])).await;
         operator::insist(self, Order::PauseMigrations { is_paused: true }).await;
         self.wait_for_product("the slot migrates", |overview| {
             overview.product.slots()[slot.index()].action.state == ActionState::Migrating

@@ -13,8 +13,9 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Cut, Restored, Server, Work};
-use crate::store::{Place, Value, is_read};
+use crate::store::{Place, Value, is_read, is_trial_key};
 use crate::wire::Reply;
+use crate::world::pause;
 
 const IO_ERROR: &str = "IOERR error or timeout reading to target instance";
 
@@ -57,6 +58,28 @@ impl NotMoved {
 }
 
 impl Server {
+    /// Lets the network delay the next `MIGRATE` that is sent to this server.
+    pub(crate) fn delay_next_migrate(&self, ms: u64) {
+        self.state.borrow_mut().migrate_delay_ms = ms;
+    }
+
+    /// Waits if these bytes of a connection are part of a delayed `MIGRATE`.
+    pub(super) async fn delay_migrate(&self, conn: u64, bytes: &[u8]) {
+        let ms = {
+            let mut state = self.state.borrow_mut();
+            let Some(entry) = state.conns.get(&conn).filter(|_| state.migrate_delay_ms > 0) else {
+                return;
+            };
+            // The name of a command follows the number of arguments and its own length.
+            let text = String::from_utf8_lossy(&[&entry.unread, bytes].concat()).into_owned();
+            if text.lines().nth(2) != Some("MIGRATE") {
+                return;
+            }
+            std::mem::take(&mut state.migrate_delay_ms)
+        };
+        pause(ms).await;
+    }
+
     /// `MIGRATE host port "" database timeout [COPY] [REPLACE] [AUTH2 user password] KEYS key...`
     pub(super) async fn migrate(
         self: &Rc<Self>,
@@ -83,7 +106,7 @@ impl Server {
         if places.is_empty() {
             return Reply::Status("NOKEY".to_owned());
         }
-        if self.hangs_in_migrate.get() {
+        if self.hangs_in_migrate.get() && !is_trial_key(&places[0].1) {
             self.become_frozen(true);
             self.wait_while_frozen().await;
             self.hangs_in_migrate.set(false);

@@ -108,7 +108,7 @@ impl Site {
         // The source deletes the key when this replica has it.
         self.server(TARGET_REPLICA).is_lagging.set(true);
         self.server(PRIMARY).hangs_in_migrate.set(true);
-        operator::insist(self, Order::Migrate { slots: vec![(self.slots[0].number(), 2)] }).await;
+        operator::insist(self, operator::migration(vec![(self.slots[0].number(), 2)])).await;
         self.return_primary_and_delay_takeover().await;
         self.server(TARGET_REPLICA).is_lagging.set(false);
         pause(HANG_MS).await;
@@ -127,7 +127,7 @@ impl Site {
     pub(super) async fn migrate_back_after_failover(self: &Rc<Self>) {
         let slot = self.slots[0];
         self.server(REPLICA).is_lagging.set(true);
-        operator::insist(self, Order::Migrate { slots: vec![(slot.number(), 2)] }).await;
+        operator::insist(self, operator::migration(vec![(slot.number(), 2)])).await;
         pause(SYNC_MS).await;
         self.server(PRIMARY).become_frozen(true);
         self.wait_for_primary_other_than(PRIMARY).await;
@@ -138,7 +138,7 @@ impl Site {
             overview.product.slots()[slot.index()].group_id == 2
         })
         .await;
-        operator::insist(self, Order::Migrate { slots: vec![(slot.number(), 1)] }).await;
+        operator::insist(self, operator::migration(vec![(slot.number(), 1)])).await;
     }
 
     /// Lets the primary continue when its failover has begun. Returns when the offsets are equal, and the replica hangs

@@ -1,0 +1,116 @@
+//! Checks a request for migrations before it is stored.
+//!
+//! A proxy or a server that does not answer is no reason to refuse: the migration waits for it, and its servers are
+//! checked again before each batch.
+//!
+//! Bounds: [`CHECK_TIMEOUT`] for all servers.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::moves::MoveOptions;
+use admin_api::readiness::ReadinessReport;
+use mover::{KeyTransfer, TransferError, TransferRequest, check_clients, check_request};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::slot_set;
+use crate::arrivals::{context, primary_of};
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::product::{Product, Refusal, allow_eviction};
+
+/// The time limit for the checks of the servers.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The risks that an operator accepts for a migration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Allowed {
+    /// Clients use scripts or functions.
+    pub scripts: bool,
+    /// A target evicts keys.
+    pub eviction: bool,
+}
+
+impl Allowed {
+    /// Such a value is omitted in JSON, because earlier versions refuse unknown fields.
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature is serde's")]
+    pub(crate) fn is_nothing(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Checks and stores migrations: slots with their new groups.
+pub(crate) async fn request(
+    control: &Control,
+    slots: &[(u16, u16)],
+    allow: Allowed,
+) -> Result<(), DashboardError> {
+    check(control, slots, allow).await?;
+    let requested = |product: &Product| {
+        let changes = product.request_migrations(slots)?;
+        if !allow.eviction {
+            return Ok(changes);
+        }
+        let mut copy = product.clone();
+        copy.apply(&changes);
+        Ok(allow_eviction(&copy, slots.iter().map(|(slot, _)| *slot)))
+    };
+    control.change(requested).await.map(drop)
+}
+
+/// Refuses migrations that would fail or lose keys.
+pub(crate) async fn check(
+    control: &Control,
+    slots: &[(u16, u16)],
+    allow: Allowed,
+) -> Result<(), Refusal> {
+    control.read(|product| product.request_migrations(slots))?;
+    let transfers = transfers(control, slots, allow);
+    if transfers.is_empty() {
+        return Ok(());
+    }
+    let reports = ask_readiness(control).await;
+    if let Ok(Err(TransferError::Unfit { text })) =
+        timeout(CHECK_TIMEOUT, check_request(&transfers, &reports)).await
+    {
+        return Err(Refusal::new(text));
+    }
+    check_clients(&transfers, &reports).await.map_err(|error| Refusal::new(error.to_string()))
+}
+
+/// One transfer for each pair of groups. Offline slots have no keys.
+fn transfers(control: &Control, slots: &[(u16, u16)], allow: Allowed) -> Vec<KeyTransfer> {
+    let mut pairs: BTreeMap<(u16, u16), Vec<u16>> = BTreeMap::new();
+    for (slot, target) in slots {
+        if let Ok(source) = control.read(|product| product.slot(*slot).map(|slot| slot.group_id)) {
+            pairs.entry((source, *target)).or_default().push(*slot);
+        }
+    }
+    let transfer = |((source, target), slots): ((u16, u16), Vec<u16>)| {
+        let (allow_scripts, allow_eviction) = (allow.scripts, allow.eviction);
+        let request = TransferRequest {
+            source: primary_of(control, source)?,
+            target: primary_of(control, target)?,
+            slots: slot_set(&slots),
+            options: MoveOptions { allow_eviction, allow_scripts, ..MoveOptions::default() },
+            keeps_target: false,
+        };
+        Some(KeyTransfer::planned(request, context(control, source, target)))
+    };
+    pairs.into_iter().filter_map(transfer).collect()
+}
+
+/// What the clients of the proxies use, as far as these answer.
+async fn ask_readiness(control: &Control) -> Vec<ReadinessReport> {
+    let mut questions = JoinSet::new();
+    for proxy in control.read(|product| product.proxies().into_iter().cloned().collect::<Vec<_>>())
+    {
+        let proxies = Rc::clone(&control.proxies);
+        questions.spawn_local(async move { proxies.readiness(&proxy).await });
+    }
+    questions.join_all().await.into_iter().flatten().collect()
+}

@@ -1,0 +1,78 @@
+//! Changes the direction of a batch whose keys are on both servers.
+//!
+//! A cancelled batch returns to its source, unless its keys cannot. If that only shows on the way back, the batch turns once
+//! more. The product does not store that a batch returns, so every batch whose target had keys at its start is treated so.
+
+use coordinator::codis3::ActionState;
+use mover::{KeyTransfer, TransferError};
+use slog::info;
+
+use super::checks::is_current;
+use super::running::Running;
+use super::{of_server, slot_set};
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::product::Batch;
+
+/// Withdraws the cancellation of a batch whose keys cannot return.
+pub(super) async fn check_cancellation(
+    control: &Control,
+    batch: &Batch,
+    transfer: &KeyTransfer,
+    running: &Running,
+) {
+    if let Some(reason) = mover::rollback_refusal(transfer).await {
+        running.is_cancelled.set(false);
+        note(control, batch, batch.target, reason).await;
+    }
+}
+
+/// Turns a batch that has failed, if only the other direction is possible. Otherwise returns the error.
+pub(super) async fn after_failure(
+    control: &Control,
+    batch: &Batch,
+    transfer: &KeyTransfer,
+    running: &Running,
+    error: TransferError,
+) -> Result<Batch, DashboardError> {
+    if running.has_turned_again.get() || transfer.request().keeps_target {
+        return Err(of_server(error));
+    }
+    let reason = mover::reason_to_turn(transfer).await;
+    // ORDER: after these requests, because a promotion can begin during them.
+    let may_turn = !running.waits_for_promotion() && is_current(control, batch, transfer);
+    let Some(reason) = reason.filter(|_| may_turn) else { return Err(of_server(error)) };
+    let turned = turn(control, batch, running).await?;
+    running.has_turned_again.set(true);
+    note(control, batch, turned.target, reason).await;
+    Ok(turned)
+}
+
+/// Swaps source and target. All proxies lock the slots again (INVARIANT D-3).
+pub(super) async fn turn(
+    control: &Control,
+    batch: &Batch,
+    running: &Running,
+) -> Result<Batch, DashboardError> {
+    let (new, old) = control.read(|product| {
+        (batch.reversed(product), batch.with_state(product, ActionState::Migrating))
+    });
+    control.lock(&batch.slots, &new, &old, None).await?;
+    running.is_cancelled.set(false);
+    running.is_final.set(true);
+    let (source, target) = (batch.target, batch.source);
+    {
+        let mut progress = running.progress.borrow_mut();
+        (progress.source, progress.target) = (source, target);
+    }
+    info!(control.log, "a migration changes its direction, its keys return"; "slots" => %slot_set(&batch.slots),
+        "source" => source, "target" => target);
+    Ok(Batch { source, target, state: ActionState::Prepared, slots: batch.slots.clone() })
+}
+
+async fn note(control: &Control, batch: &Batch, group: u16, reason: String) {
+    let slots = slot_set(&batch.slots);
+    let text = format!("slots {slots} cannot roll back and are finished in group {group}");
+    control.note(OWN_NAME, text, Some(reason)).await;
+}

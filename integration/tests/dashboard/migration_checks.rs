@@ -1,0 +1,134 @@
+//! Migrations that would lose keys, and those whose keys cannot return.
+
+use integration::moves::{check_keys, evicted, keys, limit_memory, write_keys};
+use integration::proxy::command;
+use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use serde_json::{Value, json};
+
+use crate::scene::{PATIENCE, Scene, is_idle, proxy_with, sizes};
+
+const KEYS: usize = 300;
+
+/// A product whose first group has all slots, and [`KEYS`] keys of this size.
+fn scene_of(source: RedisServer, target: RedisServer, bytes: usize) -> Scene {
+    let dir = tempfile::TempDir::new().expect("make a folder");
+    let one_batch = [("KEYWAY_DASHBOARD_MIGRATION_PARALLEL_SLOTS", "1024")];
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &one_batch);
+    let proxy = proxy_with(&dashboard, KeywayProxy::options().allow_log("not moved"));
+    dashboard.add_servers(&[source.addr()]);
+    dashboard.add_servers(&[target.addr()]);
+    write_keys(&mut proxy.client(), KEYS, bytes);
+    Scene { proxies: vec![proxy], dashboard, servers: vec![source, target], dir }
+}
+
+/// Runs `keyway admin`, and checks its exit status and a part of its output.
+#[track_caller]
+fn run(scene: &Scene, line: &str, status: i32, expected: &str) {
+    let mut command = command(scene.dir.path());
+    command.args(["admin", "--dashboard", &scene.dashboard.addr().to_string()]);
+    let output = command.args(line.split(' ')).output().expect("run keyway");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    assert!(output.status.code() == Some(status) && text.contains(expected), "{line}: {text}");
+}
+
+fn wait_sizes(scene: &Scene, expected: [usize; 2]) {
+    scene.dashboard.wait_product("the migrations have ended", PATIENCE, |product| {
+        is_idle(product) && sizes(product) == expected
+    });
+}
+
+/// Starts a migration of all slots that stalls after its first keys, until the limit is removed.
+fn start_slowly(scene: &Scene) {
+    run(scene, "migrations limit --keys-per-second 1", 0, "done");
+    run(scene, "migrate --slots 0-1023 --to 2", 0, "done");
+    scene.dashboard.wait_product("some keys have moved", PATIENCE, |product| {
+        product.pointer("/migrations/0/keys").and_then(Value::as_u64) > Some(0)
+    });
+}
+
+fn wait_event(scene: &Scene, text: &str) {
+    scene.dashboard.wait_product(text, PATIENCE, |product| product.to_string().contains(text));
+}
+
+#[test]
+fn keys_that_do_not_fit_only_migrate_to_a_cache() {
+    let scene = scene_of(RedisServer::start(), RedisServer::start(), 20_000);
+    limit_memory(&scene.servers[1], "allkeys-lru", 2 << 20);
+    run(&scene, "rebalance", 0, "warning: the keys do not fit");
+    run(&scene, "rebalance --yes", 1, "--allow-eviction");
+    run(&scene, "migrate --slots 0-1023 --to 2 --yes", 1, "the keys do not fit");
+    assert_eq!(keys(&scene.servers[1]), 0);
+    run(&scene, "migrate --slots 0-1023 --to 2 --allow-eviction", 0, "done");
+    wait_sizes(&scene, [0, 1024]);
+    wait_event(&scene, "group 2 has evicted");
+}
+
+#[test]
+fn a_migration_stops_before_its_target_evicts_keys() {
+    let scene = scene_of(RedisServer::start(), RedisServer::start(), 20_000);
+    start_slowly(&scene);
+    limit_memory(&scene.servers[1], "allkeys-lru", 1 << 20);
+    run(&scene, "migrations limit", 0, "done");
+    scene.dashboard.wait_product("the problem is shown", PATIENCE, |product| {
+        product["problems"].to_string().contains("would evict keys")
+    });
+    assert_eq!(evicted(&scene.servers[1]), 0);
+    run(&scene, "migrations resume --allow-eviction", 0, "done");
+    wait_sizes(&scene, [0, 1024]);
+}
+
+#[test]
+fn unfit_targets_are_refused() {
+    let target = RedisServer::options().option("databases", "1").start();
+    let scene = scene_of(RedisServer::start(), target, 1);
+    run(&scene, "migrate --slots 0-9 --to 2", 1, "may select database 1");
+    let proxy = scene.proxies[0].addr();
+    for addr in [proxy.to_string(), format!("localhost:{}", proxy.port())] {
+        run(&scene, &format!("group add {addr}"), 1, "is a proxy, not a server");
+    }
+    wait_sizes(&scene, [1024, 0]);
+}
+
+#[test]
+fn scripts_need_a_confirmation() {
+    let scene = scene_of(RedisServer::start(), RedisServer::start(), 1);
+    scene.proxies[0].client().command(&["EVAL", "return 1", "1", "{q}"]);
+    let warning = "warning: clients use scripts or functions (EVAL)";
+    run(&scene, "migrate --slots 0-9 --to 2", 1, "confirm with `--yes`");
+    run(&scene, "migrate --slots 0-9 --to 2 --yes", 0, warning);
+    wait_sizes(&scene, [1014, 10]);
+    run(&scene, "rebalance", 0, warning);
+    let unconfirmed = scene.dashboard.order(&json!({"order": "rebalance", "is_confirmed": true}));
+    assert!(unconfirmed.is_err_and(|error| error.contains("clients use scripts")));
+    run(&scene, "rebalance --yes", 0, warning);
+    wait_sizes(&scene, [512, 512]);
+}
+
+#[test]
+fn a_cancelled_migration_to_a_newer_server_finishes_its_open_batch() {
+    let options = RedisServer::options;
+    let scene = scene_of(options().redis7().start(), options().redis8().start(), 5);
+    start_slowly(&scene);
+    run(&scene, "migrations cancel 0-1023", 0, "done");
+    wait_event(&scene, "slots 0-1023 cannot roll back and are finished in group 2");
+    check_keys(&mut scene.proxies[0].client(), KEYS, 5);
+    run(&scene, "migrations limit", 0, "done");
+    wait_sizes(&scene, [0, 1024]);
+}
+
+#[test]
+fn a_rollback_that_can_never_end_is_finished_on_the_target() {
+    let scene = scene_of(RedisServer::start(), RedisServer::start(), 5);
+    start_slowly(&scene);
+    check_keys(&mut scene.proxies[0].client(), KEYS, 5);
+    run(&scene, "migrations cancel 0-1023", 0, "done");
+    wait_until("some keys have returned", PATIENCE, || match keys(&scene.servers[0]) {
+        0..=1 => Err("at most a trial key"),
+        _ => Ok(()),
+    });
+    scene.servers[0].client().command(&["ACL", "SETUSER", "default", "-restore"]);
+    run(&scene, "migrations limit", 0, "done");
+    wait_event(&scene, "cannot roll back and are finished in group 2");
+    wait_sizes(&scene, [0, 1024]);
+    check_keys(&mut scene.proxies[0].client(), KEYS, 5);
+}
