@@ -34,6 +34,8 @@ pub(crate) struct IdleConns {
 #[derive(Debug)]
 pub(crate) struct OpenConn {
     pub(crate) client: RedisClient,
+    /// When its opening began.
+    pub(crate) opened: Instant,
     /// The server refuses RESP3, so its replies must be converted.
     pub(crate) is_converting: bool,
     /// Its id on the server, for CLIENT UNBLOCK, after the first query. The inner value is `None` if the

@@ -15,7 +15,7 @@ use net::ClientError;
 use net::client::within;
 use resp::value::Value;
 use routing::{BackendAddr, SlotId};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{REDIRECTED_PAUSE, Servers};
 use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
@@ -70,7 +70,11 @@ impl DedicatedConn {
         reservation: Reservation,
     ) -> Result<Self, RequestFailure> {
         let limit = worker.settings.config.backend_connect_timeout;
-        let conn = match worker.idle_conns.take(&key) {
+        // Another connection, also of another worker, may have found that the server has become a replica.
+        let demotion = worker.shared.redirects.demotions.of(&key.0);
+        let idle = std::iter::from_fn(|| worker.idle_conns.take(&key))
+            .find(|conn| !demotion.is_outdated(conn.opened));
+        let conn = match idle {
             Some(conn) => conn,
             None => open_conn(&worker, &key.0, key.1, limit).await?,
         };
@@ -264,11 +268,12 @@ pub(super) async fn open_conn(
     let config = &worker.settings.config;
     let credentials = worker.settings.credentials_of(addr);
     let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode };
-    let opened = connect::open(&target, credentials, config.backend_keepalive_period);
-    match within(limit, opened).await {
+    let opened = Instant::now();
+    let opening = connect::open(&target, credentials, config.backend_keepalive_period);
+    match within(limit, opening).await {
         Ok((client, is_converting)) => {
             let client = client.with_reply_limit(config.session_output_bytes_max);
-            Ok(OpenConn { client, is_converting, id: None })
+            Ok(OpenConn { client, opened, is_converting, id: None })
         }
         Err(error) => {
             if let Some(failures) = worker.idle_conns.record_failure(addr) {

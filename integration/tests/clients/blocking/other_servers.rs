@@ -115,7 +115,7 @@ fn failing_over(failovers: &Arc<AtomicUsize>) -> SocketAddr {
             ("INCR" | "BLPOP", true) => {
                 "-READONLY You can't write against a read only replica.\r\n"
             }
-            ("INCR", false) => "+QUEUED\r\n",
+            ("INCR", false) | ("GET", _) => "+QUEUED\r\n",
             ("EXEC", true) => "-EXECABORT Transaction discarded because of previous errors.\r\n",
             ("EXEC", false) => "*1\r\n:1\r\n",
             ("BLPOP", false) => "*2\r\n$1\r\na\r\n$1\r\nx\r\n",
@@ -139,6 +139,21 @@ fn idle_connections_to_a_former_primary_are_not_used_again() {
         assert_eq!(client.text(&["BLPOP", "a", "0"]).as_bytes(), encode(&["a", "x"]));
         failovers.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+#[test]
+fn idle_connections_are_also_replaced_after_a_refusal_on_a_shared_one() {
+    let failovers = Arc::new(AtomicUsize::new(0));
+    let proxy = KeywayProxy::options().argument(&failing_over(&failovers).to_string()).start();
+    let mut client = proxy.client();
+    client.text(&["INCR", "a"]);
+    assert_eq!(transaction(&mut client, &["GET", "a"]), "*1\r\n:1\r\n");
+    failovers.fetch_add(1, Ordering::Relaxed);
+    client.text(&["INCR", "a"]);
+    wait_until("reads reach the new primary", DEADLINE, || {
+        let reply = transaction(&mut client, &["GET", "a"]);
+        if reply.starts_with('*') { Ok(()) } else { Err(reply) }
+    });
 }
 
 #[test]
