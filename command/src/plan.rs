@@ -332,7 +332,11 @@ fn plan_of(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Pl
         },
         Policy::Local(local) => Ok(Plan::Local(local)),
         Policy::Publish(kind) => {
-            let slot = key_space.slot_of(args.get(1).unwrap_or_default());
+            let [channel, message] = [1, 2].map(|index| args.get(index).unwrap_or_default());
+            // Subscribers only get a keyspace notification from the server of its key.
+            let of_key = key_space.slot_of_notification(channel, message);
+            let slot = of_key.filter(|_| kind == TopicKind::Channel);
+            let slot = slot.unwrap_or_else(|| key_space.slot_of(channel));
             Ok(Plan::Publish { slot, kind })
         }
         Policy::AnyBackend => Ok(Plan::Forward { slot: KEYLESS_SLOT, access: command.access }),

@@ -22,6 +22,7 @@ use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection,
 use crate::blocked_clients::Unblock;
 use crate::client_error::RequestFailure;
 use crate::idle_conns::{ConnKey, OpenConn};
+use crate::redirects::demotions;
 use crate::router::reservations::{Recall, Reservation};
 use crate::worker::{Shared, Worker};
 
@@ -137,6 +138,7 @@ impl DedicatedConn {
         if is_of_replica(&reply) {
             self.is_demoted = true;
             self.worker.idle_conns.close_all(&self.key.0);
+            demotions::note_reply(&self.worker, &self.key.0, &reply);
         }
         Ok(reply)
     }

@@ -83,3 +83,14 @@ fn both_servers_of_a_migrating_slot_count_and_no_others() {
     });
     set(&servers[0], &[&unmoved, &other]);
 }
+
+#[test]
+fn clients_can_publish_on_the_channels_of_notifications() {
+    let (_servers, proxy) = two_servers();
+    let [mut client, mut subscriber] = [(); 2].map(|()| proxy.client());
+    subscriber.text(&["SUBSCRIBE", "__keyevent@0__:expired"]);
+    for key in [Group::One.key("a"), Group::Two.key("a")] {
+        assert_eq!(client.text(&["PUBLISH", "__keyevent@0__:expired", &key]), ":1\r\n");
+        assert!(subscriber.read_reply().ends_with(format!("{key}\r\n").as_bytes()));
+    }
+}

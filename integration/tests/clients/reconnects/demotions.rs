@@ -68,6 +68,23 @@ fn all_connections_follow_the_address_after_one_refused_write() {
 }
 
 #[test]
+fn a_refused_transaction_also_moves_the_shared_connections() {
+    let service = Service::start();
+    let mut client = service.proxy.client();
+    let mut increment = || {
+        client.send("MULTI\r\nINCR key\r\nEXEC\r\n");
+        client.read_replies(3)
+    };
+    assert!(increment().ends_with(b":1\r\n"));
+    service.fail_over();
+    assert!(increment().ends_with(b":2\r\n"));
+    wait_until("reads go to the new primary", DEADLINE, || {
+        client.text(&["GET", "key"]);
+        (service.new.calls("get") > 0).then_some(()).ok_or("no read")
+    });
+}
+
+#[test]
 fn a_primary_that_stays_a_replica_is_reported() {
     let primary = RedisServer::start();
     let server = RedisServer::start();
