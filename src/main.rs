@@ -20,6 +20,7 @@ mod notify;
 mod output;
 mod pidfile;
 mod proxy;
+mod refused_commands;
 mod replacement;
 mod services;
 mod settings;

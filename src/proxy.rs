@@ -120,6 +120,7 @@ pub(crate) async fn serve(
     let commands = CommandTable::load().context("load the command table")?;
     let shared = Arc::new(Shared::new(settings, commands, worker_count(&config), client_addr));
     host.iter().for_each(|host| host.inherit(&shared));
+    crate::refused_commands::warn_about(&shared.commands, &log);
     warn_about_open_admin_api(&config, admin_addr, is_managed, &log);
     let identity = Identity::of(&config, client_addr, admin_addr).await?;
     let model = identity.model.clone();

@@ -377,7 +377,9 @@ impl Queue {
                 Place::Server(None)
             }
             // A server does not block within a transaction.
-            LocalCommand::Blocking | LocalCommand::AllServers(Wait) => Place::Server(None),
+            LocalCommand::Blocking => Place::Server(None),
+            // It concerns the writes before the transaction, which have used other connections.
+            LocalCommand::AllServers(Wait) => Place::Proxy { runs_first: true },
             // It pauses the server of the transaction.
             LocalCommand::Operator(OperatorCommand::Debug) if is_sleep(args) => Place::Server(None),
             _ if is_step_of_proxy(local) => Place::Proxy { runs_first: false },
