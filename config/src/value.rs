@@ -69,7 +69,7 @@ impl<C> Field<C> {
             Self::Count(field) => *field(config) = count(given)?,
             Self::Microseconds(field) => *field(config) = microseconds(given)?,
             Self::Milliseconds(field) => {
-                *field(config) = multiple(given, Duration::from_millis(1))?
+                *field(config) = multiple(given, Duration::from_millis(1))?;
             }
             Self::ByteCount(field) => *field(config) = size(given)?,
             Self::Period(field) => *field(config) = period(given)?,
