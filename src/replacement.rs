@@ -37,6 +37,7 @@ mod progress;
 pub(crate) mod services;
 pub(crate) mod spawn;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::linux::net::SocketAddrExt as _;
@@ -129,6 +130,9 @@ struct TakenSlots {
     lease: Option<LeaseForm>,
     #[serde(default)]
     password: Option<ChangedPassword>,
+    /// A migration needs a confirmation if clients run scripts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    script_calls: BTreeMap<String, u64>,
 }
 
 /// The address of the socket for a proxy with this address for clients.

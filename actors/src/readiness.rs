@@ -157,16 +157,14 @@ fn example(commands: &CommandTable, name: &str, args: &Args<'_>) -> String {
 }
 
 /// The findings for scripts and functions among commands, each with its number of forwarded requests.
-pub(crate) fn scripts<'c>(called: impl Iterator<Item = (&'c str, u64)>) -> Vec<Finding> {
-    let scripts = called
-        .filter(|(name, _)| matches!(name.trim_end_matches("_ro"), "eval" | "evalsha" | "fcall"));
-    let findings = scripts.map(|(name, calls)| Finding {
-        command: name.to_owned(),
+pub(crate) fn scripts(calls: BTreeMap<String, u64>) -> Vec<Finding> {
+    let findings = calls.into_iter().map(|(command, calls)| Finding {
+        example: format!("{} …", command.to_uppercase()),
+        command,
         reason: Reason::Script,
         calls,
-        example: format!("{} …", name.to_uppercase()),
     });
-    findings.filter(|finding| finding.calls > 0).collect()
+    findings.collect()
 }
 
 /// Joins the findings of all workers, the most frequent first.

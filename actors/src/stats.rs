@@ -186,10 +186,7 @@ impl Workers {
             let worker = supervisor.worker();
             worker.readiness.borrow().findings(&worker.commands)
         });
-        let called = self.shared.called_commands();
-        let scripts = readiness::scripts(
-            called.map(|(name, counts)| (name, counts.calls.saturating_sub(counts.rejected))),
-        );
+        let scripts = readiness::scripts(self.shared.script_calls());
         async move { readiness::joined(answers.await.into_iter().flatten().chain(scripts)) }
     }
 

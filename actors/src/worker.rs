@@ -17,6 +17,7 @@ mod spares;
 mod thresholds;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -186,6 +187,8 @@ pub struct Shared {
     pub hot_keys: HotKeys,
     /// The limits of SLOWLOG and LATENCY.
     pub thresholds: Thresholds,
+    /// The [`Self::script_calls`] of the process that this one has replaced.
+    pub earlier_script_calls: OnceLock<BTreeMap<String, u64>>,
     /// The id of the next client.
     pub(crate) next_client_id: AtomicU64,
     next_slow_id: AtomicU64,
@@ -261,6 +264,7 @@ impl Shared {
             replica_leases: ReplicaLeases::new(started),
             tracking_clients: AtomicUsize::default(),
             scripts: ScriptStore::default(),
+            earlier_script_calls: OnceLock::new(),
             next_client_id: AtomicU64::new(1),
             next_slow_id: AtomicU64::new(0),
         }

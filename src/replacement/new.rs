@@ -112,8 +112,10 @@ impl OldProcess {
         let Received { message: Answer::Slots(taken), .. } = answer(&mut self.link).await? else {
             bail!("unexpected answer of the running proxy");
         };
-        let TakenSlots { is_cluster, epoch, slots, next_client_id, sentinels, lease, password } =
-            taken;
+        let TakenSlots {
+            is_cluster, epoch, slots, next_client_id, sentinels, lease, password, ..
+        } = taken;
+        shared.earlier_script_calls.get_or_init(|| taken.script_calls);
         shared.users.inherit(password.as_ref());
         let key_space = if is_cluster { KeySpace::Cluster } else { KEY_SPACE };
         let table = slots.table(key_space, epoch.max(1));

@@ -205,6 +205,7 @@ impl Replaceable {
             sentinels: sentinels.servers.iter().map(ToString::to_string).collect(),
             lease: self.lease.terms().as_ref().map(web::lease::form_of),
             password: self.shared.users.freeze_password(),
+            script_calls: self.shared.script_calls(),
         };
         link.send(&Answer::Slots(taken), b"", &[]).await?;
         // Without a time limit: the new process may serve clients with this table at any time.

@@ -59,7 +59,7 @@ impl NodeView {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (mut own, mut others) = (None, Vec::new());
+        let (mut own, mut others, mut no_targets) = (None::<Node>, Vec::new(), Vec::new());
         for line in text.lines() {
             let words: Vec<&str> = line.split_ascii_whitespace().collect();
             let [id, _, flags, _, _, _, epoch, _, slots @ ..] = &words[..] else { continue };
@@ -73,13 +73,19 @@ impl NodeView {
                     node.add(word);
                 }
             }
+            if !node.is_primary || has_flag("fail") {
+                no_targets.push(*id);
+            }
             if has_flag("myself") {
                 own = Some(node);
             } else if !node.ranges.is_empty() {
                 others.push(node);
             }
         }
-        Some(Self { own: own?, others })
+        // Redis keeps a mark when its target fails, or becomes a replica. Clients reach no keys there.
+        let mut own = own?;
+        own.migrating.retain(|(_, target)| !no_targets.contains(&target.as_str()));
+        Some(Self { own, others })
     }
 
     pub(crate) fn is_primary(&self) -> bool {

@@ -1,5 +1,7 @@
 //! The counts of one command, summed over all workers.
 
+use std::collections::BTreeMap;
+
 use super::Shared;
 use crate::latency::Histogram;
 
@@ -57,6 +59,20 @@ impl Shared {
         let times = self.called_commands().map(|(_, counts)| counts.latency_us);
         let bytes = self.sum(|of| of.client_bytes_in.value() + of.client_bytes_out.value());
         (times.sum(), bytes)
+    }
+
+    /// How often clients have run scripts and functions, by command. Includes the processes that this one has
+    /// replaced, because it has the same clients.
+    pub fn script_calls(&self) -> BTreeMap<String, u64> {
+        let mut all = self.earlier_script_calls.get().cloned().unwrap_or_default();
+        for (name, counts) in self.called_commands() {
+            let calls = counts.calls.saturating_sub(counts.rejected);
+            if calls > 0 && matches!(name.trim_end_matches("_ro"), "eval" | "evalsha" | "fcall") {
+                let sum = all.entry(name.to_owned()).or_default();
+                *sum = sum.saturating_add(calls);
+            }
+        }
+        all
     }
 
     /// The commands with at least one call since the start.

@@ -68,6 +68,24 @@ fn options_without_state(server: &RedisServer) -> ProxyOptions {
     KeywayProxy::options().over([server]).config("state_dir = \"\"")
 }
 
+#[test]
+fn a_migration_still_needs_a_confirmation_for_scripts() {
+    let (servers, home) = ([RedisServer::start()], TempDir::new().expect("make a folder"));
+    let options = options(&servers, &home);
+    let mut old = options.clone().start();
+    assert_eq!(old.client().text(&["EVAL", "return 1", "1", "{q}"]), ":1\r\n");
+    let new = replace(&options);
+    assert!(old.wait_exit(DEADLINE).success());
+    let target = RedisServer::start();
+    let output = proxy::command(home.path())
+        .args(["admin", "--proxy", &new.admin_addr().to_string(), "slots", "move"])
+        .args(["--slots", "0-9", "--to", &target.addr().to_string()])
+        .output()
+        .expect("the program runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("clients use scripts"), "{said}");
+}
+
 /// Counts up with its own key until the end. Each reply must be the next number.
 pub(crate) fn count(client: &mut RawClient, index: usize, stop: &AtomicBool, replies: &AtomicU64) {
     let request = encode(&["INCR", &format!("counter:{index}")]);

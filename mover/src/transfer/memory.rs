@@ -265,7 +265,7 @@ pub(super) async fn check_eviction(
         }
     };
     Err(ServerError::Unfit(format!(
-        "{addr} {state}, so no more keys move: raise its `maxmemory`, or cancel the migration. If it is a cache, \
-         continue with `resume --allow-eviction`"
+        "{addr} {state}, so no more keys move: raise its `maxmemory`. A cancel only helps if the keys can return to \
+         the source. If it is a cache, continue with `resume --allow-eviction`"
     )))
 }

@@ -46,6 +46,15 @@ fn a_migration_key_by_key_has_both_nodes_until_the_source_has_given_the_slot_awa
 }
 
 #[test]
+fn the_mark_of_a_target_that_has_failed_or_is_a_replica_is_ignored() {
+    for (flags, is_asked) in [("master,fail", false), ("slave", false), ("master,fail?", true)] {
+        let own = "a h:1@2 myself,master - 0 0 1 connected 0-16383 [5->-b]";
+        let view = NodeView::parse(&format!("{own}\nb h:3@4 {flags} - 0 0 2 connected\n")).unwrap();
+        assert_eq!(combine(&[("a:1".parse().unwrap(), view)]).is_err(), is_asked, "{flags}");
+    }
+}
+
+#[test]
 fn an_atomic_migration_is_seen_in_the_claims() {
     check(&["b 2 0-9; a 1 10-16383", "a 1 0-16383"], "0:a>b 10:a twice");
     check(&["a 1 10-16383; b 2 0-9"], "ask b");
