@@ -156,7 +156,7 @@ fn example(commands: &CommandTable, name: &str, args: &Args<'_>) -> String {
     text
 }
 
-/// The findings for scripts and functions among commands, each with its number of forwarded requests.
+/// The findings for the commands that have run scripts and functions, each with its number of forwarded requests.
 pub(crate) fn scripts(calls: BTreeMap<String, u64>) -> Vec<Finding> {
     let findings = calls.into_iter().map(|(command, calls)| Finding {
         example: format!("{} …", command.to_uppercase()),

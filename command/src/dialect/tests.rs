@@ -103,8 +103,10 @@ fn servers_are_not_asked_about_forbidden_commands() {
 
 #[test]
 fn refused_commands_get_the_error_text_of_the_dialect() {
+    let tables = [Dialect::Codis1, Dialect::Codis2, Dialect::Codis3, Dialect::Reborn].map(speaking);
     let check = |dialect, line: &str, expected: &str| {
-        assert_eq!(refusal(&speaking(dialect), line), expected, "{dialect:?}: {line}");
+        let table = tables.iter().find(|table| table.dialect() == dialect).unwrap();
+        assert_eq!(refusal(table, line), expected, "{dialect:?}: {line}");
     };
     for (line, name) in [
         ("keys *", "KEYS"),

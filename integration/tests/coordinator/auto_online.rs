@@ -300,7 +300,7 @@ fn an_invalid_command_line_returns_status_2() {
     for arguments in [
         &["--dashboard="][..],
         &["--filesystem="],
-        &["--dashboard=h"],
+        &["--dashboard=h:x"],
         &["--dashboard=h:1", "--filesystem=/s"],
         &["--dashboard=h:1", "h:6379"],
         &["--filesystem=/s", "--fillslots=f"],

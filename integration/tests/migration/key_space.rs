@@ -99,7 +99,7 @@ fn a_loaded_script_runs_on_the_target() {
     let digest = "4a2267357833227dd98abdedb8cf24b15a986445";
     assert_eq!(client.text(&["SCRIPT", "LOAD", "return KEYS[1]"]), format!("$40\r\n{digest}\r\n"));
     assert_eq!(client.text(&["EVALSHA", digest, "1", "key:1"]), "$5\r\nkey:1\r\n");
-    let id = order(&mut admin, &to(&target, "0-1023", &[], json!({})));
+    let id = order(&mut admin, &to(&target, "0-1023", &[], json!({"allow_scripts": true})));
     wait_state(&mut admin, id, "done");
     assert_eq!(client.text(&["EVALSHA", digest, "1", "key:1"]), "$5\r\nkey:1\r\n");
 }

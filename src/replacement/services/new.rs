@@ -74,7 +74,7 @@ impl OldServices {
                         offered: OfferedService { state, socket: socket.into() },
                         successor: None,
                         link: Link::from_std(clients.into())?,
-                    })
+                    });
                 }
                 (Answer::Offer { version, pid, .. }, Ok([admin, requests])) => {
                     info!(log, "replacing the running proxy"; "pid" => pid, "version" => version);
