@@ -92,6 +92,20 @@ fn a_node_that_imports_its_first_slot_counts_for_all_keys() {
     drop(proxy);
 }
 
+#[test]
+fn wait_counts_a_node_that_imports_its_first_slot() {
+    let cluster = RedisCluster::start();
+    let proxy = proxy(&cluster).start();
+    let new = add_node(&cluster, RedisServer::options());
+    let mut client = proxy.client();
+    assert_eq!(client.text(&["WAIT", "1", "5000"]), ":1\r\n");
+    let keys = migrate_half(&mut client, &cluster.primaries[0], &new);
+    set_all(&mut client, &keys);
+    assert_eq!(client.text(&["WAIT", "1", "1500"]), ":0\r\n", "the new node has no replica");
+    // Before the new node stops.
+    drop(proxy);
+}
+
 /// Migrates slots atomically, and waits until the source has deleted their keys.
 fn migrate_atomically(source: &RedisServer, target: &RedisServer, [first, last]: [u16; 2]) {
     let range = [first, last].map(|slot| slot.to_string());

@@ -23,9 +23,10 @@ use routing::BackendAddr;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Failure, Merged, PASSES_MAX, encoded, follow_failover, list};
+use super::{Failure, Merged, PASSES_MAX, encoded, follow_failover};
 use crate::blocked_clients::Unblock;
 use crate::client_error::RequestFailure;
+use crate::servers::survey::survey;
 use crate::servers::{Conversation, Servers};
 use crate::session::commands::{Call, OnDisconnect, parse_integer};
 
@@ -145,7 +146,8 @@ fn decoded(reply: Bytes) -> Result<Value, Failure> {
 async fn count(servers: &Servers, goal: Goal) -> Merged {
     let mut passes = 1;
     loop {
-        let list = list(servers).await?;
+        // A node that imports its first slot has writes too, but is not in the slot table.
+        let list = survey(servers).await?;
         let merged = minimum(servers, list.all(), goal).await;
         if passes == PASSES_MAX || !follow_failover(servers, &list, &merged).await {
             return merged;
