@@ -24,11 +24,12 @@ const DIGITS: usize = 16;
 /// The lifetime of a trial key in milliseconds.
 const EXPIRY_MS: &[u8] = b"30000";
 
-/// How long the source waits for the target.
+/// How long the source waits for the target in the last attempt.
 const MIGRATE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// One failure may come from a busy target, or from another trial in the opposite direction.
-const ATTEMPTS: usize = 2;
+/// The same for the attempts before it. Another proxy may begin a trial or a migration in the opposite direction at the
+/// same moment. Then both servers are blocked for this time.
+const SHORT_TIMEOUTS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(200)];
 
 /// The longest pause between two attempts, in milliseconds.
 const PAUSE_MS_MAX: u64 = 200;
@@ -71,32 +72,35 @@ pub(super) async fn check_migrate(
     target: &mut ServerConn,
     credentials: &Credentials,
 ) -> Result<(), ServerError> {
-    for _ in 1..ATTEMPTS {
-        match migrate(source, target, credentials).await {
+    // One key for all attempts: a later one also deletes a copy that has arrived after a timeout.
+    let key = new_key();
+    for timeout in SHORT_TIMEOUTS {
+        match migrate(source, target, credentials, &key, timeout).await {
             Err(ServerError::Unfit(_)) => {}
             result => return result,
         }
         tokio::time::sleep(Duration::from_millis(fastrand::u64(..PAUSE_MS_MAX))).await;
     }
-    migrate(source, target, credentials).await
+    migrate(source, target, credentials, &key, MIGRATE_TIMEOUT).await
 }
 
 async fn migrate(
     source: &mut ServerConn,
     target: &mut ServerConn,
     credentials: &Credentials,
+    key: &[u8],
+    timeout: Duration,
 ) -> Result<(), ServerError> {
     // A target that hangs would block the source.
     target.expect(&[b"PING"]).await?;
-    let key = new_key();
-    create(source, &key).await?;
-    let (timeout, replaces, copies) = (MIGRATE_TIMEOUT, true, false);
+    create(source, key).await?;
+    let (replaces, copies) = (true, false);
     let to = target.addr();
     let head = Migrate { target: to, credentials, database: 0, timeout, replaces, copies }.args();
-    let request: Vec<&[u8]> = head.iter().chain([&key]).map(Vec::as_slice).collect();
+    let request: Vec<&[u8]> = head.iter().map(Vec::as_slice).chain([key]).collect();
     let answer = source.ask(&request, ANSWER_TIMEOUT).await?;
-    source.ask(&[b"DEL", &key], ANSWER_TIMEOUT).await?;
-    let deleted = target.ask(&[b"DEL", &key], ANSWER_TIMEOUT).await?;
+    source.ask(&[b"DEL", key], ANSWER_TIMEOUT).await?;
+    let deleted = target.ask(&[b"DEL", key], ANSWER_TIMEOUT).await?;
     if let Some(reply) = answer.as_error() {
         return Err(explained(source.refused(&request, reply), source, target));
     }
