@@ -21,6 +21,9 @@ use super::server::{ANSWER_TIMEOUT, Questions, ServerConn, ServerError};
 const PREFIX: &str = "keyway:trial-key:";
 const DIGITS: usize = 16;
 
+/// The database of a trial key, so that the usual clients do not see it in SCAN, KEYS, DBSIZE and notifications.
+const DATABASE: u32 = 15;
+
 /// The lifetime of a trial key in milliseconds.
 const EXPIRY_MS: &[u8] = b"30000";
 
@@ -53,6 +56,7 @@ pub(super) async fn check_restore(
     target: &mut ServerConn,
 ) -> Result<(), ServerError> {
     let key = new_key();
+    let database = select_database(source, target).await?.to_string();
     check_permissions(source, &key).await?;
     create(source, &key).await?;
     // `MIGRATE` does not need the permission for `DUMP`.
@@ -60,7 +64,9 @@ pub(super) async fn check_restore(
     source.ask(&[b"DEL", &key], ANSWER_TIMEOUT).await?;
     let Value::Bulk(dump) = dump else { return Ok(()) };
     // `MIGRATE` sends SELECT on a new connection, also for database 0.
-    for request in [&[b"SELECT".as_slice(), b"0"][..], &[b"RESTORE", &key, EXPIRY_MS, &dump]] {
+    for request in
+        [&[b"SELECT".as_slice(), database.as_bytes()][..], &[b"RESTORE", &key, EXPIRY_MS, &dump]]
+    {
         target.expect(request).await.map_err(|error| explained(error, source, target))?;
     }
     target.ask(&[b"DEL", &key], ANSWER_TIMEOUT).await.map(drop)
@@ -93,10 +99,11 @@ async fn migrate(
 ) -> Result<(), ServerError> {
     // A target that hangs would block the source.
     target.expect(&[b"PING"]).await?;
+    let database = select_database(source, target).await?;
     create(source, key).await?;
     let (replaces, copies) = (true, false);
     let to = target.addr();
-    let head = Migrate { target: to, credentials, database: 0, timeout, replaces, copies }.args();
+    let head = Migrate { target: to, credentials, database, timeout, replaces, copies }.args();
     let request: Vec<&[u8]> = head.iter().map(Vec::as_slice).chain([key]).collect();
     let answer = source.ask(&request, ANSWER_TIMEOUT).await?;
     source.ask(&[b"DEL", key], ANSWER_TIMEOUT).await?;
@@ -116,6 +123,21 @@ async fn migrate(
         )));
     }
     Ok(())
+}
+
+/// Selects [`DATABASE`] on both servers, or database 0 if one of them refuses it.
+async fn select_database(
+    source: &mut ServerConn,
+    target: &mut ServerConn,
+) -> Result<u32, ServerError> {
+    match source.select(DATABASE).await {
+        Err(ServerError::Refused { .. }) => return Ok(0),
+        selected => selected?,
+    }
+    match target.select(DATABASE).await {
+        Err(ServerError::Refused { .. }) => source.select(0).await.map(|()| 0),
+        selected => selected.map(|()| DATABASE),
+    }
 }
 
 fn new_key() -> Vec<u8> {
