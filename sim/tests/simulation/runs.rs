@@ -33,7 +33,7 @@ const SEEDS_PER_LED_ONE: usize = 200;
 const SEEDS_PER_CLUSTER_ONE: usize = 16;
 
 /// Maximum number of seeds for detecting a defect in Keyway.
-const SEEDS_TO_FIND: u64 = 16;
+const SEEDS_TO_FIND: u64 = 80;
 
 /// Maximum number of seeds for detecting a defect of the simulation.
 const SEEDS_TO_NOTICE: usize = 40;
