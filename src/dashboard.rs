@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Actor as _;
-use actix_rt::System;
 use admin_api::{addresses, auth, times};
 use anyhow::Context as _;
 use config::{DashboardConfig, StatePath, StoreName};
@@ -46,7 +45,7 @@ pub(crate) fn run(
     log_file: Option<LogFile>,
 ) -> anyhow::Result<()> {
     log_panics(log.clone());
-    System::new().block_on(async {
+    crate::runtime::block_on(async {
         start_process_tasks(log_file, log)?;
         serve(config, pidfile, log, level).await
     })

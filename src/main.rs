@@ -22,6 +22,7 @@ mod pidfile;
 mod proxy;
 mod refused_commands;
 mod replacement;
+mod runtime;
 mod services;
 mod settings;
 mod slots;

@@ -12,7 +12,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::System;
 use actors::worker::{Settings, Shared};
 use anyhow::{Context as _, bail};
 use command::CommandTable;
@@ -59,7 +58,7 @@ pub(crate) fn run(
     log_file: Option<LogFile>,
 ) -> anyhow::Result<Progress> {
     log_panics(log.clone());
-    System::new().block_on(async {
+    crate::runtime::block_on(async {
         let progress = start_process_tasks(log_file, &log)?;
         let old = match replaces {
             true => OldProcess::find(&config, &log).await?,

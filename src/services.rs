@@ -23,7 +23,6 @@ mod thread;
 use std::net::IpAddr;
 use std::path::Path;
 
-use actix_rt::System;
 use config::Config;
 use discovery::services::{ManagementServer, Services, follow};
 use samaritan::{Bootstrap, Discovery};
@@ -57,7 +56,7 @@ pub(crate) fn run(
     }
     let open_files = limits::raise_open_files(&config, &log)?;
     proxy::log_panics(log.clone());
-    System::new().block_on(async {
+    crate::runtime::block_on(async {
         let progress = proxy::start_process_tasks(file, &log)?;
         actix_rt::spawn(ignore_signals(log.clone())?);
         let signals = Signals::new()?;

@@ -318,7 +318,7 @@ async fn start_workers(
 ) -> anyhow::Result<(Vec<Arbiter>, Vec<Addr<SupervisorActor>>)> {
     let (mut arbiters, mut supervisors) = (Vec::new(), Vec::new());
     for index in 0..workers.count() {
-        let arbiter = Arbiter::new();
+        let arbiter = crate::runtime::arbiter().context("start a worker")?;
         let (workers, table, log) = (workers.clone(), table.clone(), log.clone());
         let supervisor = SupervisorActor::start_in_arbiter(&arbiter.handle(), move |_| {
             SupervisorActor::new(index, workers, table, &log)

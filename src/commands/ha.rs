@@ -1,6 +1,5 @@
 //! `keyway ha`: replaces dead primaries of a product with an old dashboard.
 
-use actix_rt::System;
 use anyhow::Context as _;
 use config::{DashboardConfig, Loader, Secret};
 use dashboard::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
@@ -27,7 +26,7 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
         Some(addr) => OldDashboardClient::Codis3(addr.to_string()),
         None => OldDashboardClient::Codis2(args.codis_config.to_string()),
     };
-    let done: anyhow::Result<()> = System::new().block_on(async {
+    let done: anyhow::Result<()> = crate::runtime::block_on(async {
         let mut signals = Signals::new()?;
         start_process_tasks(file, &log)?;
         let name = tokio::select! {

@@ -6,7 +6,6 @@
 use std::thread;
 use std::time::Duration;
 
-use actix_rt::System;
 use anyhow::{Context as _, bail};
 use config::Config;
 use net::probe::probe;
@@ -93,7 +92,7 @@ impl Reporter {
 /// Starts the thread.
 pub(super) fn spawn(start: Start, reporter: Reporter) -> anyhow::Result<()> {
     let run = move || {
-        let ended = System::new().block_on(serve(start, reporter.clone()));
+        let ended = crate::runtime::block_on(serve(start, reporter.clone()));
         reporter.send(Event::Ended(ended));
     };
     thread::Builder::new().name("service".to_owned()).spawn(run).context("start a thread")?;
