@@ -17,6 +17,15 @@ pub struct ProductReport {
     pub outdated_for: Option<u64>,
     /// What needs attention, the most important first.
     pub problems: Vec<String>,
+    /// Risks that have no effect yet.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// The problems and then the warnings, for programs.
+    #[serde(default)]
+    pub details: Vec<ProblemReport>,
+    /// The setting `failover`: `off`, `advise` or `on`.
+    #[serde(default)]
+    pub failover: String,
     /// The groups.
     pub groups: Vec<GroupReport>,
     /// Slots without a group.
@@ -40,6 +49,32 @@ pub struct ProductReport {
     pub failovers: Vec<FailoverReport>,
     /// The last changes, the newest first.
     pub events: Vec<EventReport>,
+}
+
+/// A problem or a warning.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProblemReport {
+    /// A stable name, such as `dead_primary`.
+    pub kind: String,
+    /// What is wrong. Without a command.
+    pub text: String,
+    /// Nothing is wrong yet.
+    pub is_warning: bool,
+    /// The group that it concerns.
+    pub group: Option<u16>,
+    /// What ends it.
+    pub remedy: Option<RemedyReport>,
+}
+
+/// A request that ends a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemedyReport {
+    /// The text of its button.
+    pub label: String,
+    /// The command line.
+    pub command: String,
+    /// The body for `POST /api/keyway/orders`.
+    pub order: serde_json::Value,
 }
 
 /// A Redis Sentinel.

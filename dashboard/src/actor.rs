@@ -33,23 +33,19 @@ use slog::{Logger, info, warn};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::control::Control;
 use crate::election::{Elected, elect, register};
 use crate::error::DashboardError;
-use crate::events::Events;
-use crate::failover::Failover;
-use crate::leases::{LeaseSource, Leases};
-use crate::migrations::Migrations;
-use crate::observer::Observer;
-use crate::orders::{self, Order, OrderResult};
-use crate::overview::{DashboardRole, LastTerm, ProductOverview};
+use crate::guard::Consent;
+use crate::leases::LeaseSource;
+use crate::orders::{Order, OrderResult};
+use crate::overview::{DashboardRole, LastTerm};
 use crate::place::Place;
-use crate::product::{Product, Refusal};
+use crate::product::Refusal;
 use crate::proxies::{Proxies, SlotRequests};
 use crate::settings::DashboardSettings;
 use crate::standby::Standby;
-use crate::store::{Document, Found, Store};
-use crate::{isolation, maintenance, min_replicas, replication, sentinels};
+use crate::store::Store;
+use crate::term::Leader;
 
 /// How long a request waits for the result of an election: an order, and a question.
 const ORDER_PATIENCE: Duration = Duration::from_secs(10);
@@ -73,6 +69,8 @@ pub struct Execute {
     pub order: Order,
     /// Who requested it, for the event log.
     pub user: String,
+    /// Whether the user has confirmed a step that could destroy or hide the only copy of keys.
+    pub is_confirmed: bool,
 }
 
 /// Asks for the state of the product.
@@ -95,34 +93,6 @@ pub struct Resign;
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Reload;
-
-/// What a leader runs.
-struct Leader {
-    control: Rc<Control>,
-    migrations: Rc<Migrations>,
-    observer: Rc<Observer>,
-    failover: Rc<Failover>,
-}
-
-impl Leader {
-    fn overview(&self) -> ProductOverview {
-        ProductOverview {
-            product: self.control.read(Product::clone),
-            observations: self.observer.observations(&self.control.servers),
-            migrations: self.migrations.progress(),
-            is_paused: self.migrations.is_paused(),
-            keys_per_second: self.migrations.keys_per_second(),
-            events: self.control.events(),
-            requests: self.control.event_counts(),
-            missing_leases: self.control.leases.missing(),
-            epoch: self.control.epoch(),
-            sentinel_problem: sentinels::problem(&self.control),
-            silent_primaries: self.failover.silent_primaries(&self.control),
-            maintained: self.control.maintained.borrow().keys().cloned().collect(),
-            failovers: self.control.losses.records(),
-        }
-    }
-}
 
 /// The current role.
 enum Current {
@@ -207,7 +177,7 @@ impl Actor for DashboardActor {
 impl Handler<Execute> for DashboardActor {
     type Result = ResponseFuture<Result<OrderResult, DashboardError>>;
 
-    fn handle(&mut self, Execute { order, user }: Execute, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, execute: Execute, _: &mut Self::Context) -> Self::Result {
         let state = Rc::clone(&self.0);
         Box::pin(async move {
             state.wait_for_leader(ORDER_PATIENCE).await;
@@ -226,26 +196,10 @@ impl Handler<Execute> for DashboardActor {
                 );
             }
             state.orders.set(state.orders.get() + 1);
-            let text = leader.control.read(|product| orders::describe(&order, product));
-            let is_change = !matches!(
-                order,
-                Order::Rebalance { is_confirmed: false, .. }
-                    | Order::Drill { .. }
-                    | Order::CheckMigrations { .. }
-            );
-            let done = match order {
-                Order::Drill { group } => {
-                    leader.failover.drill(&leader.control, &leader.observer, group).await
-                }
-                order => orders::execute(&leader.control, &leader.migrations, order).await,
-            };
+            let done = leader
+                .execute(execute.order, &execute.user, Consent::of(execute.is_confirmed))
+                .await;
             state.orders.set(state.orders.get() - 1);
-            if is_change {
-                let error = done.as_ref().err().map(ToString::to_string);
-                let result = error.as_deref().unwrap_or("done");
-                info!(state.log, "request"; "action" => &text, "user" => &user, "result" => result);
-                leader.control.note(&user, text, error).await;
-            }
             done
         })
     }
@@ -417,48 +371,9 @@ impl State {
         standby: Standby,
         mut session: coordinator::SessionEvents,
     ) -> Result<(), CoordinatorError> {
-        match store.complete_plan().await? {
-            Found::Nothing => {}
-            Found::Completed => info!(self.log, "a change of the previous leader was completed"),
-            Found::Outdated => {
-                warn!(
-                    self.log,
-                    "a change of a previous leader stays incomplete, because another program has changed \
-                    the product since"
-                );
-            }
-        }
-        let product = store.load().await?;
-        let events = Events::load(&store.load_document(Document::Events).await?);
-        let migrations = Migrations::restore(&store.load_document(Document::Migrations).await?);
-        let failovers = store.load_document(Document::Failovers).await?;
-        let settings = Rc::clone(&self.settings);
-        let maintained = store.load_document(Document::Maintenance).await?;
-        let leased = store.load_document(Document::Leases).await?;
-        let store = Rc::new(store);
-        let leases =
-            Leases::new(Rc::clone(&store), Rc::clone(&proxies), self.lease_source(), &leased);
-        let log = self.log.clone();
-        let control = Control::new(settings, proxies, store, leases, product, events, log);
-        control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
-        control.losses.restore(&failovers);
-        let control = Rc::new(control);
-        let leader = Rc::new(Leader {
-            migrations: Rc::new(migrations),
-            observer: Rc::default(),
-            failover: Rc::default(),
-            control: Rc::clone(&control),
-        });
-        leader.failover.inherit(standby.end(&control.losses));
-        control.spawn(Rc::clone(&leader.observer).run(Rc::clone(&control)));
-        control.spawn(Rc::clone(&leader.migrations).run(Rc::clone(&control)));
-        control.spawn(replication::run(Rc::clone(&control)));
-        let observer = || Rc::clone(&leader.observer);
-        control.spawn(Rc::clone(&leader.failover).run(Rc::clone(&control), observer()));
-        control.spawn(isolation::run(Rc::clone(&control), observer()));
-        control.spawn(maintenance::run(Rc::clone(&control), observer()));
-        control.spawn(sentinels::run(Rc::clone(&control), observer()));
-        control.spawn(min_replicas::run(Rc::clone(&control), observer()));
+        let (settings, source) = (Rc::clone(&self.settings), self.lease_source());
+        let leader = Leader::begin(settings, store, proxies, source, standby, &self.log).await?;
+        let control = Rc::clone(&leader.control);
         self.change_to(Current::Leading(leader));
         tokio::select! {
             biased;

@@ -127,6 +127,11 @@ impl Control {
         read(&self.product.borrow())
     }
 
+    /// Whether this leader may change servers and proxies.
+    pub(crate) fn may_act(&self) -> bool {
+        !self.has_resigned.get()
+    }
+
     /// Makes the changes that `plan` returns for the current product.
     pub(crate) async fn change(
         &self,

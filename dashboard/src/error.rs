@@ -11,6 +11,9 @@ pub enum DashboardError {
     /// The request is impossible and has changed nothing.
     #[error(transparent)]
     Refused(#[from] Refusal),
+    /// The request could destroy or hide the only copy of keys, and has changed nothing. It needs a confirmation.
+    #[error("{0}")]
+    Unconfirmed(String),
     /// The change is stored completely or not at all. The dashboard reads the product again.
     #[error(
         "{0}; nothing was changed, or everything: look at the product before you repeat the request"

@@ -18,6 +18,7 @@
 //! Bounds: one question at a time for each observer, with a timeout; one promotion at a time.
 
 mod api;
+mod choice;
 mod fences;
 mod followers;
 
@@ -37,10 +38,10 @@ use tokio::time::{Instant, sleep};
 pub use api::OldDashboardClient;
 
 use self::api::{Api, ChangeError, Reported};
+use self::choice::Choice;
 use self::followers::Followers;
-use crate::losses::{Losses, describe};
-use crate::observers::{ALARMED_PAUSE, CALM_PAUSE, Observers, SUSPICION_TIMEOUT, ask_observers};
-use crate::product::{Lost, Silence, choose_replica};
+use crate::detector::{ALARMED_PAUSE, Detector};
+use crate::observers::Observers;
 use crate::proxies::Proxies;
 use crate::servers::{ServerInfo, Servers};
 
@@ -78,26 +79,20 @@ pub struct HaSettings {
     pub is_passive: bool,
 }
 
-/// A primary without an answer.
-struct Suspect {
-    addr: String,
-    silence: Silence,
-}
-
 struct Ha {
     settings: HaSettings,
     api: Api,
     servers: Rc<Servers>,
     proxies: Rc<Proxies>,
     log: Logger,
-    losses: Losses,
+    choice: Choice,
     /// The last reported primaries, by group.
     primaries: RefCell<BTreeMap<u16, String>>,
     /// When the silent primary of a group was last replaced, by any process.
     replaced: RefCell<BTreeMap<u16, Instant>>,
     /// Proxies with the admin API of Codis 3, by address.
     observers: RefCell<BTreeMap<String, Proxy>>,
-    suspects: RefCell<BTreeMap<u16, Suspect>>,
+    detector: Detector,
     /// Promotions that have failed, perhaps after they were stored: the replicas, by group.
     unconfirmed: RefCell<BTreeMap<u16, String>>,
     last_error: RefCell<Option<String>>,
@@ -117,17 +112,19 @@ pub async fn read_product_name(dashboard: &OldDashboardClient, log: &Logger) -> 
 
 /// Watches the primaries and replaces dead ones.
 pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> Infallible {
+    let servers = Rc::new(Servers::new(settings.credentials.clone(), false));
+    let proxies = Rc::new(Proxies::new(&settings.product_name, settings.password.clone()));
     let ha = Ha {
+        detector: Detector::new(Rc::clone(&servers), Rc::clone(&proxies)),
         api: Api::new(&settings.dashboard, &settings.product_name),
-        servers: Rc::new(Servers::new(settings.credentials.clone(), false)),
-        proxies: Rc::new(Proxies::new(&settings.product_name, settings.password.clone())),
+        servers,
+        proxies,
         settings,
         log,
-        losses: Losses::default(),
+        choice: Choice::default(),
         primaries: RefCell::default(),
         replaced: RefCell::default(),
         observers: RefCell::default(),
-        suspects: RefCell::default(),
         unconfirmed: RefCell::default(),
         last_error: RefCell::default(),
     };
@@ -146,11 +143,11 @@ impl Ha {
         loop {
             if let Some(reported) = self.read().await {
                 let servers = reported.servers();
-                self.losses.retain(&servers);
                 let (info, ()) = tokio::join!(
                     self.read_servers(servers),
                     self.find_observers(&reported.proxies)
                 );
+                self.choice.observe(&reported.groups, &info);
                 for (group, addr) in followers.find(&reported, &info) {
                     if !self.settings.is_passive && self.add_replica(&reported, group, &addr).await
                     {
@@ -174,27 +171,23 @@ impl Ha {
         }
         let reported = reported.ok()?;
         let primaries = reported.primaries();
-        self.suspects.borrow_mut().retain(|group, suspect| {
-            let is_primary = primaries.get(group) == Some(&suspect.addr);
-            if !is_primary {
-                self.replaced.borrow_mut().insert(*group, Instant::now());
+        for (group, old) in self.primaries.replace(primaries.clone()) {
+            if primaries.get(&group) != Some(&old) && self.detector.silence(&old).is_some() {
+                self.replaced.borrow_mut().insert(group, Instant::now());
             }
-            is_primary
-        });
-        self.primaries.replace(primaries);
+        }
         Some(reported)
     }
 
     /// The state of the servers that answer.
     async fn read_servers(&self, addrs: Vec<String>) -> BTreeMap<String, ServerInfo> {
-        let (seen, mut questions) = (Instant::now(), JoinSet::new());
+        let mut questions = JoinSet::new();
         for addr in addrs {
             let servers = Rc::clone(&self.servers);
             questions
                 .spawn_local(async move { servers.info(&addr).await.map(|info| (addr, info)) });
         }
-        let answers = questions.join_all().await.into_iter().flatten();
-        answers.inspect(|(addr, info)| self.losses.observe(addr, seen, info)).collect()
+        questions.join_all().await.into_iter().flatten().collect()
     }
 
     /// A proxy that does not answer stays an observer. One that has restarted may have a new token.
@@ -231,47 +224,21 @@ impl Ha {
 
     async fn watch(&self) -> Infallible {
         loop {
-            let mut others = self.primaries.borrow().clone();
-            others.retain(|group, _| !self.suspects.borrow().contains_key(group));
-            let addrs: Vec<String> = others.values().cloned().collect();
-            let (silent, ()) =
-                tokio::join!(self.servers.silent(&addrs, SUSPICION_TIMEOUT), self.ask());
-            for (group, addr) in others.into_iter().filter(|(_, addr)| silent.contains_key(addr)) {
-                let suspect = Suspect { addr, silence: Silence::default() };
-                self.suspects.borrow_mut().insert(group, suspect);
-            }
-            let is_calm = self.suspects.borrow().is_empty();
-            sleep(if is_calm { CALM_PAUSE } else { ALARMED_PAUSE }).await;
+            let primaries: Vec<String> = self.primaries.borrow().values().cloned().collect();
+            let observers = Observers {
+                own: self.settings.own.clone(),
+                dashboards: self.settings.others.clone(),
+                proxies: self.observers.borrow().values().cloned().collect(),
+            };
+            sleep(self.detector.round(&primaries, observers).await).await;
         }
-    }
-
-    /// Asks all observers about the suspects.
-    async fn ask(&self) {
-        let addrs: Vec<String> =
-            self.suspects.borrow().values().map(|one| one.addr.clone()).collect();
-        if addrs.is_empty() {
-            return;
-        }
-        let sent = Instant::now();
-        let observers = Observers {
-            own: self.settings.own.clone(),
-            dashboards: self.settings.others.clone(),
-            proxies: self.observers.borrow().values().cloned().collect(),
-        };
-        let answers = ask_observers(&self.servers, &self.proxies, observers, &addrs).await;
-        self.suspects.borrow_mut().retain(|_, suspect| {
-            let silent = answers.silent.get(&suspect.addr).into_iter().flatten();
-            suspect.silence.note(sent, silent.map(String::as_str), answers.known);
-            !suspect.silence.is_over()
-        });
     }
 
     /// For how long the primary of a group has been silent, if it is dead and the processes before this one had their turn.
     fn dead_for(&self, group: u16) -> Option<Duration> {
         let before = self.settings.others.iter().filter(|other| **other < self.settings.own);
         let after = self.settings.after + TURN * u32::try_from(before.count()).unwrap_or(u32::MAX);
-        let suspects = self.suspects.borrow();
-        let silence = &suspects.get(&group)?.silence;
+        let silence = self.detector.silence(self.primaries.borrow().get(&group)?)?;
         silence.is_dead(after).then(|| silence.time())
     }
 
@@ -279,7 +246,7 @@ impl Ha {
         let mut attempts: BTreeMap<u16, Instant> = BTreeMap::new();
         loop {
             attempts.retain(|_, last| last.elapsed() < RETRY_DELAY);
-            let mut due: Vec<u16> = self.suspects.borrow().keys().copied().collect();
+            let mut due: Vec<u16> = self.primaries.borrow().keys().copied().collect();
             due.retain(|group| self.dead_for(*group).is_some());
             due.extend(self.unconfirmed.borrow().keys());
             due.retain(|group| !attempts.contains_key(group));
@@ -330,12 +297,10 @@ impl Ha {
         }
         let replicas = group.servers.iter().skip(1).map(|server| server.addr.clone());
         let info = self.read_servers(replicas.collect()).await;
-        let lost = Lost { silent_for, is_known: self.losses.is_known(old) };
-        let replica = choose_replica(group, &info, lost)?;
+        let (replica, loss) = self.choice.replica(group, &info, silent_for)?;
         if self.settings.is_passive {
             return Err(format!("--no-maintains is set: promote {}", replica.addr));
         }
-        let loss = describe(replica.offset, self.losses.loss(old, replica.offset));
         warn!(self.log, "replacing a dead primary"; "group" => group.id, "old" => old,
             "new" => &replica.addr, "loss" => loss);
         self.promote(group.id, replica.addr).await;

@@ -37,6 +37,7 @@ use crate::arrivals::context;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
+use crate::problems::Problem;
 use crate::product::{Batch, KEY_SPACE, batch_with_source_user};
 use crate::source_users;
 use checks::{estimate_keys, is_current, prepare, replaced};
@@ -126,6 +127,20 @@ impl Migrations {
     /// The running batches.
     pub(crate) fn progress(&self) -> Vec<BatchProgress> {
         self.running.borrow().values().map(|running| running.progress.borrow().clone()).collect()
+    }
+
+    /// How much longer than `failover_after` a primary may be silent, because it transfers a big key.
+    pub(crate) fn grace(&self, _addr: &str) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The migrations that make no progress.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let stalled = self.progress().into_iter().filter_map(|one| {
+            let text = format!("slots {} make no progress: {}", slot_set(&one.slots), one.error?);
+            Some(Problem::new("stalled_migration", text))
+        });
+        stalled.collect()
     }
 
     /// Starts batches until it is aborted.

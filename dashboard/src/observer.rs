@@ -10,22 +10,17 @@ use std::time::Duration;
 
 use admin_api::stats::Stats;
 use coordinator::codis3::Proxy;
-use slog::{info, warn};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::control::Control;
-use crate::events::{OWN_NAME, now};
+use crate::events::now;
 use crate::proxies::Unanswered;
+use crate::proxy_orders::ProxyCare;
 use crate::sentinels::SentinelState;
 use crate::servers::{ServerInfo, Servers};
-use crate::{orders, sentinels};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 const COMPARE_ROUNDS: u64 = 5;
-
-/// A drained proxy is removed after so many rounds without clients. Load balancers need some seconds to notice
-/// that it is not ready any more.
-const IDLE_ROUNDS: u32 = 10;
 
 /// The last answer of a proxy or a server.
 #[derive(Clone, Debug)]
@@ -55,8 +50,7 @@ pub(crate) struct Observer {
     last: RefCell<Observations>,
     /// Questions without an answer yet.
     asked: RefCell<BTreeSet<String>>,
-    /// The rounds in which a drained proxy had no clients, by token.
-    idle: RefCell<BTreeMap<String, u32>>,
+    proxy_care: ProxyCare,
     /// The rounds since the last answer of any proxy, and of any server.
     rounds_without_proxies: Cell<u32>,
     rounds_without_servers: Cell<u32>,
@@ -155,21 +149,8 @@ impl Observer {
         let mut last = self.last.borrow_mut();
         let is_known = |token: &String| proxies.iter().any(|one| one.token == *token);
         last.proxies.retain(|token, _| is_known(token));
-        self.idle.borrow_mut().retain(|token, _| is_known(token));
+        self.proxy_care.retain(is_known);
         last.servers.retain(|addr, _| servers.contains(addr));
-    }
-
-    /// Whether the last client has left a proxy that is drained.
-    fn is_drained(&self, token: &str, stats: &Stats) -> bool {
-        let mut idle = self.idle.borrow_mut();
-        if !stats.draining || stats.closed || stats.sessions.alive > 0 {
-            idle.remove(token);
-            return false;
-        }
-        let rounds = idle.entry(token.to_owned()).or_default();
-        *rounds += 1;
-        // After an error, the next attempt is later.
-        rounds.is_multiple_of(IDLE_ROUNDS)
     }
 
     async fn ask_proxy(&self, control: &Control, proxy: &Proxy, must_compare: bool) {
@@ -178,32 +159,8 @@ impl Observer {
         if answer.is_ok() {
             self.rounds_without_proxies.set(0);
         }
-        let is_waiting = answer.as_ref().is_ok_and(|stats| !stats.online && !stats.closed);
-        let is_online = answer.as_ref().is_ok_and(|stats| stats.online);
-        if let Ok(stats) = &answer
-            && let Err(error) = sentinels::follow_proxy(control, stats).await
-        {
-            warn!(control.log, "cannot follow the Sentinels"; "error" => %error);
-        }
-        let is_drained = answer.as_ref().is_ok_and(|stats| self.is_drained(&proxy.token, stats));
-        let observed = Observed { answer, at: now(), seen };
+        let observed = Observed { answer: answer.clone(), at: now(), seen };
         self.last.borrow_mut().proxies.insert(proxy.token.clone(), observed);
-        if is_drained {
-            let removed = orders::remove_proxy(control, &proxy.token, false).await;
-            let error = removed.err().map(|error| error.to_string());
-            info!(control.log, "a drained proxy has no clients left and was stopped";
-                "proxy" => &proxy.admin_addr, "error" => &error);
-            let action = format!("remove the drained proxy {}", proxy.admin_addr);
-            control.note(OWN_NAME, action, error).await;
-        } else if is_waiting {
-            if let Err(error) = orders::bring_online(control, proxy).await {
-                warn!(control.log, "cannot start a proxy"; "proxy" => &proxy.admin_addr, "error" => error);
-            } else {
-                info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr);
-            }
-        } else if is_online && (must_compare || control.is_outdated(&proxy.token)) {
-            // After an error the next round tries again.
-            let _ = control.compare_proxy(proxy).await;
-        }
+        self.proxy_care.attend(control, proxy, answer.as_ref(), must_compare).await;
     }
 }

@@ -3,20 +3,22 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use coordinator::codis3::{Proxy, SyncState};
+use coordinator::codis3::SyncState;
 use serde::{Deserialize, Serialize};
-use slog::warn;
+use slog::info;
 
 use crate::control::{Control, all_slots, slots_of};
 use crate::error::DashboardError;
+use crate::guard::Consent;
 use crate::migrations::requests::{self, Allowed};
 use crate::migrations::{Migrations, slot_set};
 use crate::product::{
     Product, ProductChange, RebalancePlan, Refusal, Share, allow_eviction, plan_import,
 };
-use crate::replication::{self, Promoted, slots_of_group};
+use crate::proxy_orders::{add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy};
+use crate::replication::{self, slots_of_group};
 use crate::store::Document;
-use crate::{maintenance, new_servers, sentinels, weights};
+use crate::{maintenance, new_servers, roles, sentinels, weights};
 
 /// A request that changes the product. In JSON, `order` has the name of the variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,7 +207,7 @@ impl fmt::Display for Order {
 }
 
 /// The text of an order for the event log: with the address of a proxy instead of its token.
-pub(crate) fn describe(order: &Order, product: &Product) -> String {
+fn describe(order: &Order, product: &Product) -> String {
     let mut text = order.to_string();
     if let Order::Migrate { allow, .. }
     | Order::MigrateSome { allow, .. }
@@ -229,11 +231,35 @@ pub enum OrderResult {
     Text(String),
 }
 
-/// Executes an order.
-pub(crate) async fn execute(
+/// Executes an order, and adds it to the event log if it is a change.
+pub(crate) async fn execute_and_note(
     control: &Control,
     migrations: &Migrations,
     order: Order,
+    user: &str,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    let text = control.read(|product| describe(&order, product));
+    let is_change = !matches!(
+        order,
+        Order::Rebalance { is_confirmed: false, .. } | Order::CheckMigrations { .. }
+    );
+    let done = execute(control, migrations, order, consent).await;
+    if is_change {
+        let error = done.as_ref().err().map(ToString::to_string);
+        let result = error.as_deref().unwrap_or("done");
+        info!(control.log, "request"; "action" => &text, "user" => user, "result" => result);
+        control.note(user, text, error).await;
+    }
+    done
+}
+
+/// Executes an order.
+async fn execute(
+    control: &Control,
+    migrations: &Migrations,
+    order: Order,
+    consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
     match order {
         Order::CreateGroup { group } => one(control, |product| product.create_group(group)).await?,
@@ -244,7 +270,9 @@ pub(crate) async fn execute(
         }
         Order::AddReplica { group, addr, datacenter } => {
             new_servers::check(control, &addr).await?;
-            one(control, |product| add_replica(product, group, &addr, &datacenter)).await?;
+            roles::check_replica(control, group, &addr, consent).await?;
+            one(control, |product| product.add_server(group, &addr, &datacenter)).await?;
+            roles::release(control, &addr).await?;
         }
         Order::AddServers { addrs } => new_servers::add(control, &addrs).await?,
         Order::Import { groups, slots } => import(control, &groups, &slots).await?,
@@ -253,11 +281,7 @@ pub(crate) async fn execute(
             resend_group(control, group).await?;
         }
         Order::Promote { group, addr } => {
-            if replication::promote(control, group, &addr).await? == Promoted::WithoutPrimary {
-                return Ok(OrderResult::Text(format!(
-                    "{addr} is the new primary. The old one did not answer: writes that it had not sent to {addr} are lost"
-                )));
-            }
+            return replication::order_promotion(control, group, &addr, consent).await;
         }
         Order::Maintain { addr } => {
             return maintenance::begin(control, &addr).await.map(OrderResult::Text);
@@ -265,7 +289,7 @@ pub(crate) async fn execute(
         Order::SetReplicaReads { group, addr, is_enabled } => {
             set_replica_reads(control, group, addr.as_deref(), is_enabled).await?;
         }
-        Order::Synchronize { addr } => one(control, |product| product.request_sync(&addr)).await?,
+        Order::Synchronize { addr } => roles::synchronize(control, &addr, consent).await?,
         Order::CancelSynchronization { addr } => {
             let unknown = || Refusal::new(format!("no group has the server {addr}"));
             one(control, |product| {
@@ -350,19 +374,7 @@ async fn execute_for_slots(
     Ok(OrderResult::Done)
 }
 
-/// Adds a server to a group together with the request for its synchronization.
-fn add_replica(
-    product: &Product,
-    group: u16,
-    addr: &str,
-    datacenter: &str,
-) -> Result<ProductChange, Refusal> {
-    let mut copy = product.clone();
-    copy.apply(&[product.add_server(group, addr, datacenter)?]);
-    copy.request_sync(addr)
-}
-
-async fn one(
+pub(crate) async fn one(
     control: &Control,
     plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
 ) -> Result<(), DashboardError> {
@@ -408,63 +420,4 @@ pub(crate) async fn set_replica_reads(
         resend_group(control, group).await?;
     }
     Ok(())
-}
-
-async fn add_proxy(control: &Control, addr: &str, is_new: bool) -> Result<(), DashboardError> {
-    config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
-    let proxy = control.proxies.find(addr).await.map_err(DashboardError::Proxies)?;
-    one(control, |product| {
-        if is_new && product.proxy(&proxy.token).is_some() {
-            return Err(Refusal::new(format!("the proxy at {addr} is already registered")));
-        }
-        Ok(product.register_proxy(proxy.clone()))
-    })
-    .await?;
-    bring_online(control, &proxy).await.map_err(DashboardError::Proxies)
-}
-
-/// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
-pub(crate) async fn bring_online(control: &Control, proxy: &Proxy) -> Result<(), String> {
-    let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
-    control.fill_proxy(proxy).await.map_err(failed)?;
-    control.enroll(proxy, true).await.map_err(failed)?;
-    control.proxies.start(proxy).await.map_err(failed)?;
-    let sentinels = control.read(|product| product.sentinels().clone());
-    control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
-}
-
-async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardError> {
-    let proxy = known_proxy(control, token)?;
-    control.proxies.drain(&proxy).await.map_err(|error| {
-        DashboardError::Proxies(format!(
-            "the proxy {} cannot be drained: {error}; a codis-proxy can only be removed",
-            proxy.admin_addr
-        ))
-    })
-}
-
-/// Stops a proxy and removes it from the product.
-pub(crate) async fn remove_proxy(
-    control: &Control,
-    token: &str,
-    is_forced: bool,
-) -> Result<(), DashboardError> {
-    let proxy = known_proxy(control, token)?;
-    if let Err(error) = control.proxies.shut_down(&proxy).await {
-        if !is_forced {
-            return Err(DashboardError::Proxies(format!(
-                "the proxy {} does not stop: {error}; if its process has ended, remove it with force",
-                proxy.admin_addr
-            )));
-        }
-        warn!(control.log, "a proxy that does not answer was removed; it must not run any more";
-            "proxy" => &proxy.admin_addr, "error" => error);
-    }
-    control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
-    control.leases.forget(token).await.map_err(DashboardError::Store)
-}
-
-fn known_proxy(control: &Control, token: &str) -> Result<Proxy, Refusal> {
-    let proxy = control.read(|product| product.proxy(token).cloned());
-    proxy.ok_or_else(|| Refusal::new(format!("the proxy {token} does not exist")))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use config::FailoverMode;
 use coordinator::codis3::Dashboard;
 use tokio::time::Instant;
 
@@ -10,6 +11,7 @@ use crate::failover::SilentPrimary;
 use crate::losses::FailoverRecord;
 use crate::migrations::BatchProgress;
 use crate::observer::Observations;
+use crate::problems::Problem;
 use crate::product::Product;
 
 /// The role of a dashboard.
@@ -37,6 +39,10 @@ pub enum LastTerm {
 pub struct ProductOverview {
     /// Groups, slots and proxies.
     pub product: Product,
+    /// What needs attention, the most important first.
+    pub problems: Vec<Problem>,
+    /// The setting `failover`.
+    pub failover: FailoverMode,
     /// The last answers of proxies and servers.
     pub observations: Observations,
     /// The running migrations.
@@ -53,8 +59,6 @@ pub struct ProductOverview {
     pub missing_leases: BTreeMap<String, String>,
     /// The number of the leader, greater than that of every earlier one.
     pub epoch: u64,
-    /// What prevents a failover by the Sentinels.
-    pub sentinel_problem: Option<String>,
     /// The primaries that do not answer.
     pub silent_primaries: Vec<SilentPrimary>,
     /// The servers in maintenance.

@@ -269,3 +269,11 @@ pub enum Unanswered {
     #[error("{0}")]
     Error(String),
 }
+
+impl Unanswered {
+    /// The text without the number that the system adds, such as ` (os error 111)`.
+    #[must_use]
+    pub fn cause(&self) -> String {
+        self.to_string().split(" (os error").next().unwrap_or_default().to_owned()
+    }
+}

@@ -26,6 +26,8 @@ use crate::arrivals::{end_arrivals, end_departures};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
+use crate::guard::Consent;
+use crate::orders::OrderResult;
 use crate::product::{
     Cause, Product, ProductChange, Refusal, abort_promotion, begin_promotion, continue_promotion,
     undo_promotion,
@@ -182,6 +184,21 @@ pub(crate) enum Promoted {
     Complete,
     /// Those that it had received when the old primary died.
     WithoutPrimary,
+}
+
+/// Executes the order to promote a replica.
+pub(crate) async fn order_promotion(
+    control: &Control,
+    group: u16,
+    addr: &str,
+    _: Consent,
+) -> Result<OrderResult, DashboardError> {
+    Ok(match promote(control, group, addr).await? {
+        Promoted::Complete => OrderResult::Done,
+        Promoted::WithoutPrimary => OrderResult::Text(format!(
+            "{addr} is the new primary. The old one did not answer: writes that it had not sent to {addr} are lost"
+        )),
+    })
 }
 
 /// Promotes a replica. If the primary does not answer, the writes that the replica has not received are lost.

@@ -47,6 +47,8 @@ pub(crate) enum Document {
     Plan,
     /// The format version of all nodes of the product.
     Format,
+    /// What is known of the data of a group.
+    History(u16),
 }
 
 /// The epoch of a leader: a node that every new leader changes.
@@ -185,6 +187,15 @@ impl Store {
         Ok(self.read(&self.document(name)?).await?.unwrap_or_default())
     }
 
+    /// Reads several documents at the same time. Returns those that exist.
+    pub(crate) async fn load_documents(
+        &self,
+        names: &[Document],
+    ) -> Result<Vec<Vec<u8>>, CoordinatorError> {
+        let paths = names.iter().map(|name| self.document(*name)).collect::<Result<_, _>>()?;
+        Ok(self.read_all(paths).await?.into_iter().map(|(_, data)| data).collect())
+    }
+
     /// Replaces a document.
     pub(crate) async fn save_document(
         &self,
@@ -218,6 +229,7 @@ impl Store {
             Document::Maintenance => "maintenance",
             Document::Plan => "plan",
             Document::Format => "format",
+            Document::History(group) => &format!("history-{group:04}"),
         };
         self.paths.dashboard().parent().unwrap_or_else(NodePath::root).child(name)
     }

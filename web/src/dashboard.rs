@@ -113,7 +113,10 @@ struct Outdated {
 }
 
 fn refused(error: &DashboardError) -> Refusal {
-    Refusal::new(error.to_string())
+    match error {
+        DashboardError::Unconfirmed(risk) => Refusal::unconfirmed(risk.clone()),
+        error => Refusal::new(error.to_string()),
+    }
 }
 
 /// Starts the server on a bound socket. Its handle stops it.

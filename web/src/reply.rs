@@ -18,17 +18,26 @@ const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The reason why a request was refused. It had no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal(String);
+pub(crate) struct Refusal {
+    cause: String,
+    /// The request is executed if it is repeated with a confirmation.
+    needs_confirmation: bool,
+}
 
 impl Refusal {
     pub(crate) fn new(cause: impl Into<String>) -> Self {
-        Self(cause.into())
+        Self { cause: cause.into(), needs_confirmation: false }
+    }
+
+    /// A request that has this risk, and needs a confirmation.
+    pub(crate) fn unconfirmed(risk: String) -> Self {
+        Self { cause: risk, needs_confirmation: true }
     }
 }
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
+        f.write_str(&self.cause)
     }
 }
 
@@ -39,6 +48,8 @@ struct RemoteError<'a> {
     cause: &'a str,
     /// Codis sends a stack trace here.
     stack: Option<()>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    confirm: bool,
 }
 
 impl ResponseError for Refusal {
@@ -47,7 +58,8 @@ impl ResponseError for Refusal {
     }
 
     fn error_response(&self) -> HttpResponse {
-        let body = RemoteError { cause: &self.0, stack: None };
+        let body =
+            RemoteError { cause: &self.cause, stack: None, confirm: self.needs_confirmation };
         HttpResponse::build(self.status_code())
             .reason("refused")
             .content_type(JSON)
@@ -120,7 +132,7 @@ mod tests {
     fn a_refusal_has_status_800_and_capitalized_keys() {
         let refused = Refusal::new("use of closed proxy");
         assert_eq!(refused.status_code().as_u16(), 800);
-        let form = RemoteError { cause: "use of closed proxy", stack: None };
+        let form = RemoteError { cause: "use of closed proxy", stack: None, confirm: false };
         let expected = "{\n    \"Cause\": \"use of closed proxy\",\n    \"Stack\": null\n}";
         assert_eq!(body(&form), expected);
     }

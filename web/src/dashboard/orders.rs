@@ -27,7 +27,8 @@ pub(super) async fn execute(
 
 /// Executes an order and returns its response.
 pub(super) async fn run(request: &HttpRequest, admin: &DashboardAdmin, order: Order) -> Response {
-    let execute = Execute { order, user: user(request) };
+    let is_confirmed = request.query_string().split('&').any(|pair| pair == "confirm=true");
+    let execute = Execute { order, user: user(request), is_confirmed };
     let answer = admin.dashboard.send(execute).timeout(ORDER_TIMEOUT).await;
     let late = |_| Refusal::new("the request takes long: look at the product for its result");
     Ok(response(answer.map_err(late)?.map_err(|error| refused(&error))?))

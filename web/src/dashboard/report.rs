@@ -7,13 +7,13 @@ use actix_web::HttpRequest;
 use actix_web::web::{Data, Query};
 use admin_api::SlotSet;
 use admin_api::product::{
-    EventReport, FailoverReport, GroupReport, MigrationReport, ProductReport, ProxyReport,
-    SentinelReport, ServerReport, SilentPrimaryReport,
+    EventReport, FailoverReport, GroupReport, MigrationReport, ProblemReport, ProductReport,
+    ProxyReport, RemedyReport, SentinelReport, ServerReport, SilentPrimaryReport,
 };
 use dashboard::stored::{ActionState, Group, GroupServer, PromotingState, Proxy, Slot, SyncState};
 use dashboard::{
-    BatchProgress, DashboardError, FailoverRecord, MonitoredGroup, ProductEvent, ProductOverview,
-    QueryLoad, ServerInfo, SilentPrimary, Unanswered, key_count,
+    BatchProgress, DashboardError, FailoverRecord, MonitoredGroup, Problem, ProductEvent,
+    ProductOverview, QueryLoad, ServerInfo, SilentPrimary, key_count,
 };
 use routing::KeySpace;
 use serde::Deserialize;
@@ -39,7 +39,10 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
             "this is the state of {seconds} s ago: the dashboards have no contact with the coordinator \
              ({error}), so nothing can be changed, and no dead primary is replaced"
         );
-        report.problems.insert(0, text);
+        let outdated =
+            ProblemReport { kind: "no_coordinator".to_owned(), text, ..ProblemReport::default() };
+        let all = std::iter::once(outdated).chain(report.details.clone()).collect();
+        set_problems(&mut report, all);
     }
     Ok(reply::compact_json(&report))
 }
@@ -111,6 +114,9 @@ pub(super) fn report(
         leader: leader.to_owned(),
         outdated_for: None,
         problems: Vec::new(),
+        warnings: Vec::new(),
+        details: Vec::new(),
+        failover: overview.failover.to_string(),
         groups: product.groups().map(group).collect(),
         offline: slots(&|slot| slot.group_id == 0),
         proxies: product.proxies().into_iter().map(|one| proxy(one, overview)).collect(),
@@ -122,9 +128,38 @@ pub(super) fn report(
         failovers: overview.failovers.iter().rev().map(failover).collect(),
         events: overview.events.iter().rev().map(event).collect(),
     };
-    report.problems = problems(&report);
-    report.problems.extend(overview.sentinel_problem.clone());
+    let own = problems(&report)
+        .into_iter()
+        .map(|text| ProblemReport { text, ..ProblemReport::default() });
+    let all: Vec<_> = own.chain(overview.problems.iter().map(problem)).collect();
+    set_problems(&mut report, all);
     report
+}
+
+fn problem(problem: &Problem) -> ProblemReport {
+    ProblemReport {
+        kind: problem.kind.to_owned(),
+        text: problem.text.clone(),
+        is_warning: problem.is_warning,
+        group: problem.group,
+        remedy: problem.remedy.as_ref().map(|remedy| RemedyReport {
+            label: remedy.label.clone(),
+            command: format!("keyway admin {}", remedy.command),
+            order: serde_json::to_value(&remedy.order).unwrap_or_default(),
+        }),
+    }
+}
+
+/// Sets the problems and the warnings, and their texts.
+fn set_problems(report: &mut ProductReport, mut all: Vec<ProblemReport>) {
+    all.sort_by_key(|one| one.is_warning);
+    let text = |one: &ProblemReport| match &one.remedy {
+        Some(remedy) => format!("{}. Remedy: `{}`", one.text, remedy.command),
+        None => one.text.clone(),
+    };
+    report.problems = all.iter().filter(|one| !one.is_warning).map(text).collect();
+    report.warnings = all.iter().filter(|one| one.is_warning).map(text).collect();
+    report.details = all;
 }
 
 fn sentinel(addr: &str, overview: &ProductOverview) -> SentinelReport {
@@ -137,7 +172,7 @@ fn sentinel(addr: &str, overview: &ProductOverview) -> SentinelReport {
             };
             (groups.len(), groups.filter(is_down).count(), None)
         }
-        Some(Err(error)) => (0, 0, Some(cause(error))),
+        Some(Err(error)) => (0, 0, Some(error.cause())),
         // It was not asked yet.
         None => (0, 0, None),
     };
@@ -182,19 +217,6 @@ fn advice(dead: &SilentPrimaryReport) -> String {
         "group {group}: the primary {addr} is dead for {silent} of {observers} dashboards and \
          proxies{advice}{obstacle}"
     )
-}
-
-fn proxy_problem(proxy: &ProxyReport) -> Option<String> {
-    let addr = &proxy.admin_addr;
-    if let Some(error) = &proxy.error {
-        return Some(format!(
-            "the proxy {addr} does not answer ({error}); slots cannot change until it does or is removed"
-        ));
-    }
-    let reason = proxy.missing_lease.as_ref()?;
-    Some(format!(
-        "the proxy {addr} has no lease ({reason}); no dead primary is replaced while it does not answer"
-    ))
 }
 
 /// What needs attention, the most important first.
@@ -244,17 +266,11 @@ fn problems(report: &ProductReport) -> Vec<String> {
     }
     // Primaries of slots first.
     problems.sort_by_key(|text| !text.ends_with("not served") && !text.contains(" is dead for "));
-    problems.extend(report.proxies.iter().filter_map(proxy_problem));
     let sentinels = report.sentinels.iter();
     problems.extend(sentinels.filter_map(|one| {
         let error = one.error.as_ref()?;
         Some(format!("the Sentinel {} does not answer ({error})", one.addr))
     }));
-    let stalled = report.migrations.iter().filter_map(|one| {
-        let error = one.error.as_ref()?;
-        Some(format!("slots {} make no progress: {error}", one.slots))
-    });
-    problems.extend(stalled);
     if !report.offline.is_empty() && !report.groups.is_empty() {
         problems
             .push(format!("{} slots are offline: assign them to a group", report.offline.len()));
@@ -267,7 +283,7 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
     let empty = ServerInfo::new();
     let (info, error) = match observed.map(|observed| &observed.answer) {
         Some(Ok(info)) => (info, None),
-        Some(Err(error)) => (&empty, Some(cause(error))),
+        Some(Err(error)) => (&empty, Some(error.cause())),
         // It was not asked yet.
         None => (&empty, None),
     };
@@ -300,12 +316,6 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
     }
 }
 
-/// The text of an error without the number that the system adds, such as ` (os error 111)`.
-fn cause(error: &Unanswered) -> String {
-    let text = error.to_string();
-    text.split(" (os error").next().unwrap_or_default().to_owned()
-}
-
 /// The bytes that a replica has not received.
 fn lag(info: &ServerInfo, group: &Group, overview: &ProductOverview) -> Option<u64> {
     let primary = group.servers.first()?;
@@ -320,7 +330,7 @@ fn proxy(proxy: &Proxy, overview: &ProductOverview) -> ProxyReport {
     let observed = overview.observations.proxies.get(&proxy.token);
     let (stats, error) = match observed.map(|observed| &observed.answer) {
         Some(Ok(stats)) => (stats.clone(), None),
-        Some(Err(error)) => (Default::default(), Some(cause(error))),
+        Some(Err(error)) => (Default::default(), Some(error.cause())),
         None => (Default::default(), None),
     };
     ProxyReport {

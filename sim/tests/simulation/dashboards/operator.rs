@@ -64,7 +64,7 @@ async fn ask(site: &Site, leader: &Addr<DashboardActor>, order: Order) -> bool {
     let text = order.to_string();
     let is_counted = matches!(order, Order::Migrate { .. } | Order::Promote { .. });
     site.stage.world.event(format_args!("operator: {text}"));
-    let execute = Execute { order, user: "operator".to_owned() };
+    let execute = Execute { order, user: "operator".to_owned(), is_confirmed: true };
     let answer = timeout(ORDER_TIMEOUT, leader.send(execute)).await;
     let answer = answer.map(|answer| answer.map(|done| done.map_err(|error| error.to_string())));
     site.stage.world.event(format_args!("operator: {text}: {answer:?}"));
