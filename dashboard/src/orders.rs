@@ -1,24 +1,23 @@
 //! The requests that change a product, and how the leader executes them.
 
+mod slots;
+mod text;
+
 use std::collections::BTreeSet;
-use std::fmt;
 
 use coordinator::codis3::SyncState;
 use serde::{Deserialize, Serialize};
 use slog::info;
 
-use crate::control::{Control, all_slots, slots_of};
+use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::guard::Consent;
-use crate::migrations::requests::{self, Allowed};
-use crate::migrations::{Migrations, slot_set};
-use crate::product::{
-    Product, ProductChange, RebalancePlan, Refusal, Share, allow_eviction, plan_import,
-};
+use crate::migrations::Migrations;
+use crate::migrations::requests::Allowed;
+use crate::product::{Product, ProductChange, RebalancePlan, Refusal, Share, plan_import};
 use crate::proxy_orders::{add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy};
 use crate::replication::{self, slots_of_group};
-use crate::store::Document;
-use crate::{maintenance, new_servers, roles, sentinels, weights};
+use crate::{maintenance, new_servers, roles, sentinels};
 
 /// A request that changes the product. In JSON, `order` has the name of the variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,93 +132,6 @@ impl Order {
     }
 }
 
-impl fmt::Display for Order {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::CreateGroup { group } => write!(f, "create group {group}"),
-            Self::RemoveGroup { group } => write!(f, "remove group {group}"),
-            Self::AddServer { group, addr, .. } => write!(f, "add {addr} to group {group}"),
-            Self::AddReplica { group, addr, .. } => {
-                write!(f, "add the replica {addr} to group {group}")
-            }
-            Self::RemoveServer { group, addr } => write!(f, "remove {addr} from group {group}"),
-            Self::AddServers { addrs } => write!(f, "add servers: {}", addrs.join(", ")),
-            Self::Import { groups, slots } => {
-                write!(f, "import {} groups and {} slots", groups.len(), slots.len())
-            }
-            Self::Promote { group, addr } => write!(f, "promote {addr} in group {group}"),
-            Self::Maintain { addr } => write!(f, "take {addr} out of use for its maintenance"),
-            Self::Drill { group } => {
-                write!(f, "simulate the death of the primary of group {group}")
-            }
-            Self::SetReplicaReads { group, addr, is_enabled } => {
-                let verb = if *is_enabled { "enable" } else { "disable" };
-                let group =
-                    group.map_or_else(|| "all groups".to_owned(), |id| format!("group {id}"));
-                write!(
-                    f,
-                    "{verb} reads of {} of {group}",
-                    addr.as_deref().unwrap_or("all replicas")
-                )
-            }
-            Self::Synchronize { addr } => write!(f, "synchronize {addr} with its primary"),
-            Self::CancelSynchronization { addr } => {
-                write!(f, "cancel the synchronization of {addr}")
-            }
-            Self::Resend { group: Some(group) } => write!(f, "send group {group} to all proxies"),
-            Self::Resend { group: None } => write!(f, "send all slots to all proxies"),
-            Self::AddProxy { addr, .. } => write!(f, "add the proxy {addr}"),
-            Self::ReinitProxy { token } => write!(f, "send all slots to the proxy {token}"),
-            Self::DrainProxy { token } => write!(f, "drain the proxy {token}"),
-            Self::RemoveProxy { token, .. } => write!(f, "remove the proxy {token}"),
-            Self::Migrate { slots, .. } => write!(f, "migrate {} slots", slots.len()),
-            Self::CheckMigrations { slots, .. } => write!(f, "check {} migrations", slots.len()),
-            Self::AllowEviction => write!(f, "let the targets of all migrations evict keys"),
-            Self::MigrateSome { source, target, count, .. } => {
-                write!(f, "migrate {count} slots from group {source} to group {target}")
-            }
-            Self::CancelMigrations { slots } => {
-                write!(f, "cancel the migration of slots {}", slot_set(slots))
-            }
-            Self::DeleteStrayKeys { slots } => {
-                write!(f, "delete the stray keys of slots {}", slot_set(slots))
-            }
-            Self::PauseMigrations { is_paused: true } => write!(f, "pause all migrations"),
-            Self::PauseMigrations { is_paused: false } => write!(f, "resume all migrations"),
-            Self::LimitMigrations { keys_per_second, bytes_per_second } => {
-                match (keys_per_second, bytes_per_second) {
-                    (0, 0) => write!(f, "remove the limit for migrations"),
-                    (keys, 0) => write!(f, "limit migrations to {keys} keys per second"),
-                    (0, bytes) => write!(f, "limit migrations to {bytes} bytes per second"),
-                    (keys, bytes) => {
-                        write!(f, "limit migrations to {keys} keys and {bytes} bytes per second")
-                    }
-                }
-            }
-            Self::Assign { slots } => write!(f, "assign {} slots", slots.len()),
-            Self::Rebalance { by: Share::Slots, .. } => write!(f, "rebalance the slots"),
-            Self::Rebalance { by, .. } => write!(f, "rebalance the slots by {by}"),
-            Self::AddSentinels { addrs } => write!(f, "add Sentinels: {}", addrs.join(", ")),
-            Self::RemoveSentinel { addr, .. } => write!(f, "remove the Sentinel {addr}"),
-            Self::ResyncSentinels => write!(f, "configure all Sentinels"),
-        }
-    }
-}
-
-/// The text of an order for the event log: with the address of a proxy instead of its token.
-fn describe(order: &Order, product: &Product) -> String {
-    let mut text = order.to_string();
-    if let Order::Migrate { allow, .. }
-    | Order::MigrateSome { allow, .. }
-    | Order::Rebalance { allow, .. } = order
-    {
-        text += if allow.scripts { ", although clients use scripts" } else { "" };
-        text += if allow.eviction { ", with eviction allowed" } else { "" };
-    }
-    let proxy = order.proxy_token().and_then(|token| product.proxy(token));
-    proxy.map_or_else(|| text.clone(), |proxy| text.replace(&proxy.token, &proxy.admin_addr))
-}
-
 /// The result of an order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderResult {
@@ -239,7 +151,7 @@ pub(crate) async fn execute_and_note(
     user: &str,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
-    let text = control.read(|product| describe(&order, product));
+    let text = control.read(|product| text::describe(&order, product));
     let is_change = !matches!(
         order,
         Order::Rebalance { is_confirmed: false, .. } | Order::CheckMigrations { .. }
@@ -318,58 +230,7 @@ async fn execute(
             sentinels::remove(control, &addr, is_forced).await?;
         }
         Order::ResyncSentinels => sentinels::configure_all(control).await?,
-        order => return execute_for_slots(control, migrations, order).await,
-    }
-    Ok(OrderResult::Done)
-}
-
-/// Executes an order that concerns slots.
-async fn execute_for_slots(
-    control: &Control,
-    migrations: &Migrations,
-    order: Order,
-) -> Result<OrderResult, DashboardError> {
-    match order {
-        Order::Migrate { slots, allow } => requests::request(control, &slots, allow).await?,
-        Order::CheckMigrations { slots, allow } => requests::check(control, &slots, allow).await?,
-        Order::AllowEviction => {
-            control.change(|product| Ok(allow_eviction(product, all_slots().into_iter()))).await?;
-        }
-        Order::MigrateSome { source, target, count, allow } => {
-            let slots = control.read(|product| product.some_slots(source, count))?;
-            let slots: Vec<_> = slots.into_iter().map(|slot| (slot, target)).collect();
-            requests::request(control, &slots, allow).await?;
-        }
-        Order::CancelMigrations { slots } => {
-            let withdrawn = control.change(|product| product.withdraw_migrations(&slots)).await?;
-            if !migrations.cancel(&slots) && withdrawn.is_empty() {
-                let text = "none of the slots has a migration that can be cancelled";
-                return Err(Refusal::new(text).into());
-            }
-        }
-        Order::DeleteStrayKeys { slots } => migrations.delete_stray_keys(control, &slots)?,
-        Order::PauseMigrations { is_paused } => {
-            migrations.set_paused(is_paused);
-            control.store_document(Document::Migrations, migrations.encode()).await?;
-        }
-        Order::LimitMigrations { keys_per_second, bytes_per_second } => {
-            migrations.set_rates(keys_per_second, bytes_per_second);
-            control.store_document(Document::Migrations, migrations.encode()).await?;
-        }
-        Order::Assign { slots } => {
-            let changes = control.change(|product| product.assign(&slots)).await?;
-            control.fill(&slots_of(&changes)).await?;
-        }
-        Order::Rebalance { is_confirmed, by, allow } => {
-            let plan = weights::plan(control, by).await?;
-            if is_confirmed {
-                let slots: Vec<_> = plan.iter().map(|(slot, group)| (*slot, *group)).collect();
-                requests::request(control, &slots, allow).await?;
-            }
-            return Ok(OrderResult::Plan(plan));
-        }
-        // All others were executed before.
-        _ => {}
+        order => return slots::execute(control, migrations, order).await,
     }
     Ok(OrderResult::Done)
 }

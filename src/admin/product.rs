@@ -11,12 +11,20 @@ use dashboard::product::Share;
 
 use super::text::{Cell, Mark, lay_out};
 
-/// Groups, proxies, migrations and problems.
+/// The most characters of an error in a table.
+const ERROR_CHARS_MAX: usize = 40;
+
+/// Problems, warnings, groups, proxies and migrations.
 pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
     let mut parts = Vec::new();
-    if !report.problems.is_empty() {
-        let problems = report.problems.iter().map(|text| vec![Cell::text(text).mark(Mark::Bad)]);
-        parts.push(lay_out(&problems.collect::<Vec<_>>(), has_colours));
+    let line = |kind: &str, text: &str, mark| {
+        lay_out(&[vec![Cell::text(&format!("{kind}: {text}")).mark(mark)]], has_colours)
+    };
+    let problems = report.problems.iter().map(|text| line("problem", text, Mark::Bad));
+    let warnings = report.warnings.iter().map(|text| line("warning", text, Mark::Odd));
+    let lines: String = problems.chain(warnings).collect();
+    if !lines.is_empty() {
+        parts.push(lines);
     }
     let heads = ["GROUP", "SLOTS", "ROLE", "SERVER", "STATE", "VERSION"].map(head);
     let numbers = ["KEYS", "MEMORY", "REQ/S", "LAG"].map(number_head);
@@ -59,6 +67,14 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
     if !report.offline.is_empty() {
         text.push_str(&format!("\noffline slots: {}\n", report.offline));
     }
+    let effect = match report.failover.as_str() {
+        "on" => "a replica replaces a dead primary",
+        "advise" => "a dead primary is reported, but not replaced",
+        "off" => "the dashboard does not watch the primaries",
+        // Earlier versions do not report it.
+        _ => return text,
+    };
+    text.push_str(&format!("\nfailover: {} ({effect})\n", report.failover));
     text
 }
 
@@ -102,7 +118,7 @@ fn server(group: &GroupReport, place: usize, server: &ServerReport) -> Vec<Cell>
     let slots = if is_first { group.slots.to_string() } else { String::new() };
     let state = match &server.error {
         _ if server.is_in_maintenance => Cell::text("maintenance").mark(Mark::Odd),
-        Some(error) => Cell::text(&format!("down: {error}")).mark(Mark::Bad),
+        Some(error) => failure("down", error),
         None if server.sync == "syncing" || server.sync == "pending" => {
             Cell::text(&server.sync).mark(Mark::Odd)
         }
@@ -129,7 +145,7 @@ fn server(group: &GroupReport, place: usize, server: &ServerReport) -> Vec<Cell>
 
 fn proxy(proxy: &ProxyReport) -> Vec<Cell> {
     let state = match (&proxy.error, proxy.is_online) {
-        (Some(error), _) => Cell::text(&format!("down: {error}")).mark(Mark::Bad),
+        (Some(error), _) => failure("down", error),
         (None, true) if proxy.is_draining => Cell::text("draining").mark(Mark::Odd),
         (None, true) => Cell::text("online").mark(Mark::Good),
         (None, false) => Cell::text("starting").mark(Mark::Odd),
@@ -147,7 +163,7 @@ fn proxy(proxy: &ProxyReport) -> Vec<Cell> {
 
 fn sentinel(sentinel: &SentinelReport) -> Vec<Cell> {
     let state = match &sentinel.error {
-        Some(error) => Cell::text(&format!("down: {error}")).mark(Mark::Bad),
+        Some(error) => failure("down", error),
         None => Cell::text("up").mark(Mark::Good),
     };
     let [groups, down] =
@@ -157,7 +173,7 @@ fn sentinel(sentinel: &SentinelReport) -> Vec<Cell> {
 
 fn migration(migration: &MigrationReport, is_paused: bool) -> Vec<Cell> {
     let state = match &migration.error {
-        Some(error) => Cell::text(error).mark(Mark::Bad),
+        Some(error) => failure("stalled", error),
         None if is_paused => Cell::text("paused"),
         None => Cell::text("running").mark(Mark::Good),
     };
@@ -173,10 +189,40 @@ fn migration(migration: &MigrationReport, is_paused: bool) -> Vec<Cell> {
     ]
 }
 
+/// A state with the beginning of its error. The problems above the tables have the whole text.
+fn failure(state: &str, error: &str) -> Cell {
+    let start: String = error.chars().take(ERROR_CHARS_MAX).collect();
+    let more = if start.len() < error.len() { "…" } else { "" };
+    Cell::text(&format!("{state}: {start}{more}")).mark(Mark::Bad)
+}
+
 fn head(text: &str) -> Cell {
     Cell::text(text).mark(Mark::Head)
 }
 
 fn number_head(text: &str) -> Cell {
     Cell::number(text).mark(Mark::Head)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_error_is_only_shown_whole_above_the_tables() {
+        let error = "ä".repeat(300);
+        let server = ServerReport { error: Some(error.clone()), ..ServerReport::default() };
+        let report = ProductReport {
+            problems: vec![error.clone()],
+            warnings: vec!["a risk".to_owned()],
+            failover: "on".to_owned(),
+            groups: vec![GroupReport { servers: vec![server], ..GroupReport::default() }],
+            migrations: vec![MigrationReport { error: Some(error.clone()), ..Default::default() }],
+            ..ProductReport::default()
+        };
+        let text = status(&report, false);
+        let rest = text.strip_prefix(&format!("problem: {error}\nwarning: a risk\n")).unwrap();
+        assert!(rest.lines().all(|line| line.chars().count() < 120), "{rest}");
+        assert!(rest.ends_with("failover: on (a replica replaces a dead primary)\n"), "{rest}");
+    }
 }

@@ -31,6 +31,9 @@ pub(crate) enum ProductCommand {
         /// The replica
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
+        /// Also if writes or keys are lost. Without it, the refusal shows the loss
+        #[arg(long, alias = "yes")]
+        force: bool,
     },
     /// Prepare the restart of a server, without losing writes
     ///
@@ -45,17 +48,17 @@ pub(crate) enum ProductCommand {
         /// The number of the group
         group: u16,
     },
-    /// Assign offline slots to a group that has their keys already; no key moves
+    /// Assign slots to the group that has their keys already; no key moves
     Assign {
-        /// The group
+        /// The group; 0 takes the slots offline
         #[arg(long, value_name = "GROUP")]
         to: u16,
         /// Slots, such as `0-99,200`
         #[arg(long, value_name = "SLOTS", value_parser = slots)]
         slots: SlotSet,
-        /// Also slots of other groups. Clients do not find the keys there any more
-        #[arg(long)]
-        force: bool,
+        /// Also if other groups have keys of the slots. Clients do not find these keys any more
+        #[arg(long, visible_alias = "force")]
+        yes: bool,
     },
     /// Migrate slots to another group
     Migrate {
@@ -74,7 +77,8 @@ pub(crate) enum ProductCommand {
         /// The number of these slots
         #[arg(long, value_name = "N", requires = "from")]
         count: Option<usize>,
-        /// Start even if clients use scripts, which can lose keys that they do not declare
+        /// Start even if clients use scripts, which can lose keys that they do not declare, or if another group has keys
+        /// of offline slots
         #[arg(long)]
         yes: bool,
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
@@ -90,6 +94,9 @@ pub(crate) enum ProductCommand {
         /// Start the migrations; otherwise the plan is only shown, with its risks
         #[arg(long)]
         yes: bool,
+        /// Also if offline slots get another group than the one that has their keys
+        #[arg(long, requires = "yes")]
+        force: bool,
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
         #[arg(long)]
         allow_eviction: bool,
@@ -111,6 +118,29 @@ pub(crate) enum ProductCommand {
     },
 }
 
+impl ProductCommand {
+    /// The flag that confirms a risk for keys, and whether it is given. `None`: the command has no such risk.
+    pub(crate) fn confirmation(&self) -> Option<(&'static str, bool)> {
+        match self {
+            Self::Promote { force, .. } | Self::Rebalance { force, .. } => {
+                Some(("--force", *force))
+            }
+            Self::Assign { yes, .. }
+            | Self::Migrate { yes, .. }
+            | Self::Group {
+                command:
+                    GroupCommand::Add { yes, .. }
+                    | GroupCommand::AddReplica { yes, .. }
+                    | GroupCommand::Synchronize { yes, .. }
+                    | GroupCommand::RemoveServer { yes, .. },
+            }
+            | Self::Migrations { command: MigrationsCommand::DeleteStray { yes, .. } }
+            | Self::Proxies { command: ProxiesCommand::Add { yes, .. } } => Some(("--yes", *yes)),
+            _ => None,
+        }
+    }
+}
+
 /// A command for servers.
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
@@ -119,6 +149,9 @@ pub(crate) enum GroupCommand {
         /// The servers
         #[arg(value_name = "HOST:PORT", required = true, value_parser = values::server, value_delimiter = ',')]
         servers: Vec<BackendAddr>,
+        /// Also if clients will not find the keys of a server
+        #[arg(long)]
+        yes: bool,
     },
     /// Create a group with this number and this primary, without slots
     Create {
@@ -141,12 +174,18 @@ pub(crate) enum GroupCommand {
         /// Its data center
         #[arg(long, value_name = "NAME", default_value = "")]
         datacenter: String,
+        /// Also if the server has keys. They are deleted
+        #[arg(long)]
+        yes: bool,
     },
     /// Let a server replicate the primary of its group again
     Synchronize {
         /// The server
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
+        /// Also if the server has data that its primary does not have. It is deleted
+        #[arg(long)]
+        yes: bool,
     },
     /// Let proxies read from replicas, those in their own data center first
     ReplicaReads {
@@ -165,6 +204,9 @@ pub(crate) enum GroupCommand {
         /// The server
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
+        /// Also if it may have the only copy of keys
+        #[arg(long)]
+        yes: bool,
     },
     /// Remove an empty group
     Remove {
@@ -191,12 +233,13 @@ pub(crate) enum MigrationsCommand {
         slots: SlotSet,
     },
     /// Delete the keys that prevent a migration: those that its target already has in the slots
-    ///
-    /// They may be the only copies. `status` names this command only if the source has them, too.
     DeleteStray {
         /// All slots of the migration, as `status` names them
         #[arg(value_parser = slots)]
         slots: SlotSet,
+        /// Also those that the source does not have with the same value. They may be the only copies
+        #[arg(long)]
+        yes: bool,
     },
     /// Limit the rate of each migration; 0: no limit
     Limit {
@@ -239,6 +282,9 @@ pub(crate) enum ProxiesCommand {
         /// Its admin address
         #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
+        /// Also if it loses its own slots, so that clients do not find their keys
+        #[arg(long)]
+        yes: bool,
     },
     /// Send all slots to a proxy again
     Resend {

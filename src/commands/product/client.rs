@@ -1,0 +1,109 @@
+//! The HTTP API of a dashboard. Errors name the dashboard.
+//!
+//! Bounds: [`CONNECT_TIMEOUT`] and [`RESPONSE_TIMEOUT`].
+
+use std::time::Duration;
+
+use admin_api::client::{ApiError, successful};
+use admin_api::http::{HttpClient, Method, Response, send};
+use admin_api::product::ProductReport;
+use anyhow::{Context as _, Result, anyhow};
+use dashboard::Order;
+use routing::BackendAddr;
+
+use crate::commands::slots::confirming_scripts;
+
+/// The status of requests without a valid user.
+const STATUS_UNAUTHORIZED: u16 = 401;
+
+/// The timeout for name lookup and connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout for a response. An order waits for proxies.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A dashboard.
+pub(crate) struct Client<'a> {
+    http: HttpClient,
+    pub(super) addr: &'a BackendAddr,
+    /// `user:password`.
+    login: Option<&'a str>,
+    /// The flag that confirms a risk for keys, and whether it is given.
+    confirmation: Option<(&'static str, bool)>,
+}
+
+impl<'a> Client<'a> {
+    pub(crate) fn new(addr: &'a BackendAddr, login: Option<&'a str>) -> Self {
+        Self { http: HttpClient::new(CONNECT_TIMEOUT), addr, login, confirmation: None }
+    }
+
+    pub(super) fn with_confirmation(self, confirmation: Option<(&'static str, bool)>) -> Self {
+        Self { confirmation, ..self }
+    }
+
+    pub(super) async fn product(&self) -> Result<ProductReport> {
+        let body = self.request(Method::GET, "/api/keyway/product", &[], Vec::new()).await?;
+        serde_json::from_str(&body).with_context(|| format!("read the response of {}", self.addr))
+    }
+
+    /// Sends an order and returns the response.
+    pub(crate) async fn order(&self, order: &Order) -> Result<String> {
+        let body = serde_json::to_vec(order).context("write the request")?;
+        let is_confirmed = self.confirmation.is_some_and(|(_, is_given)| is_given);
+        let query: &[_] = if is_confirmed { &[("confirm", "true")] } else { &[] };
+        self.request(Method::POST, "/api/keyway/orders", query, body).await
+    }
+
+    /// The same for an order that may start migrations. `is_confirmed`: also if clients use scripts.
+    pub(super) async fn migration_order(
+        &self,
+        order: &Order,
+        is_confirmed: bool,
+    ) -> Result<String> {
+        let send = async |scripts| {
+            let mut order = order.clone();
+            if let Order::Migrate { allow, .. }
+            | Order::MigrateSome { allow, .. }
+            | Order::Rebalance { allow, .. } = &mut order
+            {
+                allow.scripts = scripts;
+            }
+            self.order(&order).await
+        };
+        confirming_scripts(is_confirmed, send).await
+    }
+
+    pub(super) async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Vec<u8>,
+    ) -> Result<String> {
+        let request = self.http.request(method, &format!("http://{}{path}", self.addr));
+        let mut request = request.query(&query).context("write the request")?;
+        if let Some(login) = self.login {
+            let (user, password) = login.split_once(':').unwrap_or((login, ""));
+            request = request.basic_auth(user, password);
+        }
+        let response = send(request, body, RESPONSE_TIMEOUT).await.map_err(Into::into);
+        let is_unconfirmed = response.as_ref().is_ok_and(needs_confirmation);
+        let flag = self.confirmation.filter(|_| is_unconfirmed).map(|(flag, _)| flag);
+        let body = response.and_then(successful).map_err(|error| match (error, flag) {
+            (ApiError::Status(STATUS_UNAUTHORIZED), _) => {
+                anyhow!("{}: 401, sign in with KEYWAY_LOGIN=USER:PASSWORD", self.addr)
+            }
+            (error, Some(flag)) => {
+                anyhow!("{}: {error}. To accept this, repeat the command with {flag}", self.addr)
+            }
+            (error, None) => anyhow!("{}: {error}", self.addr),
+        })?;
+        Ok(String::from_utf8_lossy(&body).into_owned())
+    }
+}
+
+/// Whether a refused request is executed if it is repeated with a confirmation.
+fn needs_confirmation(response: &Response) -> bool {
+    let body = serde_json::from_slice::<serde_json::Value>(&response.body);
+    body.is_ok_and(|body| body.get("Confirm").is_some_and(|confirm| confirm == true))
+}

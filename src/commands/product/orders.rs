@@ -1,0 +1,154 @@
+//! The order that each command sends to the dashboard.
+
+use admin_api::SlotSet;
+use anyhow::{Context as _, Result, bail};
+use dashboard::product::Share;
+use dashboard::{Allowed, Order};
+use routing::{BackendAddr, SlotId};
+
+use super::Client;
+use crate::cli::{
+    GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
+};
+
+/// The order for a command.
+pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order> {
+    Ok(match command {
+        // These have no order, or one with a response.
+        ProductCommand::Status
+        | ProductCommand::Events { .. }
+        | ProductCommand::Rebalance { .. } => {
+            Order::Rebalance { is_confirmed: false, by: Share::Slots, allow: Allowed::default() }
+        }
+        ProductCommand::Promote { server, .. } => {
+            let (group, addr) = (group_of(dashboard, server).await?, server.to_string());
+            Order::Promote { group, addr }
+        }
+        ProductCommand::Maintenance { server } => Order::Maintain { addr: server.to_string() },
+        ProductCommand::Drill { group } => Order::Drill { group: *group },
+        ProductCommand::Assign { to, slots, yes } => {
+            if !yes {
+                check_offline(dashboard, slots).await?;
+            }
+            Order::Assign { slots: slots.iter().map(|slot| (slot.number(), *to)).collect() }
+        }
+        ProductCommand::Migrate { to, slots: Some(slots), allow_eviction, .. } => {
+            let allow = Allowed { eviction: *allow_eviction, scripts: false };
+            Order::Migrate { slots: slots.iter().map(|slot| (slot.number(), *to)).collect(), allow }
+        }
+        ProductCommand::Migrate { to, slots: None, from, count, allow_eviction, .. } => {
+            Order::MigrateSome {
+                source: from.unwrap_or_default(),
+                target: *to,
+                count: count.unwrap_or_default(),
+                allow: Allowed { eviction: *allow_eviction, scripts: false },
+            }
+        }
+        ProductCommand::Migrations { command } => migrations_order(command),
+        ProductCommand::Group { command } => group_order(dashboard, command).await?,
+        ProductCommand::Sentinels { command } => match command {
+            SentinelsCommand::Add { sentinels } => {
+                Order::AddSentinels { addrs: sentinels.iter().map(ToString::to_string).collect() }
+            }
+            SentinelsCommand::Resync => Order::ResyncSentinels,
+            SentinelsCommand::Remove { sentinel, force } => {
+                Order::RemoveSentinel { addr: sentinel.to_string(), is_forced: *force }
+            }
+        },
+        ProductCommand::Proxies { command } => match command {
+            ProxiesCommand::Add { proxy, .. } => {
+                Order::AddProxy { addr: proxy.to_string(), is_new: false }
+            }
+            ProxiesCommand::Resend { proxy } => {
+                Order::ReinitProxy { token: token_of(dashboard, proxy).await? }
+            }
+            ProxiesCommand::Drain { proxy } => {
+                Order::DrainProxy { token: token_of(dashboard, proxy).await? }
+            }
+            ProxiesCommand::Remove { proxy, force } => {
+                let token = token_of(dashboard, proxy).await?;
+                Order::RemoveProxy { token, is_forced: *force }
+            }
+        },
+    })
+}
+
+fn migrations_order(command: &MigrationsCommand) -> Order {
+    match command {
+        MigrationsCommand::Pause => Order::PauseMigrations { is_paused: true },
+        MigrationsCommand::Resume { .. } => Order::PauseMigrations { is_paused: false },
+        MigrationsCommand::Cancel { slots } => {
+            Order::CancelMigrations { slots: slots.iter().map(SlotId::number).collect() }
+        }
+        MigrationsCommand::DeleteStray { slots, .. } => {
+            Order::DeleteStrayKeys { slots: slots.iter().map(SlotId::number).collect() }
+        }
+        MigrationsCommand::Limit { keys_per_second, bytes_per_second } => {
+            let (keys_per_second, bytes_per_second) = (*keys_per_second, *bytes_per_second);
+            Order::LimitMigrations { keys_per_second, bytes_per_second }
+        }
+    }
+}
+
+async fn check_offline(dashboard: &Client<'_>, slots: &SlotSet) -> Result<()> {
+    let offline = dashboard.product().await?.offline;
+    if let Some(slot) = slots.iter().find(|slot| !offline.contains(*slot)) {
+        bail!("slot {slot} is not offline: `migrate` moves its keys, --force leaves them behind");
+    }
+    Ok(())
+}
+
+async fn token_of(dashboard: &Client<'_>, proxy: &BackendAddr) -> Result<String> {
+    let report = dashboard.product().await?;
+    let known = report.proxies.into_iter().find(|one| one.admin_addr == proxy.as_str());
+    let known = known.with_context(|| format!("no proxy has the admin address {proxy}"))?;
+    Ok(known.token)
+}
+
+async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<Order> {
+    Ok(match command {
+        GroupCommand::Add { servers, .. } => {
+            Order::AddServers { addrs: servers.iter().map(ToString::to_string).collect() }
+        }
+        GroupCommand::Create { group, server, datacenter } => {
+            // An empty group remains if its server was refused.
+            let groups = dashboard.product().await?.groups;
+            if !groups.iter().any(|one| one.id == *group && one.servers.is_empty()) {
+                dashboard.order(&Order::CreateGroup { group: *group }).await?;
+            }
+            Order::AddServer {
+                group: *group,
+                addr: server.to_string(),
+                datacenter: datacenter.clone(),
+            }
+        }
+        GroupCommand::AddReplica { group, server, datacenter, .. } => Order::AddReplica {
+            group: *group,
+            addr: server.to_string(),
+            datacenter: datacenter.clone(),
+        },
+        GroupCommand::ReplicaReads { is_enabled, server, group } => {
+            let group = match server {
+                Some(server) => Some(group_of(dashboard, server).await?),
+                None => *group,
+            };
+            let addr = server.as_ref().map(ToString::to_string);
+            Order::SetReplicaReads { group, addr, is_enabled: *is_enabled }
+        }
+        GroupCommand::Synchronize { server, .. } => Order::Synchronize { addr: server.to_string() },
+        GroupCommand::RemoveServer { server, .. } => {
+            let group = group_of(dashboard, server).await?;
+            Order::RemoveServer { group, addr: server.to_string() }
+        }
+        GroupCommand::Remove { group } => Order::RemoveGroup { group: *group },
+    })
+}
+
+async fn group_of(dashboard: &Client<'_>, server: &BackendAddr) -> Result<u16> {
+    let report = dashboard.product().await?;
+    let has_server = |group: &&admin_api::product::GroupReport| {
+        group.servers.iter().any(|one| one.addr == server.as_str())
+    };
+    let group = report.groups.iter().find(has_server).map(|group| group.id);
+    group.with_context(|| format!("no group has the server {server}"))
+}
