@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 
 use crate::driver::{Report, report_of};
 use crate::log::log;
-use crate::server::{Kind, Network};
+use crate::server::{Kind, Network, Sender};
 use crate::world::{World, pause};
 
 const DASHBOARD: &str = "10.1.2.1:18087";
@@ -116,7 +116,7 @@ impl Site {
 
     async fn run(self: Rc<Self>) -> String {
         let (primary, replica) = (&self.network.servers[0], &self.network.servers[1]);
-        replica.follow(primary.addr.host(), &primary.addr.port().to_string());
+        replica.follow(primary, Sender::Dashboard);
         self.world.spawn(async { match replace_dead_primaries(settings(), log()).await {} });
         pause(1000 + self.world.random.below(3000)).await;
         primary.become_frozen(true);
@@ -184,7 +184,7 @@ impl Site {
     }
 
     fn promote(&self) -> (u16, String) {
-        self.network.servers[1].follow("NO", "ONE");
+        self.network.servers[1].lead(Sender::Dashboard);
         self.is_stored.set(true);
         let fenced = self.proxies.iter().filter(|proxy| proxy.has_fence.get());
         let fences: Vec<&str> = fenced.map(|proxy| proxy.addr.as_str()).collect();

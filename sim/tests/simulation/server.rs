@@ -13,14 +13,21 @@
 
 mod clients;
 mod commands;
+mod copies;
+mod faults;
+mod info;
+mod lineage;
 mod migrate;
 mod replicas;
+mod restarts;
 mod slots;
+mod takeovers;
 mod talk;
 mod users;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem::take;
 use std::rc::{Rc, Weak};
 
 use routing::BackendAddr;
@@ -28,6 +35,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, 
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
+pub(crate) use copies::{Cause, Destruction};
+pub(crate) use replicas::Sender;
+pub(crate) use restarts::{Disk, Start};
 pub(crate) use slots::SlotOrder;
 pub(crate) use talk::Talk;
 
@@ -35,9 +45,13 @@ use crate::dashboards::Defect;
 use crate::store::{Place, Store, Value};
 use crate::wire::{Reply, take_request};
 use crate::world::{World, pause};
+use copies::Copies;
+use lineage::Lineage;
 use migrate::CopyOptions;
-use replicas::{Arrival, Replication, Takeover, number_of};
+use replicas::Replication;
+use restarts::Machine;
 use slots::View;
+use takeovers::{Arrival, Takeover};
 
 /// Buffer size of a pipe in each direction.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -114,6 +128,8 @@ struct Conn {
     tasks: Vec<JoinHandle<()>>,
     /// The peer has closed its side.
     is_closing: bool,
+    /// How long the network delays the next replies, in milliseconds.
+    reply_delay_ms: u64,
 }
 
 /// What happens to requests in flight when a connection is closed.
@@ -125,9 +141,11 @@ pub(crate) enum Cut {
     AfterExecution,
 }
 
+/// The memory of the process.
 #[derive(Default)]
 struct State {
     store: Store,
+    lineage: Lineage,
     replication: Replication,
     view: View,
     conns: BTreeMap<u64, Conn>,
@@ -143,6 +161,8 @@ struct State {
     migrate_delay_ms: u64,
     /// ACL users, and whether they may send keys.
     users: BTreeMap<String, bool>,
+    /// `min-replicas-to-write`.
+    replicas_min: usize,
 }
 
 /// See the module.
@@ -153,6 +173,7 @@ pub(crate) struct Server {
     world: Rc<World>,
     network: Weak<Network>,
     state: RefCell<State>,
+    machine: RefCell<Machine>,
     is_frozen: Cell<bool>,
     is_slow: Cell<bool>,
     is_unreachable: Cell<bool>,
@@ -164,8 +185,16 @@ pub(crate) struct Server {
     replaced_ms: Cell<Option<u64>>,
     /// It freezes when it begins to move the next key.
     pub(crate) hangs_in_migrate: Cell<bool>,
-    /// It freezes before it executes the next transaction, which changes its role.
-    pub(crate) hangs_in_exec: Cell<bool>,
+    /// It freezes before it executes the next change of its role.
+    pub(crate) hangs_before_role: Cell<bool>,
+    /// How long the network delays the reply to the next change of its role, in milliseconds.
+    pub(crate) role_reply_delay_ms: Cell<u64>,
+    /// `appendonly`. Otherwise it saves snapshots.
+    pub(crate) is_append_only: Cell<bool>,
+    /// `repl-diskless-sync-delay`, in seconds.
+    pub(crate) sync_delay: Cell<u64>,
+    /// `repl-ping-replica-period`, in seconds.
+    pub(crate) ping_period: Cell<u64>,
     /// It has answered a `WAIT` without waiting, and no replica has been asked since.
     has_skipped_wait: Cell<bool>,
     /// As a replica, it stays connected, but receives no changes.
@@ -184,6 +213,8 @@ pub(crate) struct Network {
     pub(crate) takeovers: RefCell<Vec<Takeover>>,
     /// Keys that requests of clients have moved.
     pub(crate) arrivals: RefCell<Vec<Arrival>>,
+    /// The writes that replicas have received, and those that no server has any more.
+    pub(crate) copies: RefCell<Copies>,
     /// Servers sometimes hang when they have just received keys.
     pub(crate) loses_targets: Cell<bool>,
     /// The rule of dashboards that is switched off.
@@ -199,6 +230,7 @@ impl Network {
                 .collect(),
             takeovers: RefCell::default(),
             arrivals: RefCell::default(),
+            copies: RefCell::default(),
             loses_targets: Cell::default(),
             defect: Cell::default(),
         })
@@ -218,12 +250,17 @@ impl Server {
             world: Rc::clone(world),
             network,
             state: RefCell::default(),
+            machine: RefCell::default(),
             is_frozen: Cell::default(),
             is_slow: Cell::default(),
             is_unreachable: Cell::default(),
             hides_lost_copies: Cell::default(),
             hangs_in_migrate: Cell::default(),
-            hangs_in_exec: Cell::default(),
+            hangs_before_role: Cell::default(),
+            role_reply_delay_ms: Cell::default(),
+            is_append_only: Cell::default(),
+            sync_delay: Cell::default(),
+            ping_period: Cell::new(10),
             has_skipped_wait: Cell::default(),
             is_lagging: Cell::default(),
             is_preferred: Cell::default(),
@@ -232,7 +269,7 @@ impl Server {
             replaced_ms: Cell::default(),
             woken: Notify::new(),
         });
-        world.spawn(Rc::clone(&server).run());
+        server.boot();
         server
     }
 
@@ -241,7 +278,7 @@ impl Server {
         let server = self.substitute_for(&peer).unwrap_or_else(|| Rc::clone(self));
         self.world.spawn(async move {
             server.world.delay().await;
-            if !server.is_unreachable.get() {
+            if server.listens() {
                 let (near, far) = duplex(PIPE_BYTES);
                 server.accept(peer, near);
                 // If the client does not wait any longer, the connection ends immediately.
@@ -275,6 +312,7 @@ impl Server {
                 has_replies,
                 tasks,
                 is_closing: false,
+                reply_delay_ms: 0,
             },
         );
     }
@@ -312,13 +350,17 @@ impl Server {
         has_replies: Rc<Notify>,
     ) {
         loop {
-            let replies = match self.state.borrow_mut().conns.get_mut(&conn) {
-                Some(entry) => std::mem::take(&mut entry.replies),
+            let (replies, delay_ms) = match self.state.borrow_mut().conns.get_mut(&conn) {
+                Some(entry) if entry.replies.is_empty() => (Vec::new(), 0),
+                Some(entry) => (take(&mut entry.replies), take(&mut entry.reply_delay_ms)),
                 None => return,
             };
             if replies.is_empty() {
                 has_replies.notified().await;
                 continue;
+            }
+            if delay_ms > 0 {
+                pause(delay_ms).await;
             }
             self.world.delay().await;
             if io.write_all(&replies).await.is_err() {
@@ -362,6 +404,10 @@ impl Server {
         }
     }
 
+    fn network(&self) -> Rc<Network> {
+        self.network.upgrade().expect("the network exists during a run")
+    }
+
     fn has_defect(&self, defect: Defect) -> bool {
         self.network.upgrade().is_some_and(|network| network.defect.get() == Some(defect))
     }
@@ -388,90 +434,22 @@ impl Server {
                 task.abort();
             }
         }
-        let conns = state.conns.values_mut().map(|conn| std::mem::take(&mut conn.work));
-        let links = state.links.values_mut().map(std::mem::take);
+        let conns = state.conns.values_mut().map(|conn| take(&mut conn.work));
+        let links = state.links.values_mut().map(take);
         let mut queues: Vec<_> = conns.chain(links).collect();
         queues.sort_by_key(|queue| queue.since);
         state.cycle.extend(queues.into_iter().flat_map(|queue| queue.work));
     }
 
     fn reply(&self, conn: u64, request: &[String], reply: &Reply) {
-        let request = request.join(" ");
-        self.world.event(format_args!("server {} conn {conn}: {request} -> {reply:?}", self.index));
+        let (index, line) = (self.index, request.join(" "));
+        // The text of INFO is long, and follows from other events.
+        let shown = Some(reply).filter(|_| request[0] != "INFO");
+        self.world.event(format_args!("server {index} conn {conn}: {line} -> {shown:?}"));
         if let Some(entry) = self.state.borrow_mut().conns.get_mut(&conn) {
             reply.encode(&mut entry.replies);
             entry.has_replies.notify_one();
         }
-    }
-
-    pub(crate) fn become_frozen(&self, is_frozen: bool) {
-        self.world.event(format_args!("server {} frozen: {is_frozen}", self.index));
-        self.is_frozen.set(is_frozen);
-        self.woken.notify_one();
-    }
-
-    /// Whether the server answers those that reach it.
-    pub(crate) fn answers(&self) -> bool {
-        !self.is_frozen.get() && !self.is_unreachable.get()
-    }
-
-    pub(crate) fn become_slow(&self, is_slow: bool) {
-        self.world.event(format_args!("server {} slow: {is_slow}", self.index));
-        self.is_slow.set(is_slow);
-    }
-
-    /// Refuses new connections. With `true`, also closes the existing ones.
-    pub(crate) fn become_unreachable(&self, is_unreachable: bool) {
-        self.world.event(format_args!("server {} unreachable: {is_unreachable}", self.index));
-        self.is_unreachable.set(is_unreachable);
-        let conns: Vec<_> = self.state.borrow().conns.keys().copied().collect();
-        for conn in conns.into_iter().filter(|_| is_unreachable) {
-            self.cut(conn, Cut::AfterExecution);
-        }
-    }
-
-    /// Cuts a random connection.
-    pub(crate) fn cut_some(&self, cut: Cut) {
-        let conns: Vec<_> = self.state.borrow().conns.keys().copied().collect();
-        if !conns.is_empty() {
-            self.cut(*self.world.random.choose(&conns), cut);
-        }
-    }
-
-    /// Cuts the connections of all processes that do not reach the server any more.
-    pub(crate) fn cut_unreachable(&self, is_connected: impl Fn(usize) -> bool) {
-        let is_lost =
-            |conn: &Conn| number_of(&conn.peer).is_some_and(|process| !is_connected(process));
-        let conns: Vec<u64> = {
-            let state = self.state.borrow();
-            state.conns.iter().filter(|(_, conn)| is_lost(conn)).map(|(id, _)| *id).collect()
-        };
-        conns.into_iter().for_each(|conn| self.cut(conn, Cut::AfterExecution));
-    }
-
-    /// Cuts the next copy of a key that this server sends to another.
-    pub(crate) fn cut_next_copy(&self, cut: Cut) {
-        self.state.borrow_mut().next_cut = Some(cut);
-    }
-
-    fn cut(&self, conn: u64, cut: Cut) {
-        let mut state = self.state.borrow_mut();
-        let Some(entry) = state.conns.get_mut(&conn) else {
-            return;
-        };
-        self.world.event(format_args!(
-            "server {} conn {conn} of {} is closed: {cut:?}",
-            self.index, entry.peer
-        ));
-        // Stopping its tasks closes the pipe.
-        for task in entry.tasks.drain(..) {
-            task.abort();
-        }
-        entry.is_closing = true;
-        if cut == Cut::BeforeExecution {
-            entry.work = Queue::default();
-        }
-        self.woken.notify_one();
     }
 
     /// Whether there are background migrations.

@@ -16,12 +16,17 @@ pub(crate) enum Value {
 /// A key of a database.
 pub(crate) type Place = (u16, String);
 
+/// The writes that a store contains: their number on each branch. A branch has the writes of one primary between
+/// two changes of its role, so every copy has a prefix of them.
+pub(crate) type Writes = BTreeMap<u64, u64>;
+
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Store {
     values: BTreeMap<Place, Value>,
-    /// The number of changes: the replication offset.
-    changes: u64,
+    writes: Writes,
+    /// The branch to which its own writes belong.
+    branch: u64,
     /// The trial keys of movers. Real ones expire, so they are not part of the data.
     trials: BTreeSet<Place>,
 }
@@ -37,8 +42,25 @@ impl Store {
         self.values.get(place).or(self.trials.contains(place).then_some(&TRIAL))
     }
 
+    /// The number of writes.
     pub(crate) fn changes(&self) -> u64 {
-        self.changes
+        self.writes.values().sum()
+    }
+
+    pub(crate) fn writes(&self) -> &Writes {
+        &self.writes
+    }
+
+    pub(crate) fn keys(&self) -> usize {
+        self.values.len()
+    }
+
+    pub(crate) fn begin_branch(&mut self, branch: u64) {
+        self.branch = branch;
+    }
+
+    fn count_write(&mut self) {
+        *self.writes.entry(self.branch).or_default() += 1;
     }
 
     pub(crate) fn put(&mut self, place: Place, value: Value) {
@@ -46,7 +68,7 @@ impl Store {
             self.trials.insert(place);
             return;
         }
-        self.changes += 1;
+        self.count_write();
         self.values.insert(place, value);
     }
 
@@ -54,8 +76,7 @@ impl Store {
         if is_trial_key(&place.1) {
             return self.trials.remove(place).then(|| Value::Text(String::new()));
         }
-        self.changes += 1;
-        self.values.remove(place)
+        self.values.remove(place).inspect(|_| self.count_write())
     }
 
     /// Returns the keys of some slots in order.
@@ -150,8 +171,10 @@ impl Store {
 
     /// Returns the lines of INFO about databases.
     pub(crate) fn info(&self) -> String {
-        let databases: BTreeSet<_> = self.values.keys().map(|place| place.0).collect();
-        databases.iter().map(|database| format!("db{database}:keys=1,expires=0\r\n")).collect()
+        let mut databases = BTreeMap::<u16, usize>::new();
+        self.values.keys().for_each(|place| *databases.entry(place.0).or_default() += 1);
+        let line = |(database, keys)| format!("db{database}:keys={keys},expires=0,avg_ttl=0\r\n");
+        databases.into_iter().map(line).collect()
     }
 
     fn text(&self, place: &Place) -> Reply {
@@ -163,7 +186,7 @@ impl Store {
     }
 
     fn push(&mut self, place: Place, item: &str) -> Reply {
-        self.changes += 1;
+        self.count_write();
         match self.values.entry(place).or_insert_with(|| Value::List(Vec::new())) {
             Value::Text(_) => Reply::error(WRONG_TYPE),
             Value::List(items) => {

@@ -151,6 +151,8 @@ impl Site {
     }
 
     async fn hide_primary(&self) {
+        // Otherwise, it sends no data for ten seconds.
+        self.server(PRIMARY).ping_period.set(1);
         self.begin_partition(Partition { server: PRIMARY, proxy: None });
         self.server(PRIMARY).is_isolated.set(false);
         self.forbid_takeover("the primary still has contact with its replica").await;

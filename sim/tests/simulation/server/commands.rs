@@ -3,9 +3,11 @@
 use std::mem;
 use std::rc::Rc;
 
-use super::{Kind, Server};
+use super::{Kind, Sender, Server};
 use crate::store::is_write;
 use crate::wire::Reply;
+
+const LOADING: &str = "LOADING Redis is loading the dataset in memory";
 
 impl Server {
     /// Executes a request. `None` if the reply is sent later.
@@ -15,13 +17,14 @@ impl Server {
             Some(conn) => (conn.database, mem::replace(&mut conn.is_asking, name == "ASKING")),
             None => (0, false),
         };
+        if self.is_loading() && !is_allowed_while_loading(&name) {
+            self.queue(conn, "", &[]);
+            return Some(Reply::error(LOADING));
+        }
         if let Some(queued) = self.queue(conn, &name, request) {
             return Some(queued);
         }
-        if name == "EXEC" && self.hangs_in_exec.take() {
-            self.become_frozen(true);
-            self.wait_while_frozen().await;
-        }
+        self.delay_role(conn, request).await;
         let is_known = self.knows(&name);
         if is_write(&name) && self.is_replica() {
             return Some(Reply::error("READONLY You can't write against a read only replica."));
@@ -40,7 +43,9 @@ impl Server {
             "SENTINEL" if request[1] == "MASTERS" => Reply::Array(Some(Vec::new())),
             "SENTINEL" => Reply::ok(),
             "EXEC" => self.execute_queued(conn),
-            "SLAVEOF" => self.follow(&request[1], &request[2]),
+            "SLAVEOF" | "REPLICAOF" => {
+                self.change_role(&request[1], &request[2], Sender::Dashboard)
+            }
             "SELECT" => {
                 if let Some(entry) = self.state.borrow_mut().conns.get_mut(&conn) {
                     entry.database = request[1].parse().unwrap();
@@ -78,6 +83,80 @@ impl Server {
         })
     }
 
+    /// Notes a request of a transaction; an empty one for a request that was refused. `None`: it is to be executed.
+    fn queue(&self, conn: u64, name: &str, request: &[String]) -> Option<Reply> {
+        let mut state = self.state.borrow_mut();
+        let transaction = &mut state.conns.get_mut(&conn)?.transaction;
+        if name == "MULTI" {
+            *transaction = Some(Vec::new());
+            return Some(Reply::ok());
+        }
+        transaction.as_mut().filter(|_| name != "EXEC")?.push(request.to_vec());
+        Some(Reply::Status("QUEUED".to_owned()))
+    }
+
+    /// `EXEC`, for the commands that change the role of a server.
+    fn execute_queued(self: &Rc<Self>, conn: u64) -> Reply {
+        let mut state = self.state.borrow_mut();
+        let queued = state.conns.get_mut(&conn).and_then(|conn| conn.transaction.take());
+        let queued = queued.unwrap_or_default();
+        drop(state);
+        if queued.iter().any(Vec::is_empty) {
+            return Reply::error("EXECABORT Transaction discarded because of previous errors.");
+        }
+        let execute = |request: Vec<String>| match request[0].as_str() {
+            "SLAVEOF" | "REPLICAOF" => {
+                self.change_role(&request[1], &request[2], Sender::Dashboard)
+            }
+            "CLIENT" => self.client(conn, &request),
+            "CONFIG" => self.configure(&request),
+            "INFO" => Reply::bulk(&self.info()),
+            _ => panic!("unexpected request in a transaction: {request:?}"),
+        };
+        Reply::Array(Some(queued.into_iter().map(execute).collect()))
+    }
+
+    /// Applies the faults for a request that changes the role.
+    async fn delay_role(&self, conn: u64, request: &[String]) {
+        {
+            let mut state = self.state.borrow_mut();
+            let Some(entry) = state.conns.get_mut(&conn) else { return };
+            let mut queued = entry.transaction.iter().flatten();
+            if !is_role_change(request) && !queued.any(|request| is_role_change(request)) {
+                return;
+            }
+            entry.reply_delay_ms = self.role_reply_delay_ms.take();
+        }
+        if self.hangs_before_role.take() {
+            self.become_frozen(true);
+            self.wait_while_frozen().await;
+        }
+    }
+
+    /// `CONFIG GET`, `SET` and `REWRITE`. Of the settings, only `min-replicas-to-write` can be changed.
+    fn configure(&self, request: &[String]) -> Reply {
+        let is_limit = |name: &str| matches!(name, "min-slaves-to-write" | "min-replicas-to-write");
+        let value = |name: &str| match name {
+            "maxmemory" => Some("0".to_owned()),
+            "repl-diskless-sync" => Some("yes".to_owned()),
+            "repl-diskless-sync-delay" => Some(self.sync_delay.get().to_string()),
+            "masterauth" | "masteruser" => Some(String::new()),
+            _ => is_limit(name).then(|| self.state.borrow().replicas_min.to_string()),
+        };
+        match (request[1].to_ascii_uppercase().as_str(), &request[2..]) {
+            ("GET", names) => {
+                let pair = |name: &String| Some([Reply::bulk(name), Reply::bulk(&value(name)?)]);
+                return Reply::Array(Some(names.iter().filter_map(pair).flatten().collect()));
+            }
+            ("SET", [name, value]) if is_limit(name) => {
+                self.state.borrow_mut().replicas_min = value.parse().unwrap();
+            }
+            ("REWRITE", []) => self.rewrite_configuration(),
+            _ => {}
+        }
+        Reply::ok()
+    }
+
     fn knows(&self, name: &str) -> bool {
         !name.starts_with("SLOTS") || self.kind == Kind::Codis
     }
@@ -99,16 +178,16 @@ impl Server {
             step,
         ]))
     }
+}
 
-    fn info(&self) -> String {
-        let version = if self.kind == Kind::Codis { "3.2.11" } else { "7.0.15" };
-        format!(
-            "# Server\r\nredis_version:{version}\r\nrun_id:{:040}\r\n\
-             # Replication\r\n{}\
-             # Persistence\r\nloading:0\r\n# Keyspace\r\n{}",
-            self.index,
-            self.replication_info(),
-            self.look(|store| store.info())
-        )
-    }
+fn is_allowed_while_loading(name: &str) -> bool {
+    matches!(
+        name,
+        "INFO" | "CONFIG" | "AUTH" | "SELECT" | "CLIENT" | "COMMAND" | "ACL" | "MULTI" | "EXEC"
+    )
+}
+
+/// Whether a request is a valid `SLAVEOF`.
+fn is_role_change(request: &[String]) -> bool {
+    matches!(request, [name, _, port] if matches!(name.as_str(), "SLAVEOF" | "REPLICAOF") && port != "-")
 }

@@ -244,7 +244,7 @@ impl Server {
         let target = network.server(target).ok_or(NotMoved::Lost)?;
         let deadline = Instant::now() + Duration::from_millis(timeout.parse().unwrap());
         let cut = self.state.borrow_mut().next_cut.take();
-        if target.is_unreachable.get() || target.is_isolated.get() != self.is_isolated.get() {
+        if !target.listens() || target.is_isolated.get() != self.is_isolated.get() {
             return Err(NotMoved::Lost);
         }
         // This server is blocked until the copies are confirmed.

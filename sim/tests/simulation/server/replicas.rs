@@ -1,14 +1,18 @@
-//! Replicas: `SLAVEOF`, which dashboards send in a transaction, and the part of INFO about it.
+//! Replication as in Redis 7: `SLAVEOF`, partial and full synchronizations, and `WAIT`.
 //!
-//! A replica receives the state of its primary, in order and with a delay. The offset is the number of changes.
+//! ```text
+//!            ┌────── the primary has the history of the replica ──────┐
+//!   Down ────┤                                                        ├──► Up
+//!            └──► Waiting (the diskless delay) ──► Receiving ─────────┘
+//! ```
+//!
+//! A replica receives the state of its primary, in order and with a delay. It keeps its old data until it has received
+//! the new data.
 
 use std::rc::Rc;
 
-use routing::BackendAddr;
-
-use super::Server;
+use super::{Cause, Server};
 use crate::dashboards::Defect;
-use crate::store::{Place, is_read, is_write};
 use crate::wire::Reply;
 use crate::world::pause;
 
@@ -18,85 +22,64 @@ const POLL_MS: u64 = 4;
 /// How far a replica can be behind its primary.
 const LAG_MS_MAX: u64 = 300;
 
-/// How long a replica needs for its first synchronization, and for the next attempt without its primary.
-const SYNC_MS_MAX: u64 = 150;
-
-/// How long a request may be on its way to a server, in milliseconds.
-const LATE_MS_MAX: u64 = 60;
+/// How long a replica needs to connect to its primary.
+const CONNECT_MS_MAX: u64 = 150;
 
 /// How often a server hangs when it has just received keys, and the shortest time.
 const HANGS_PERCENT: u64 = 50;
 const HANGS_MS: u64 = 9000;
 
-/// Other processes have higher numbers.
-const PROXIES_MAX: usize = 100;
-
-/// The process with this name.
-pub(super) fn number_of(peer: &str) -> Option<usize> {
-    peer.strip_prefix("proxy ")?.parse().ok()
+/// The origin of a role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sender {
+    /// A request over a connection, or a model of a dashboard.
+    Dashboard,
+    /// A fault: a mistake of an operator, or the configuration at the start.
+    Fault,
 }
 
 /// The role of a server.
 #[derive(Default)]
 pub(super) struct Replication {
-    /// The server that it follows; `None`: it is a primary.
-    primary: Option<BackendAddr>,
-    /// Increases with each new role, which ends the old link.
+    /// The host and port that it follows; `None`: it is a primary.
+    pub(super) primary: Option<(String, u16)>,
+    /// Changes with each new role, which ends the old link.
     role: u64,
-    /// The primary whose data it has, and the role of that primary; `None`: it never had another role.
-    history: Option<(usize, u64)>,
-    link: Link,
+    /// Changes when it disconnects its own replicas.
+    stream: u64,
+    pub(super) link: Link,
+    /// The last existing server that it has followed. A parked replica keeps it.
+    pub(super) source: Option<usize>,
     /// The primary that it has replaced.
-    replaces: Option<BackendAddr>,
+    pub(super) replaces: Option<usize>,
     /// The event until which it has all changes of its primary.
     complete_at: u64,
-    /// When it has last had contact with its primary, in milliseconds.
-    contact_ms: u64,
-    /// `min-replicas-to-write`, until the next change of its role.
-    replicas_min: usize,
-}
-
-/// A replica that has become a primary.
-#[derive(Clone, Debug)]
-pub(crate) struct Takeover {
-    /// The primary that it has replaced.
-    pub(crate) old: Option<usize>,
-    pub(crate) new: usize,
-    /// The number of changes that it had.
-    pub(crate) offset: u64,
-    /// Whether the old primary had more.
-    pub(crate) is_behind: bool,
-    /// Whether proxies have used it as a primary. Otherwise the promotion was undone.
-    pub(crate) is_used: bool,
-    /// The event until which it had all changes.
-    pub(crate) since: u64,
-    /// The event before which it has become a primary.
-    pub(crate) at: u64,
-}
-
-impl Takeover {
-    /// Whether the old primary has received a key too late for the replica.
-    pub(crate) fn loses(&self, arrival: &Arrival) -> bool {
-        self.old == Some(arrival.server) && (self.since..=self.at).contains(&arrival.at)
-    }
-}
-
-/// A key that has moved for a request of a client, so no replica has confirmed it.
-#[derive(Clone, Debug)]
-pub(crate) struct Arrival {
-    server: usize,
-    pub(crate) place: Place,
-    at: u64,
+    /// When it has last received data, in milliseconds.
+    pub(super) received_ms: u64,
+    /// When it has lost its link, in milliseconds; `None`: it had none since it was a primary or has started.
+    pub(super) lost_ms: Option<u64>,
+    /// When it has last sent a PING to its replicas, in milliseconds.
+    pinged_ms: u64,
 }
 
 /// The connection of a replica with its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Link {
-    /// It has never received the data.
+pub(super) enum Link {
     #[default]
-    New,
-    Up,
     Down,
+    /// It needs a full synchronization, which the primary begins at this time, in milliseconds.
+    Waiting(u64),
+    Receiving,
+    Up,
+}
+
+/// One connection of a replica.
+struct Connection<'s> {
+    replica: &'s Server,
+    primary: &'s Server,
+    role: u64,
+    stream: u64,
+    sender: Sender,
 }
 
 impl Server {
@@ -104,112 +87,128 @@ impl Server {
         self.state.borrow().replication.primary.is_some()
     }
 
-    /// Notes a request of a transaction. `None`: it is to be executed.
-    pub(super) fn queue(&self, conn: u64, name: &str, request: &[String]) -> Option<Reply> {
-        let mut state = self.state.borrow_mut();
-        let transaction = &mut state.conns.get_mut(&conn)?.transaction;
-        if name == "MULTI" {
-            *transaction = Some(Vec::new());
-            return Some(Reply::ok());
-        }
-        transaction.as_mut().filter(|_| name != "EXEC")?.push(request.to_vec());
-        Some(Reply::Status("QUEUED".to_owned()))
-    }
-
-    /// `EXEC`, for the commands that change the role of a server.
-    pub(super) fn execute_queued(self: &Rc<Self>, conn: u64) -> Reply {
-        let mut state = self.state.borrow_mut();
-        let queued = state.conns.get_mut(&conn).and_then(|conn| conn.transaction.take());
-        drop(state);
-        let execute = |request: Vec<String>| match &request[..] {
-            [name, host, port] if name == "SLAVEOF" => self.follow(host, port),
-            _ => self.client(conn, &request),
-        };
-        Reply::Array(Some(queued.unwrap_or_default().into_iter().map(execute).collect()))
+    /// Whether it is connected to this primary, and has its data.
+    pub(crate) fn replicates(&self, primary: &Self) -> bool {
+        let replication = &self.state.borrow().replication;
+        replication.source == Some(primary.index) && replication.link == Link::Up
     }
 
     /// `SLAVEOF host port` and `SLAVEOF NO ONE`.
-    pub(crate) fn follow(self: &Rc<Self>, host: &str, port: &str) -> Reply {
-        let network = self.network.upgrade().expect("the network exists during a run");
-        let primary = network.server(&format!("{host}:{port}")).cloned();
-        self.replaced_ms.set(None);
-        // As a replica, it can be promoted again, also in another group.
-        for server in network.servers.iter().filter(|_| primary.is_some()) {
-            server.state.borrow_mut().replication.replaces.take_if(|old| *old == self.addr);
+    pub(super) fn change_role(self: &Rc<Self>, host: &str, port: &str, sender: Sender) -> Reply {
+        if host.eq_ignore_ascii_case("NO") && port.eq_ignore_ascii_case("ONE") {
+            self.lead(sender);
+            return Reply::ok();
         }
-        let mut state = self.state.borrow_mut();
-        let offset = state.store.changes();
-        let replication = &mut state.replication;
-        let old = replication.primary.clone().filter(|_| primary.is_none());
-        let addr = primary.as_ref().map(|primary| primary.addr.clone());
-        if replication.primary != addr {
-            let role = replication.role + 1;
-            if old.is_some() {
-                // Writes that this server has not received are lost.
-                let (since, at) = (replication.complete_at, self.world.position());
-                let old = old.as_ref().and_then(|addr| network.server(addr.as_str()));
-                let is_behind = old.is_some_and(|old| old.look(|store| store.changes()) > offset);
-                let (old, new) = (old.map(|server| server.index), self.index);
-                let takeover = Takeover { old, new, offset, is_behind, is_used: false, since, at };
-                network.takeovers.borrow_mut().push(takeover);
-            }
-            // A primary has its own history; a replica gets that of its primary.
-            let history =
-                if addr.is_none() { Some((self.index, role)) } else { replication.history };
-            let replaces = old;
-            *replication =
-                Replication { primary: addr, role, history, replaces, ..Default::default() };
-            if let Some(primary) = primary {
-                self.world.spawn(Rc::clone(self).replicate(primary, role));
-            }
+        let Ok(port) = port.parse() else { return Reply::error("ERR Invalid master port") };
+        if self.state.borrow().replication.primary == Some((host.to_owned(), port)) {
+            return Reply::Status("OK Already connected to specified master".to_owned());
         }
+        if !self.is_replica() {
+            self.state.borrow_mut().lineage.is_resumable = true;
+        }
+        self.connect_to(host, port, sender);
         Reply::ok()
     }
 
-    /// Copies the changes of the primary until the role changes.
-    async fn replicate(self: Rc<Self>, primary: Rc<Self>, role: u64) {
+    /// Makes it a replica of a server.
+    pub(crate) fn follow(self: &Rc<Self>, primary: &Self, sender: Sender) {
+        self.change_role(primary.addr.host(), &primary.addr.port().to_string(), sender);
+    }
+
+    /// Makes it a primary.
+    pub(crate) fn lead(&self, sender: Sender) {
+        if sender == Sender::Dashboard {
+            self.replaced_ms.set(None);
+        }
+        if !self.is_replica() {
+            return;
+        }
+        let (id, mut state) = (self.new_id(), self.state.borrow_mut());
+        self.world.event(format_args!("server {} is a primary: {sender:?}", self.index));
+        let changes = state.store.changes();
+        state.lineage.shift(id, changes);
+        state.store.begin_branch(id);
+        let Replication { source, complete_at, .. } = state.replication;
+        let replaces = source.filter(|_| sender == Sender::Dashboard);
+        state.replication =
+            Replication { role: id, stream: id, replaces, complete_at, ..Replication::default() };
+        drop(state);
+        if sender == Sender::Dashboard {
+            self.note_takeover(source, complete_at);
+        }
+    }
+
+    /// Ends the link, and begins one to this address. Its own replicas stay connected.
+    pub(super) fn connect_to(self: &Rc<Self>, host: &str, port: u16, sender: Sender) {
+        let (network, role) = (self.network(), self.new_id());
+        self.world.event(format_args!("server {} follows {host}:{port}: {sender:?}", self.index));
+        // As a replica, it can be promoted again, also in another group.
+        self.replaced_ms.set(None);
+        for server in &network.servers {
+            server.state.borrow_mut().replication.replaces.take_if(|old| *old == self.index);
+        }
+        self.lose_link();
+        let replication = &mut self.state.borrow_mut().replication;
+        replication.primary = Some((host.to_owned(), port));
+        replication.role = role;
+        replication.replaces = None;
+        if let Some(primary) = network.server(&format!("{host}:{port}")) {
+            replication.source = Some(primary.index);
+            self.world.spawn(Rc::clone(self).replicate(Rc::clone(primary), role, sender));
+        }
+    }
+
+    fn lose_link(&self) {
+        let replication = &mut self.state.borrow_mut().replication;
+        if std::mem::take(&mut replication.link) == Link::Up {
+            replication.lost_ms = Some(self.world.elapsed_ms());
+        }
+    }
+
+    /// Closes the connections of its replicas.
+    pub(super) fn end_stream(&self) {
+        self.state.borrow_mut().replication.stream = self.new_id();
+    }
+
+    /// Connects to the primary until the role changes.
+    async fn replicate(self: Rc<Self>, primary: Rc<Self>, role: u64, sender: Sender) {
         let has_role = || self.state.borrow().replication.role == role;
-        let set_link = |link| self.state.borrow_mut().replication.link = link;
         while has_role() {
-            pause(1 + self.world.random.below(SYNC_MS_MAX)).await;
-            let is_cut = || primary.is_isolated.get() != self.is_isolated.get();
-            while has_role() && !primary.is_unreachable.get() && !is_cut() {
-                if self.is_frozen.get() || primary.is_frozen.get() || self.is_lagging.get() {
-                    pause(POLL_MS).await;
-                    continue;
-                }
-                let is_up = self.state.borrow().replication.link == Link::Up;
-                let now = self.world.position();
-                let own = self.look(|store| store.changes());
-                if !is_up || primary.look(|store| store.changes()) != own {
-                    let store = primary.look(|store| store.clone());
-                    let history = primary.state.borrow().replication.history;
-                    let history = history.or(Some((primary.index, 0)));
-                    self.world.delay().await;
-                    if self.world.random.percent(20) {
-                        pause(self.world.random.below(LAG_MS_MAX)).await;
-                    }
-                    if !has_role() || self.is_frozen.get() {
-                        continue;
-                    }
-                    self.look(|own| *own = store);
-                    self.state.borrow_mut().replication.history = history;
-                    set_link(Link::Up);
-                }
-                self.note_contact(now);
-                pause(POLL_MS).await;
+            pause(1 + self.world.random.below(CONNECT_MS_MAX)).await;
+            let stream = primary.state.borrow().replication.stream;
+            let connection = Connection { replica: &self, primary: &primary, role, stream, sender };
+            if connection.is_open() && connection.is_flowing() && primary.has_stream() {
+                connection.run().await;
             }
-            if has_role() && self.state.borrow().replication.link == Link::Up {
-                set_link(Link::Down);
+            if has_role() {
+                self.lose_link();
             }
         }
     }
 
-    /// Notes that the server has all changes of its primary until this event.
-    fn note_contact(&self, event: u64) {
-        let replication = &mut self.state.borrow_mut().replication;
-        replication.complete_at = event;
-        replication.contact_ms = self.world.elapsed_ms();
+    /// Whether it accepts replicas: a replica without a link does not.
+    fn has_stream(&self) -> bool {
+        !self.is_loading() && (!self.is_replica() || self.link() == Link::Up)
+    }
+
+    pub(super) fn link(&self) -> Link {
+        self.state.borrow().replication.link
+    }
+
+    /// The replication offset.
+    pub(super) fn offset(&self) -> u64 {
+        let state = self.state.borrow();
+        state.lineage.offset(state.store.changes())
+    }
+
+    /// A primary with replicas sends a PING from time to time, which increases the offset.
+    fn ping_replicas(&self) {
+        let (now, mut state) = (self.world.elapsed_ms(), self.state.borrow_mut());
+        let is_due = now >= state.replication.pinged_ms + 1000 * self.ping_period.get();
+        if is_due && state.replication.primary.is_none() {
+            state.replication.pinged_ms = now;
+            state.lineage.add_ping();
+        }
     }
 
     /// `WAIT`: replies when a replica has all changes, or after the timeout. Does not block other connections.
@@ -234,7 +233,7 @@ impl Server {
 
     /// Lets the server hang for longer than a failover takes, after it has received keys.
     async fn hang_sometimes(&self, replicas: usize) {
-        let network = self.network.upgrade().expect("the network exists during a run");
+        let network = self.network();
         if replicas > 0 && network.loses_targets.get() && self.world.random.percent(HANGS_PERCENT) {
             self.become_frozen(true);
             pause(HANGS_MS + self.world.random.below(HANGS_MS)).await;
@@ -242,123 +241,160 @@ impl Server {
         }
     }
 
-    /// The server that answers a dashboard instead of this one, with [`Defect::UnawaitedSource`].
-    pub(super) fn substitute_for(&self, peer: &str) -> Option<Rc<Self>> {
-        let is_dashboard = number_of(peer).is_some_and(|process| process >= PROXIES_MAX);
-        let is_replaced = self.hangs_in_migrate.get() && self.has_defect(Defect::UnawaitedSource);
-        self.network.upgrade()?.servers.last().filter(|_| is_dashboard && is_replaced).cloned()
-    }
-
-    /// `CONFIG`: only `min-replicas-to-write` has an effect.
-    pub(super) fn configure(&self, request: &[String]) -> Reply {
-        if let [_, _, name, value] = request
-            && name == "min-slaves-to-write"
-        {
-            self.state.borrow_mut().replication.replicas_min = value.parse().unwrap();
-        }
-        Reply::ok()
-    }
-
     /// Whether too few replicas are connected for a write.
     pub(super) fn lacks_replicas(&self) -> bool {
-        self.replicas().count() < self.state.borrow().replication.replicas_min
+        let replicas_min = self.state.borrow().replicas_min;
+        replicas_min > 0 && self.replicas().count() < replicas_min
     }
 
-    /// The connected replicas.
+    /// The connected replicas that have its data.
     fn replicas(&self) -> impl Iterator<Item = Rc<Self>> {
-        let network = self.network.upgrade().expect("the network exists during a run");
-        let (addr, servers) = (self.addr.clone(), network.servers.clone());
-        servers.into_iter().filter(move |server| {
+        self.followers().filter(|server| server.link() == Link::Up)
+    }
+
+    /// The same with those that wait for its data.
+    pub(super) fn followers(&self) -> impl Iterator<Item = Rc<Self>> {
+        self.network().servers.clone().into_iter().filter(|server| {
             let replication = &server.state.borrow().replication;
-            replication.primary.as_ref() == Some(&addr) && replication.link == Link::Up
+            replication.source == Some(self.index) && replication.link != Link::Down
         })
     }
 
     fn has_all_until(&self, event: u64) -> bool {
         self.state.borrow().replication.complete_at >= event
     }
+}
 
-    pub(super) fn is_of_proxy(&self, conn: u64) -> bool {
-        let state = self.state.borrow();
-        let process = state.conns.get(&conn).and_then(|conn| number_of(&conn.peer));
-        process.is_some_and(|process| process < PROXIES_MAX)
+impl Connection<'_> {
+    fn has_role(&self) -> bool {
+        self.replica.state.borrow().replication.role == self.role
     }
 
-    /// Notes that a key has left this server for a request of a client.
-    pub(super) fn note_arrival(&self, conn: u64, place: &Place) {
-        let network = self.network.upgrade().expect("the network exists during a run");
-        let is_proxy = self.is_of_proxy(conn);
-        let has_key = |server: &&Rc<Self>| server.index != self.index && server.has(place);
-        for server in network.servers.iter().filter(has_key).filter(|_| is_proxy) {
-            let (server, place, at) = (server.index, place.clone(), self.world.position());
-            network.arrivals.borrow_mut().push(Arrival { server, place, at });
-        }
+    fn is_open(&self) -> bool {
+        self.has_role()
+            && self.primary.listens()
+            && self.primary.state.borrow().replication.stream == self.stream
+            && self.primary.is_isolated.get() == self.replica.is_isolated.get()
     }
 
-    /// Checks that no proxy uses a primary after its replica has replaced it.
-    pub(super) fn check_use(&self, conn: u64, request: &[String]) {
-        let name = request[0].to_ascii_uppercase();
-        let peer = self.state.borrow().conns.get(&conn).map(|conn| conn.peer.clone());
-        let peer = peer.unwrap_or_default();
-        let is_proxy = number_of(&peer).is_some_and(|process| process < PROXIES_MAX);
-        if !(is_write(&name) || is_read(&name)) || !is_proxy || self.is_replica() {
+    fn is_flowing(&self) -> bool {
+        let Self { replica, primary, .. } = self;
+        !(replica.is_frozen.get() || primary.is_frozen.get() || replica.is_lagging.get())
+    }
+
+    /// Synchronizes the replica, and copies changes until the connection ends.
+    async fn run(&self) {
+        let Self { replica, primary, .. } = self;
+        if !self.resume() && !self.copy_all().await {
             return;
         }
-        let now = self.world.elapsed_ms();
-        if self.replaced_ms.get().is_some_and(|since| now > since + LATE_MS_MAX) {
-            let what = format_args!("{peer} uses server {}, which was replaced", self.index);
-            self.world.violate("primaries", what);
+        while self.is_open() {
+            if self.is_flowing() {
+                primary.ping_replicas();
+                self.copy_changes().await;
+            }
+            pause(POLL_MS).await;
         }
-        let replaced = self.state.borrow().replication.replaces.clone();
-        let network = self.network.upgrade();
-        if let Some(network) = &network
-            && let Some(own) =
-                network.takeovers.borrow_mut().iter_mut().rfind(|one| one.new == self.index)
-        {
-            own.is_used = true;
+        replica.world.event(format_args!("server {} has lost its link", replica.index));
+    }
+
+    /// A partial synchronization, if the primary has the history of the replica.
+    fn resume(&self) -> bool {
+        let Self { replica, primary, .. } = self;
+        let (offset, end) = (replica.offset(), primary.offset());
+        let theirs = primary.state.borrow().lineage.clone();
+        let mut state = replica.state.borrow_mut();
+        if !theirs.continues(end, &state.lineage, offset) {
+            return false;
         }
-        let replaced = replaced.as_ref().and_then(|addr| network.as_ref()?.server(addr.as_str()));
-        if let Some(old) = replaced.filter(|old| old.replaced_ms.get().is_none()) {
-            old.replaced_ms.set(Some(now));
+        let changes = state.store.changes();
+        let is_new = state.lineage.resume(theirs.id, changes);
+        drop(state);
+        if is_new {
+            replica.end_stream();
+        }
+        replica.world.event(format_args!("server {} resumes at {offset}", replica.index));
+        self.note_data();
+        true
+    }
+
+    /// A full synchronization. Returns whether it was completed.
+    async fn copy_all(&self) -> bool {
+        let Self { replica, primary, .. } = self;
+        let (world, since_ms) = (&replica.world, replica.world.elapsed_ms());
+        world.event(format_args!("server {} needs all data of {}", replica.index, primary.index));
+        let (id, changes) = (primary.new_id(), primary.look(|store| store.changes()));
+        primary.state.borrow_mut().lineage.begin_backlog(id, changes);
+        let begins_ms = self.transfer_time();
+        replica.state.borrow_mut().replication.link = Link::Waiting(begins_ms);
+        while self.is_open() && (world.elapsed_ms() < begins_ms || !self.is_flowing()) {
+            pause(10 * POLL_MS).await;
+        }
+        if !self.is_open() {
+            return false;
+        }
+        replica.state.borrow_mut().replication.link = Link::Receiving;
+        let (now, store) = (world.position(), primary.look(|store| store.clone()));
+        let lineage = primary.state.borrow().lineage.copy(store.changes());
+        self.travel().await;
+        if !self.is_open() || replica.is_frozen.get() {
+            return false;
+        }
+        let mut state = replica.state.borrow_mut();
+        (state.store, state.lineage, state.replication.complete_at) = (store, lineage, now);
+        drop(state);
+        replica.end_stream();
+        replica.rewrite_files();
+        world.event(format_args!("server {} has all data of {}", replica.index, primary.index));
+        self.note_data();
+        replica.note_copy();
+        replica.note_destruction(Cause::Synchronization { sender: self.sender, since_ms });
+        true
+    }
+
+    /// When the primary sends its data: together to all replicas that wait. Redis counts the delay in whole seconds.
+    fn transfer_time(&self) -> u64 {
+        let world = &self.primary.world;
+        let planned = self.primary.followers().find_map(|server| match server.link() {
+            Link::Waiting(ms) => Some(ms),
+            _ => None,
+        });
+        planned.unwrap_or_else(|| match self.primary.sync_delay.get() {
+            0 => 0,
+            seconds => world.elapsed_ms() + 1000 * (seconds - 1) + world.random.below(2000),
+        })
+    }
+
+    async fn copy_changes(&self) {
+        let Self { replica, primary, .. } = self;
+        let (now, offset) = (replica.world.position(), primary.offset());
+        if offset > replica.offset() {
+            let store = primary.look(|store| store.clone());
+            self.travel().await;
+            if !self.has_role() || replica.is_frozen.get() {
+                return;
+            }
+            let mut state = replica.state.borrow_mut();
+            state.lineage.advance(offset, store.changes());
+            state.store = store;
+            drop(state);
+            self.note_data();
+            replica.note_copy();
+        }
+        replica.state.borrow_mut().replication.complete_at = now;
+    }
+
+    async fn travel(&self) {
+        let world = &self.replica.world;
+        world.delay().await;
+        if world.random.percent(20) {
+            pause(world.random.below(LAG_MS_MAX)).await;
         }
     }
 
-    /// The section `replication` of INFO.
-    pub(super) fn replication_info(&self) -> String {
-        let state = self.state.borrow();
-        let mut offset = state.store.changes();
-        let (server, role) = state.replication.history.unwrap_or((self.index, 0));
-        let id = format!("master_replid:{server}-{role}\r\n");
-        let Some(primary) = &state.replication.primary else {
-            let replicas = self.replicas().count();
-            let online: Vec<_> =
-                (0..replicas).map(|at| format!("slave{at}:state=online\r\n")).collect();
-            let online = online.concat();
-            return format!(
-                "role:master\r\nconnected_slaves:{replicas}\r\n{online}master_repl_offset:{offset}\r\n{id}"
-            );
-        };
-        let network = self.network.upgrade().expect("the network exists during a run");
-        let followed = network.server(primary.as_str()).expect("a known server");
-        if self.has_defect(Defect::UnawaitedReplica) || followed.has_skipped_wait.take() {
-            offset = followed.look(|store| store.changes());
-        }
-        let seconds = self.world.elapsed_ms().saturating_sub(state.replication.contact_ms) / 1000;
-        let down =
-            |seconds: &str| ("down", format!("master_link_down_since_seconds:{seconds}\r\n"));
-        let (status, since) = match state.replication.link {
-            Link::New | Link::Down if self.has_defect(Defect::UnreportedDisconnection) => down("1"),
-            Link::New => down("-1"),
-            Link::Down => down(&seconds.to_string()),
-            Link::Up if self.has_defect(Defect::UnreportedContact) => ("up", String::new()),
-            Link::Up => ("up", format!("master_last_io_seconds_ago:{seconds}\r\n")),
-        };
-        let priority = if self.is_preferred.get() { 10 } else { 100 };
-        format!(
-            "role:slave\r\nmaster_host:{}\r\nmaster_port:{}\r\nmaster_link_status:{status}\r\n{since}\
-             slave_priority:{priority}\r\nslave_repl_offset:{offset}\r\nmaster_repl_offset:{offset}\r\n{id}",
-            primary.host(),
-            primary.port(),
-        )
+    fn note_data(&self) {
+        let replication = &mut self.replica.state.borrow_mut().replication;
+        replication.link = Link::Up;
+        replication.received_ms = self.replica.world.elapsed_ms();
     }
 }

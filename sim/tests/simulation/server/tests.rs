@@ -1,3 +1,5 @@
+mod replication;
+
 use super::*;
 use crate::world::simulate;
 

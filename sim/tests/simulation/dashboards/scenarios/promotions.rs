@@ -148,7 +148,7 @@ impl Site {
             let group = overview.product.group(1).expect("the group exists");
             group.promoting.state != PromotingState::Nothing
         };
-        self.server(REPLICA).hangs_in_exec.set(true);
+        self.server(REPLICA).hangs_before_role.set(true);
         self.wait_for_product("the failover begins", has_begun).await;
         self.server(PRIMARY).become_frozen(false);
         for _ in 0..FAILOVER_MS {
