@@ -66,7 +66,7 @@ impl ZooKeeperSession {
     ///
     /// # Errors
     ///
-    /// No server is reachable in time.
+    /// No server is reachable in time, or the root path does not exist.
     pub async fn connect(
         addrs: &str,
         credentials: Option<&str>,
@@ -97,6 +97,11 @@ impl ZooKeeperSession {
         // Connecting may have taken long, so the clock restarts here.
         let root = NodePath::root();
         connection.session.call("reach", &root, connection.send_heartbeat()).await?;
+        if let Some((_, path)) = addrs.split_once('/')
+            && let Ok(None) = connection.session.call("read", &root, connection.read(&root)).await
+        {
+            return Err(unreachable(format!("the root path `/{path}` does not exist: create it")));
+        }
         let upkeep = OwnedTask::spawn(Arc::clone(&connection).keep());
         Ok(Self { connection, _upkeep: upkeep })
     }

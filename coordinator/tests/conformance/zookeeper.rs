@@ -178,6 +178,16 @@ async fn zookeeper_nodes_of_a_user_are_not_accessible_to_others() {
 }
 
 #[tokio::test]
+async fn zookeeper_names_a_root_path_that_does_not_exist() {
+    let world = ZooKeeperWorld::start().await;
+    let addrs = format!("{}/absent", world.addrs());
+    let error = ZooKeeperSession::connect(&addrs, None, CALM).await.unwrap_err().to_string();
+    assert!(error.ends_with("the root path `/absent` does not exist: create it"), "{error}");
+    world.connect(CALM).await.create_directory(&path("/absent")).await.unwrap();
+    ZooKeeperSession::connect(&addrs, None, CALM).await.unwrap();
+}
+
+#[tokio::test]
 async fn zookeeper_that_is_not_reachable_is_reported_in_time() {
     let [port] = free_ports();
     let addrs = format!("127.0.0.1:{port}");
