@@ -278,7 +278,7 @@ impl State {
         let is_open = || match &*self.current.borrow() {
             Current::Searching(_) => true,
             Current::Leading(leader) => leader.control.has_resigned(),
-            Current::Following(_) => false,
+            Current::Following(leader) => self.is_own(leader),
         };
         let elected = async {
             while is_open() {
@@ -291,10 +291,18 @@ impl State {
         let _ = timeout(patience, elected).await;
     }
 
+    /// Whether a leader is an earlier process or session of this dashboard. It answers no requests.
+    fn is_own(&self, leader: &Dashboard) -> bool {
+        leader.admin_addr == self.settings.model.admin_addr
+    }
+
     fn role(&self) -> DashboardRole {
         match &*self.current.borrow() {
             Current::Searching(error) => {
                 DashboardRole::Searching(error.clone(), self.last_term.borrow().clone())
+            }
+            Current::Following(leader) if self.is_own(leader) => {
+                DashboardRole::Searching(None, None)
             }
             Current::Following(leader) => DashboardRole::Following(leader.clone()),
             Current::Leading(leader) => DashboardRole::Leading(Box::new(leader.overview())),
@@ -316,7 +324,7 @@ impl State {
             let own = &self.settings.model;
             match elect(&coordinator, &self.paths, own, proxies.http(), &self.log).await? {
                 Elected::Follower(leader, watch) => {
-                    if leader.admin_addr == own.admin_addr {
+                    if self.is_own(&leader) {
                         info!(
                             self.log,
                             "waiting until the previous session of this dashboard ends"

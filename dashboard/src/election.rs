@@ -147,8 +147,9 @@ async fn answers(http: &HttpClient, dashboard: &Dashboard) -> bool {
         let Ok(response) = send(request, Vec::new(), ANSWER_TIMEOUT).await else { continue };
         // Another program may listen at the address by now.
         let model: Option<Dashboard> = serde_json::from_slice(&response.body).ok();
-        if model.is_some_and(|model| model.token == dashboard.token) {
-            return true;
+        if let Some(model) = model.filter(|model| model.token == dashboard.token) {
+            // The next process at this address has the same token. It may be this one.
+            return model.pid == dashboard.pid && model.start_time == dashboard.start_time;
         }
     }
     false

@@ -1,8 +1,9 @@
 //! Several dashboards for one product: one leads, and another continues its work when it disappears.
 
 use integration::workload::{ProxyEndpoint, Workload};
+use integration::zookeeper::{Lifetime, NodeAcl};
 use integration::{KeywayDashboard, RedisServer, ZooKeeper, wait_until};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::scene::{PATIENCE, is_idle, proxy_of, sizes};
 
@@ -96,4 +97,37 @@ fn a_new_leader_completes_added_servers() {
     dashboards[1 - first].wait_product("the groups have all slots", PATIENCE, |product| {
         sizes(product) == [512, 512]
     });
+}
+
+/// A codis-dashboard at the same address has the same token, and its lock remains when it crashes.
+#[test]
+fn a_lock_with_the_own_address_is_replaced() {
+    let zookeeper = ZooKeeper::start();
+    let (nodes, lock) = (zookeeper.client(), "/codis3/codis-demo/topom");
+    let mut dashboard = dashboard(&zookeeper);
+    dashboard.wait_product("it leads", PATIENCE, |_| true);
+    let mut model: Value = nodes.data(lock).parse().expect("the lock is JSON");
+    model["pid"] = json!(1);
+    let mut put_lock = |lifetime| {
+        dashboard.freeze();
+        nodes.wait_gone(lock, PATIENCE);
+        nodes.create(lock, &model.to_string(), lifetime, NodeAcl::File);
+        dashboard.thaw();
+    };
+    put_lock(Lifetime::Persistent);
+    wait_until("the lock is replaced", PATIENCE, || {
+        let owner: Value = nodes.get(lock).ok_or("no lock")?.data.parse().expect("it is JSON");
+        if owner["pid"] == 1 { Err("it is the old one") } else { Ok(()) }
+    });
+
+    // The session of an earlier process has not ended yet.
+    put_lock(Lifetime::Session);
+    wait_until("the dashboard has a new session", PATIENCE, || {
+        let count = nodes.children("/codis3/codis-demo/dashboards").len();
+        if count == 1 { Ok(()) } else { Err(count) }
+    });
+    // The response waits for the result of the election.
+    assert_eq!(dashboard.client().get("/readyz").status, 503);
+    nodes.delete(lock);
+    dashboard.wait_product("it leads again", PATIENCE, |_| true);
 }
