@@ -47,6 +47,7 @@ use std::path::PathBuf;
 use actors::handed_client::{HandedState, HandedSubscriptions};
 use actors::users::ChangedPassword;
 use admin_api::lease::LeaseForm;
+use admin_api::primaries::PrimariesForm;
 use serde::{Deserialize, Serialize};
 
 use self::format::Format;
@@ -128,6 +129,9 @@ struct TakenSlots {
     /// Where it gets its lease, if a dashboard demands one.
     #[serde(default)]
     lease: Option<LeaseForm>,
+    /// The processes that it may use as primaries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    primaries: Option<PrimariesForm>,
     #[serde(default)]
     password: Option<ChangedPassword>,
     /// A migration needs a confirmation if clients run scripts.

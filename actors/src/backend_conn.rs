@@ -155,6 +155,8 @@ pub struct BackendConnActor {
     refusal: Option<Box<str>>,
     /// When the last attempt to connect began.
     attempted: Instant,
+    /// How often the expected primaries had changed by then.
+    primary_changes: u64,
     /// The connection is replaced as soon as it has no requests in flight.
     is_outdated: bool,
     /// `backend_max_pipeline`, or 0 while the connection is outdated.
@@ -203,6 +205,7 @@ impl BackendConnActor {
             retry_ms: 0,
             refusal: None,
             attempted: Instant::now(),
+            primary_changes: 0,
             is_outdated: false,
             connected_ms: 0,
             last_io_ms: 0,
@@ -293,7 +296,7 @@ impl Handler<Tick> for BackendConnActor {
         }
         match self.status.state() {
             ConnState::Connecting => {}
-            ConnState::Down if now_ms >= self.retry_ms => {
+            ConnState::Down if self.may_retry(now_ms) => {
                 self.retry_ms = u64::MAX;
                 self.connect(ctx);
             }

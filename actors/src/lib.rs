@@ -27,6 +27,7 @@ pub mod counter;
 #[cfg(feature = "sim")]
 pub mod defect;
 pub mod error_code;
+pub mod expected_primaries;
 mod expected_reply;
 mod forwarded_commands;
 pub mod handed_client;

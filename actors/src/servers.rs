@@ -350,6 +350,7 @@ pub(crate) fn failed(error: &ClientError) -> RequestFailure {
         ClientError::Io(_)
         | ClientError::Closed
         | ClientError::NoData(_)
+        | ClientError::Restarted
         | ClientError::Refused { .. } => RequestFailure::BackendLost,
     }
 }

@@ -38,6 +38,7 @@ use tokio::time::Instant;
 
 use crate::blocked_clients::BlockedClients;
 use crate::busy_servers::BusyServers;
+use crate::expected_primaries::ExpectedPrimaries;
 use crate::expected_reply::FirstReplies;
 use crate::forwarded_commands::ForwardedCommands;
 use crate::hot_keys::HotKeys;
@@ -165,6 +166,8 @@ pub struct Shared {
     pub clients_refused: AtomicU64,
     /// The time until which the slots may be used.
     pub lease: Lease,
+    /// The processes that may be used as primaries.
+    pub expected_primaries: ExpectedPrimaries,
     /// The servers that currently migrate keys for requests.
     pub(crate) move_turns: MoveTurns,
     /// The Redis version of the backends, if it was detected after the start.
@@ -253,6 +256,7 @@ impl Shared {
             lifecycle: Arc::default(),
             clients_refused: AtomicU64::new(0),
             lease: Lease::endless(started),
+            expected_primaries: ExpectedPrimaries::default(),
             move_turns: MoveTurns::default(),
             redis_version: OnceLock::new(),
             blocked_clients: BlockedClients::default(),

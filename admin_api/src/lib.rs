@@ -13,6 +13,7 @@
 //! | `stats.rs`     | the statistics of a proxy                                       |
 //! | `servers.rs`   | the backends of a proxy, and the location of keys               |
 //! | `lease.rs`     | the leases of proxies                                           |
+//! | `primaries.rs` | the processes that proxies may use as primaries                 |
 //! | `liveness.rs`  | what an observer reports about servers                          |
 //! | `hot_keys.rs` | the keys with the most requests                           |
 //! | `readiness.rs` | the commands that would fail with several servers               |
@@ -35,6 +36,7 @@ pub mod lease;
 pub mod liveness;
 mod model;
 pub mod moves;
+pub mod primaries;
 pub mod product;
 pub mod readiness;
 pub mod servers;

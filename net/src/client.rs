@@ -64,6 +64,9 @@ pub enum ClientError {
     /// The server does not have the data of its primary.
     #[error("cannot serve reads as a replica: {0}")]
     NoData(&'static str),
+    /// The server is another process than the expected one.
+    #[error("it has restarted, and the dashboard has not accepted it as the primary")]
+    Restarted,
     /// The reply is not valid RESP.
     #[error("does not speak the redis protocol: {0}")]
     Protocol(#[from] resp::ReplyError),

@@ -117,6 +117,10 @@ impl OldProcess {
         } = taken;
         shared.earlier_script_calls.get_or_init(|| taken.script_calls);
         shared.users.inherit(password.as_ref());
+        if let Some(form) = taken.primaries {
+            let expectation = web::primaries::expectation_of(form);
+            shared.expected_primaries.set(expectation.context("read the expected primaries")?);
+        }
         let key_space = if is_cluster { KeySpace::Cluster } else { KEY_SPACE };
         let table = slots.table(key_space, epoch.max(1));
         let table = table.context("read the slots of the running proxy")?;

@@ -204,6 +204,7 @@ impl Replaceable {
             next_client_id: self.shared.next_client_id(),
             sentinels: sentinels.servers.iter().map(ToString::to_string).collect(),
             lease: self.lease.terms().as_ref().map(web::lease::form_of),
+            primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),
         };

@@ -166,6 +166,16 @@ pub(crate) fn accept_for_slots(
     logged(request, admin, command, checked)
 }
 
+/// Like [`accept_for_slots`], for requests that a dashboard repeats. Only logs a refusal.
+pub(crate) fn accept_repeated(
+    request: &HttpRequest,
+    admin: &Admin,
+    command: &'static str,
+) -> Result<(), Refusal> {
+    let checked = verify_xauth(request, admin).and_then(|()| check_source_of_slots(admin));
+    checked.inspect_err(|refusal| log_refusal(request, &admin.log, command, refusal))
+}
+
 fn logged(
     request: &HttpRequest,
     admin: &Admin,

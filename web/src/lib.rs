@@ -19,6 +19,7 @@
 //! | `page.rs`        | the live page; `live.rs`, `history.rs`, `slow.rs` its data               |
 //! | `metrics.rs`     | metrics for Prometheus; `push.rs` pushes metrics to other systems        |
 //! | `lease.rs`       | the lease of this proxy                                                  |
+//! | `primaries.rs`   | the processes that this proxy may use as primaries                       |
 //! | `liveness.rs`    | which servers answer this proxy                                          |
 //! | `find.rs`        | the slot and the server of a key                                         |
 //! | `coordinator.rs` | the state of the coordinator session                                     |
@@ -52,6 +53,7 @@ mod meter;
 mod metrics;
 mod moves;
 mod page;
+pub mod primaries;
 mod push;
 mod queries;
 mod readiness;
@@ -111,6 +113,7 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/api/proxy/slots/{xauth}", get().to(queries::slots))
         .route("/api/proxy/liveness/{xauth}", get().to(liveness::page))
         .route("/api/proxy/lease/{xauth}", put().to(lease::change))
+        .route("/api/proxy/primaries/{xauth}", put().to(primaries::expect))
         .route("/api/proxy/start/{xauth}", put().to(commands::start))
         .route("/api/proxy/stats/reset/{xauth}", put().to(commands::reset_stats))
         .route("/api/proxy/forcegc/{xauth}", put().to(commands::force_gc))

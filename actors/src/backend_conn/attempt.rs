@@ -17,20 +17,36 @@ use super::{BackendConnActor, BackendRole, ConnState, ConnStatus, tracking};
 struct ConnectFinished(Result<Connected, ClientError>);
 
 impl BackendConnActor {
+    /// Whether it is time for the next attempt. The dashboard may have accepted a primary that the last one has refused.
+    pub(super) fn may_retry(&self, now_ms: u64) -> bool {
+        let is_connecting = self.retry_ms == u64::MAX;
+        now_ms >= self.retry_ms
+            || (!is_connecting
+                && self.primary_changes != self.worker.shared.expected_primaries.changes())
+    }
+
     pub(super) fn connect(&mut self, ctx: &Context<Self>) {
         (self.attempted, self.is_outdated) = (Instant::now(), false);
         self.requests_max = self.worker.settings.config.backend_max_pipeline;
         let me = ctx.address();
         let target = self.status.target.clone();
-        let settings = Arc::clone(&self.worker.settings);
+        let shared = Arc::clone(&self.worker.shared);
+        self.primary_changes = shared.expected_primaries.changes();
         let tracking = self.tracking.as_ref().map(|tracking| tracking.options());
         let is_cluster = self.worker.is_cluster;
         actix_rt::spawn(async move {
+            let (settings, expected) = (&shared.settings, &shared.expected_primaries);
             let credentials = settings.credentials_of(&target.addr);
             let deadline = settings.config.backend_connect_timeout;
             let keepalive = settings.config.backend_keepalive_period;
-            let connected =
-                connect::connect(&target, credentials, keepalive, tracking.as_ref(), is_cluster);
+            let connected = connect::connect(
+                &target,
+                credentials,
+                keepalive,
+                tracking.as_ref(),
+                is_cluster,
+                expected,
+            );
             let result = within(deadline, connected).await;
             #[expect(clippy::disallowed_methods, reason = "BOUND: one attempt at a time")]
             me.do_send(ConnectFinished(result));

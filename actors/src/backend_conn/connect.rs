@@ -3,7 +3,8 @@
 //!
 //! The server may answer the PING with an error that describes its state, such as `MISCONF`. Such a
 //! connection is usable, and each request gets the server's own answer. A replica without the data of its primary, such
-//! as one that was just restarted, is not usable: reads go to the primary.
+//! as one that was just restarted, is not usable: reads go to the primary. Neither is a primary that has restarted
+//! (`expected_primaries.rs`).
 //!
 //! A task beside the actor connects, within one deadline. Host names are resolved at each attempt, so
 //! a backend that moved to another address is found again.
@@ -17,6 +18,7 @@ use resp::value::Value;
 
 use super::tracking::{Messages, track};
 use super::{BackendRole, Target};
+use crate::expected_primaries::ExpectedPrimaries;
 use crate::tracking::TrackingOptions;
 
 /// The limit for a reply of the handshake, which is a status or an error.
@@ -93,8 +95,10 @@ pub(super) async fn connect(
     keepalive: Duration,
     tracking: Option<&TrackingOptions>,
     is_cluster: bool,
+    expected: &ExpectedPrimaries,
 ) -> Result<Connected, ClientError> {
     let (mut client, is_converting) = open(target, credentials, keepalive).await?;
+    expected.check(&target.addr, &mut client).await?;
     if target.role == BackendRole::Replica {
         match client.info("replication").await {
             // Not every user may execute INFO.

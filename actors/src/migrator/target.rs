@@ -7,6 +7,7 @@
 //! | result                                         | the lane                                                        |
 //! |------------------------------------------------|-----------------------------------------------------------------|
 //! | the target does not evict keys, or may do so   | moves keys for [`CHECK_PERIOD_MS`]                              |
+//! | it must not have restarted                     | sends one `MIGRATE` (`expected_primaries.rs`)                   |
 //! | it evicts keys, and has room                   | sends one `MIGRATE`                                             |
 //! | it evicts keys, and is nearly full             | only releases keys that the source does not have, with `EXISTS` |
 //! | no reply within `migration_timeout`            | pauses: all its requests fail                                   |
@@ -63,10 +64,13 @@ pub(super) fn take_target_reply(migrator: &mut MigratorActor, id: LaneId, reply:
     let now_ms = migrator.worker.clock.now_ms();
     let memory = ServerMemory::parse(&String::from_utf8_lossy(reply));
     let is_guarded = memory.evicts && !id.migration.allows_eviction;
+    // The source connects to the target itself, and would also send keys to a new process.
+    let expected = migrator.worker.shared.expected_primaries.run_id_of(&id.migration.target);
+    let is_for_one_move = is_guarded || expected.is_some();
     migrator.lanes.entry(&id).target = if is_guarded && memory.room() == Some(0) {
         TargetState::Closed { until_ms: now_ms + FULL_MS, text: FULL.to_owned() }
     } else {
-        TargetState::Open { until_ms: now_ms + CHECK_PERIOD_MS, is_for_one_move: is_guarded }
+        TargetState::Open { until_ms: now_ms + CHECK_PERIOD_MS, is_for_one_move }
     };
     migrator.lanes.mark_changed(id);
 }

@@ -271,7 +271,12 @@ pub(super) async fn open_conn(
     let credentials = worker.settings.credentials_of(addr);
     let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode };
     let opened = Instant::now();
-    let opening = connect::open(&target, credentials, config.backend_keepalive_period);
+    let opening = async {
+        let mut opened =
+            connect::open(&target, credentials, config.backend_keepalive_period).await?;
+        worker.shared.expected_primaries.check(addr, &mut opened.0).await?;
+        Ok(opened)
+    };
     match within(limit, opening).await {
         Ok((client, is_converting)) => {
             let client = client.with_reply_limit(config.session_output_bytes_max);

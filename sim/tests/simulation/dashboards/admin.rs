@@ -8,11 +8,13 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use actors::expected_primaries::Expectation;
 use admin_api::auth::proxy_xauth;
 use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
 use admin_api::http::{HttpError, Response};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LivenessReport};
+use admin_api::primaries::PrimariesForm;
 use admin_api::sim::{AdminRequest, PendingResponse};
 use admin_api::stats::Stats;
 use admin_api::{Model, SlotForm, UpdateOrder, slots};
@@ -21,6 +23,7 @@ use discovery::lease::LeaseTerms;
 use routing::KeySpace;
 use serde::Serialize;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::process::{Dashboard, FIRST, Lost};
 use super::{Course, Defect, LATE_MS_MAX, PASSWORD, PRODUCT, Scenario, Site};
@@ -57,7 +60,8 @@ pub(super) fn token(index: usize) -> String {
 /// Sends a request of the running dashboard.
 pub(super) fn send(site: &Rc<Site>, request: AdminRequest) -> PendingResponse {
     let (answer, answered) = oneshot::channel();
-    if request.method == "PUT" {
+    // Renewals are repeated all the time, and are no step of an operation.
+    if request.method == "PUT" && !request.path.starts_with("/api/proxy/primaries/") {
         site.note_step(running() - FIRST);
     }
     let carried = Rc::clone(site).carry(running() - FIRST, request, answer);
@@ -161,6 +165,16 @@ impl Site {
                         .await
                         .map_or_else(|error| refused(&error), |()| json(&"OK")),
                 }
+            }
+            "primaries" => {
+                let form: PrimariesForm = serde_json::from_slice(&request.body).unwrap();
+                let run_ids = form.run_ids.into_iter();
+                proxy.expect_primaries(Expectation {
+                    run_ids: run_ids.map(|(addr, id)| (addr.parse().unwrap(), id)).collect(),
+                    number: form.number,
+                    until: Instant::now() + Duration::from_millis(form.valid_for_ms),
+                });
+                json(&"OK")
             }
             "stats" => json(&Stats { online: proxy.is_online(), ..Stats::default() }),
             "slots" => match proxy.slots().await {

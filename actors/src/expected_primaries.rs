@@ -1,0 +1,98 @@
+//! The processes that a dashboard has accepted as primaries.
+//!
+//! A primary that has restarted may have lost its data, and a replica then takes over. Until the dashboard has decided,
+//! the server would answer reads without the data, and confirm writes that the failover destroys. So every new connection
+//! for requests compares the `run_id` of such a server, and the server counts as down if it has another one.
+//!
+//! The dashboard renews the expectation. Without renewal it ends, so that a proxy without dashboards uses every server.
+//!
+//! Bounds: one entry per primary. Only new connections and migrations take the lock.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use net::client::info_field;
+use net::{ClientError, RedisClient};
+use routing::BackendAddr;
+use tokio::time::Instant;
+
+/// What a dashboard expects.
+#[derive(Clone, Debug)]
+pub struct Expectation {
+    /// The `run_id` of each primary that is checked.
+    pub run_ids: BTreeMap<BackendAddr, String>,
+    /// The epoch of the leader, and a number that increases in this epoch.
+    pub number: (u64, u64),
+    /// When it ends.
+    pub until: Instant,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct ExpectedPrimaries(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    expectation: Option<Expectation>,
+    changes: u64,
+}
+
+impl State {
+    fn current(&self) -> Option<&Expectation> {
+        self.expectation.as_ref().filter(|expectation| Instant::now() < expectation.until)
+    }
+}
+
+impl ExpectedPrimaries {
+    /// Replaces the expectation, unless it is newer than this one. Returns whether the run ids have changed.
+    pub fn set(&self, new: Expectation) -> bool {
+        let mut state = self.state();
+        let is_changed = match state.current() {
+            Some(old) if old.number > new.number => return false,
+            Some(old) => old.run_ids != new.run_ids,
+            None => !new.run_ids.is_empty(),
+        };
+        state.changes += u64::from(is_changed);
+        state.expectation = Some(new);
+        is_changed
+    }
+
+    /// The expectation, unless it has ended.
+    #[must_use]
+    pub fn current(&self) -> Option<Expectation> {
+        self.state().current().cloned()
+    }
+
+    /// How often the run ids have changed. After a change, a server that was refused is tried again at once.
+    pub(crate) fn changes(&self) -> u64 {
+        self.state().changes
+    }
+
+    /// The `run_id` that a server must have.
+    pub(crate) fn run_id_of(&self, addr: &BackendAddr) -> Option<String> {
+        self.state().current()?.run_ids.get(addr).cloned()
+    }
+
+    /// Checks the server of a new connection. The caller sets the time limit.
+    pub(crate) async fn check(
+        &self,
+        addr: &BackendAddr,
+        client: &mut RedisClient,
+    ) -> Result<(), ClientError> {
+        let Some(expected) = self.run_id_of(addr) else { return Ok(()) };
+        let info = match client.info("server").await {
+            // Not every user may execute INFO.
+            Err(ClientError::Refused { .. }) => return Ok(()),
+            info => info?,
+        };
+        match info_field(&info, "run_id") {
+            Some(run_id) if run_id != expected => Err(ClientError::Restarted),
+            _ => Ok(()),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // The state is always valid, even after a panic.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

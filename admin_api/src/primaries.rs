@@ -1,0 +1,17 @@
+//! `PUT /api/proxy/primaries/{xauth}`: the processes that a proxy may use as primaries, see docs/failover.md.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The primaries that a dashboard has accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrimariesForm {
+    /// The `run_id` of each primary, by address. Other servers are not checked.
+    pub run_ids: BTreeMap<String, String>,
+    /// The epoch of the leader, and a number that increases in this epoch. A proxy ignores older forms.
+    #[serde(default)]
+    pub number: (u64, u64),
+    /// After this time without a new form, the proxy uses every process. In milliseconds.
+    pub valid_for_ms: u64,
+}
