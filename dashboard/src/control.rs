@@ -292,7 +292,7 @@ impl Control {
     }
 
     /// The number of the next update.
-    fn next_update(&self) -> (u64, u64) {
+    pub(crate) fn next_update(&self) -> (u64, u64) {
         (self.epoch(), next(&self.updates))
     }
 

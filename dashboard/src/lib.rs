@@ -30,6 +30,7 @@
 //! | `losses.rs`      | records the writes that a failover loses                        |
 //! | `standby.rs`     | watches the primaries while another dashboard leads             |
 //! | `leases.rs`      | the leases of proxies                                           |
+//! | `expectations.rs` | sends proxies the run ids of the primaries                     |
 //! | `maintenance.rs` | takes servers out of use for a restart                          |
 //! | `min_replicas.rs` | lets isolated primaries refuse writes                          |
 //! | `sentinels.rs`   | configures and follows Redis Sentinels                          |
@@ -50,6 +51,7 @@ mod detector;
 mod election;
 mod error;
 mod events;
+mod expectations;
 mod failover;
 mod guard;
 mod ha;

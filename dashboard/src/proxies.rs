@@ -11,6 +11,7 @@ use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, succe
 use admin_api::http::{HttpClient, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
+use admin_api::primaries::PrimariesForm;
 use admin_api::readiness::ReadinessReport;
 use admin_api::stats::Stats;
 use admin_api::{Model, SlotForm};
@@ -176,6 +177,13 @@ impl Proxies {
     ) -> Result<(), String> {
         let body = serde_json::to_vec(&form).map_err(|error| error.to_string())?;
         self.put(proxy, "lease/{xauth}", body, LEASE_TIMEOUT).await
+    }
+
+    /// Sends a proxy the primaries that it may use. Errors are ignored: the request is repeated, and older proxies do not
+    /// have this route.
+    pub(crate) async fn expect_primaries(&self, proxy: &Proxy, form: &PrimariesForm) {
+        let body = serde_json::to_vec(form).unwrap_or_default();
+        let _ = self.put(proxy, "primaries/{xauth}", body, STATS_TIMEOUT).await;
     }
 
     /// Stops a proxy.

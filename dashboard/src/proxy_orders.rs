@@ -126,6 +126,7 @@ pub(crate) async fn bring_online(control: &Control, proxy: &Proxy) -> Result<(),
     let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
     control.fill_proxy(proxy).await.map_err(failed)?;
     control.enroll(proxy, true).await.map_err(failed)?;
+    crate::expectations::send_first(control, proxy).await;
     control.proxies.start(proxy).await.map_err(failed)?;
     let sentinels = control.read(|product| product.sentinels().clone());
     control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)

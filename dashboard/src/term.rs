@@ -80,6 +80,7 @@ impl Leader {
         control.spawn(isolation::run(Rc::clone(&control), observer()));
         control.spawn(maintenance::run(Rc::clone(&control), observer()));
         control.spawn(sentinels::run(Rc::clone(&control), observer()));
+        control.spawn(crate::expectations::run(Rc::clone(&control)));
         control.spawn(min_replicas::run(Rc::clone(&control), observer()));
         Ok(leader)
     }

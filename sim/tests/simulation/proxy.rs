@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use actix::{Actor, Addr, MailboxError};
+use actors::expected_primaries::Expectation;
 use actors::stats::Workers;
 use actors::supervisor::{QueryRouter, SupervisorActor};
 use actors::topology::{AddRouter, ChangeLock, FillSlots, QuerySlots, TopologyActor};
@@ -253,6 +254,13 @@ impl Proxy {
                 doors.lease.free();
                 Ok(())
             }
+        }
+    }
+
+    /// Sets the primaries that the proxy may use, like the admin API.
+    pub(crate) fn expect_primaries(&self, expectation: Expectation) {
+        if let Some(doors) = self.doors() {
+            doors.shared.expected_primaries.set(expectation);
         }
     }
 
