@@ -1,85 +1,31 @@
 // The dialogs that change the product. Each one shows its effect before it is confirmed.
 
-import { byId, element, sentence } from "./elements.js";
+import { allowed, ask, check, field, inform, input, refresh, select, showRefusal, startDialog, value } from "./dialog.js";
+import { byId, sentence } from "./elements.js";
+import { assign, drill, maintain, remedy, removeGroup, replicaReads } from "./group_dialogs.js";
+import { sizeOf, targetsFor } from "./product.js";
 import { slotNumbers } from "./ranges.js";
 
 let productOf = () => null;
 let send = async () => {};
-/** The confirmed dialog: `order()` returns the request. */
-let open = null;
 
 const NO_DOWNTIME = "Clients can use all keys during the migration.";
 const WAY_BACK = "Keys that have already moved return. If they cannot, their slots finish the migration, and the log shows why.";
 
-/** The risks that a refusal of a migration can name: by the option in its text, with the label of the consent. */
-const RISKS = [
-  ["scripts", "`--yes`", "Migrate although clients use scripts"],
-  ["eviction", "`--allow-eviction`", "This is a cache: the target may evict keys"],
-];
-
-const value = (name) => byId("form").elements[name]?.value.trim() ?? "";
 const isFirst = (addr) => productOf().groups.some((group) => group.servers[0]?.addr === addr);
-const sizeOf = (group) => slotNumbers(group?.slots ?? "").length;
 const slotCount = (count) => (count === 1 ? "1 slot" : `${count} slots`);
 const groupOf = (id) => productOf().groups.find((group) => group.id === Number(id));
 
-function field(label, control) {
-  return element("label", label, control);
-}
-
-function input(name, type, initial, attributes = {}) {
-  const made = document.createElement(type === "textarea" ? "textarea" : "input");
-  if (type !== "textarea") made.type = type;
-  Object.assign(made, { name, value: initial, required: true, ...attributes });
-  return made;
-}
-
-/** A list of `[value, text]`. */
-function select(name, options, selected) {
-  const made = document.createElement("select");
-  made.name = name;
-  made.append(...options.map(([key, text]) => new Option(text, key, key === selected, key === selected)));
-  return made;
+/** The slots of a group that neither migrate nor wait for it. */
+function idleSlots(group) {
+  const { migrations, waiting } = productOf();
+  const busy = new Set([waiting, ...migrations.map(({ slots }) => slots)].flatMap(slotNumbers));
+  return slotNumbers(group.slots).filter((slot) => !busy.has(slot));
 }
 
 function choice(name, groups, selected) {
   const text = (group) => `Group ${group.id}: ${slotCount(sizeOf(group))}, ${group.servers[0].addr}`;
   return select(name, groups.map((group) => [group.id, text(group)]), selected);
-}
-
-/** Shows a dialog. `effect` describes what will happen with the current values. */
-function ask({ title, confirm, fields = [], effect = () => "", order }) {
-  open = { order, effect };
-  byId("dialog-cancel").hidden = !order;
-  byId("dialog-title").textContent = title;
-  byId("dialog-confirm").textContent = confirm;
-  byId("dialog-fields").replaceChildren(...fields);
-  byId("dialog-error").textContent = "";
-  byId("dialog-confirm").disabled = false;
-  showEffect();
-  byId("dialog").showModal();
-}
-
-/** Shows a dialog without a choice. */
-function inform(title, text) {
-  ask({ title, confirm: "Close", effect: () => text });
-}
-
-/** Adds a checkbox for the risk that has caused a refusal, and names it instead of the option. */
-function offerConsent(refusal) {
-  for (const [name, option, label] of RISKS.filter(([, named]) => refusal.includes(named))) {
-    byId("dialog-error").textContent = sentence(refusal.replace(option, "the checkbox"));
-    if (byId("form").elements[name]) continue;
-    const consent = element("label", input(name, "checkbox", "on", { required: false }), label);
-    consent.className = "consent";
-    byId("dialog-fields").append(consent);
-  }
-}
-
-const allowed = () => Object.fromEntries(RISKS.map(([name]) => [name, Boolean(byId("form").elements[name]?.checked)]));
-
-function showEffect() {
-  byId("dialog-effect").textContent = open?.effect() ?? "";
 }
 
 /** The slots that a rebalance migrates, with their new groups. */
@@ -108,19 +54,24 @@ const dialogs = {
       : "Each primary becomes a group with its replicas. It gets no slots until you rebalance or migrate some."),
     order: () => ({ order: "add_servers", addrs: value("addrs").split(/[\s,]+/).filter(Boolean) }),
   }),
-  "remove-group": ({ group }) => ask({
-    title: `Remove group ${group}`,
-    confirm: "Remove",
-    effect: () => "The group has no servers and no slots.",
-    order: () => ({ order: "remove_group", group: Number(group) }),
-  }),
-  "add-replica": ({ group }) => ask({
-    title: `Add a replica to group ${group}`,
-    confirm: "Add",
-    fields: [field("Address, host:port", input("addr", "text", "")), field("Data center (optional)", input("datacenter", "text", "", { required: false }))],
-    effect: () => `All data of this server is deleted. Then it copies the data of ${groupOf(group).servers[0]?.addr ?? "the primary"}.`,
-    order: () => ({ order: "add_replica", group: Number(group), addr: value("addr"), datacenter: value("datacenter") }),
-  }),
+  "remove-group": ({ group }) => removeGroup(productOf(), groupOf(group)),
+  "add-replica": ({ group }) => {
+    const primary = groupOf(group).servers[0]?.addr;
+    ask({
+      title: `Add a ${primary ? "replica" : "server"} to group ${group}`,
+      confirm: "Add",
+      fields: [field("Address, host:port", input("addr", "text", "")), field("Data center (optional)", input("datacenter", "text", "", { required: false }))],
+      effect: () => (primary
+        ? `The server copies the data of ${primary}. If it has keys, they are deleted, and you are asked first.`
+        : "The server becomes the primary of the group, and keeps its data."),
+      order: () => ({ order: primary ? "add_replica" : "add_server", group: Number(group), addr: value("addr"), datacenter: value("datacenter") }),
+    });
+  },
+  assign: () => assign(productOf()),
+  maintain: ({ group, addr }) => maintain(groupOf(group), addr),
+  drill: ({ group }) => drill(groupOf(group), send),
+  "replica-reads": ({ group }) => replicaReads(groupOf(group)),
+  remedy: ({ text, label, order }) => remedy(text, label, JSON.parse(order)),
   "remove-server": ({ group, addr }) => ask({
     title: `Remove ${addr}`,
     confirm: "Remove",
@@ -147,21 +98,25 @@ const dialogs = {
     order: () => ({ order: "synchronize", addr }),
   }),
   migrate: ({ group, target }) => {
-    const others = productOf().groups.filter(({ id, servers }) => id !== Number(group) && servers.length > 0);
-    if (others.length === 0) return inform("There is no other group", "Add a server first. It becomes a new group.");
     const source = groupOf(group);
-    const first = groupOf(target) ?? others[0];
-    const half = Math.max(1, Math.round((sizeOf(source) - sizeOf(first)) / 2));
+    const others = targetsFor(productOf(), source.id);
+    const idle = idleSlots(source);
+    if (others.length === 0) return inform("There is no other group", "Add a server first. It becomes a new group.");
+    if (idle.length === 0) return inform(`Migrate slots of group ${group}`, "All its slots are migrating already.");
+    const first = target ? others.find(({ id }) => id === Number(target)) : others[0];
+    if (!first) return inform(`Group ${target} cannot receive slots`, "It has no server, or it is being removed.");
+    const half = Math.min(idle.length, Math.max(1, Math.round((sizeOf(source) - sizeOf(first)) / 2)));
+    const count = () => Math.min(Number(value("count")), idle.length);
     return ask({
       title: `Migrate slots of group ${group}`,
       confirm: "Migrate",
-      fields: [field("To", choice("target", others, first.id)), field("Slots", input("count", "number", half, { min: 1, max: sizeOf(source) }))],
+      fields: [field("To", choice("target", others, first.id)), field("Slots", input("count", "number", half, { min: 1, max: idle.length }))],
       effect: () => {
-        const count = Math.min(Number(value("count")), sizeOf(source));
-        const to = groupOf(value("target"));
-        return `Then group ${group} has ${sizeOf(source) - count} slots and group ${to.id} has ${sizeOf(to) + count}. ${NO_DOWNTIME}`;
+        const to = others.find(({ id }) => id === Number(value("target")));
+        return `Then group ${group} has ${sizeOf(source) - count()} slots and group ${to.id} has ${sizeOf(to) + count()}. ${NO_DOWNTIME}`;
       },
-      order: () => ({ order: "migrate_some", source: Number(group), target: Number(value("target")), count: Number(value("count")), allow: allowed() }),
+      check: () => ({ order: "check_migrations", slots: idle.slice(0, count()).map((slot) => [slot, Number(value("target"))]), allow: allowed() }),
+      order: () => ({ order: "migrate_some", source: source.id, target: Number(value("target")), count: count(), allow: allowed() }),
     });
   },
   rebalance: async () => {
@@ -169,31 +124,36 @@ const dialogs = {
       ["slots", "number of slots"], ["keys", "number of keys"], ["memory", "memory"], ["load", "load of the next 3 seconds"],
     ], "slots");
     let plan = await planOf(by.value);
-    by.addEventListener("change", async () => {
-      const wanted = by.value;
-      const confirm = byId("dialog-confirm");
-      confirm.disabled = true;
-      byId("dialog-error").textContent = "";
-      plan = [];
-      try {
-        const made = await planOf(wanted);
-        if (by.value !== wanted) return;
-        plan = made;
-        confirm.textContent = confirmPlan(plan);
-        confirm.disabled = false;
-        showEffect();
-      } catch (error) {
-        byId("dialog-error").textContent = error.message;
-      }
-    });
-    ask({
+    // The plan that was shown: a new one could differ.
+    const withPlan = (order) => () => (plan?.length > 0 ? { order, slots: plan, allow: allowed() } : null);
+    const question = {
       title: "Rebalance",
       confirm: confirmPlan(plan),
       fields: [field("Same share for all groups:", by)],
-      effect: () => effectOf(plan),
-      // The plan that was shown: a new one could differ.
-      order: () => (plan.length > 0 ? { order: "migrate", slots: plan, allow: allowed() } : null),
+      effect: () => (plan ? effectOf(plan) : "Planning…"),
+      check: withPlan("check_migrations"),
+      order: withPlan("migrate"),
+    };
+    const showPlan = (made) => {
+      plan = made;
+      question.confirm = confirmPlan(made ?? []);
+      refresh();
+      byId("dialog-confirm").disabled = !made;
+    };
+    by.addEventListener("change", async () => {
+      const wanted = by.value;
+      const isWanted = () => by.isConnected && by.value === wanted;
+      showPlan(null);
+      try {
+        const made = await planOf(wanted);
+        if (!isWanted()) return;
+        showPlan(made);
+        check();
+      } catch (error) {
+        if (isWanted()) showRefusal(error.message);
+      }
     });
+    ask(question);
   },
   limit: () => ask({
     title: "Limit the rate of migrations",
@@ -246,7 +206,8 @@ const dialogs = {
     title: `Remove the proxy ${addr}`,
     confirm: "Remove",
     fields: [field("When", select("when", [
-      ["now", "now"], ["drain", "when its clients have left"], ["force", "its process has ended already"],
+      // A proxy that does not answer can neither be stopped nor drained.
+      ...(isDown ? [] : [["now", "now"], ["drain", "when its clients have left"]]), ["force", "its process has ended already"],
     ], isDown ? "force" : "now"))],
     effect: () => ({
       now: "The proxy finishes its requests and stops. Its clients have to connect to another one.",
@@ -260,6 +221,7 @@ const dialogs = {
 /** Opens a dialog, or shows why it is not possible. */
 async function run(action, data) {
   try {
+    if (productOf().outdated_for != null) throw new Error("the dashboards have no contact with the coordinator, so nothing can be changed");
     await dialogs[action](data);
   } catch (error) {
     inform("This is not possible", sentence(error.message));
@@ -274,23 +236,7 @@ export function startActions(product, execute) {
     const { action, ...data } = event.target.closest?.("button[data-action]")?.dataset ?? {};
     if (action) run(action, data);
   });
-  byId("dialog-cancel").addEventListener("click", () => byId("dialog").close());
-  byId("form").addEventListener("input", showEffect);
-  byId("form").addEventListener("submit", async (event) => {
-    event.preventDefault();
-    const order = open.order?.();
-    byId("dialog-error").textContent = "";
-    byId("dialog-confirm").disabled = true;
-    try {
-      if (order) await send(order);
-      byId("dialog").close();
-    } catch (error) {
-      byId("dialog-error").textContent = sentence(error.message);
-      if (order?.allow) offerConsent(error.message);
-    } finally {
-      byId("dialog-confirm").disabled = false;
-    }
-  });
+  startDialog(execute);
   startDragging();
 }
 

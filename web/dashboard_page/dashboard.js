@@ -4,15 +4,20 @@
 
 import { startActions } from "./actions.js";
 import { SlotMap, groupColor } from "./charts.js";
-import { address, badge, button, byId, cell, element, emptyRow, labelled, sentence, showChildren } from "./elements.js";
+import { Unconfirmed } from "./dialog.js";
+import { address, badge, button, byId, cell, element, emptyRow, labelled, showChildren } from "./elements.js";
+import { showEvents } from "./events.js";
 import { showGroups } from "./groups.js";
 import { addLoad, busiestSlots, loadColors, loadOf } from "./load.js";
+import { showNotices, startNotices, statusOf } from "./notices.js";
 import * as numbers from "./numbers.js";
+import { SLOTS } from "./product.js";
 import { slotNumbers } from "./ranges.js";
+import { livePageLink, plural, withCode } from "./texts.js";
+import { redrawTrends, showTrends } from "./trends.js";
 
 const PERIOD_MS = 1000;
 const TIMEOUT_MS = 4000;
-const SLOTS = 1024;
 
 // The status of refused requests. The body contains the cause.
 const STATUS_REFUSED = 800;
@@ -26,13 +31,18 @@ let updatedAt = null;
 
 const showsLoad = () => byId("slot-colors").value === "load";
 byId("slot-colors").addEventListener("change", () => update());
+byId("history-scope").addEventListener("change", () => showTrends(product, request));
 
 /** Sends a request. A refusal throws an error with its cause. */
 async function request(path, body) {
   const options = body === undefined ? {} : { method: "POST", body: JSON.stringify(body) };
   const limit = body === undefined ? TIMEOUT_MS : 60_000;
-  const response = await fetch(path, { ...options, cache: "no-store", signal: AbortSignal.timeout(limit) });
-  if (response.status === STATUS_REFUSED) throw new Error((await response.json()).Cause);
+  // Browsers refuse a relative path if the address of the page contains a user and a password.
+  const response = await fetch(location.origin + path, { ...options, cache: "no-store", signal: AbortSignal.timeout(limit) });
+  if (response.status === STATUS_REFUSED) {
+    const { Cause: cause, Confirm: needsConfirmation } = await response.json();
+    throw needsConfirmation ? new Unconfirmed(cause) : new Error(cause);
+  }
   if (!response.ok) throw new Error(`status ${response.status}`);
   return response.json();
 }
@@ -60,17 +70,18 @@ document.addEventListener("visibilitychange", () => {
   else update();
 });
 
-/** Draws the map again with the current colours and size. */
-function redrawSlots() {
+/** Draws the map and the charts again with the current colours and size. */
+function redraw() {
   slotMap.shownText = "";
   if (product) showSlots(product);
+  redrawTrends();
 }
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redrawSlots);
-addEventListener("resize", redrawSlots);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redraw);
+addEventListener("resize", redraw);
 
 function showLost(reason) {
   const since = updatedAt ? ` Last update: ${new Date(updatedAt).toLocaleTimeString()}.` : "";
-  byId("lost").textContent = `No data: ${reason}.${since} Retrying every second.`;
+  byId("lost").replaceChildren(...withCode(`No data: ${reason}.${since} Retrying every second.`));
   byId("lost").hidden = false;
   setState("lost", "✕ No data", "bad");
 }
@@ -87,37 +98,19 @@ function show(product) {
   byId("product").textContent = product.product_name;
   const online = product.proxies.filter((proxy) => proxy.is_online);
   const ops = online.reduce((sum, proxy) => sum + proxy.ops, 0);
-  const plural = (count, word) => `${count} ${count === 1 ? word : word.replace(/y$/, "ie") + "s"}`;
   byId("subtitle").textContent = `${plural(product.groups.length, "group")}, ${plural(product.proxies.length, "proxy")}, `
     + `${numbers.count(ops)} requests/s · dashboard ${product.leader}`;
-  showProblems(product);
+  setState("shown", ...statusOf(product));
+  showNotices(product);
   byId("welcome").hidden = product.groups.length > 0;
-  for (const id of ["slots-card", "groups-card"]) byId(id).hidden = product.groups.length === 0;
+  for (const id of ["slots-card", "history-card", "groups-card"]) byId(id).hidden = product.groups.length === 0;
   showSlots(product);
   showMigrations(product);
   showGroups(product);
   showProxies(product);
   showSentinels(product.sentinels);
   showEvents(product.events);
-}
-
-function showProblems({ problems, groups }) {
-  const failing = problems.some((text) => text.endsWith("not served"));
-  if (groups.length === 0) setState("shown", "No servers", "");
-  else if (problems.length === 0) setState("shown", "● Healthy", "good");
-  else setState("shown", `${failing ? "✕" : "▲"} ${problems.length} problem${problems.length === 1 ? "" : "s"}`, failing ? "bad" : "warn");
-  const list = byId("problems");
-  // Screen readers announce every replacement, so replace only changed problems.
-  const text = JSON.stringify(problems);
-  if (list.dataset.text !== text) {
-    list.dataset.text = text;
-    list.replaceChildren(...problems.map((problem) => {
-      const item = element("li", sentence(problem));
-      item.dataset.kind = problem.endsWith("not served") ? "bad" : "warn";
-      return item;
-    }));
-  }
-  list.hidden = problems.length === 0;
+  showTrends(product, request);
 }
 
 function showSlots({ groups, offline, migrations, waiting }) {
@@ -170,10 +163,14 @@ function showMigrations({ migrations, waiting, is_paused: isPaused }) {
   const waitingCount = slotNumbers(waiting).length;
   byId("migrations-card").hidden = migrations.length === 0 && waitingCount === 0 && !isPaused;
   byId("migrations-summary").textContent = `${isPaused ? "paused, " : ""}${waitingCount} slots wait`;
+  byId("cancel-all").hidden = migrations.length === 0 && waitingCount === 0;
   byId("pause").textContent = isPaused ? "Resume" : "Pause";
   byId("pause").dataset.action = isPaused ? "resume" : "pause";
   showChildren(byId("migrations"), migrations.length > 0 ? migrations.map(migrationRow) : [emptyRow(6, "None is running.")]);
 }
+
+/** A table cell with a text and its failure, if any. */
+const failing = (text, error) => address(text, error && element("span", ...withCode(error)));
 
 function migrationRow(migration) {
   const { source, target, slots, keys, keys_total: total, seconds_left: left, error } = migration;
@@ -184,7 +181,7 @@ function migrationRow(migration) {
   bar.setAttribute("aria-label", `${keys} of about ${total} keys`);
   const cancel = button("Cancel", "cancel-migration", { slots, source, target });
   return element("tr",
-    address(`Group ${source} → group ${target}`, error), labelled("Slots", slots), cell("Keys", numbers.count(keys)),
+    failing(`Group ${source} → group ${target}`, error), labelled("Slots", slots), cell("Keys", numbers.count(keys)),
     labelled("Progress", bar), cell("Time left", left == null ? "–" : numbers.span(left * 1000)), element("td", cancel));
 }
 
@@ -194,7 +191,7 @@ function showProxies({ proxies, leader }) {
     const state = proxy.error ? badge("✕ down", "bad") : proxy.is_draining ? badge("draining", "warn") : proxy.is_online ? badge("online", "good") : badge("starting", "warn");
     const remove = button("Remove", "remove-proxy", { token: proxy.token, addr: proxy.admin_addr, ...(proxy.error && { isDown: true }) });
     const known = (text) => (proxy.error ? "–" : text);
-    const row = element("tr", labelled("State", state), address(proxy.addr, proxy.error), labelled("Admin API", proxy.admin_addr),
+    const row = element("tr", labelled("State", state), failing(proxy.addr, proxy.error), labelled("Live page", livePageLink(proxy.admin_addr)),
       cell("Requests", known(numbers.rate(proxy.ops))), cell("Clients", known(numbers.count(proxy.clients))),
       cell("CPU", known(`${(proxy.cpu * 100).toFixed(0)} %`)), cell("Memory", known(numbers.bytes(proxy.memory))), element("td", remove));
     if (proxy.error) row.dataset.kind = "bad";
@@ -208,22 +205,13 @@ function showSentinels(sentinels) {
   showChildren(byId("sentinels"), sentinels.map(({ addr, error, groups, down }) => {
     const remove = button("Remove", "remove-sentinel", { addr, ...(error && { isDown: true }) });
     const known = (count) => (error ? "–" : numbers.count(count));
-    const row = element("tr", labelled("State", error ? badge("✕ down", "bad") : badge("up", "good")), address(addr, error),
+    const row = element("tr", labelled("State", error ? badge("✕ down", "bad") : badge("up", "good")), failing(addr, error),
       cell("Monitored groups", known(groups)), cell("Dead primaries", known(down)), element("td", remove));
     if (error) row.dataset.kind = "bad";
     return row;
   }));
 }
 
-function showEvents(events) {
-  const rows = events.map(({ time, user, action, error }) => {
-    const result = error ? element("span", error) : "done";
-    if (error) result.className = "failure";
-    return element("tr", element("td", new Date(time * 1000).toLocaleString()), element("td", user), element("td", action), element("td", result));
-  });
-  byId("events-card").hidden = rows.length === 0;
-  showChildren(byId("events"), rows);
-}
-
-startActions(() => product, (order) => request("/api/keyway/orders", order).finally(update));
+startNotices(() => product);
+startActions(() => product, (order, isConfirmed) => request(`/api/keyway/orders${isConfirmed ? "?confirm=true" : ""}`, order).finally(update));
 update();

@@ -46,9 +46,14 @@ export class LineChart {
   #history = null;
   #secondsPerSample = 1;
   #isSmall;
+  #lowestTop;
 
-  /** `colors` are in the order of the areas, from the bottom. Without `format`, the chart has no axes. */
-  constructor(canvas, colors, format) {
+  /**
+   * `colors` are in the order of the areas, from the bottom. Without `format`, the chart has no axes. It is at least
+   * as high as `lowestTop`.
+   */
+  constructor(canvas, colors, format, lowestTop = format ? EMPTY_TOP : 1e-9) {
+    this.#lowestTop = lowestTop;
     this.#canvas = canvas;
     this.#colors = colors;
     this.#format = format;
@@ -76,7 +81,7 @@ export class LineChart {
   draw() {
     const { pen, width, height } = prepare(this.#canvas);
     const sums = this.#samples.filter(Boolean).map((values) => values.reduce((a, b) => a + b, 0));
-    const top = roundUp(Math.max(...sums, this.#isSmall ? 1e-9 : EMPTY_TOP) * 1.05);
+    const top = roundUp(Math.max(...sums, this.#lowestTop) * 1.05);
     const area = this.#isSmall
       ? { left: 0, top: 2, right: width, bottom: height - 1 }
       : { left: 56, top: 8, right: width - 2, bottom: height - 20 };

@@ -62,7 +62,9 @@ export function emptyRow(columns, text) {
 
 /** Changes an element so that it equals another one. Equal parts remain, with the focus and the pointer on them. */
 function morph(old, next) {
+  if (old === next) return;
   if (old.nodeName !== next.nodeName || old.nodeName === "CANVAS") return old.replaceWith(next);
+  if (old.dataset?.keepsContent !== next.dataset?.keepsContent) return old.replaceWith(next);
   if (old.nodeType === Node.TEXT_NODE) {
     if (old.data !== next.data) old.data = next.data;
     return;
@@ -73,7 +75,7 @@ function morph(old, next) {
     if (name === "style") old.style.cssText = value;
     else if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
-  morphChildren(old, [...next.childNodes]);
+  if (!("keepsContent" in next.dataset)) morphChildren(old, [...next.childNodes]);
 }
 
 function morphChildren(parent, children) {

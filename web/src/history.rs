@@ -25,13 +25,36 @@ use crate::security::{may_read, unauthorized};
 use crate::view::View;
 
 /// The time between two points.
-const PERIOD: Duration = Duration::from_secs(10);
+pub(crate) const PERIOD: Duration = Duration::from_secs(10);
 
 /// The number of points in one hour.
 const POINTS_MAX: usize = 360;
 
 /// The percentiles, in per mille.
 const PERCENTILES: [u64; 3] = [500, 990, 999];
+
+/// The points of the last hour, oldest first.
+pub(crate) struct LastHour<P>(VecDeque<P>);
+
+impl<P> Default for LastHour<P> {
+    fn default() -> Self {
+        Self(VecDeque::new())
+    }
+}
+
+impl<P> LastHour<P> {
+    /// Adds a point, and drops one that is older than an hour.
+    pub(crate) fn push(&mut self, point: P) {
+        if self.0.len() == POINTS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(point);
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &P> {
+        self.0.iter()
+    }
+}
 
 /// Returns the points, oldest first.
 #[derive(Message)]
@@ -84,24 +107,21 @@ impl Totals {
 pub struct HistoryActor {
     admin: Admin,
     last: Option<Totals>,
-    points: VecDeque<Point>,
+    points: LastHour<Point>,
 }
 
 impl HistoryActor {
     /// An actor without points.
     #[must_use]
     pub fn new(admin: Admin) -> Self {
-        Self { admin, last: None, points: VecDeque::new() }
+        Self { admin, last: None, points: LastHour::default() }
     }
 
     fn add(&mut self, view: &View) {
         let now = Totals::of(view);
         if let Some(last) = &self.last {
             let unix_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
-            if self.points.len() == POINTS_MAX {
-                self.points.pop_front();
-            }
-            self.points.push_back(point(unix_s, view, last, &now));
+            self.points.push(point(unix_s, view, last, &now));
         }
         self.last = Some(now);
     }

@@ -2,6 +2,9 @@
 //!
 //! Screenshots are written to `target/page/`.
 
+mod notices;
+mod upkeep;
+
 use std::path::{Path, PathBuf};
 
 use integration::workload::{ProxyEndpoint, Workload};
@@ -43,6 +46,21 @@ fn button_of(server: &RedisServer, action: &str) -> String {
 /// A script that checks whether the dialog is closed.
 pub(crate) const IS_CLOSED: &str = "return !document.getElementById('dialog').open";
 
+/// A script that checks whether the product has no problem. It may have warnings.
+pub(crate) const IS_SERVING: &str =
+    "return document.getElementById('status').textContent.startsWith('●')";
+
+/// A script that checks whether an element exists and is not hidden.
+fn is_visible(selector: &str) -> String {
+    format!("return document.querySelector('{selector}')?.checkVisibility() ?? false")
+}
+
+/// Clicks an element as soon as the page shows it.
+fn click_when_shown(browser: &mut Browser, selector: &str) {
+    browser.wait_for(selector, &is_visible(selector));
+    browser.click(selector);
+}
+
 fn confirm(browser: &mut Browser) {
     browser.click("#dialog-confirm");
     browser.wait_for("the dialog closes", IS_CLOSED);
@@ -79,7 +97,7 @@ fn the_page_adds_servers_and_shows_why_it_cannot() {
         browser.wait_for("it is shown", &has_text("#groups", &server.addr().to_string()));
     }
     browser.wait_for("half of the slots", &has_text(".group[data-group=\"1\"]", "512 slots"));
-    browser.wait_for("nothing is wrong", &has_text("#status", "Healthy"));
+    browser.wait_for("nothing is wrong", IS_SERVING);
     browser.screenshot(&pictures(), "dashboard-new.png");
     expect_no_errors(&mut browser);
 }
@@ -112,8 +130,10 @@ fn the_page_controls_a_rebalance_while_clients_write() {
         let preview = has_text("#dialog-effect", "Group 3 receives 300 slots.");
         browser.wait_for("the preview is shown", &preview);
         browser.screenshot(&pictures(), "dashboard-rebalance.png");
+        let risk = has_text("#dialog-error", "use scripts");
+        browser.wait_for("the risk is shown before the confirmation", &risk);
         browser.click("#dialog-confirm");
-        browser.wait_for("the risk is shown", &has_text("#dialog-error", "use scripts"));
+        browser.wait_for("the order is refused, too", &risk);
         browser.screenshot(&pictures(), "dashboard-scripts.png");
         browser.click("input[name=scripts]");
         confirm(&mut browser);
@@ -168,6 +188,8 @@ fn slots_migrate_by_the_dialog_and_by_drag_and_drop() {
     });
     browser.wait_for("the page shows it", &has_text(".group[data-group=\"2\"]", "612 slots"));
 
+    assert_eq!(browser.run(&is_visible("#drag-hint")), true);
+    browser.run("document.getElementById('groups').scrollIntoView()");
     browser.drag_and_drop(".group[data-group=\"2\"] .handle", ".group[data-group=\"1\"] .address");
     browser.wait_for("the dialog", &has_text("#dialog-title", "Migrate slots of group 2"));
     browser.screenshot(&pictures(), "dashboard-dropped.png");
@@ -205,10 +227,9 @@ fn the_page_promotes_a_replica_and_removes_a_proxy() {
         &format!("return document.querySelector('{}') !== null", button_of(old, "promote")),
     );
 
-    browser.click(&button_of(new, "remove-server"));
-    browser.click("#dialog-confirm");
-    browser.wait_for("the reason is shown", &has_text("#dialog-error", "promote a replica first"));
-    browser.click("#dialog-cancel");
+    let can_remove = |server| is_visible(&button_of(server, "remove-server"));
+    assert_eq!(browser.run(&can_remove(old)), true);
+    assert_eq!(browser.run(&can_remove(new)), false, "the removal of a primary would be refused");
 
     browser.wait_for(
         "both proxies",
@@ -220,7 +241,7 @@ fn the_page_promotes_a_replica_and_removes_a_proxy() {
         "one proxy is left",
         "return document.querySelectorAll('#proxies [data-action]').length === 1",
     );
-    browser.wait_for("nothing is wrong", &has_text("#status", "Healthy"));
+    browser.wait_for("nothing is wrong", IS_SERVING);
     assert!(scene.proxies[0].wait_exit(DEADLINE).success());
     expect_no_errors(&mut browser);
 }

@@ -4,7 +4,7 @@ use integration::browser::{ENTER, ESCAPE, TAB};
 use integration::{Browser, KeywayProxy, wait_until};
 use serde_json::{Value, json};
 
-use crate::page::{IS_CLOSED, has_text, open, pictures};
+use crate::page::{IS_CLOSED, IS_SERVING, has_text, open, pictures};
 use crate::scene::{PATIENCE, Scene};
 
 /// The maximum number of elements before a button.
@@ -41,7 +41,7 @@ fn tab_to(browser: &mut Browser, selector: &str) {
 fn a_dead_server_and_a_dead_proxy_are_obvious() {
     let mut scene = Scene::start(2, 2, 2);
     let mut browser = open(&scene.dashboard);
-    browser.wait_for("nothing is wrong", &has_text("#status", "Healthy"));
+    browser.wait_for("nothing is wrong", IS_SERVING);
     scene.servers[1].kill();
     scene.proxies[1].crash();
     browser.wait_for("both problems", &has_text("#status", "✕ 2 problems"));
@@ -61,11 +61,10 @@ fn a_dead_server_and_a_dead_proxy_are_obvious() {
     browser.screenshot(&pictures(), "dashboard-down-phone.png");
     browser.set_width(1280);
     browser.click("#proxies tr[data-kind=bad] [data-action=remove-proxy]");
-    browser.run("document.getElementById('form').elements.when.value = 'now'");
-    browser.click("#dialog-confirm");
-    browser.wait_for("the reason is shown", &has_text("#dialog-error", "does not stop"));
+    let choices =
+        "return [...document.getElementById('form').elements.when].map(({ value }) => value)";
+    assert_eq!(browser.run(choices), json!(["force"]), "the other ones would be refused");
     browser.screenshot(&pictures(), "dashboard-dead-proxy.png");
-    browser.run("document.getElementById('form').elements.when.value = 'force'");
     browser.click("#dialog-confirm");
     browser.wait_for("the dialog closes", IS_CLOSED);
     browser.wait_for("one problem is left", &has_text("#status", "✕ 1 problem"));
@@ -107,6 +106,7 @@ fn selected_text_stays_selected() {
     let mut browser = open(&scene.dashboard);
     let server = "#groups .address";
     browser.wait_for("the server is shown", &has_text(server, "127.0.0.1"));
+    browser.run("document.getElementById('groups').scrollIntoView()");
     browser.select_text("#groups .state", "#groups dd[data-label=Memory]");
     let selected = browser.run("return getSelection().toString()");
     assert!(selected.as_str().is_some_and(|text| text.len() > 3), "{selected}");
@@ -142,7 +142,7 @@ fn large_product() -> Value {
         "product_name": "orders", "leader": "10.0.0.1:18080", "problems": [], "offline": "",
         "groups": (1..=20).map(group).collect::<Value>(),
         "proxies": (1..=10).map(proxy).collect::<Value>(),
-        "migrations": [], "waiting": "", "is_paused": false, "events": [],
+        "sentinels": [], "migrations": [], "waiting": "", "is_paused": false, "events": [],
     })
 }
 

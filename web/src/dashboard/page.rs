@@ -1,7 +1,11 @@
 //! The page of a dashboard: the static files of `web/dashboard_page`, and common ones of `web/page`.
 
-use actix_web::{HttpRequest, HttpResponse};
+use actix_web::web::Data;
+use actix_web::{HttpMessage as _, HttpRequest, HttpResponse};
+use config::UserRole;
 
+use super::DashboardAdmin;
+use super::access::SignedIn;
 use crate::page::{File, JAVASCRIPT, answer_with, own_file, wants_html};
 use crate::reply;
 
@@ -11,37 +15,54 @@ const INDEX: File = File {
     content: include_str!("../../dashboard_page/dashboard.html"),
 };
 
-const FILES: [File; 5] = [
+/// The attribute of [`INDEX`] that shows the buttons which change the product.
+const MAY_CHANGE: &str = " data-may-change";
+
+macro_rules! script {
+    ($name:literal) => {
+        File {
+            name: $name,
+            content_type: JAVASCRIPT,
+            content: include_str!(concat!("../../dashboard_page/", $name)),
+        }
+    };
+}
+
+const FILES: [File; 12] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
         content: include_str!("../../dashboard_page/dashboard.css"),
     },
-    File {
-        name: "dashboard.js",
-        content_type: JAVASCRIPT,
-        content: include_str!("../../dashboard_page/dashboard.js"),
-    },
-    File {
-        name: "actions.js",
-        content_type: JAVASCRIPT,
-        content: include_str!("../../dashboard_page/actions.js"),
-    },
-    File {
-        name: "groups.js",
-        content_type: JAVASCRIPT,
-        content: include_str!("../../dashboard_page/groups.js"),
-    },
-    File {
-        name: "ranges.js",
-        content_type: JAVASCRIPT,
-        content: include_str!("../../dashboard_page/ranges.js"),
-    },
+    script!("actions.js"),
+    script!("dashboard.js"),
+    script!("dialog.js"),
+    script!("events.js"),
+    script!("group_dialogs.js"),
+    script!("groups.js"),
+    script!("notices.js"),
+    script!("product.js"),
+    script!("ranges.js"),
+    script!("texts.js"),
+    script!("trends.js"),
 ];
 
 /// `/`: the page for browsers. Other clients are redirected to `/topom`, as by Codis.
-pub(super) async fn root(request: HttpRequest) -> HttpResponse {
-    if wants_html(&request) { answer_with(&INDEX) } else { reply::found("/topom") }
+pub(super) async fn root(request: HttpRequest, admin: Data<DashboardAdmin>) -> HttpResponse {
+    if !wants_html(&request) {
+        return reply::found("/topom");
+    }
+    let page = answer_with(&INDEX);
+    if !is_viewer(&request, &admin) {
+        return page;
+    }
+    page.set_body(INDEX.content.replacen(MAY_CHANGE, "", 1)).map_into_boxed_body()
+}
+
+fn is_viewer(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
+    request.extensions().get().is_some_and(|SignedIn(name)| {
+        admin.users.iter().any(|user| user.name == *name && user.role == UserRole::Viewer)
+    })
 }
 
 /// `/page/{file}`.

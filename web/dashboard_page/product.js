@@ -1,0 +1,54 @@
+// The state of the product, as `/api/keyway/product` reports it. `admin_api/src/product.rs` describes the fields.
+
+import { slotNumbers } from "./ranges.js";
+
+/**
+ * @typedef {{ order: string, [field: string]: unknown }} Order
+ * @typedef {{ addr: string, error: ?string, serves_reads: boolean, is_in_maintenance?: boolean }} Server
+ * @typedef {{ id: number, slots: string, is_draining?: boolean, servers: Server[] }} Group
+ * @typedef {{ label: string, order: Order }} Remedy
+ * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy }} Problem
+ * @typedef {{ time: number, user: string, action: string, error?: string }} ProductEvent
+ */
+
+/**
+ * @typedef {object} Failover
+ * @property {number} time
+ * @property {number} group
+ * @property {string} old
+ * @property {string} new
+ * @property {number} lost_bytes
+ * @property {boolean} is_loss_unknown
+ */
+
+/**
+ * @typedef {object} Product
+ * @property {string} product_name
+ * @property {Group[]} groups
+ * @property {string} offline
+ * @property {string[]} problems
+ * @property {Problem[]} [details]
+ * @property {string} [failover]
+ * @property {Failover[]} [failovers]
+ * @property {unknown[]} sentinels
+ */
+
+export const SLOTS = 1024;
+
+/** @param {Group} [group] */
+export const sizeOf = (group) => slotNumbers(group?.slots ?? "").length;
+
+/**
+ * The other groups that can receive slots of this one.
+ * @param {Product} product
+ * @param {number} source
+ */
+export const targetsFor = (product, source) =>
+  product.groups.filter((group) => group.id !== source && group.servers.length > 0 && !group.is_draining);
+
+/**
+ * The problems and warnings. During an upgrade, the leader may be a dashboard that only reports texts.
+ * @param {Product} product
+ * @returns {Problem[]}
+ */
+export const problemsOf = ({ details, problems }) => details ?? problems.map((text) => ({ kind: "", text, is_warning: false }));
