@@ -23,7 +23,7 @@ use dashboard::{
 use net::Credentials;
 use slog::{Logger, info};
 use tokio::sync::Notify;
-use web::{DashboardAdmin, serve_dashboard};
+use web::{DashboardAdmin, ProductHistoryActor, serve_dashboard};
 
 use crate::limits;
 use crate::logging::{LevelHandle, LogFile};
@@ -69,6 +69,7 @@ async fn serve(
     let stop = Arc::new(Notify::new());
     let admin = DashboardAdmin {
         dashboard: dashboard.clone(),
+        history: ProductHistoryActor::new(dashboard.clone()).start(),
         model,
         config: config::public_json(config).into(),
         users: config.users.clone(),

@@ -8,6 +8,7 @@
 //! | `report.rs` | the state of the product for the page and `keyway admin`                |
 //! | `orders.rs` | requests of the page and of `keyway admin`                              |
 //! | `page.rs`   | the page                                                                |
+//! | `history.rs` | the last hour of requests, errors and memory, for the page              |
 //! | `leader.rs` | passes requests on to the leader                                        |
 //! | `liveness.rs` | which servers answer this dashboard                                   |
 //!
@@ -17,6 +18,7 @@
 
 mod access;
 mod codis;
+mod history;
 mod leader;
 mod liveness;
 mod metrics;
@@ -43,6 +45,7 @@ use dashboard::{
 use slog::Logger;
 use tokio::sync::Notify;
 
+pub use self::history::ProductHistoryActor;
 use crate::SetLogLevel;
 use crate::foreign_pages::OwnSite;
 use crate::hosts::HostNames;
@@ -60,6 +63,8 @@ const ACTOR_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct DashboardAdmin {
     /// The actor.
     pub dashboard: Addr<DashboardActor>,
+    /// The history for the page.
+    pub history: Addr<ProductHistoryActor>,
     /// The model of this dashboard.
     pub model: Dashboard,
     /// The public settings, as JSON.
@@ -177,6 +182,7 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/metrics", get().to(metrics::page))
         .route("/api/keyway/product", get().to(report::page))
         .route("/api/keyway/events", get().to(report::events))
+        .route("/api/keyway/history", get().to(history::page))
         .route("/api/keyway/load", get().to(report::load))
         .route(LIVENESS_PATH, get().to(liveness::page))
         .route("/api/keyway/orders", web::post().to(orders::execute));

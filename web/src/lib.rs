@@ -71,7 +71,7 @@ use actix_web::{guard, web};
 
 pub use actix_web::dev::ServerHandle;
 pub use admin::{Admin, SetLogLevel};
-pub use dashboard::{DashboardAdmin, serve_dashboard, serve_liveness};
+pub use dashboard::{DashboardAdmin, ProductHistoryActor, serve_dashboard, serve_liveness};
 pub use history::HistoryActor;
 pub use identity::Identity;
 pub use meter::MeterActor;
