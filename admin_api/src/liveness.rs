@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 /// the proof for the servers.
 pub const LIVENESS_PATH: &str = "/api/keyway/liveness";
 
+/// The maximum number of servers in one question.
+pub const SERVERS_MAX: usize = 256;
+
 /// How long an observer waits for a server.
 pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -31,7 +34,7 @@ impl LivenessQuery {
     #[must_use]
     pub fn addrs(&self) -> Vec<String> {
         let addrs = self.servers.split(',').filter(|addr| !addr.is_empty());
-        addrs.map(str::to_owned).collect()
+        addrs.take(SERVERS_MAX).map(str::to_owned).collect()
     }
 }
 

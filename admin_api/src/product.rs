@@ -99,8 +99,22 @@ pub struct GroupReport {
     pub slots: SlotSet,
     /// Whether a replica is being promoted.
     pub is_promoting: bool,
+    /// The last time that its primary came back with less data, while no other server had it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_loss: Option<RestartLossReport>,
     /// Its servers. The first one is the primary.
     pub servers: Vec<ServerReport>,
+}
+
+/// Data that a primary has lost at a restart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestartLossReport {
+    /// When it was found, in seconds since 1970.
+    pub time: u64,
+    /// The keys of the primary when it was last seen with its data.
+    pub keys_before: u64,
+    /// Its keys afterwards.
+    pub keys_after: u64,
 }
 
 /// A server.
@@ -132,6 +146,9 @@ pub struct ServerReport {
     pub sync: String,
     /// Whether it may serve reads.
     pub serves_reads: bool,
+    /// It answers, but does not follow its primary; or it is the primary, and a replica or without its data.
+    #[serde(default)]
+    pub has_wrong_role: bool,
     /// Whether an operator restarts it.
     #[serde(default)]
     pub is_in_maintenance: bool,
@@ -246,7 +263,10 @@ pub struct FailoverReport {
     pub lost_bytes: u64,
     /// The time in which these writes were made, in milliseconds.
     pub lost_ms: u64,
-    /// No dashboard had reached the old primary, so the two amounts are 0 although writes may be lost.
+    /// The two amounts are lower bounds, because the process of the old primary has not answered since.
     #[serde(default)]
     pub is_loss_unknown: bool,
+    /// The migrating slots in which older keys may be lost, too, such as `0-99`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub slots_at_risk: String,
 }

@@ -29,6 +29,7 @@ use tokio::time::timeout;
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
 use crate::hanging;
+use crate::histories::Histories;
 use crate::leases::Leases;
 use crate::losses::Losses;
 use crate::maintenance::MaintainedServers;
@@ -72,8 +73,10 @@ pub(crate) struct Control {
     tasks: RefCell<JoinSet<()>>,
     /// Groups whose promotion a request executes.
     pub(crate) promoting: RefCell<BTreeSet<u16>>,
-    /// The offsets of the primaries, and what failovers have lost.
+    /// What failovers have lost.
     pub(crate) losses: Losses,
+    /// What is stored about the data of each group.
+    pub(crate) histories: Histories,
     /// The replicas that confirm keys, by group.
     pub(crate) replicas: RefCell<BTreeMap<u16, Rc<Replicas>>>,
     /// Servers in maintenance.
@@ -114,6 +117,7 @@ impl Control {
             tasks: RefCell::default(),
             promoting: RefCell::default(),
             losses: Losses::default(),
+            histories: Histories::default(),
             replicas: RefCell::default(),
             maintained: RefCell::default(),
             sentinels: Configuration::default(),

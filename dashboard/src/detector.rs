@@ -39,17 +39,22 @@ impl Detector {
         Self { servers, proxies, suspects: RefCell::default() }
     }
 
+    /// A detector with the same suspects and other connections.
+    pub(crate) fn continue_with(&self, servers: Rc<Servers>) -> Self {
+        Self { servers, proxies: Rc::clone(&self.proxies), suspects: self.suspects.clone() }
+    }
+
     /// Looks for new suspects, and asks the observers about the known ones. Returns the pause until the next round.
     pub(crate) async fn round(&self, primaries: &[String], observers: Observers) -> Duration {
         self.suspects.borrow_mut().retain(|addr, _| primaries.contains(addr));
         let (suspects, others): (Vec<String>, Vec<String>) =
             primaries.iter().cloned().partition(|addr| self.suspects.borrow().contains_key(addr));
         let (new, ()) = tokio::join!(
-            self.servers.silent(&others, SUSPICION_TIMEOUT),
+            self.servers.suspects(others, SUSPICION_TIMEOUT),
             self.confirm(&suspects, observers)
         );
         let mut suspects = self.suspects.borrow_mut();
-        suspects.extend(new.into_keys().map(|addr| (addr, Silence::default())));
+        suspects.extend(new.into_iter().map(|addr| (addr, Silence::default())));
         if suspects.is_empty() { CALM_PAUSE } else { ALARMED_PAUSE }
     }
 

@@ -1,19 +1,14 @@
-//! Watches the primaries. When one is dead, the best replica takes over, or an operator is advised to promote it.
+//! Replaces primaries that are dead, or have come back without their data.
 //!
 //! ```text
-//! all primaries ── this dashboard: PING ──► one is silent
-//! silent ones   ── all dashboards and proxies: PING ──► dead: most of them had no answer for `failover_after`
-//! dead one      ── choose a replica ──► advice, or a promotion (`replication.rs`)
+//! detector.rs ──► dead: most observers had no answer for `failover_after` ─┐
+//! obstacles: the settings, leases, migrations, the pause ──────────────────┴─► compare ──► advice, or a promotion
 //! ```
-//!
-//! `product/silence.rs` and `product/candidates.rs` have the rules. `losses.rs` reports the lost writes.
 //!
 //! Invariants:
 //! F-4 a failover begins only while the session of this leader is connected, and its first step is a write that checks
 //!     the epoch. So a leader without contact changes nothing.
-//! F-5 a group has one promotion at a time, and at most one automatic failover per `failover_pause`.
-//!
-//! Bounds: one question at a time for each observer.
+//! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`.
 
 mod drill;
 
@@ -28,25 +23,22 @@ use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
 use crate::control::Control;
+use crate::detector::Detector;
 use crate::events::{OWN_NAME, now};
+use crate::migrations::Migrations;
 use crate::observer::Observer;
-use crate::observers::{
-    ALARMED_PAUSE, Answers, CALM_PAUSE, Observers, SUSPICION_TIMEOUT, ask_observers,
+use crate::observers::Observers;
+use crate::product::{
+    Candidate, Cause, Comparison, Mandate, PrimaryState, Product, Silence, check_migrations,
 };
-use crate::product::{Candidate, Cause, Lost, Product, Silence, begin_promotion, choose_replica};
 use crate::replication::{self, Promoted};
-use crate::sentinels;
-use crate::servers::ServerInfo;
-use crate::standby::Silences;
+use crate::{histories, sentinels};
 
 /// How often the list of dashboards is read.
 const DASHBOARDS_PERIOD: Duration = Duration::from_secs(3);
 
 /// The delay after a failed attempt.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
-
-/// The state of a server is only used if it is not older.
-const STATE_AGE_MAX: Duration = Duration::from_secs(4);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// One dashboard cannot know whether a primary still answers the proxies of Codis.
 const NO_SECOND_OBSERVER: &str = "no other dashboard, and no proxy of Keyway, can confirm it";
@@ -72,71 +64,185 @@ pub struct SilentPrimary {
     pub obstacle: Option<String>,
 }
 
-/// A primary without an answer.
-struct Suspect {
-    addr: String,
-    silence: Silence,
-    candidate: Option<Candidate>,
-    obstacle: Option<String>,
-    has_advice: bool,
-    next_attempt: Option<Instant>,
+/// The last attempt to replace the primary of a group.
+struct Takeover {
+    /// `None`: it runs.
+    ended: Option<Instant>,
+    error: Option<String>,
 }
 
 /// See the module.
-#[derive(Default)]
 pub(crate) struct Failover {
-    suspects: RefCell<BTreeMap<u16, Suspect>>,
+    detector: Detector,
+    observer: Rc<Observer>,
+    migrations: Rc<Migrations>,
     dashboards: RefCell<Vec<Dashboard>>,
-    /// What this dashboard has seen before it became the leader.
-    earlier: RefCell<Silences>,
+    /// Dead primaries that are in the event log, by group.
+    advised: RefCell<BTreeMap<u16, String>>,
+    /// By group.
+    attempts: RefCell<BTreeMap<u16, Takeover>>,
 }
 
 impl Failover {
-    /// Continues with what this dashboard has seen before.
-    pub(crate) fn inherit(&self, silences: Silences) {
-        self.earlier.replace(silences);
-    }
-
-    /// The primaries without an answer.
-    pub(crate) fn silent_primaries(&self, control: &Control) -> Vec<SilentPrimary> {
-        let after = control.settings.failover.after;
-        let suspects = self.suspects.borrow();
-        let silent = suspects.iter().map(|(group, suspect)| SilentPrimary {
-            group: *group,
-            addr: suspect.addr.clone(),
-            time: suspect.silence.time(),
-            silent: suspect.silence.silent_for(Duration::ZERO),
-            observers: suspect.silence.observers(),
-            is_dead: suspect.silence.is_dead(after),
-            candidate: suspect.candidate.clone(),
-            obstacle: suspect.obstacle.clone(),
-        });
-        silent.collect()
+    /// The detector has what this dashboard has seen before it became the leader.
+    pub(crate) fn new(
+        detector: Detector,
+        observer: Rc<Observer>,
+        migrations: Rc<Migrations>,
+    ) -> Self {
+        let (dashboards, advised, attempts) = Default::default();
+        Self { detector, observer, migrations, dashboards, advised, attempts }
     }
 
     /// Watches until it is aborted.
-    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>, observer: Rc<Observer>) {
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
         if control.settings.failover.mode == FailoverMode::Off {
             return;
         }
         let (failover, term) = (Rc::clone(&self), Rc::clone(&control));
-        control.spawn(async move { failover.follow_dashboards(&term).await });
+        control.spawn(async move {
+            loop {
+                failover.read_dashboards(&term).await;
+                sleep(DASHBOARDS_PERIOD).await;
+            }
+        });
         loop {
             let primaries = control.read(watched);
-            self.forget(&primaries);
-            let (new, ()) = tokio::join!(self.search(&control, &primaries), self.ask(&control));
-            let is_calm = self.suspects.borrow().is_empty() && new.is_empty();
-            self.suspect(new);
-            self.decide(&control, &observer).await;
-            sleep(if is_calm { CALM_PAUSE } else { ALARMED_PAUSE }).await;
+            let pause = self.detector.round(&primaries, self.observers(&control)).await;
+            if primaries.iter().any(|addr| self.dead_for(&control, addr).is_some()) {
+                control.servers.answered.notify_waiters();
+            }
+            sleep(pause).await;
         }
     }
 
-    async fn follow_dashboards(&self, control: &Control) {
-        loop {
-            self.read_dashboards(control).await;
-            sleep(DASHBOARDS_PERIOD).await;
+    /// Compares a group or all, with what this dashboard may do.
+    pub(crate) fn compare(
+        &self,
+        control: &Control,
+        only: Option<u16>,
+    ) -> BTreeMap<u16, Comparison> {
+        let is_wanted = |group: &Group| only.is_none_or(|id| id == group.id);
+        let mut all = histories::compare_groups(control, |group| {
+            is_wanted(group).then(|| self.mandate(control, group, false))
+        });
+        let lost: BTreeSet<u16> = all
+            .iter()
+            .filter(|(_, one)| one.primary == PrimaryState::Lost)
+            .map(|(id, _)| *id)
+            .collect();
+        if !lost.is_empty() {
+            all.extend(histories::compare_groups(control, |group| {
+                lost.contains(&group.id).then(|| self.mandate(control, group, true))
+            }));
         }
+        all
+    }
+
+    /// The primaries without an answer.
+    pub(crate) fn silent_primaries(
+        &self,
+        control: &Control,
+        all: &BTreeMap<u16, Comparison>,
+    ) -> Vec<SilentPrimary> {
+        let silent = |(group, compared): (&u16, &Comparison)| {
+            let addr = control.read(|product| product.primary(*group).map(str::to_owned))?;
+            let silence = self.detector.silence(&addr)?;
+            let is_dead = self.dead_for(control, &addr).is_some();
+            Some(SilentPrimary {
+                group: *group,
+                time: silence.time(),
+                silent: silence.silent_for(Duration::ZERO),
+                observers: silence.observers(),
+                is_dead,
+                candidate: compared.candidate.clone().ok().filter(|_| is_dead),
+                obstacle: self.hindrance(*group, compared).filter(|_| is_dead),
+                addr,
+            })
+        };
+        all.iter().filter_map(silent).collect()
+    }
+
+    /// Why the primary of a group was not replaced yet.
+    pub(crate) fn hindrance(&self, group: u16, compared: &Comparison) -> Option<String> {
+        let failed = || {
+            Some(format!(
+                "the last attempt has failed: {}",
+                self.attempts.borrow().get(&group)?.error.as_ref()?
+            ))
+        };
+        compared.candidate.clone().err().or_else(|| compared.obstacle.clone()).or_else(failed)
+    }
+
+    /// Adds a dead primary to the event log, once.
+    pub(crate) fn advise(&self, control: &Rc<Control>, group: u16, compared: &Comparison) {
+        let addr = &compared.lineage.primary;
+        let Some(silence) =
+            self.detector.silence(addr).filter(|_| self.dead_for(control, addr).is_some())
+        else {
+            if compared.primary == PrimaryState::Serving && self.detector.silence(addr).is_none() {
+                self.attempts.borrow_mut().retain(|id, last| *id != group || last.ended.is_none());
+                if self.advised.borrow_mut().remove(&group).as_ref() == Some(addr) {
+                    info!(control.log, "a primary answers again"; "group" => group, "primary" => addr);
+                }
+            }
+            return;
+        };
+        if self.advised.borrow_mut().insert(group, addr.clone()).as_ref() == Some(addr) {
+            return;
+        }
+        let (candidate, obstacle) =
+            (compared.candidate.as_ref().ok(), self.hindrance(group, compared));
+        warn!(control.log, "a primary is dead"; "group" => group, "primary" => addr,
+            "observers" => format!("{} of {}", silence.silent_for(Duration::ZERO), silence.observers()),
+            "replica" => candidate.map(|one| &one.addr), "obstacle" => &obstacle);
+        let advice =
+            candidate.filter(|_| obstacle.is_some()).map(|one| format!(": promote {}", one.addr));
+        let event =
+            format!("group {group}: the primary {addr} is dead{}", advice.unwrap_or_default());
+        // The next round must not wait for the coordinator.
+        let term = Rc::clone(control);
+        control.spawn(async move { term.note(OWN_NAME, event, obstacle).await });
+    }
+
+    /// Whether the next attempt to replace the primary of a group may begin.
+    pub(crate) fn is_due(&self, group: u16) -> bool {
+        let attempts = self.attempts.borrow();
+        attempts
+            .get(&group)
+            .is_none_or(|last| last.ended.is_some_and(|at| at.elapsed() >= RETRY_DELAY))
+    }
+
+    /// Begins to replace the primary of a group.
+    pub(crate) fn replace(
+        self: &Rc<Self>,
+        control: &Rc<Control>,
+        group: u16,
+        new: &str,
+        cause: Cause,
+    ) {
+        let last = self.attempts.borrow_mut().remove(&group).and_then(|last| last.error);
+        self.attempts.borrow_mut().insert(group, Takeover { ended: None, error: last.clone() });
+        let (failover, term, new) = (Rc::clone(self), Rc::clone(control), new.to_owned());
+        control.spawn(async move {
+            let primary = || term.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
+            let old = primary();
+            let done = replication::promote(&term, group, &new, cause).await;
+            // The last step is repeated until all proxies have the new slots.
+            let error = done.as_ref().err().filter(|_| primary() != new).map(ToString::to_string);
+            match &error {
+                Some(_) => failover.attempts.borrow_mut().insert(group, Takeover { ended: Some(Instant::now()), error: error.clone() }),
+                None => failover.attempts.borrow_mut().remove(&group),
+            };
+            let action = match done {
+                Ok(Promoted::Complete) => format!("without loss: {old} has answered again"),
+                Err(_) if error.is_some() && error != last => format!("{old} stays the primary"),
+                // `losses.rs` reports it.
+                Ok(Promoted::WithoutPrimary) | Err(_) => return,
+            };
+            warn!(term.log, "failover"; "group" => group, "old" => old, "new" => &new, "result" => error.as_ref().unwrap_or(&action));
+            term.note(OWN_NAME, format!("failover of group {group} to {new}: {action}"), error).await;
+        });
     }
 
     async fn read_dashboards(&self, control: &Control) {
@@ -145,158 +251,60 @@ impl Failover {
         }
     }
 
-    /// Removes suspects that are no primaries any more.
-    fn forget(&self, primaries: &BTreeMap<u16, String>) {
-        self.suspects.borrow_mut().retain(|group, one| primaries.get(group) == Some(&one.addr));
+    /// This dashboard, the others and all proxies.
+    fn observers(&self, control: &Control) -> Observers {
+        let proxies = control.read(|product| product.proxies().into_iter().cloned().collect());
+        Observers::of(&control.settings.model, &self.dashboards.borrow(), proxies)
     }
 
-    /// Primaries that do not answer this dashboard, and were no suspects before.
-    async fn search(
-        &self,
-        control: &Control,
-        primaries: &BTreeMap<u16, String>,
-    ) -> Vec<(u16, String)> {
-        let is_new = |group: &u16| !self.suspects.borrow().contains_key(group);
-        let others: Vec<_> = primaries.iter().filter(|(group, _)| is_new(group)).collect();
-        let addrs: Vec<String> = others.iter().map(|(_, addr)| (*addr).clone()).collect();
-        let silent = control.servers.silent(&addrs, SUSPICION_TIMEOUT).await;
-        let silent = others.into_iter().filter(|(_, addr)| silent.contains_key(*addr));
-        silent.map(|(group, addr)| (*group, addr.clone())).collect()
+    /// For how long a primary has been silent, if it is dead.
+    fn dead_for(&self, control: &Control, addr: &str) -> Option<Duration> {
+        let silence = self.detector.silence(addr)?;
+        silence
+            .is_dead(control.settings.failover.after + self.migrations.grace(addr))
+            .then(|| silence.time())
     }
 
-    fn suspect(&self, new: Vec<(u16, String)>) {
-        let suspect = |addr: String| Suspect {
-            silence: self.earlier.borrow_mut().remove(&addr).unwrap_or_default(),
-            addr,
-            candidate: None,
-            obstacle: None,
-            has_advice: false,
-            next_attempt: None,
-        };
-        let new = new.into_iter().map(|(group, addr)| (group, suspect(addr)));
-        self.suspects.borrow_mut().extend(new);
-    }
-
-    /// Asks all observers about the suspects.
-    async fn ask(&self, control: &Control) {
-        let addrs: Vec<String> =
-            self.suspects.borrow().values().map(|one| one.addr.clone()).collect();
-        if addrs.is_empty() {
-            return;
+    /// Obstacles take time to find, so they are only there if the primary is dead, or `has_obstacles`.
+    fn mandate(&self, control: &Control, group: &Group, has_obstacles: bool) -> Mandate {
+        let addr = group.servers.first().map_or("", |server| &server.addr);
+        let dead_for = self.dead_for(control, addr);
+        let repairs_roles = control.settings.failover.mode != FailoverMode::Off
+            && sentinels::responsible(control).is_none();
+        let mut mandate = Mandate { repairs_roles, dead_for, ..Mandate::default() };
+        if has_obstacles || dead_for.is_some() {
+            let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
+            mandate.obstacle_if_lost = self.obstacle(control, group.id);
+            mandate.obstacle_if_dead = mandate
+                .obstacle_if_lost
+                .clone()
+                .or_else(|| obstacle_if_dead(control, group.id, observers));
         }
-        let sent = Instant::now();
-        let answers = self.ask_all(control, &addrs).await;
-        let mut suspects = self.suspects.borrow_mut();
-        for suspect in suspects.values_mut() {
-            let silent = answers.silent.get(&suspect.addr).into_iter().flatten();
-            suspect.silence.note(sent, silent.map(String::as_str), answers.known);
-        }
-        suspects.retain(|group, suspect| {
-            let is_over = suspect.silence.is_over();
-            if is_over && suspect.has_advice {
-                info!(control.log, "a primary answers again"; "group" => group,
-                    "primary" => &suspect.addr);
-            }
-            !is_over
-        });
-    }
-
-    /// Asks this dashboard, the others and all proxies about servers.
-    async fn ask_all(&self, control: &Control, addrs: &[String]) -> Answers {
-        let own = &control.settings.model;
-        let dashboards = self.dashboards.borrow().clone().into_iter();
-        let others = dashboards.filter(|one| one.token != own.token).map(|one| one.admin_addr);
-        let observers = Observers {
-            own: own.admin_addr.clone(),
-            dashboards: others.collect(),
-            proxies: control.read(|product| product.proxies().into_iter().cloned().collect()),
-        };
-        ask_observers(&control.servers, &control.proxies, observers, addrs).await
-    }
-
-    /// Begins the failovers of dead primaries, or advises an operator.
-    async fn decide(self: &Rc<Self>, control: &Rc<Control>, observer: &Observer) {
-        let after = control.settings.failover.after;
-        let dead: Vec<(u16, Lost)> = {
-            let suspects = self.suspects.borrow();
-            let dead = suspects.iter().filter(|(_, one)| one.silence.is_dead(after));
-            let lost = |one: &Suspect| Lost {
-                silent_for: one.silence.time(),
-                is_known: control.losses.is_known(&one.addr),
-            };
-            dead.map(|(group, one)| (*group, lost(one))).collect()
-        };
-        for (group, lost) in dead {
-            if !has_asked_replicas(control, observer, group) {
-                continue;
-            }
-            let info = recent_info(control, observer);
-            let chosen = control.read(|product| {
-                let group = product.group(group).cloned().unwrap_or_default();
-                choose_replica(&group, &info, lost)
-            });
-            let obstacle = match &chosen {
-                Ok(one) => sentinels::responsible(control)
-                    .or_else(|| self.obstacle(control, observer, group, &one.addr)),
-                Err(reason) => Some(reason.clone()),
-            };
-            let candidate = chosen.ok();
-            self.advise(control, group, candidate.as_ref(), obstacle.as_ref());
-            if let (Some(candidate), None) = (candidate, obstacle) {
-                self.delay_attempt(group);
-                let (failover, term) = (Rc::clone(self), Rc::clone(control));
-                // The group is not watched while it promotes a replica.
-                control.spawn(async move { failover.execute(&term, group, candidate).await });
-            }
-        }
-    }
-
-    /// Delays the next attempt to replace a primary.
-    fn delay_attempt(&self, group: u16) {
-        if let Some(suspect) = self.suspects.borrow_mut().get_mut(&group) {
-            suspect.next_attempt = Some(Instant::now() + RETRY_DELAY);
-        }
+        mandate
     }
 
     /// Why a failover must not begin now.
-    fn obstacle(
-        &self,
-        control: &Control,
-        observer: &Observer,
-        group: u16,
-        replica: &str,
-    ) -> Option<String> {
-        let settings = &control.settings.failover;
-        if settings.mode != FailoverMode::On {
-            return Some(format!("`failover` is `{}`", settings.mode));
+    fn obstacle(&self, control: &Control, group: u16) -> Option<String> {
+        let mode = control.settings.failover.mode;
+        if let Some(reason) = sentinels::responsible(control) {
+            return Some(reason);
         }
-        if self.suspects.borrow().get(&group).is_some_and(|one| one.silence.observers() < 2)
-            && control.read(|product| !product.proxies().is_empty())
-        {
-            return Some(NO_SECOND_OBSERVER.to_owned());
+        if mode != FailoverMode::On {
+            return Some(format!("the setting failover is \"{mode}\""));
         }
         if !control.store.is_connected() {
             return Some("this dashboard has no contact with the coordinator".to_owned());
         }
-        let begun =
-            control.read(|product| begin_promotion(product, group, replica, Cause::Dead).map(drop));
-        if let Err(refusal) = begun {
+        if !control.may_act() {
+            return Some("this dashboard changes nothing at the moment".to_owned());
+        }
+        if let Err(refusal) = control.read(|product| check_migrations(product, group, Cause::Dead))
+        {
             return Some(refusal.to_string());
-        }
-        let is_waiting =
-            |suspect: &Suspect| suspect.next_attempt.is_some_and(|at| at > Instant::now());
-        if self.suspects.borrow().get(&group).is_some_and(is_waiting) {
-            return Some("the last attempt has failed, or has not ended".to_owned());
-        }
-        let mut records = control.losses.records().into_iter();
-        let last = records.rfind(|one| one.group == group && !one.is_manual).map(|one| one.time);
-        let pause = last.map(|last| (last + settings.pause.as_secs()).saturating_sub(now()));
-        if let Some(seconds @ 1..) = pause {
-            return Some(format!("the last failover of the group is too recent: {seconds} s left"));
         }
         let proxies: Vec<Proxy> =
             control.read(|product| product.proxies().into_iter().cloned().collect());
-        let lost = observer.read(|last| {
+        let lost = self.observer.read(|last| {
             let answers = |proxy: &Proxy| {
                 last.proxies.get(&proxy.token).is_some_and(|observed| observed.answer.is_ok())
             };
@@ -312,93 +320,26 @@ impl Failover {
             )
         })
     }
-
-    /// Shows the advice, and adds it to the event log once.
-    fn advise(
-        &self,
-        control: &Rc<Control>,
-        group: u16,
-        candidate: Option<&Candidate>,
-        obstacle: Option<&String>,
-    ) {
-        let event = {
-            let mut suspects = self.suspects.borrow_mut();
-            let Some(suspect) = suspects.get_mut(&group) else { return };
-            suspect.candidate = candidate.cloned();
-            suspect.obstacle = obstacle.cloned();
-            if std::mem::replace(&mut suspect.has_advice, true) {
-                return;
-            }
-            let (silent, all) =
-                (suspect.silence.silent_for(Duration::ZERO), suspect.silence.observers());
-            warn!(control.log, "a primary is dead"; "group" => group, "primary" => &suspect.addr,
-                "observers" => format!("{silent} of {all}"),
-                "replica" => candidate.map(|one| &one.addr), "obstacle" => obstacle);
-            let advice = match (candidate, obstacle) {
-                (Some(candidate), Some(_)) => format!(": promote {}", candidate.addr),
-                _ => String::new(),
-            };
-            format!("group {group}: the primary {} is dead{advice}", suspect.addr)
-        };
-        // The next round must not wait for the coordinator.
-        let (term, obstacle) = (Rc::clone(control), obstacle.cloned());
-        control.spawn(async move { term.note(OWN_NAME, event, obstacle).await });
-    }
-
-    async fn execute(&self, control: &Control, group: u16, candidate: Candidate) {
-        let Some(old) = control.read(|product| product.primary(group).map(str::to_owned)) else {
-            return;
-        };
-        let done = replication::take_over(control, group, &candidate.addr).await;
-        let is_replaced =
-            || control.read(|product| product.primary(group) == Some(candidate.addr.as_str()));
-        let (action, error) = match done {
-            // The last step is repeated until all proxies have the new slots.
-            Err(error) if !is_replaced() => {
-                self.delay_attempt(group);
-                (format!("{old} is dead"), Some(error.to_string()))
-            }
-            Ok(Promoted::Complete) => (format!("without loss: {old} has answered again"), None),
-            // `losses.rs` reports it.
-            Ok(Promoted::WithoutPrimary) | Err(_) => return,
-        };
-        let event = format!("failover of group {group} to {}: {action}", candidate.addr);
-        warn!(control.log, "failover"; "group" => group, "old" => old, "new" => candidate.addr,
-            "result" => error.as_ref().unwrap_or(&action));
-        control.note(OWN_NAME, event, error).await;
-    }
 }
 
-/// Whether all replicas of a group have answered or timed out. Before, a new leader would choose the fastest one.
-fn has_asked_replicas(control: &Control, observer: &Observer, group: u16) -> bool {
-    let group = control.read(|product| product.group(group).cloned().unwrap_or_default());
-    observer
-        .read(|last| group.servers.iter().skip(1).all(|one| last.servers.contains_key(&one.addr)))
-}
-
-/// The state of the servers that have answered in the last seconds. Those in maintenance get the worst priority.
-fn recent_info(control: &Control, observer: &Observer) -> BTreeMap<String, ServerInfo> {
-    let mut all: BTreeMap<String, ServerInfo> = observer.read(|last| {
-        let recent = last.servers.iter().filter(|(_, one)| one.seen.elapsed() <= STATE_AGE_MAX);
-        let answers = recent.filter_map(|(addr, one)| Some((addr, one.answer.as_ref().ok()?)));
-        answers.map(|(addr, info)| (addr.clone(), info.clone())).collect()
-    });
-    for addr in control.maintained.borrow().keys() {
-        let priority = all.get_mut(addr).and_then(|info| info.get_mut("slave_priority"));
-        if let Some(priority) = priority.filter(|priority| *priority != "0") {
-            *priority = u64::MAX.to_string();
-        }
+/// What only prevents the failover of a primary that does not answer. Its silence may be an error.
+fn obstacle_if_dead(control: &Control, group: u16, observers: Option<usize>) -> Option<String> {
+    if observers.is_some_and(|count| count < 2)
+        && control.read(|product| !product.proxies().is_empty())
+    {
+        return Some(NO_SECOND_OBSERVER.to_owned());
     }
-    all
+    let last =
+        control.losses.records().into_iter().rfind(|one| one.group == group && !one.is_manual)?;
+    let seconds = (last.time + control.settings.failover.pause.as_secs()).saturating_sub(now());
+    (seconds > 0).then(|| format!("the last failover of the group is too recent: {seconds} s left"))
 }
 
 /// The primaries of groups that have or receive slots, without those that are being replaced (INVARIANT F-5).
-fn watched(product: &Product) -> BTreeMap<u16, String> {
-    let used: BTreeSet<u16> =
-        product.slots().iter().flat_map(|slot| [slot.group_id, slot.action.target_id]).collect();
-    let is_watched = |group: &&Group| {
+fn watched(product: &Product) -> Vec<String> {
+    let used = product.used_groups();
+    let groups = product.groups().filter(|group| {
         group.promoting.state == PromotingState::Nothing && used.contains(&group.id)
-    };
-    let groups = product.groups().filter(is_watched);
-    groups.filter_map(|group| Some((group.id, group.servers.first()?.addr.clone()))).collect()
+    });
+    groups.filter_map(|group| Some(group.servers.first()?.addr.clone())).collect()
 }

@@ -19,8 +19,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery};
-use net::liveness::SERVERS_MAX;
+use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, SERVERS_MAX};
 use slog::warn;
 use tokio::time::sleep;
 

@@ -96,13 +96,13 @@ pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_pri
 pub use losses::FailoverRecord;
 pub use migrations::BatchProgress;
 pub use migrations::requests::Allowed;
-pub use new_servers::key_count;
 pub use observer::{Observations, Observed};
 pub use old_product::{ImportError, OldProduct, read_old_product};
 pub use orders::{Order, OrderResult};
 pub use overview::{DashboardRole, LastTerm, ProductOverview};
 pub use place::Place;
 pub use problems::{Problem, Remedy};
+pub use product::key_count;
 pub use proxies::{SlotRequests, Unanswered};
 pub use sentinels::{MonitoredGroup, SentinelState, agreed_primaries};
 pub use servers::ServerInfo;

@@ -12,18 +12,17 @@
 //! Bounds: [`RECORDS_MAX`] reported failovers, and one pending record per group.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 
+use coordinator::codis3::{ActionState, PromotingState};
 use serde::{Deserialize, Serialize};
 use slog::warn;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
 
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
-use crate::product::{Cause, Loss, Offsets};
-use crate::servers::ServerInfo;
+use crate::migrations::slot_set;
+use crate::product::{Cause, Loss, ServerState, slots_at_risk};
 use crate::store::Document;
 
 const RECORDS_MAX: usize = 100;
@@ -46,6 +45,10 @@ pub struct FailoverRecord {
     pub lost_bytes: u64,
     /// The time for which it was behind, in milliseconds.
     pub lost_ms: u64,
+    /// The old primary has shown the amount. Otherwise it may be higher: its last writes were not seen.
+    pub is_exact: bool,
+    /// The migrating slots in which older keys may be lost, too.
+    pub slots: String,
     /// Whether an operator has requested it.
     pub is_manual: bool,
     /// Identifies the process of the old primary; `None`: the leader has never reached it.
@@ -65,29 +68,14 @@ enum Stage {
 }
 
 impl FailoverRecord {
-    /// Whether anything is known about the amount of the loss.
-    #[must_use]
-    pub fn is_loss_known(&self) -> bool {
-        self.run_id.is_some()
-    }
-
     fn is_pending_for(&self, group: u16) -> bool {
         self.group == group && self.stage == Stage::Pending
     }
 }
 
-/// The last observations of a primary.
-#[derive(Default)]
-struct Primary {
-    run_id: String,
-    offsets: Offsets,
-}
-
 /// See the module.
 #[derive(Default)]
 pub(crate) struct Losses {
-    /// By address.
-    primaries: RefCell<BTreeMap<String, Primary>>,
     records: RefCell<Vec<FailoverRecord>>,
     /// Held while the records are stored.
     saving: Mutex<()>,
@@ -99,42 +87,10 @@ impl Losses {
         self.records.replace(serde_json::from_slice(stored).unwrap_or_default());
     }
 
-    /// Continues with the offsets that this dashboard has read before it became the leader.
-    pub(crate) fn inherit(&self, earlier: &Self) {
-        self.primaries.replace(earlier.primaries.take());
-    }
-
     /// The last failovers, the oldest one first.
     pub(crate) fn records(&self) -> Vec<FailoverRecord> {
         let records = self.records.borrow();
         records.iter().filter(|record| record.stage != Stage::Pending).cloned().collect()
-    }
-
-    /// Notes the offset of a server, if it is a primary.
-    pub(crate) fn observe(&self, addr: &str, seen: Instant, info: &ServerInfo) {
-        let mut primaries = self.primaries.borrow_mut();
-        let Some(offset) = primary_offset(info) else {
-            primaries.remove(addr);
-            return;
-        };
-        let primary = primaries.entry(addr.to_owned()).or_default();
-        primary.run_id = run_id(info);
-        primary.offsets.note(seen, offset);
-    }
-
-    /// Removes the offsets of all other servers.
-    pub(crate) fn retain(&self, servers: &[String]) {
-        self.primaries.borrow_mut().retain(|addr, _| servers.contains(addr));
-    }
-
-    /// What is lost if a replica with this offset replaces a primary. `None`: the primary has never answered.
-    pub(crate) fn loss(&self, primary: &str, offset: u64) -> Option<Loss> {
-        self.primaries.borrow().get(primary)?.offsets.loss(offset)
-    }
-
-    /// Whether a primary has answered before.
-    pub(crate) fn is_known(&self, primary: &str) -> bool {
-        self.primaries.borrow().contains_key(primary)
     }
 
     /// Whether the promotion of a group may continue without its primary (INVARIANT F-8).
@@ -147,35 +103,49 @@ impl Losses {
     }
 }
 
-/// Stores what the promotion of a replica loses, unless it is a planned one.
+/// Stores what the promotion of a replica loses, unless it loses nothing.
 pub(crate) async fn begin(
     control: &Control,
     group: u16,
-    replica: &str,
+    (addr, replica): (&str, &ServerState),
     cause: Cause,
 ) -> Result<(), DashboardError> {
     discard(control, group).await?;
-    if cause == Cause::Planned {
+    let lineage = control.histories.of(group);
+    let extent = lineage.extent(replica).map(|extent| extent.offset);
+    let offset =
+        extent.or_else(|| replica.history.is_none().then_some(replica.offset)).unwrap_or_default();
+    let loss = control
+        .servers
+        .recents()
+        .of(&lineage.primary, &lineage.run_id)
+        .map(|last| last.loss(offset));
+    if cause == Cause::Planned
+        || (cause == Cause::Swapped && loss.is_some_and(|loss| loss.bytes == 0))
+    {
         return Ok(());
     }
-    let old = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
-    let info = control.servers.info(replica).await;
-    let info = info.map_err(|error| DashboardError::Server(format!("{replica}: {error}")))?;
-    let offset = number(&info, "slave_repl_offset").or_else(|| primary_offset(&info));
-    let offset = offset.unwrap_or_default();
-    let loss = control.losses.loss(&old, offset).unwrap_or_default();
-    let run_id = control.losses.primaries.borrow().get(&old).map(|one| one.run_id.clone());
+    let (old, slots) = control.read(|product| {
+        let arriving = product.slots().iter().filter(|slot| {
+            slot.action.target_id == group && slot.action.state == ActionState::Migrating
+        });
+        let slots: Vec<u16> =
+            arriving.map(|slot| slot.id).chain(slots_at_risk(product, group)).collect();
+        (product.primary(group).map(str::to_owned).unwrap_or_default(), slots)
+    });
     let record = FailoverRecord {
         time: now(),
         group,
         old,
-        new: replica.to_owned(),
+        new: addr.to_owned(),
         offset,
-        lost_bytes: loss.bytes,
-        lost_ms: loss.ms,
-        is_manual: cause == Cause::Lost,
-        run_id,
-        history: info.get("master_replid").cloned(),
+        lost_bytes: loss.unwrap_or_default().bytes,
+        lost_ms: loss.unwrap_or_default().ms,
+        is_exact: false,
+        slots: if slots.is_empty() { String::new() } else { slot_set(&slots).to_string() },
+        is_manual: cause != Cause::Dead,
+        run_id: Some(lineage.run_id).filter(|id| !id.is_empty()),
+        history: replica.history.clone(),
         stage: Stage::Pending,
     };
     change(control, |records| records.push(record)).await
@@ -203,8 +173,11 @@ pub(crate) async fn report(control: &Control, group: u16) -> Result<(), Dashboar
         Some(record)
     });
     let Some(record) = reported.await? else { return Ok(()) };
-    let FailoverRecord { old, new, offset, lost_bytes: bytes, lost_ms: ms, .. } = record;
-    let loss = describe(offset, record.run_id.map(|_| Loss { bytes, ms }));
+    let FailoverRecord { old, new, offset, lost_bytes: bytes, lost_ms: ms, slots, .. } = record;
+    let mut loss = describe(offset, Loss { bytes, ms });
+    if !slots.is_empty() {
+        loss = format!("{loss}; in the migrating slots {slots}, older keys may be lost, too");
+    }
     warn!(control.log, "failover"; "group" => group, "old" => &old, "new" => &new, "result" => &loss);
     let event = format!("failover of group {group} from {old} to {new}: {loss}");
     control.note(OWN_NAME, event, None).await;
@@ -212,38 +185,46 @@ pub(crate) async fn report(control: &Control, group: u16) -> Result<(), Dashboar
 }
 
 /// The text for the loss in a failover to a replica with this offset.
-pub(crate) fn describe(offset: u64, loss: Option<Loss>) -> String {
-    let amount = loss.map_or_else(|| "amount unknown".to_owned(), |loss| format!("known: {loss}"));
-    format!("writes after offset {offset} are lost ({amount})")
+pub(crate) fn describe(offset: u64, least: Loss) -> String {
+    let least = if least.bytes > 0 { format!(", at least {least}") } else { String::new() };
+    format!("writes after offset {offset} are lost (amount unknown{least})")
 }
 
-/// Reads the exact loss from an old primary, before it becomes a replica. After a restart, the loss is unknown.
-pub(crate) async fn correct(control: &Control, addr: &str) -> Result<(), DashboardError> {
-    let is_open = |record: &FailoverRecord| record.old == addr && record.stage == Stage::Reported;
-    if !control.losses.records.borrow().iter().any(is_open) {
-        return Ok(());
-    }
-    let Ok(info) = control.servers.info(addr).await else { return Ok(()) };
-    let corrected = change(control, |records| {
-        let record = records.iter_mut().rev().find(|record| is_open(record))?;
-        record.stage = Stage::Corrected;
-        let is_same_process = match &record.run_id {
-            Some(known) => *known == run_id(&info),
-            None => {
-                record.history.is_some() && record.history.as_ref() == info.get("master_replid")
-            }
-        };
-        let offset = primary_offset(&info).filter(|_| is_same_process)?;
-        record.run_id = Some(run_id(&info));
-        record.lost_bytes = offset.saturating_sub(record.offset);
-        Some(record.lost_bytes)
-    });
-    let result = match corrected.await? {
-        Some(bytes) => format!("{bytes} bytes of its writes were not replicated and are lost"),
-        None => "it may have restarted, so its last writes are unknown".to_owned(),
+/// Reads the exact loss from the last answers of a group's old primaries, before they become replicas. After a restart,
+/// it stays unknown.
+pub(crate) async fn correct(control: &Control, group: u16) -> Result<(), DashboardError> {
+    let state = |addr: &str| control.servers.last().get(addr)?.state.clone();
+    let is_open = |record: &FailoverRecord| {
+        record.group == group && record.stage == Stage::Reported && state(&record.old).is_some()
     };
-    warn!(control.log, "an old primary has returned"; "server" => addr, "result" => &result);
-    control.note(OWN_NAME, format!("the old primary {addr} has returned: {result}"), None).await;
+    let is_promoting = control.read(|product| {
+        product.group(group).is_some_and(|one| one.promoting.state != PromotingState::Nothing)
+    });
+    while !is_promoting && control.losses.records.borrow().iter().any(is_open) {
+        let corrected = change(control, |records| {
+            let record = records.iter_mut().find(|record| is_open(record))?;
+            record.stage = Stage::Corrected;
+            let old = state(&record.old)?;
+            let is_same = match &record.run_id {
+                Some(known) => *known == old.run_id,
+                None => record.history.is_some() && record.history == old.history,
+            };
+            if is_same && old.link.is_none() {
+                (record.lost_bytes, record.is_exact) =
+                    (old.offset.saturating_sub(record.offset), true);
+            }
+            Some(record.clone())
+        });
+        let Some(FailoverRecord { old, lost_bytes, is_exact, .. }) = corrected.await? else {
+            continue;
+        };
+        let result = match is_exact {
+            true => format!("{lost_bytes} bytes of its writes were not replicated and are lost"),
+            false => "it may have restarted, so its last writes are unknown".to_owned(),
+        };
+        warn!(control.log, "an old primary has returned"; "server" => &old, "result" => &result);
+        control.note(OWN_NAME, format!("the old primary {old} has returned: {result}"), None).await;
+    }
     Ok(())
 }
 
@@ -261,18 +242,4 @@ async fn change<T>(
         control.losses.records.replace(records);
     }
     Ok(result)
-}
-
-/// The replication offset of a server that is a primary.
-fn primary_offset(info: &ServerInfo) -> Option<u64> {
-    let is_primary = info.get("role").is_some_and(|role| role == "master");
-    number(info, "master_repl_offset").filter(|_| is_primary)
-}
-
-fn run_id(info: &ServerInfo) -> String {
-    info.get("run_id").cloned().unwrap_or_default()
-}
-
-fn number(info: &ServerInfo, name: &str) -> Option<u64> {
-    info.get(name)?.parse().ok()
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::codis3::{Group, GroupServer, SyncState};
+use coordinator::codis3::Group;
 use serde::{Deserialize, Serialize};
 use slog::info;
 use tokio::time::{Instant, sleep};
@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::observer::Observer;
+use crate::histories;
 use crate::orders;
-use crate::product::{Lost, Product, Refusal, choose_replica, followers};
+use crate::product::{Cause, Mandate, Product, Refusal, ReplicaState, followers};
 use crate::replication;
 use crate::store::Document;
 
@@ -57,19 +57,15 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     let info = info.map_err(|error| DashboardError::Server(format!("{addr}: {error}")))?;
     let is_primary = group.servers.first().is_some_and(|first| first.addr == addr);
     if is_primary {
-        let mut replicas = BTreeMap::new();
-        for server in group.servers.iter().skip(1) {
-            if let Ok(info) = control.servers.info(&server.addr).await {
-                replicas.insert(server.addr.clone(), info);
-            }
-        }
-        // The primary answers, so only the state of the replicas counts.
-        let replica = choose_replica(&group, &replicas, Lost::NOT_YET);
+        histories::refresh(control, group.id).await;
+        let compared = histories::compare_group(control, group.id, &Mandate::default());
+        let replica =
+            compared.map_or_else(|| Err("it was removed".to_owned()), |one| one.candidate);
         let replica = replica.map_err(|reason| {
             Refusal::new(format!("{addr} is the primary of group {}: {reason}", group.id))
         })?;
-        replication::promote(control, group.id, &replica.addr).await?;
-        wait_for_role(control, addr).await?;
+        replication::promote(control, group.id, &replica.addr, Cause::Planned).await?;
+        wait_for_role(control, group.id, addr).await?;
     }
     let serves_reads = control.read(|product| serves_reads(product, addr));
     if serves_reads {
@@ -111,14 +107,18 @@ fn serves_reads(product: &Product, addr: &str) -> bool {
     servers.filter(|server| server.addr == addr).any(|server| server.replica_group)
 }
 
-/// Waits until an old primary follows the new one.
-async fn wait_for_role(control: &Control, addr: &str) -> Result<(), DashboardError> {
+/// Waits until an old primary follows the new one, unless it is too old for that.
+async fn wait_for_role(control: &Control, group: u16, addr: &str) -> Result<(), DashboardError> {
     let deadline = Instant::now() + FOLLOW_TIMEOUT;
-    let is_synced =
-        |server: &GroupServer| server.addr == addr && server.action.state == SyncState::Synced;
-    let follows =
-        |product: &Product| product.groups().flat_map(|group| &group.servers).any(is_synced);
-    while !control.read(follows) {
+    let is_settled = |(one, verdict): &(String, ReplicaState)| {
+        one == addr
+            && matches!(
+                verdict,
+                ReplicaState::Following | ReplicaState::Loading | ReplicaState::TooOld
+            )
+    };
+    let compared = || histories::compare_group(control, group, &Mandate::default());
+    while !compared().is_some_and(|one| one.replicas.iter().any(is_settled)) {
         if Instant::now() >= deadline {
             let text = format!("{addr} does not follow the new primary yet: repeat the request");
             return Err(DashboardError::Server(text));
@@ -133,15 +133,13 @@ fn encoded(control: &Control) -> Vec<u8> {
 }
 
 /// Uses servers again after their restart.
-pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
+pub(crate) async fn run(control: Rc<Control>) {
     loop {
-        let restarted = observer.read(|last| {
-            let maintained = control.maintained.borrow();
-            let restarted = maintained.iter().find(|(addr, server)| {
-                let info = last.servers.get(*addr).and_then(|one| one.answer.as_ref().ok());
-                info.and_then(|info| info.get("run_id")).is_some_and(|id| *id != server.run_id)
-            });
-            restarted.map(|(addr, server)| (addr.clone(), server.clone()))
+        let restarted = control.maintained.borrow().clone().into_iter().find(|(addr, server)| {
+            let last = control.servers.last();
+            last.get(addr)
+                .and_then(|one| one.state.as_ref())
+                .is_some_and(|state| state.run_id != server.run_id)
         });
         if let Some((addr, server)) = restarted {
             let error =
@@ -166,7 +164,7 @@ async fn use_again(
     };
     // It may have been promoted in the meantime.
     if group.servers.first().is_some_and(|first| first.addr != addr) {
-        control.change(|product| Ok(vec![product.request_sync(addr)?])).await?;
+        crate::roles::request(control, addr).await?;
     }
     if server.serves_reads {
         orders::set_replica_reads(control, Some(group.id), Some(addr), true).await?;

@@ -12,13 +12,12 @@ use slog::warn;
 use tokio::time::sleep;
 
 use crate::control::Control;
-use crate::observer::Observer;
 use crate::servers::ServerInfo;
 
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// Sets the values until it is aborted.
-pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
+pub(crate) async fn run(control: Rc<Control>) {
     let wanted = control.settings.min_replicas_to_write;
     if wanted == 0 {
         return;
@@ -30,7 +29,11 @@ pub(crate) async fn run(control: Rc<Control>, observer: Rc<Observer>) {
             primaries.map(|server| server.addr.clone()).collect()
         });
         for addr in primaries {
-            let info = observer.read(|last| last.servers.get(&addr)?.answer.clone().ok());
+            let info = control
+                .servers
+                .last()
+                .get(&addr)
+                .and_then(|last| last.observed.answer.clone().ok());
             let Some(info) =
                 info.filter(|info| info.get("role").is_some_and(|role| role == "master"))
             else {

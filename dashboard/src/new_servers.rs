@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 
 use crate::control::{Control, slots_of};
 use crate::error::DashboardError;
+pub(crate) use crate::product::key_count;
 use crate::product::{Product, ProductChange, Refusal};
-use crate::servers::ServerInfo;
 
 /// Checks that a server answers and can belong to a group.
 pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), DashboardError> {
@@ -164,16 +164,6 @@ fn spread(product: &Product, groups: &[u16]) -> Vec<(u16, u16)> {
     let len = slots.len();
     let group = |place: usize| groups.get(place * groups.len() / len.max(1)).copied();
     slots.iter().enumerate().filter_map(|(place, slot)| Some((*slot, group(place)?))).collect()
-}
-
-/// The number of keys in all databases.
-#[must_use]
-pub fn key_count(info: &ServerInfo) -> u64 {
-    let databases = info.iter().filter(|(name, _)| {
-        name.strip_prefix("db").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
-    });
-    let keys = |value: &String| value.strip_prefix("keys=")?.split(',').next()?.parse::<u64>().ok();
-    databases.filter_map(|(_, value)| keys(value)).sum()
 }
 
 #[cfg(test)]

@@ -14,24 +14,13 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::control::Control;
 use crate::events::now;
-use crate::proxies::Unanswered;
 use crate::proxy_orders::ProxyCare;
 use crate::sentinels::SentinelState;
+pub use crate::servers::Observed;
 use crate::servers::{ServerInfo, Servers};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(1);
 const COMPARE_ROUNDS: u64 = 5;
-
-/// The last answer of a proxy or a server.
-#[derive(Clone, Debug)]
-pub struct Observed<T> {
-    /// The answer.
-    pub answer: Result<T, Unanswered>,
-    /// When it arrived, in seconds since 1970.
-    pub at: u64,
-    /// When it was asked, by the clock of this process, which never jumps. The answer is not older.
-    pub seen: Instant,
-}
 
 /// The last answers.
 #[derive(Clone, Debug, Default)]
@@ -57,21 +46,17 @@ pub(crate) struct Observer {
 }
 
 impl Observer {
-    /// The last answers. Servers that have got another role since have it already.
+    /// The last answers, with those of the servers.
     pub(crate) fn observations(&self, servers: &Servers) -> Observations {
-        let mut last = self.last.borrow().clone();
-        for (addr, observed) in &mut last.servers {
-            if let Some(role) = servers.new_role(addr, observed.seen)
-                && let Ok(info) = &mut observed.answer
-            {
-                info.insert("role".to_owned(), role.to_owned());
-                info.remove("master_link_status");
-            }
-        }
-        last
+        let servers = servers
+            .last()
+            .iter()
+            .map(|(addr, last)| (addr.clone(), last.observed.clone()))
+            .collect();
+        Observations { servers, ..self.last.borrow().clone() }
     }
 
-    /// Reads the last answers.
+    /// Reads the last answers of proxies and Sentinels.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Observations) -> T) -> T {
         read(&self.last.borrow())
     }
@@ -102,8 +87,8 @@ impl Observer {
                 let servers = product.groups().flat_map(|group| &group.servers);
                 (proxies, servers.map(|server| server.addr.clone()).collect::<Vec<_>>())
             });
-            self.forget(&proxies, &servers);
-            control.losses.retain(&servers);
+            self.forget(&proxies);
+            control.servers.retain(&servers);
             for rounds in [&self.rounds_without_proxies, &self.rounds_without_servers] {
                 rounds.set(rounds.get().saturating_add(1));
             }
@@ -121,7 +106,9 @@ impl Observer {
                 if self.asked.borrow_mut().insert(addr.clone()) {
                     let (observer, task) = (Rc::clone(&self), Rc::clone(&control));
                     control.spawn(async move {
-                        observer.ask_server(&task, &addr).await;
+                        if task.servers.info(&addr).await.is_ok() {
+                            observer.rounds_without_servers.set(0);
+                        }
                         observer.asked.borrow_mut().remove(&addr);
                     });
                 }
@@ -129,28 +116,12 @@ impl Observer {
         }
     }
 
-    /// Updates the state of a server.
-    pub(crate) async fn ask_server(&self, control: &Control, addr: &str) {
-        let seen = Instant::now();
-        let answer = control.servers.info(addr).await;
-        let servers = &mut self.last.borrow_mut().servers;
-        if servers.get(addr).is_some_and(|later| later.seen > seen) {
-            return;
-        }
-        if let Ok(info) = &answer {
-            control.losses.observe(addr, seen, info);
-            self.rounds_without_servers.set(0);
-        }
-        servers.insert(addr.to_owned(), Observed { answer, at: now(), seen });
-    }
-
-    /// Removes the answers of proxies and servers that do not belong to the product any more.
-    fn forget(&self, proxies: &[Proxy], servers: &[String]) {
+    /// Removes the answers of proxies that do not belong to the product any more.
+    fn forget(&self, proxies: &[Proxy]) {
         let mut last = self.last.borrow_mut();
         let is_known = |token: &String| proxies.iter().any(|one| one.token == *token);
         last.proxies.retain(|token, _| is_known(token));
         self.proxy_care.retain(is_known);
-        last.servers.retain(|addr, _| servers.contains(addr));
     }
 
     async fn ask_proxy(&self, control: &Control, proxy: &Proxy, must_compare: bool) {

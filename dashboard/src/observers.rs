@@ -4,21 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
-use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery};
-use coordinator::codis3::Proxy;
+use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, SERVERS_MAX};
+use coordinator::codis3::{Dashboard, Proxy};
 use tokio::task::JoinSet;
 
 use crate::proxies::{Proxies, Vote};
 use crate::servers::Servers;
-
-/// The pause between two rounds, while all primaries answer and while one does not.
-pub(crate) const CALM_PAUSE: Duration = Duration::from_millis(500);
-pub(crate) const ALARMED_PAUSE: Duration = Duration::from_millis(100);
-
-/// A primary without an answer for so long is a suspect: all observers are asked.
-pub(crate) const SUSPICION_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The answers of all observers.
 #[derive(Debug, Default)]
@@ -32,6 +24,7 @@ pub(crate) struct Answers {
 }
 
 /// Who is asked.
+#[derive(Clone)]
 pub(crate) struct Observers {
     /// The name of this process.
     pub(crate) own: String,
@@ -41,8 +34,43 @@ pub(crate) struct Observers {
     pub(crate) proxies: Vec<Proxy>,
 }
 
-/// Asks about these servers.
+impl Observers {
+    /// This dashboard, all running ones, and the proxies.
+    pub(crate) fn of(own: &Dashboard, dashboards: &[Dashboard], proxies: Vec<Proxy>) -> Self {
+        let others = dashboards.iter().filter(|one| one.token != own.token);
+        Self {
+            own: own.admin_addr.clone(),
+            dashboards: others.map(|one| one.admin_addr.clone()).collect(),
+            proxies,
+        }
+    }
+}
+
+/// Asks about these servers. A question has at most [`SERVERS_MAX`] of them.
 pub(crate) async fn ask_observers(
+    servers: &Rc<Servers>,
+    client: &Rc<Proxies>,
+    observers: Observers,
+    addrs: &[String],
+) -> Answers {
+    let mut parts = JoinSet::new();
+    for part in addrs.chunks(SERVERS_MAX).map(<[String]>::to_vec) {
+        let (servers, client, observers) =
+            (Rc::clone(servers), Rc::clone(client), observers.clone());
+        parts.spawn_local(async move { ask_about(&servers, &client, observers, &part).await });
+    }
+    let joined = parts.join_all().await.into_iter().reduce(|mut all, part| {
+        all.silent.extend(part.silent);
+        Answers {
+            known: all.known.max(part.known),
+            responding: all.responding.min(part.responding),
+            ..all
+        }
+    });
+    joined.unwrap_or_default()
+}
+
+async fn ask_about(
     servers: &Rc<Servers>,
     client: &Rc<Proxies>,
     observers: Observers,

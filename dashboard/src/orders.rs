@@ -16,7 +16,7 @@ use crate::migrations::Migrations;
 use crate::migrations::requests::Allowed;
 use crate::product::{Product, ProductChange, RebalancePlan, Refusal, Share, plan_import};
 use crate::proxy_orders::{add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy};
-use crate::replication::{self, slots_of_group};
+use crate::replication::slots_of_group;
 use crate::{maintenance, new_servers, roles, sentinels};
 
 /// A request that changes the product. In JSON, `order` has the name of the variant.
@@ -193,7 +193,7 @@ async fn execute(
             resend_group(control, group).await?;
         }
         Order::Promote { group, addr } => {
-            return replication::order_promotion(control, group, &addr, consent).await;
+            return roles::promote(control, group, &addr, consent).await;
         }
         Order::Maintain { addr } => {
             return maintenance::begin(control, &addr).await.map(OrderResult::Text);

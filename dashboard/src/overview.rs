@@ -12,7 +12,7 @@ use crate::losses::FailoverRecord;
 use crate::migrations::BatchProgress;
 use crate::observer::Observations;
 use crate::problems::Problem;
-use crate::product::Product;
+use crate::product::{Product, RestartLoss};
 
 /// The role of a dashboard.
 #[derive(Clone, Debug)]
@@ -61,6 +61,10 @@ pub struct ProductOverview {
     pub epoch: u64,
     /// The primaries that do not answer.
     pub silent_primaries: Vec<SilentPrimary>,
+    /// The servers that answer, but do not have their role.
+    pub wrong_roles: BTreeSet<String>,
+    /// The last loss of data at a restart, by group.
+    pub restart_losses: BTreeMap<u16, RestartLoss>,
     /// The servers in maintenance.
     pub maintained: BTreeSet<String>,
     /// The last failovers, the oldest one first.

@@ -9,7 +9,9 @@
 //! | `groups.rs`     | groups and their servers                                  |
 //! | `promotion.rs`  | a replica becomes the primary of its group                |
 //! | `silence.rs`    | since when a server has not answered the observers        |
-//! | `candidates.rs` | which replica takes over from a dead primary              |
+//! | `server_state.rs`, `recent.rs` | what servers report, now and lately        |
+//! | `lineage.rs`    | what is stored about the data of a group                  |
+//! | `compare.rs`    | what is wrong with a group, and the next steps            |
 //! | `slots.rs`      | the assignment of slots, and requests for migrations      |
 //! | `batches.rs`    | which slots migrate next, and the states of a migration   |
 //! | `forms.rs`      | the slots as a proxy receives them                        |
@@ -23,19 +25,22 @@
 //! D-1 a slot with an action changes only by the steps of its migration.
 //! D-2 a group that serves slots, or is the target of a migration, has a primary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::codis3::{Group, GroupId, Proxy, Sentinels, Slot};
 use routing::KeySpace;
 use thiserror::Error;
 
 mod batches;
-mod candidates;
+mod compare;
 mod forms;
 mod groups;
 mod import;
+mod lineage;
 mod promotion;
 mod rebalance;
+mod recent;
+mod server_state;
 mod silence;
 mod slots;
 mod weighted;
@@ -43,11 +48,21 @@ mod weighted;
 pub use batches::{
     Batch, BatchMethod, batch_with_source_user, followers, is_promoting, sources_of,
 };
-pub use candidates::{Candidate, Loss, Lost, Offsets, choose_replica};
+pub use compare::Candidate;
+pub(crate) use compare::{
+    Comparison, Mandate, PrimaryState, ReplicaState, RoleStep, Scene, Sight, compare,
+};
 pub use import::plan_import;
-pub(crate) use promotion::undo_promotion;
+pub use lineage::RestartLoss;
+pub(crate) use lineage::{Heir, Lineage, Standing};
 pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion, switch_primary};
+pub(crate) use promotion::{check_migrations, slots_at_risk, undo_promotion};
 pub use rebalance::{RebalancePlan, plan_rebalance};
+pub(crate) use recent::{Loss, Recents};
+pub(crate) use server_state::{
+    PARKED, ROLE_REFUSAL_FIELD, SYNC_DELAY_FIELD, ServerState, followed,
+};
+pub use server_state::{ServerInfo, key_count};
 pub use silence::Silence;
 pub use slots::allow_eviction;
 pub use weighted::{Share, plan_by_weight, spread_weights};
@@ -141,6 +156,12 @@ impl Product {
     /// The groups, in order.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.groups.values()
+    }
+
+    /// The groups that have or receive slots.
+    #[must_use]
+    pub fn used_groups(&self) -> BTreeSet<u16> {
+        self.slots.iter().flat_map(|slot| [slot.group_id, slot.action.target_id]).collect()
     }
 
     /// The proxies, in the order of their numbers.

@@ -1,24 +1,23 @@
-//! Changes the roles of servers: replicas that follow their primary, and promotions.
+//! Executes promotions.
 //!
 //! ```text
-//! synchronization   pending ──► syncing ──► synced, or synced_failed
-//! promotion         preparing ──► prepared ──► finished ──► (over)
+//! preparing ──► prepared ──► finished ──► (over)
 //! ```
 //!
-//! | promotion | what happens                                                                    |
+//! | state     | what happens                                                                    |
 //! |-----------|---------------------------------------------------------------------------------|
 //! | preparing | the replica has to be connected to the primary, if that answers                 |
 //! | prepared  | all proxies hold the requests for the group, no keys arrive; the replica receives the last writes |
 //! | finished  | the replica is the primary, and the proxies send requests to it                 |
 //!
 //! If the replica does not catch up in time, the old primary stays. A primary that does not answer cannot be
-//! waited for: writes that the replica has not received are lost, and `losses.rs` reports them.
+//! waited for: writes that the replica has not received are lost, and `losses.rs` reports them. Afterwards, `roles.rs`
+//! lets the other servers follow.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::codis3::{GroupServer, PromotingState, SyncState};
+use coordinator::codis3::PromotingState;
 use slog::{info, warn};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -26,15 +25,14 @@ use crate::arrivals::{end_arrivals, end_departures};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::guard::Consent;
-use crate::orders::OrderResult;
 use crate::product::{
-    Cause, Product, ProductChange, Refusal, abort_promotion, begin_promotion, continue_promotion,
-    undo_promotion,
+    Cause, Heir, Mandate, PrimaryState, Product, ProductChange, Refusal, ServerState, Standing,
+    abort_promotion, begin_promotion, continue_promotion, undo_promotion,
 };
-use crate::{losses, sentinels, source_users};
+use crate::servers::NewRole;
+use crate::{histories, losses, sentinels, source_users};
 
-/// How often requests are searched without a change.
+/// How often open promotions are searched without a change.
 const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// The pause between two questions for the offsets.
@@ -43,15 +41,14 @@ const OFFSET_PAUSE: Duration = Duration::from_millis(20);
 /// The time for a dead primary to answer after all.
 const LAST_LOOK: Duration = Duration::from_millis(300);
 
-/// The delay before a server that did not accept its role is asked again.
-const SYNC_RETRY_DELAY: Duration = Duration::from_secs(3);
+/// If no dashboard has seen the primary lately, it is superseded by a replica that was connected so long ago.
+const UNSEEN_MAX: Duration = Duration::from_secs(80);
 
 /// The delay after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// Executes requested synchronizations and continues promotions until it is aborted.
+/// Continues promotions until it is aborted.
 pub(crate) async fn run(control: Rc<Control>) {
-    let mut failed: BTreeMap<String, Instant> = BTreeMap::new();
     // Promotions that an earlier leader has begun.
     for group in open_promotions(&control, |state| state != PromotingState::Nothing) {
         continue_later(&control, group);
@@ -62,14 +59,7 @@ pub(crate) async fn run(control: Rc<Control>) {
         for group in open_promotions(&control, |state| state == PromotingState::Finished) {
             continue_later(&control, group);
         }
-        if let Some((addr, primary)) = next_sync(&control, &failed) {
-            match synchronize(&control, &addr, primary.as_deref()).await {
-                Ok(true) => drop(failed.remove(&addr)),
-                Ok(false) | Err(_) => drop(failed.insert(addr, Instant::now() + SYNC_RETRY_DELAY)),
-            }
-        } else {
-            let _ = timeout(SEARCH_PERIOD, changed).await;
-        }
+        let _ = timeout(SEARCH_PERIOD, changed).await;
     }
 }
 
@@ -80,85 +70,6 @@ fn open_promotions(control: &Control, is_open: impl Fn(PromotingState) -> bool) 
         let open = product.groups().filter(|group| is_open(group.promoting.state));
         open.map(|group| group.id).filter(|group| !busy.contains(group)).collect()
     })
-}
-
-/// The next server to synchronize, with its primary.
-fn next_sync(
-    control: &Control,
-    failed: &BTreeMap<String, Instant>,
-) -> Option<(String, Option<String>)> {
-    let now = Instant::now();
-    control.read(|product| {
-        let servers = product.groups().flat_map(|group| {
-            let primary = group.servers.first().map(|server| server.addr.clone());
-            group.servers.iter().map(move |server| (server, primary.clone()))
-        });
-        // A server that was unreachable gets its role when it returns.
-        let is_open = |server: &GroupServer| match server.action.state {
-            SyncState::Nothing | SyncState::Synced => false,
-            SyncState::Pending | SyncState::Syncing | SyncState::SyncedFailed => {
-                failed.get(&server.addr).is_none_or(|retry| *retry <= now)
-            }
-        };
-        let open = servers.filter(|(server, _)| is_open(server));
-        let (server, primary) = open.min_by_key(|(server, _)| server.action.index)?;
-        Some((server.addr.clone(), primary.filter(|primary| *primary != server.addr)))
-    })
-}
-
-/// Sets the role of a server. False if it does not answer or refuses.
-async fn synchronize(
-    control: &Control,
-    addr: &str,
-    primary: Option<&str>,
-) -> Result<bool, DashboardError> {
-    let has_failed = control.read(|product| {
-        let servers = product.group_of_server(addr).into_iter().flat_map(|group| &group.servers);
-        let mut servers = servers.filter(|server| server.addr == addr);
-        servers.any(|server| server.action.state == SyncState::SyncedFailed)
-    });
-    let set = async |state| {
-        let changed =
-            |product: &Product| Ok(product.set_sync_state(addr, state).into_iter().collect());
-        control.change(changed).await
-    };
-    if !has_failed {
-        set(SyncState::Syncing).await?;
-    }
-    losses::correct(control, addr).await?;
-    let state = match control.servers.replicate(addr, primary).await {
-        Ok(()) => {
-            info!(control.log, "a server has its role"; "server" => addr,
-                "primary" => primary.unwrap_or("itself"));
-            SyncState::Synced
-        }
-        // It is tried again, but logged and stored once.
-        Err(_) if has_failed => return Ok(false),
-        Err(error) => {
-            warn!(control.log, "cannot set the role of a server, trying again until it answers";
-                "server" => addr, "error" => error);
-            SyncState::SyncedFailed
-        }
-    };
-    set(state).await?;
-    if state == SyncState::Synced {
-        update_reads(control, addr).await;
-    }
-    Ok(state == SyncState::Synced)
-}
-
-/// Lets proxies read from a server that follows its primary now, if it serves reads.
-async fn update_reads(control: &Control, addr: &str) {
-    let group = control.read(|product| {
-        let group = product.group_of_server(addr)?;
-        let mut servers = group.servers.iter();
-        servers.any(|one| one.addr == addr && one.replica_group).then_some(group.id)
-    });
-    if let Some(group) = group
-        && let Err(error) = control.fill(&slots_of_group(control, group)).await
-    {
-        warn!(control.log, "a proxy does not read from a replica yet"; "server" => addr, "error" => %error);
-    }
 }
 
 /// Notes that a request executes the promotion of a group.
@@ -186,54 +97,17 @@ pub(crate) enum Promoted {
     WithoutPrimary,
 }
 
-/// Executes the order to promote a replica.
-pub(crate) async fn order_promotion(
-    control: &Control,
-    group: u16,
-    addr: &str,
-    _: Consent,
-) -> Result<OrderResult, DashboardError> {
-    Ok(match promote(control, group, addr).await? {
-        Promoted::Complete => OrderResult::Done,
-        Promoted::WithoutPrimary => OrderResult::Text(format!(
-            "{addr} is the new primary. The old one did not answer: writes that it had not sent to {addr} are lost"
-        )),
-    })
-}
-
-/// Promotes a replica. If the primary does not answer, the writes that the replica has not received are lost.
+/// Promotes a replica. Unless the promotion is planned, the writes that the replica has not received may be lost.
 pub(crate) async fn promote(
-    control: &Control,
-    group: u16,
-    replica: &str,
-) -> Result<Promoted, DashboardError> {
-    let old = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
-    let cause = match control.servers.info(&old).await {
-        Ok(_) => Cause::Planned,
-        Err(_) => Cause::Lost,
-    };
-    if cause == Cause::Planned && control.maintained.borrow().contains_key(replica) {
-        let text = format!("{replica} is in maintenance and may be stopped: restart it first");
-        return Err(Refusal::new(text).into());
-    }
-    run_promotion(control, group, replica, cause).await
-}
-
-/// Promotes a replica whose primary is dead.
-pub(crate) async fn take_over(
-    control: &Control,
-    group: u16,
-    replica: &str,
-) -> Result<Promoted, DashboardError> {
-    run_promotion(control, group, replica, Cause::Dead).await
-}
-
-async fn run_promotion(
     control: &Control,
     group: u16,
     replica: &str,
     cause: Cause,
 ) -> Result<Promoted, DashboardError> {
+    if cause == Cause::Planned && control.maintained.borrow().contains_key(replica) {
+        let text = format!("{replica} is in maintenance and may be stopped: restart it first");
+        return Err(Refusal::new(text).into());
+    }
     control.change(|product| Ok(vec![begin_promotion(product, group, replica, cause)?])).await?;
     let promoting = Promoting::note(control, group);
     let promoted = match begin(control, group, replica, cause).await {
@@ -352,13 +226,11 @@ async fn begin(
             );
             return Err(Refusal::new(text).into());
         }
-    } else if !control.servers.has_data(replica).await.map_err(DashboardError::Server)? {
-        let text = format!(
-            "{replica} has never received the data of its primary: it would serve an empty group"
-        );
-        return Err(Refusal::new(text).into());
     }
-    losses::begin(control, group, replica, cause).await?;
+    let state = control.servers.state(replica).await.map_err(DashboardError::Server)?;
+    let heir = heir(control, group, (replica, &state), cause)?;
+    histories::update(control, group, |lineage| lineage.heir = Some(heir)).await?;
+    losses::begin(control, group, (replica, &state), cause).await?;
     sentinels::release(control, group).await?;
     let slots = slots_of_group(control, group);
     let (new, before) = control.read(|product| {
@@ -371,6 +243,82 @@ async fn begin(
     catch_up(control, group, replica, is_alive).await
 }
 
+/// What the promotion of a replica means for the data of the other servers.
+fn heir(
+    control: &Control,
+    group: u16,
+    (addr, state): (&str, &ServerState),
+    cause: Cause,
+) -> Result<Heir, Refusal> {
+    let compared = histories::compare_group(control, group, &Mandate::default());
+    let compared = compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
+    let (lineage, own) =
+        (&compared.lineage, compared.extents.get(addr).map(|extent| extent.offset));
+    if cause == Cause::Dead && own.is_none() {
+        return Err(Refusal::new(format!(
+            "{addr} has lost the data of its primary in the meantime"
+        )));
+    }
+    let is_planned = cause == Cause::Planned;
+    let is_covered = |other: &String| match compared.extents.get(other) {
+        Some(extent) => {
+            !extent.has_diverged && !extent.has_own_writes && Some(extent.offset) <= own
+        }
+        None => false,
+    };
+    let others = compared.replicas.iter().map(|(other, _)| other).filter(|other| *other != addr);
+    let others = others.filter(|other| {
+        is_covered(other) || (is_planned && lineage.server(other).standing == Standing::Copy)
+    });
+    // If the primary may have run on for long without its replica, it keeps its data when it returns.
+    let is_seen = control.servers.recents().of(&lineage.primary, &lineage.run_id).is_some();
+    let is_recent = is_seen
+        || state.link.as_ref().and_then(|link| link.down_for).is_some_and(|time| time < UNSEEN_MAX);
+    let is_serving = compared.primary == PrimaryState::Serving;
+    let is_forced = cause == Cause::Forced && is_serving;
+    let replaces_primary =
+        is_planned || (is_recent && !is_forced && compared.current.contains(addr));
+    Ok(Heir {
+        addr: addr.to_owned(),
+        run_id: state.run_id.clone(),
+        history: state.history.clone(),
+        branch: state.branch.clone(),
+        has_history: is_planned || own.is_some(),
+        superseded: others.chain(replaces_primary.then_some(&lineage.primary)).cloned().collect(),
+        is_forced,
+    })
+}
+
+/// Whether a dead primary has returned with its data. Then nothing needs to be lost.
+async fn has_returned(control: &Control, group: u16, old: &str) -> bool {
+    let before = control.histories.of(group);
+    if before.heir.is_some_and(|heir| heir.is_forced)
+        || !control.servers.silent(&[old.to_owned()], LAST_LOOK).await.is_empty()
+    {
+        return false;
+    }
+    // One that answers PING, but not INFO, is only busy.
+    let _ = control.servers.info(old).await;
+    let compared = histories::compare_group(control, group, &Mandate::default());
+    compared.is_some_and(|one| match one.primary {
+        PrimaryState::Serving => one.lineage.loss == before.loss,
+        PrimaryState::Silent | PrimaryState::Unasked => true,
+        PrimaryState::Demoted(_) | PrimaryState::Undecided | PrimaryState::Lost => false,
+    })
+}
+
+/// Makes a replica a primary, if it still is the server that was chosen. After a late reply, its role decides.
+async fn make_primary(control: &Control, group: u16, new: &str) -> Result<(), DashboardError> {
+    let heir = control.histories.of(group).heir.filter(|heir| heir.addr == new);
+    let is_heir = |state: &ServerState| heir.as_ref().is_none_or(|heir| heir.is_unchanged(state));
+    let Err(error) = control.servers.set_role(new, NewRole::Primary, is_heir).await else {
+        return Ok(());
+    };
+    let is_done =
+        control.servers.state(new).await.is_ok_and(|state| state.link.is_none() && is_heir(&state));
+    if is_done { Ok(()) } else { Err(DashboardError::Server(error)) }
+}
+
 /// Waits until a replica has all writes of the primary. All proxies hold the requests for the group.
 async fn catch_up(
     control: &Control,
@@ -380,9 +328,7 @@ async fn catch_up(
 ) -> Result<Promoted, DashboardError> {
     let old = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
     end_arrivals(control, group).await?;
-    // It may have returned in the meantime. Then nothing needs to be lost.
-    let last_look = async || control.servers.silent(std::slice::from_ref(&old), LAST_LOOK).await;
-    if !is_alive && !last_look().await.is_empty() {
+    if !is_alive && !has_returned(control, group, &old).await {
         warn!(control.log, "promoting a replica without its primary: writes that it has not received are lost";
             "group" => group, "primary" => &old, "replica" => replica);
         return Ok(Promoted::WithoutPrimary);
@@ -415,7 +361,7 @@ async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
     let promoting = promoting.unwrap_or_default();
     if promoting.state == PromotingState::Prepared {
         let new = control.read(|product| promoted_replica(product, group)).unwrap_or_default();
-        control.servers.replicate(&new, None).await.map_err(DashboardError::Server)?;
+        make_primary(control, group, &new).await?;
         control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
         info!(control.log, "a replica was promoted"; "group" => group, "primary" => new);
     }

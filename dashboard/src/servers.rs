@@ -1,19 +1,30 @@
-//! Requests to the Redis servers of the groups.
+//! Requests to the Redis servers of the groups, and their last answers.
 //!
-//! Bounds: [`ANSWER_TIMEOUT`] for connecting and a reply, [`REPLY_BYTES_MAX`] per reply.
+//! Connections are kept. `servers/role.rs` changes roles.
+//!
+//! Bounds: [`ANSWER_TIMEOUT`] for connecting and a reply, [`REPLY_BYTES_MAX`] per reply, [`IDLE_MAX`] idle connections per
+//! server.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+mod role;
+
+use std::cell::{Ref, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
-use net::client::{check_replica, info_field, within};
+use net::client::within;
 use net::liveness::silent_servers;
-use net::migrate::SOURCE_USER_PREFIX;
 use net::{ClientError, Credentials, RedisClient};
-use resp::value::Value;
 use routing::{BackendAddr, RoutingError};
+use tokio::sync::{Mutex, Notify};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+pub(crate) use self::role::NewRole;
+use crate::events::now;
+pub use crate::product::ServerInfo;
+use crate::product::{ROLE_REFUSAL_FIELD, Recents, SYNC_DELAY_FIELD, ServerState, Sight, followed};
 use crate::proxies::Unanswered;
 
 /// The timeout for connecting together with the requests of one question.
@@ -22,8 +33,25 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// INFO of a server with many clients has some kilobytes.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
-/// The fields of INFO, and some settings.
-pub type ServerInfo = BTreeMap<String, String>;
+/// One for INFO, and one for PING.
+const IDLE_MAX: usize = 2;
+
+/// How often the settings of a server are read.
+const SETTINGS_PERIOD: Duration = Duration::from_secs(10);
+
+/// An older answer says nothing about a server. This process may have been suspended.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(4);
+
+/// The last answer of a proxy or a server.
+#[derive(Clone, Debug)]
+pub struct Observed<T> {
+    /// The answer.
+    pub answer: Result<T, Unanswered>,
+    /// When it arrived, in seconds since 1970.
+    pub at: u64,
+    /// When it was asked, by the clock of this process, which never jumps. The answer is not older.
+    pub seen: Instant,
+}
 
 /// The role of a server, and the addresses of the servers that belong to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,51 +66,130 @@ pub(crate) struct ServerRole {
     pub(crate) is_proxy: bool,
 }
 
+/// The last answer of a server.
+pub(crate) struct LastAnswer {
+    pub(crate) observed: Observed<ServerInfo>,
+    pub(crate) state: Option<ServerState>,
+    /// The first question since the last answer.
+    silent_since: Instant,
+}
+
+impl LastAnswer {
+    /// Whether the question has timed out.
+    pub(crate) fn is_late(&self) -> bool {
+        matches!(self.observed.answer, Err(Unanswered::Late))
+    }
+
+    /// What the rules see of it.
+    pub(crate) fn sight(&self) -> Sight<'_> {
+        match &self.state {
+            None => Sight::Silent(self.observed.seen.duration_since(self.silent_since)),
+            Some(_) if self.observed.seen.elapsed() > ANSWER_AGE_MAX => Sight::Unasked,
+            Some(state) => Sight::Answer(state),
+        }
+    }
+}
+
+/// The fields that are no part of INFO, for one process.
+#[derive(Clone)]
+struct ServerSettings {
+    run_id: String,
+    read: Instant,
+    fields: ServerInfo,
+}
+
+/// What is kept for a server.
+#[derive(Default)]
+struct Contact {
+    idle: Vec<RedisClient>,
+    settings: Option<ServerSettings>,
+    /// Held while its role changes.
+    changing: Arc<Mutex<()>>,
+}
+
 /// See the module.
 pub(crate) struct Servers {
     credentials: Credentials,
     /// Whether this dashboard sets `min-replicas-to-write`.
     limits_writes: bool,
-    /// The last role that each server got, and when. BOUND: one entry per server of the product.
-    roles: RefCell<BTreeMap<String, (&'static str, Instant)>>,
+    /// BOUND: [`Servers::retain`] removes the entries of other servers from all three.
+    contacts: RefCell<BTreeMap<String, Contact>>,
+    last: RefCell<BTreeMap<String, LastAnswer>>,
+    recents: RefCell<Recents>,
+    /// Notified after each answer to INFO, and each failure.
+    pub(crate) answered: Notify,
 }
 
 impl Servers {
     /// All servers of a product have the same password.
     pub(crate) fn new(credentials: Credentials, limits_writes: bool) -> Self {
-        Self { credentials, limits_writes, roles: RefCell::default() }
+        let (contacts, last, recents) = Default::default();
+        Self { credentials, limits_writes, contacts, last, recents, answered: Notify::new() }
     }
 
     pub(crate) fn credentials(&self) -> &Credentials {
         &self.credentials
     }
 
-    /// Reads INFO, with `maxmemory` and `master_addr` as Codis adds them.
-    pub(crate) async fn info(&self, addr: &str) -> Result<ServerInfo, Unanswered> {
-        let read = async {
-            let mut client = self.connect(addr).await?;
-            let mut info = fields(&client.info("all").await?);
-            // An ACL user may not have the permission. Newer servers have the value in INFO, too.
-            let answer = client.request(&[b"CONFIG", b"GET", b"maxmemory"]).await?;
-            if let Some([_, limit]) = answer.as_array()
-                && let Some(limit) = limit.as_bytes()
-            {
-                info.insert("maxmemory".to_owned(), String::from_utf8_lossy(limit).into_owned());
-            }
-            Ok(info)
-        };
-        let mut info = within(ANSWER_TIMEOUT, read).await.map_err(|error| match error {
-            ClientError::Timeout(_) => Unanswered::Late,
-            error => Unanswered::Error(error.to_string()),
-        })?;
-        if let (Some(host), Some(port)) = (info.get("master_host"), info.get("master_port")) {
-            let addr = format!("{host}:{port}");
-            info.insert("master_addr".to_owned(), addr);
-        }
-        Ok(info)
+    /// The last answers, by address.
+    pub(crate) fn last(&self) -> Ref<'_, BTreeMap<String, LastAnswer>> {
+        self.last.borrow()
     }
 
-    /// The servers that do not answer this dashboard, with the reason.
+    /// The earlier answers of primaries.
+    pub(crate) fn recents(&self) -> Ref<'_, Recents> {
+        self.recents.borrow()
+    }
+
+    /// Continues with what this dashboard has seen before it became the leader.
+    pub(crate) fn inherit(&self, earlier: &Self) {
+        self.recents.replace(earlier.recents.take());
+    }
+
+    /// Forgets all other servers, and closes their connections.
+    pub(crate) fn retain(&self, addrs: &[String]) {
+        let addrs: BTreeSet<&String> = addrs.iter().collect();
+        self.contacts.borrow_mut().retain(|addr, _| addrs.contains(addr));
+        self.last.borrow_mut().retain(|addr, _| addrs.contains(addr));
+        self.recents.borrow_mut().retain(|addr| addrs.contains(addr));
+    }
+
+    /// Reads INFO, with `maxmemory` and `master_addr` as Codis adds them, and notes the answer.
+    pub(crate) async fn info(&self, addr: &str) -> Result<ServerInfo, Unanswered> {
+        let seen = Instant::now();
+        let read = self.talk(addr, async |client| self.read_info(addr, client).await);
+        let answer = within(ANSWER_TIMEOUT, read).await.map_err(|error| match error {
+            ClientError::Timeout(_) => Unanswered::Late,
+            error => Unanswered::Error(error.to_string()),
+        });
+        self.note(addr, seen, answer.clone());
+        answer
+    }
+
+    /// The same for the rules. The error names the server.
+    pub(crate) async fn state(&self, addr: &str) -> Result<ServerState, String> {
+        self.info(addr)
+            .await
+            .map(|info| ServerState::of(&info))
+            .map_err(|error| unanswered(addr, &error))
+    }
+
+    /// Asks several servers at the same time.
+    pub(crate) async fn refresh(self: &Rc<Self>, addrs: Vec<String>) {
+        let mut questions = JoinSet::new();
+        for addr in addrs {
+            let servers = Rc::clone(self);
+            questions.spawn_local(async move { drop(servers.info(&addr).await) });
+        }
+        while questions.join_next().await.is_some() {}
+    }
+
+    /// Makes the next answer of a server contain its current settings.
+    pub(crate) fn forget_settings(&self, addr: &str) {
+        self.contact(addr, |contact| contact.settings = None);
+    }
+
+    /// The servers that do not answer a new connection of this dashboard, with the reason.
     pub(crate) async fn silent(
         &self,
         addrs: &[String],
@@ -91,69 +198,38 @@ impl Servers {
         silent_servers(addrs, limit).await
     }
 
+    /// The servers that do not answer a PING on a kept connection. Every reply is an answer.
+    pub(crate) async fn suspects(
+        self: &Rc<Self>,
+        addrs: Vec<String>,
+        limit: Duration,
+    ) -> Vec<String> {
+        let mut questions = JoinSet::new();
+        for addr in addrs {
+            let servers = Rc::clone(self);
+            questions.spawn_local(async move {
+                let ping = servers.talk(&addr, async |client| client.request(&[b"PING"]).await);
+                let answer = within(limit, ping).await;
+                let is_silent = matches!(
+                    answer,
+                    Err(ClientError::Timeout(_) | ClientError::Io(_) | ClientError::Closed)
+                );
+                is_silent.then_some(addr)
+            });
+        }
+        questions.join_all().await.into_iter().flatten().collect()
+    }
+
     /// Reads the role of a server.
     pub(crate) async fn role(&self, addr: &str) -> Result<ServerRole, String> {
-        let info = self.info(addr).await.map_err(|error| match error {
-            Unanswered::Late => format!("{addr} does not answer"),
-            Unanswered::Error(error) => format!("{addr}: {error}"),
-        })?;
-        let replicas = (0..).map_while(|index| info.get(&format!("slave{index}")));
-        let replicas = replicas.filter_map(|line| {
-            let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name));
-            Some(format!("{}:{}", field("ip=")?, field("port=")?))
-        });
+        let info = self.info(addr).await.map_err(|error| unanswered(addr, &error))?;
+        let state = ServerState::of(&info);
         Ok(ServerRole {
-            primary: info.get("master_addr").cloned(),
-            replicas: replicas.collect(),
+            primary: state.link.map(|link| link.primary),
+            replicas: state.replicas.into_iter().map(|(addr, _)| addr).collect(),
             is_cluster_node: info.get("cluster_enabled").is_some_and(|value| value == "1"),
             is_proxy: info.contains_key(net::client::PROXY_FIELD),
         })
-    }
-
-    /// Makes a server replicate another one; without one, it becomes a primary. Disconnects its clients, so
-    /// that they notice the new role.
-    pub(crate) async fn replicate(&self, addr: &str, primary: Option<&str>) -> Result<(), String> {
-        let changed = async {
-            let mut client = self.connect(addr).await?;
-            let (host, port) =
-                primary.and_then(|addr| addr.rsplit_once(':')).unwrap_or(("NO", "ONE"));
-            let host = host.trim_start_matches('[').trim_end_matches(']');
-            let Credentials { user, password } = &self.credentials;
-            let password = password.expose();
-            client.execute(&[b"CONFIG", b"SET", b"masterauth", password.as_bytes()]).await?;
-            if !user.is_empty() {
-                client.execute(&[b"CONFIG", b"SET", b"masteruser", user.as_bytes()]).await?;
-            }
-            if self.limits_writes && primary.is_none() {
-                // Its replicas connect later.
-                client.execute(&[b"CONFIG", b"SET", b"min-slaves-to-write", b"0"]).await?;
-            }
-            client.execute(&[b"MULTI"]).await?;
-            client.execute(&[b"SLAVEOF", host.as_bytes(), port.as_bytes()]).await?;
-            client.execute(&[b"CLIENT", b"KILL", b"TYPE", b"normal"]).await?;
-            let answer = client.execute(&[b"EXEC"]).await?;
-            if let Some(refusal) =
-                answer.as_array().and_then(|all| all.iter().find_map(Value::as_error))
-            {
-                let (command, reply) = ("SLAVEOF".to_owned(), refusal.to_owned());
-                return Err(ClientError::Refused { command, reply });
-            }
-            if primary.is_some() {
-                revoke_source_users(&mut client).await?;
-            }
-            // Fails without a configuration file. The role is then lost when the server restarts.
-            client.request(&[b"CONFIG", b"REWRITE"]).await.map(drop)
-        };
-        within(ANSWER_TIMEOUT, changed).await.map_err(|error| format!("{addr}: {error}"))?;
-        let role = if primary.is_some() { "slave" } else { "master" };
-        self.roles.borrow_mut().insert(addr.to_owned(), (role, Instant::now()));
-        Ok(())
-    }
-
-    /// The role that a server got after this time.
-    pub(crate) fn new_role(&self, addr: &str, since: Instant) -> Option<&'static str> {
-        let roles = self.roles.borrow();
-        roles.get(addr).filter(|(_, set)| *set > since).map(|(role, _)| *role)
     }
 
     /// Sets how many connected replicas a primary needs to accept writes.
@@ -163,8 +239,7 @@ impl Servers {
         replicas: usize,
         max_lag: Duration,
     ) -> Result<(), String> {
-        let changed = async {
-            let mut client = self.connect(addr).await?;
+        let changed = self.talk(addr, async |client| {
             for (name, value) in [
                 ("min-slaves-max-lag", max_lag.as_secs().max(1).to_string()),
                 ("min-slaves-to-write", replicas.to_string()),
@@ -172,19 +247,8 @@ impl Servers {
                 client.execute(&[b"CONFIG", b"SET", name.as_bytes(), value.as_bytes()]).await?;
             }
             Ok(())
-        };
+        });
         within(ANSWER_TIMEOUT, changed).await.map_err(|error| error.to_string())
-    }
-
-    /// Whether a replica has finished a synchronization since it follows its primary. A primary has its data.
-    pub(crate) async fn has_data(&self, replica: &str) -> Result<bool, String> {
-        let read = async { self.connect(replica).await?.info("replication").await };
-        let info = within(ANSWER_TIMEOUT, read).await;
-        let info = info.map_err(|error| format!("{replica}: {error}"))?;
-        let is = |name: &str, value: &str| info_field(&info, name) == Some(value);
-        let is_synchronized =
-            || check_replica(&info).is_ok() && !is("master_sync_in_progress", "1");
-        Ok(is("role", "master") || is_synchronized())
     }
 
     /// The replication offsets of a primary and a replica; `None`: the replica is not connected to it. It may
@@ -194,22 +258,91 @@ impl Servers {
         primary: &str,
         replica: &str,
     ) -> Result<Option<(u64, u64)>, String> {
-        let read = async |addr: &str| {
-            let mut client = self.connect(addr).await?;
-            client.info("replication").await
-        };
-        let read = async |addr: &str| {
-            within(ANSWER_TIMEOUT, read(addr)).await.map_err(|error| format!("{addr}: {error}"))
-        };
-        let number = |info: &str, name| info_field(info, name).and_then(|text| text.parse().ok());
         // ORDER: the replica last, so that its offset is not older than that of the primary.
-        let of_primary = read(primary).await?;
-        let of_replica = read(replica).await?;
-        let is_linked = info_field(&of_replica, "master_link_status") == Some("up")
-            && is_same_data(&of_primary, &of_replica, primary);
-        let offsets = number(&of_primary, "master_repl_offset");
-        let offsets = offsets.zip(number(&of_replica, "slave_repl_offset"));
-        Ok(offsets.filter(|_| is_linked))
+        let of_primary = self.state(primary).await?;
+        let of_replica = self.state(replica).await?;
+        Ok(of_replica
+            .replicates(primary, &of_primary)
+            .then_some((of_primary.offset, of_replica.offset)))
+    }
+
+    fn note(&self, addr: &str, seen: Instant, answer: Result<ServerInfo, Unanswered>) {
+        let mut last = self.last.borrow_mut();
+        let before = last.get(addr);
+        if before.is_some_and(|later| later.observed.seen > seen) {
+            return;
+        }
+        let silent_since =
+            before.filter(|one| one.state.is_none()).map_or(seen, |one| one.silent_since);
+        let state = answer.as_ref().ok().map(ServerState::of);
+        if let Some(state) = &state {
+            self.recents.borrow_mut().note(addr, seen, state);
+        }
+        let observed = Observed { answer, at: now(), seen };
+        last.insert(addr.to_owned(), LastAnswer { observed, state, silent_since });
+        self.answered.notify_waiters();
+    }
+
+    async fn read_info(
+        &self,
+        addr: &str,
+        client: &mut RedisClient,
+    ) -> Result<ServerInfo, ClientError> {
+        let mut info = fields(&client.info("all").await?);
+        let run_id = info.get("run_id").cloned().unwrap_or_default();
+        let known = self
+            .contact(addr, |contact| contact.settings.clone())
+            .filter(|known| known.run_id == run_id);
+        let is_ready = info.get("loading").is_none_or(|value| value == "0")
+            && !info.contains_key(net::client::PROXY_FIELD);
+        let mut settings = known.clone().map(|known| known.fields).unwrap_or_default();
+        if is_ready && known.as_ref().is_none_or(|known| known.read.elapsed() >= SETTINGS_PERIOD) {
+            // The question causes an error in the statistics of the server, so a permission is only checked once.
+            let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
+            settings = read_settings(client).await?;
+            if !is_permitted && let Err(refusal) = role::command(client).await? {
+                settings.insert(ROLE_REFUSAL_FIELD.to_owned(), refusal);
+            }
+            let read = ServerSettings { run_id, read: Instant::now(), fields: settings.clone() };
+            self.contact(addr, |contact| contact.settings = Some(read));
+        }
+        for (name, value) in
+            settings.into_iter().chain(followed(&info).map(|addr| ("master_addr".to_owned(), addr)))
+        {
+            info.entry(name).or_insert(value);
+        }
+        Ok(info)
+    }
+
+    /// Has a conversation on a kept connection. If the server has closed that one, it is repeated on a new one.
+    async fn talk<T>(
+        &self,
+        addr: &str,
+        conversation: impl AsyncFn(&mut RedisClient) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        loop {
+            let kept = self.contact(addr, |contact| contact.idle.pop());
+            let is_kept = kept.is_some();
+            let mut client = match kept {
+                Some(client) => client,
+                None => self.connect(addr).await?,
+            };
+            match conversation(&mut client).await {
+                Err(ClientError::Io(_) | ClientError::Closed) if is_kept => {}
+                Err(error) => return Err(error),
+                Ok(result) => {
+                    self.contact(addr, |contact| {
+                        contact.idle.truncate(IDLE_MAX - 1);
+                        contact.idle.push(client);
+                    });
+                    return Ok(result);
+                }
+            }
+        }
+    }
+
+    fn contact<T>(&self, addr: &str, access: impl FnOnce(&mut Contact) -> T) -> T {
+        access(self.contacts.borrow_mut().entry(addr.to_owned()).or_default())
     }
 
     async fn connect(&self, addr: &str) -> Result<RedisClient, ClientError> {
@@ -218,30 +351,34 @@ impl Servers {
     }
 }
 
-/// Revokes the permissions of the sources that have sent keys to an old primary. Servers without `ACL` have none.
-async fn revoke_source_users(client: &mut RedisClient) -> Result<(), ClientError> {
-    let users = client.request(&[b"ACL", b"USERS"]).await?;
-    let users = users.as_array().unwrap_or_default().iter().filter_map(Value::as_str);
-    for user in users.filter(|user| user.starts_with(SOURCE_USER_PREFIX)) {
-        client.request(&[b"ACL", b"SETUSER", user.as_bytes(), b"-@all"]).await?;
+/// The settings that the dashboard needs, as far as the server permits CONFIG.
+async fn read_settings(client: &mut RedisClient) -> Result<ServerInfo, ClientError> {
+    let Some(limit) = setting(client, "maxmemory").await? else { return Ok(ServerInfo::new()) };
+    let delay = match setting(client, "repl-diskless-sync").await?.as_deref() {
+        Some("yes") => setting(client, "repl-diskless-sync-delay").await?,
+        _ => Some("0".to_owned()),
+    };
+    let delay = delay.map(|delay| (SYNC_DELAY_FIELD.to_owned(), delay));
+    Ok(delay.into_iter().chain([("maxmemory".to_owned(), limit)]).collect())
+}
+
+/// The value of a setting. `None`: the server does not have it, or refuses CONFIG.
+async fn setting(client: &mut RedisClient, name: &str) -> Result<Option<String>, ClientError> {
+    let answer = client.request(&[b"CONFIG", b"GET", name.as_bytes()]).await?;
+    let Some([_, value]) = answer.as_array() else { return Ok(None) };
+    // Old servers return nil for an empty text.
+    Ok(Some(String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned()))
+}
+
+fn unanswered(addr: &str, error: &Unanswered) -> String {
+    match error {
+        Unanswered::Late => format!("{addr} does not answer"),
+        Unanswered::Error(error) => format!("{addr}: {error}"),
     }
-    Ok(())
 }
 
 pub(crate) fn invalid_addr(error: &RoutingError) -> ClientError {
     ClientError::Io(std::io::Error::other(error.to_string()))
-}
-
-/// Whether a replica has the data of this primary. Servers before Redis 4.0 have no id for it, only the address.
-fn is_same_data(of_primary: &str, of_replica: &str, primary: &str) -> bool {
-    match (info_field(of_primary, "master_replid"), info_field(of_replica, "master_replid")) {
-        (Some(expected), Some(id)) => id == expected,
-        _ => {
-            let field = |name| info_field(of_replica, name).unwrap_or_default();
-            let followed = format!("{}:{}", field("master_host"), field("master_port"));
-            followed == primary.replace(['[', ']'], "")
-        }
-    }
 }
 
 /// The fields in the text of INFO.

@@ -45,6 +45,10 @@ pub enum Defect {
     IgnoredSentinels,
     /// A lease is not allowed again after a revocation that was executed late.
     UnnoticedRevocation,
+    /// Every process at the address of a primary is accepted (F-13).
+    TrustedAddress,
+    /// Every server of a group is made a replica, whatever data it has (D-9).
+    UnguardedReplica,
 }
 
 thread_local! {

@@ -3,10 +3,10 @@
 //! If a leader dies together with a primary, the next one knows since when the primary is silent. So it does not have to
 //! wait for the whole `failover_after` again. It also knows the last offsets of the primary, to report the loss.
 //!
-//! Bounds: those of `failover.rs`; an entry for each primary.
+//! Bounds: those of `detector.rs`; an entry for each primary.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,10 @@ use config::FailoverMode;
 use coordinator::codis3::{Dashboard, Group, Paths, Proxy, Stored};
 use coordinator::{Coordinator, CoordinatorError, NodePath};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use crate::losses::Losses;
-use crate::observers::{ALARMED_PAUSE, CALM_PAUSE, Observers, SUSPICION_TIMEOUT, ask_observers};
-use crate::product::Silence;
+use crate::detector::Detector;
+use crate::observers::Observers;
 use crate::proxies::Proxies;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
@@ -31,9 +30,6 @@ const MEMBERS_PERIOD: Duration = Duration::from_secs(3);
 /// How often the offset of a primary is read.
 const OFFSETS_PERIOD: Duration = Duration::from_secs(1);
 
-/// Silent primaries, by address.
-pub(crate) type Silences = BTreeMap<String, Silence>;
-
 /// See the module.
 pub(crate) struct Standby {
     watch: Rc<Watch>,
@@ -44,16 +40,15 @@ struct Watch {
     coordinator: Arc<dyn Coordinator>,
     paths: Paths,
     settings: Rc<DashboardSettings>,
-    proxies: Rc<Proxies>,
+    servers: Rc<Servers>,
+    detector: Detector,
     members: RefCell<Members>,
-    silences: RefCell<Silences>,
-    losses: Losses,
 }
 
 /// What the coordinator has of the product.
 #[derive(Clone, Default)]
 struct Members {
-    primaries: BTreeSet<String>,
+    primaries: Vec<String>,
     proxies: Vec<Proxy>,
     dashboards: Vec<Dashboard>,
 }
@@ -66,14 +61,14 @@ impl Standby {
         settings: &Rc<DashboardSettings>,
         proxies: &Rc<Proxies>,
     ) -> Self {
+        let servers = Rc::new(Servers::new(settings.credentials.clone(), false));
         let watch = Rc::new(Watch {
             coordinator: Arc::clone(coordinator),
             paths: paths.clone(),
             settings: Rc::clone(settings),
-            proxies: Rc::clone(proxies),
+            detector: Detector::new(Rc::clone(&servers), Rc::clone(proxies)),
+            servers,
             members: RefCell::default(),
-            silences: RefCell::default(),
-            losses: Losses::default(),
         });
         let mut tasks = JoinSet::new();
         if settings.failover.mode == FailoverMode::On {
@@ -85,10 +80,10 @@ impl Standby {
     }
 
     /// Ends the watch, because this dashboard leads.
-    pub(crate) fn end(mut self, losses: &Losses) -> Silences {
+    pub(crate) fn end(mut self, servers: &Rc<Servers>) -> Detector {
         self.tasks.abort_all();
-        losses.inherit(&self.watch.losses);
-        self.watch.silences.take()
+        servers.inherit(&self.watch.servers);
+        self.watch.detector.continue_with(Rc::clone(servers))
     }
 }
 
@@ -104,21 +99,16 @@ impl Watch {
     }
 
     async fn follow_offsets(self: Rc<Self>) {
-        let servers = Rc::new(Servers::new(self.settings.credentials.clone(), false));
         let (mut requests, asked) = (JoinSet::new(), Rc::new(RefCell::new(BTreeSet::new())));
         loop {
-            let primaries: Vec<String> = self.members.borrow().primaries.iter().cloned().collect();
-            self.losses.retain(&primaries);
+            let mut primaries = self.members.borrow().primaries.clone();
+            self.servers.retain(&primaries);
             // A primary that hangs does not delay the others.
-            for addr in primaries.into_iter().filter(|addr| asked.borrow_mut().insert(addr.clone()))
-            {
-                let (watch, servers, asked) =
-                    (Rc::clone(&self), Rc::clone(&servers), Rc::clone(&asked));
+            primaries.retain(|addr| asked.borrow_mut().insert(addr.clone()));
+            for addr in primaries {
+                let (servers, asked) = (Rc::clone(&self.servers), Rc::clone(&asked));
                 requests.spawn_local(async move {
-                    let seen = Instant::now();
-                    if let Ok(info) = servers.info(&addr).await {
-                        watch.losses.observe(&addr, seen, &info);
-                    }
+                    let _ = servers.info(&addr).await;
                     asked.borrow_mut().remove(&addr);
                 });
             }
@@ -149,44 +139,10 @@ impl Watch {
     }
 
     async fn run(self: Rc<Self>) {
-        let servers = Rc::new(Servers::new(self.settings.credentials.clone(), false));
         loop {
-            let members = self.members.borrow().clone();
-            self.silences.borrow_mut().retain(|addr, _| members.primaries.contains(addr));
-            let suspects: Vec<String> = self.silences.borrow().keys().cloned().collect();
-            let others = members.primaries.iter().filter(|addr| !suspects.contains(addr));
-            let others: Vec<String> = others.cloned().collect();
-            let (new, ()) = tokio::join!(
-                servers.silent(&others, SUSPICION_TIMEOUT),
-                self.ask(&servers, members, &suspects)
-            );
-            let new = new.into_keys().map(|addr| (addr, Silence::default()));
-            self.silences.borrow_mut().extend(new);
-            let is_calm = self.silences.borrow().is_empty();
-            sleep(if is_calm { CALM_PAUSE } else { ALARMED_PAUSE }).await;
+            let Members { primaries, proxies, dashboards } = self.members.borrow().clone();
+            let observers = Observers::of(&self.settings.model, &dashboards, proxies);
+            sleep(self.detector.round(&primaries, observers).await).await;
         }
-    }
-
-    /// Asks all observers about silent primaries.
-    async fn ask(&self, servers: &Rc<Servers>, members: Members, suspects: &[String]) {
-        if suspects.is_empty() {
-            return;
-        }
-        let own = &self.settings.model;
-        let others = members.dashboards.into_iter().filter(|one| one.token != own.token);
-        let observers = Observers {
-            own: own.admin_addr.clone(),
-            dashboards: others.map(|one| one.admin_addr).collect(),
-            proxies: members.proxies,
-        };
-        let sent = Instant::now();
-        let answers = ask_observers(servers, &self.proxies, observers, suspects).await;
-        self.silences.borrow_mut().retain(|addr, silence| {
-            if suspects.contains(addr) {
-                let silent = answers.silent.get(addr).into_iter().flatten();
-                silence.note(sent, silent.map(String::as_str), answers.known);
-            }
-            !suspects.contains(addr) || !silence.is_over()
-        });
     }
 }

@@ -1,5 +1,6 @@
 //! The term of a leader: what it reads at the beginning, and the tasks that it runs.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use coordinator::CoordinatorError;
@@ -8,20 +9,23 @@ use slog::{Logger, info, warn};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::Events;
-use crate::failover::Failover;
+use crate::failover::{Failover, SilentPrimary};
 use crate::guard::Consent;
 use crate::leases::{LeaseSource, Leases};
 use crate::migrations::Migrations;
 use crate::observer::Observer;
 use crate::orders::{self, Order, OrderResult};
 use crate::overview::ProductOverview;
-use crate::problems::Problem;
-use crate::product::Product;
+use crate::problems::{self, Problem};
+use crate::product::{Comparison, Product};
 use crate::proxies::Proxies;
+use crate::roles::Roles;
 use crate::settings::DashboardSettings;
 use crate::standby::Standby;
 use crate::store::{Document, Found, Store};
-use crate::{isolation, maintenance, min_replicas, proxy_orders, replication, sentinels};
+use crate::{
+    histories, isolation, maintenance, min_replicas, proxy_orders, replication, sentinels,
+};
 
 /// What a leader runs.
 pub(crate) struct Leader {
@@ -29,6 +33,7 @@ pub(crate) struct Leader {
     migrations: Rc<Migrations>,
     observer: Rc<Observer>,
     failover: Rc<Failover>,
+    roles: Rc<Roles>,
 }
 
 impl Leader {
@@ -65,23 +70,28 @@ impl Leader {
         control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
         control.losses.restore(&failovers);
         let control = Rc::new(control);
-        let leader = Rc::new(Self {
-            migrations: Rc::new(migrations),
-            observer: Rc::default(),
-            failover: Rc::default(),
-            control: Rc::clone(&control),
-        });
-        leader.failover.inherit(standby.end(&control.losses));
+        histories::load(&control).await?;
+        let (migrations, observer) = (Rc::new(migrations), Rc::<Observer>::default());
+        let failover = Failover::new(
+            standby.end(&control.servers),
+            Rc::clone(&observer),
+            Rc::clone(&migrations),
+        );
+        let (failover, roles) = (Rc::new(failover), Rc::default());
+        let leader =
+            Rc::new(Self { control: Rc::clone(&control), migrations, observer, failover, roles });
         control.spawn(Rc::clone(&leader.observer).run(Rc::clone(&control)));
         control.spawn(Rc::clone(&leader.migrations).run(Rc::clone(&control)));
         control.spawn(replication::run(Rc::clone(&control)));
         let observer = || Rc::clone(&leader.observer);
-        control.spawn(Rc::clone(&leader.failover).run(Rc::clone(&control), observer()));
+        control.spawn(Rc::clone(&leader.failover).run(Rc::clone(&control)));
+        control
+            .spawn(Rc::clone(&leader.roles).run(Rc::clone(&control), Rc::clone(&leader.failover)));
         control.spawn(isolation::run(Rc::clone(&control), observer()));
-        control.spawn(maintenance::run(Rc::clone(&control), observer()));
+        control.spawn(maintenance::run(Rc::clone(&control)));
         control.spawn(sentinels::run(Rc::clone(&control), observer()));
         control.spawn(crate::expectations::run(Rc::clone(&control)));
-        control.spawn(min_replicas::run(Rc::clone(&control), observer()));
+        control.spawn(min_replicas::run(Rc::clone(&control)));
         Ok(leader)
     }
 
@@ -94,7 +104,7 @@ impl Leader {
     ) -> Result<OrderResult, DashboardError> {
         match order {
             Order::Drill { group } => {
-                self.failover.drill(&self.control, &self.observer, group).await
+                self.failover.drill(&self.control, group, || self.overview().problems).await
             }
             order => {
                 orders::execute_and_note(&self.control, &self.migrations, order, user, consent)
@@ -104,19 +114,28 @@ impl Leader {
     }
 
     /// What needs attention.
-    fn problems(&self) -> Vec<Problem> {
+    fn problems(&self, all: &BTreeMap<u16, Comparison>, silent: &[SilentPrimary]) -> Vec<Problem> {
         let control = &self.control;
-        let mut problems = Vec::new();
+        let mut problems = problems::of_groups(control, &self.roles, &self.failover, all, silent);
         problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
         problems.extend(self.migrations.problems());
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
+        problems.extend(self.observer.read(problems::of_sentinels));
+        problems.extend(control.read(problems::of_slots));
         problems
     }
 
     pub(crate) fn overview(&self) -> ProductOverview {
+        let all = self.failover.compare(&self.control, None);
+        let silent_primaries = self.failover.silent_primaries(&self.control, &all);
         ProductOverview {
+            wrong_roles: all.values().flat_map(Comparison::wrong_roles).cloned().collect(),
+            restart_losses: all
+                .iter()
+                .filter_map(|(id, one)| Some((*id, one.lineage.loss.clone()?)))
+                .collect(),
             product: self.control.read(Product::clone),
-            problems: self.problems(),
+            problems: self.problems(&all, &silent_primaries),
             failover: self.control.settings.failover.mode,
             observations: self.observer.observations(&self.control.servers),
             migrations: self.migrations.progress(),
@@ -126,7 +145,7 @@ impl Leader {
             requests: self.control.event_counts(),
             missing_leases: self.control.leases.missing(),
             epoch: self.control.epoch(),
-            silent_primaries: self.failover.silent_primaries(&self.control),
+            silent_primaries,
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
             failovers: self.control.losses.records(),
         }

@@ -4,7 +4,7 @@
 //! requires a password is alive. If this process was suspended in the meantime, the result would only show that,
 //! so the server counts as alive.
 //!
-//! Bounds: [`SERVERS_MAX`] servers per question, one time limit for all of them.
+//! Bounds: one connection per server, and one time limit for all of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,9 +17,6 @@ use tokio::time::Instant;
 use crate::client::within;
 use crate::{ClientError, Credentials, RedisClient};
 
-/// The maximum number of servers in one question.
-pub const SERVERS_MAX: usize = 256;
-
 /// The size limit for the reply to PING. An error is longer than `PONG`.
 const REPLY_BYTES_MAX: usize = 4096;
 
@@ -29,7 +26,7 @@ const DELAY_MAX: Duration = Duration::from_millis(500);
 /// The servers that do not answer within `limit`, with the reason.
 pub async fn silent_servers(addrs: &[String], limit: Duration) -> BTreeMap<String, String> {
     let mut checks = JoinSet::new();
-    for addr in addrs.iter().take(SERVERS_MAX).cloned() {
+    for addr in addrs.iter().cloned() {
         checks.spawn_local(async move { why_silent(&addr, limit).await.map(|why| (addr, why)) });
     }
     let mut silent = BTreeMap::new();

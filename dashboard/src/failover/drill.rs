@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{Failover, NO_SECOND_OBSERVER, recent_info};
+use super::{Failover, obstacle_if_dead};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::observer::Observer;
+use crate::histories;
 use crate::orders::OrderResult;
-use crate::product::{Lost, Refusal, choose_replica};
-use crate::sentinels;
+use crate::problems::Problem;
+use crate::product::{Mandate, Refusal};
 
 /// The time from the last check until the new primary serves requests: that for a primary that hangs.
 const SWITCH_TIME: Duration = Duration::from_secs(4);
@@ -19,12 +19,12 @@ const SWITCH_TIME: Duration = Duration::from_secs(4);
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Failover {
-    /// Describes the failover of a group.
+    /// Describes the failover of a group, with its problems.
     pub(crate) async fn drill(
         &self,
         control: &Control,
-        observer: &Observer,
         group: u16,
+        problems: impl FnOnce() -> Vec<Problem>,
     ) -> Result<OrderResult, DashboardError> {
         let known = control.read(|product| product.existing_group(group).cloned())?;
         let Some(primary) = known.servers.first().map(|server| server.addr.clone()) else {
@@ -32,7 +32,8 @@ impl Failover {
         };
         // Without those that have just stopped.
         self.read_dashboards(control).await;
-        let answers = self.ask_all(control, std::slice::from_ref(&primary)).await;
+        let answers =
+            self.detector.ask(std::slice::from_ref(&primary), self.observers(control)).await;
         let needed = answers.known / 2 + 1;
         let mut lines = vec![format!("if the primary {primary} of group {group} died now:")];
         lines.push(format!(
@@ -44,23 +45,27 @@ impl Failover {
         if let Some(silent) = answers.silent.get(&primary) {
             lines.push(format!("- it does not answer {} even now", silent.join(", ")));
         }
-        // Roles may just have changed. For a server that hangs, its last known state counts.
-        for server in &known.servers {
-            let _ = timeout(STATE_TIMEOUT, observer.ask_server(control, &server.addr)).await;
-        }
-        // The primary still answers, so only the state of the replicas counts.
-        match choose_replica(&known, &recent_info(control, observer), Lost::NOT_YET) {
+        // Roles and settings may just have changed.
+        known.servers.iter().for_each(|server| control.servers.forget_settings(&server.addr));
+        let _ = timeout(STATE_TIMEOUT, histories::refresh(control, group)).await;
+        let compared = histories::compare_group(control, group, &Mandate::default());
+        let compared =
+            compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
+        match &compared.candidate {
             Ok(candidate) => {
-                let loss = control.losses.loss(&primary, candidate.offset).unwrap_or_default();
+                let loss = control
+                    .servers
+                    .recents()
+                    .of(&primary, &compared.lineage.run_id)
+                    .map(|last| last.loss(candidate.offset));
+                let loss = loss.map_or_else(|| "unknown".to_owned(), |loss| loss.to_string());
                 lines.push(format!(
                     "- {} would be the new primary; writes that would be lost: {loss}",
                     candidate.addr
                 ));
-                let is_alone =
-                    answers.known < 2 && control.read(|product| !product.proxies().is_empty());
-                let obstacle = sentinels::responsible(control)
-                    .or_else(|| self.obstacle(control, observer, group, &candidate.addr))
-                    .or_else(|| is_alone.then(|| NO_SECOND_OBSERVER.to_owned()));
+                let obstacle = self
+                    .obstacle(control, group)
+                    .or_else(|| obstacle_if_dead(control, group, Some(answers.known)));
                 let after = control.settings.failover.after;
                 lines.push(match obstacle {
                     None => format!(
@@ -72,6 +77,12 @@ impl Failover {
             }
             Err(reason) => lines.push(format!("- NO REPLICA WOULD TAKE OVER: {reason}")),
         }
+        lines.extend(
+            problems()
+                .into_iter()
+                .filter(|one| one.group == Some(group))
+                .map(|one| format!("- {}", one.text)),
+        );
         lines.push("nothing was changed".to_owned());
         Ok(OrderResult::Text(lines.join("\n")))
     }

@@ -23,8 +23,12 @@ pub enum Cause {
     Planned,
     /// An operator has requested it, and the primary does not answer.
     Lost,
-    /// The dashboard has found the primary dead.
+    /// The dashboard has found the primary dead, or without its data.
     Dead,
+    /// The primary is a replica of the other server.
+    Swapped,
+    /// An operator has confirmed what it loses.
+    Forced,
 }
 
 impl Cause {
@@ -33,7 +37,7 @@ impl Cause {
     pub fn cut_off_after(self) -> Option<Duration> {
         match self {
             Self::Planned => None,
-            Self::Lost => Some(Duration::from_secs(1)),
+            Self::Lost | Self::Swapped | Self::Forced => Some(Duration::from_secs(1)),
             Self::Dead => Some(Duration::from_millis(100)),
         }
     }
@@ -61,43 +65,42 @@ pub fn begin_promotion(
     if place == 0 {
         return Err(Refusal::new(format!("{addr} is already the primary of group {id}")));
     }
-    // An old primary that has not followed the current one yet. It would bring back its old data.
-    let is_outdated = group.servers.get(place).is_some_and(|server| {
-        !matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
-    });
-    if is_outdated && cause != Cause::Planned {
-        let text = format!("{addr} does not follow the primary yet, so its data is outdated");
-        return Err(Refusal::new(text));
-    }
-    let is_moving =
-        |slot: &&Slot| !matches!(slot.action.state, ActionState::Nothing | ActionState::Pending);
-    for slot in product.slots.iter().filter(is_moving) {
-        let (is_source, is_target) = (slot.group_id == id, slot.action.target_id == id);
-        let has_moved = matches!(slot.action.state, ActionState::Prepared | ActionState::Migrating);
-        let is_refused = match cause {
-            Cause::Planned => is_source || is_target,
-            Cause::Lost | Cause::Dead => is_source && has_moved && !slot.action.keeps_target,
-        };
-        if is_refused {
-            return Err(Refusal::new(refusal(id, cause)));
-        }
-    }
+    check_migrations(product, id, cause)?;
     let index = u32::try_from(place).unwrap_or_default();
     group.promoting = Promoting { index, state: PromotingState::Preparing };
     Ok(ProductChange::Group(group))
 }
 
-fn refusal(id: u16, cause: Cause) -> String {
+/// Whether the migrations of a group permit a promotion, see [`begin_promotion`].
+pub(crate) fn check_migrations(product: &Product, id: u16, cause: Cause) -> Result<(), Refusal> {
+    let is_moving = |slot: &Slot| {
+        !matches!(slot.action.state, ActionState::Nothing | ActionState::Pending)
+            && (slot.group_id == id || slot.action.target_id == id)
+    };
     match cause {
-        Cause::Planned => format!(
+        Cause::Planned if product.slots.iter().any(is_moving) => Err(Refusal::new(format!(
             "slots migrate from or to group {id}: wait until they have arrived, or cancel their \
              migration"
-        ),
-        Cause::Lost | Cause::Dead => format!(
-            "slots migrate from group {id}, and its replica may have outdated copies of keys that have \
-             moved: start the primary again"
-        ),
+        ))),
+        Cause::Lost | Cause::Dead | Cause::Swapped if !slots_at_risk(product, id).is_empty() => {
+            Err(Refusal::new(format!(
+                "slots migrate from group {id}, and its replica may have outdated copies of keys that have \
+             moved: start the primary again, or promote with force"
+            )))
+        }
+        _ => Ok(()),
     }
+}
+
+/// The slots in which outdated keys of a group's replica would replace those of the target.
+pub(crate) fn slots_at_risk(product: &Product, id: u16) -> Vec<u16> {
+    let has_moved =
+        |slot: &&Slot| matches!(slot.action.state, ActionState::Prepared | ActionState::Migrating);
+    let slots = product.slots.iter().filter(has_moved);
+    slots
+        .filter(|slot| slot.group_id == id && !slot.action.keeps_target)
+        .map(|slot| slot.id)
+        .collect()
 }
 
 /// The next state of a promotion. In `Finished`, the new primary is the first server and the old one the

@@ -174,8 +174,6 @@ fn a_lost_primary_can_be_replaced_while_its_slots_migrate() {
 fn a_group_follows_its_sentinels() {
     let mut product = assigned(&[1023]);
     product.apply(&[switch_primary(&product, 1, "10.0.0.1:6380").unwrap()]);
-    let outdated = begin_promotion(&product, 1, "10.0.0.1:6379", Cause::Lost);
-    assert!(refusal(outdated).contains("its data is outdated"));
     assert_eq!(product.primary(1), Some("10.0.0.1:6380"));
     assert_eq!(product.group(1).unwrap().servers[1].action.state, SyncState::Pending);
     for addr in ["10.0.0.1:6380", "unknown:1"] {

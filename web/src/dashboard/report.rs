@@ -8,7 +8,8 @@ use actix_web::web::{Data, Query};
 use admin_api::SlotSet;
 use admin_api::product::{
     EventReport, FailoverReport, GroupReport, MigrationReport, ProblemReport, ProductReport,
-    ProxyReport, RemedyReport, SentinelReport, ServerReport, SilentPrimaryReport,
+    ProxyReport, RemedyReport, RestartLossReport, SentinelReport, ServerReport,
+    SilentPrimaryReport,
 };
 use dashboard::stored::{ActionState, Group, GroupServer, PromotingState, Proxy, Slot, SyncState};
 use dashboard::{
@@ -105,6 +106,11 @@ pub(super) fn report(
     let group = |group: &Group| GroupReport {
         id: group.id,
         slots: slots(&|slot| slot.group_id == group.id),
+        restart_loss: overview.restart_losses.get(&group.id).map(|loss| RestartLossReport {
+            time: loss.time,
+            keys_before: loss.keys_before,
+            keys_after: loss.keys_after,
+        }),
         is_promoting: group.promoting.state != PromotingState::Nothing,
         servers: group.servers.iter().map(|one| server(one, group, overview)).collect(),
     };
@@ -128,11 +134,7 @@ pub(super) fn report(
         failovers: overview.failovers.iter().rev().map(failover).collect(),
         events: overview.events.iter().rev().map(event).collect(),
     };
-    let own = problems(&report)
-        .into_iter()
-        .map(|text| ProblemReport { text, ..ProblemReport::default() });
-    let all: Vec<_> = own.chain(overview.problems.iter().map(problem)).collect();
-    set_problems(&mut report, all);
+    set_problems(&mut report, overview.problems.iter().map(problem).collect());
     report
 }
 
@@ -201,81 +203,9 @@ fn failover(record: &FailoverRecord) -> FailoverReport {
         offset: record.offset,
         lost_bytes: record.lost_bytes,
         lost_ms: record.lost_ms,
-        is_loss_unknown: !record.is_loss_known(),
+        is_loss_unknown: !record.is_exact,
+        slots_at_risk: record.slots.clone(),
     }
-}
-
-/// What to do about a dead primary.
-fn advice(dead: &SilentPrimaryReport) -> String {
-    let SilentPrimaryReport { group, addr, silent, observers, .. } = dead;
-    let advice = dead
-        .replica
-        .as_ref()
-        .map_or_else(String::new, |replica| format!(": promote {replica}, it has the most data"));
-    let obstacle = dead.obstacle.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
-    format!(
-        "group {group}: the primary {addr} is dead for {silent} of {observers} dashboards and \
-         proxies{advice}{obstacle}"
-    )
-}
-
-/// What needs attention, the most important first.
-fn problems(report: &ProductReport) -> Vec<String> {
-    let dead = || report.silent_primaries.iter().filter(|one| one.is_dead);
-    let servers = || report.groups.iter().flat_map(|group| &group.servers);
-    let is_reached = |addr: &str| !servers().any(|one| one.addr == addr && one.error.is_some());
-    // Most dashboards and proxies do not reach it, but this dashboard does.
-    let mut problems: Vec<String> =
-        dead().filter(|one| is_reached(&one.addr)).map(advice).collect();
-    for group in &report.groups {
-        let is_expected =
-            |place: usize, server: &ServerReport| place > 0 && server.is_in_maintenance;
-        for (place, server) in group.servers.iter().enumerate() {
-            if is_expected(place, server) {
-                continue;
-            }
-            let Some(error) = &server.error else { continue };
-            let role = if place == 0 { "primary" } else { "replica" };
-            let effect = match place == 0 && !group.slots.is_empty() {
-                true => format!("; its {} slots are not served", group.slots.len()),
-                false => String::new(),
-            };
-            let problem = match dead().find(|one| one.addr == server.addr) {
-                Some(dead) => advice(dead),
-                None => format!(
-                    "group {}: the {role} {} does not answer ({error})",
-                    group.id, server.addr
-                ),
-            };
-            problems.push(problem + &effect);
-        }
-    }
-    for group in &report.groups {
-        if group.is_promoting {
-            problems.push(format!("group {} promotes a replica: its requests wait", group.id));
-        }
-        let is_wrong = |server: &&ServerReport| {
-            server.error.is_none() && server.role == "master" && !server.is_in_maintenance
-        };
-        for server in group.servers.iter().skip(1).filter(is_wrong) {
-            problems.push(format!(
-                "group {}: {} should be a replica, but does not follow the primary",
-                group.id, server.addr
-            ));
-        }
-    }
-    // Primaries of slots first.
-    problems.sort_by_key(|text| !text.ends_with("not served") && !text.contains(" is dead for "));
-    let sentinels = report.sentinels.iter();
-    problems.extend(sentinels.filter_map(|one| {
-        let error = one.error.as_ref()?;
-        Some(format!("the Sentinel {} does not answer ({error})", one.addr))
-    }));
-    if !report.offline.is_empty() && !report.groups.is_empty() {
-        problems
-            .push(format!("{} slots are offline: assign them to a group", report.offline.len()));
-    }
-    problems
 }
 
 fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> ServerReport {
@@ -308,9 +238,10 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
         memory_max: number("maxmemory"),
         ops: number("instantaneous_ops_per_sec"),
         clients: number("connected_clients"),
-        lag: lag(info, group, overview),
+        lag: lag(info, group, overview).filter(|_| !overview.wrong_roles.contains(&server.addr)),
         sync: sync.to_owned(),
         serves_reads: server.replica_group,
+        has_wrong_role: overview.wrong_roles.contains(&server.addr),
         is_in_maintenance: overview.maintained.contains(&server.addr),
         error,
     }

@@ -15,6 +15,7 @@ metrics! {
     EPOCH: Gauge, "keyway_product_epoch", [], "Number of the leader. Each new leader has a higher one.";
     REQUESTS: Counter, "keyway_product_changes_total", ["result"], "Requested changes since this dashboard is the leader. result: done, failed (also refused ones).";
     PROBLEMS: Gauge, "keyway_product_problems", [], "Problems on the page of the dashboard.";
+    WARNINGS: Gauge, "keyway_product_warnings", [], "Warnings on the page of the dashboard: risks that have no effect yet.";
     GROUPS: Gauge, "keyway_product_groups", [], "Groups.";
     GROUP_SLOTS: Gauge, "keyway_product_group_slots", ["group"], "Slots of a group.";
     SLOTS: Gauge, "keyway_product_slots", ["state"], "Slots by state. state: assigned, offline (without a group), migrating, waiting (for their migration). Migrating and waiting ones are also assigned.";
@@ -29,8 +30,10 @@ metrics! {
     PROXY_ONLINE: Gauge, "keyway_product_proxy_online", ["proxy"], "1 if the proxy accepts clients.";
     PRIMARY_DEAD: Gauge, "keyway_product_primary_dead", ["group", "server"], "1 if most dashboards and proxies have had no answer from the primary for failover_after. Absent with failover = \"off\" and while it answers.";
     FAILOVER_TIME: Gauge, "keyway_product_failover_timestamp_seconds", ["group"], "When a replica last replaced a dead primary, in seconds since 1970.";
-    FAILOVER_LOSS: Gauge, "keyway_product_failover_lost_bytes", ["group"], "Bytes of the replication stream that the new primary had not received in this failover, as far as they are known. Absent if no dashboard had reached the old primary.";
+    FAILOVER_LOSS: Gauge, "keyway_product_failover_lost_bytes", ["group"], "Bytes of the replication stream that the new primary had not received in this failover: at least these, and exactly these once the process of the old primary has answered again. Absent instead of an uncertain 0.";
     FAILOVER_LOST_TIME: Gauge, "keyway_product_failover_lost_seconds", ["group"], "Time in which the old primary had accepted these writes, as far as it is known.";
+    RESTART_TIME: Gauge, "keyway_product_restart_loss_timestamp_seconds", ["group"], "When the primary last came back with less data while no other server had it, in seconds since 1970.";
+    RESTART_LOSS: Gauge, "keyway_product_restart_lost_keys", ["group"], "How many fewer keys it had then. Absent if it had as many, but older ones.";
     PAUSED: Gauge, "keyway_product_migrations_paused", [], "1 while migrations are paused.";
     MIGRATED_KEYS: Gauge, "keyway_product_migration_keys", ["source", "target"], "Keys that a running migration has moved, without those that requests have moved.";
     MIGRATION_KEYS: Gauge, "keyway_product_migration_keys_expected", ["source", "target"], "Estimated number of keys of a running migration.";
@@ -55,9 +58,11 @@ pub(crate) fn render(leading: Option<(&ProductReport, Leadership)>) -> String {
         counts.sample(&["done"], requests.done);
         counts.sample(&["failed"], requests.failed);
         text.single(&PROBLEMS, product.problems.len());
+        text.single(&WARNINGS, product.warnings.len());
         groups(&mut text, product);
         servers(&mut text, product);
         failovers(&mut text, product);
+        restarts(&mut text, product);
         proxies(&mut text, product);
         migrations(&mut text, product);
     }
@@ -106,7 +111,8 @@ fn servers(text: &mut Exposition, product: &ProductReport) {
     let answering = || all.iter().filter(|(.., server)| server.error.is_none());
     let mut correct = text.family(&SERVER_ROLE);
     for (group, role, server) in answering() {
-        let is_correct = (server.role == "master") == (*role == "primary");
+        let is_correct =
+            (server.role == "master") == (*role == "primary") && !server.has_wrong_role;
         correct.sample(&[group, &server.addr, role], u8::from(is_correct));
     }
     let metrics: [(&Metric, ValueOf); 4] = [
@@ -143,7 +149,7 @@ fn failovers(text: &mut Exposition, product: &ProductReport) {
     for (group, failover) in &last {
         times.sample(&[&group.to_string()], failover.time);
     }
-    last.retain(|_, failover| !failover.is_loss_unknown);
+    last.retain(|_, failover| !failover.is_loss_unknown || failover.lost_bytes > 0);
     let mut losses = text.family(&FAILOVER_LOSS);
     for (group, failover) in &last {
         losses.sample(&[&group.to_string()], failover.lost_bytes);
@@ -151,6 +157,23 @@ fn failovers(text: &mut Exposition, product: &ProductReport) {
     let mut times = text.family(&FAILOVER_LOST_TIME);
     for (group, failover) in &last {
         times.sample(&[&group.to_string()], Duration::from_millis(failover.lost_ms).as_secs_f64());
+    }
+}
+
+fn restarts(text: &mut Exposition, product: &ProductReport) {
+    let losses = || {
+        product
+            .groups
+            .iter()
+            .filter_map(|group| Some((group.id.to_string(), group.restart_loss.as_ref()?)))
+    };
+    let mut times = text.family(&RESTART_TIME);
+    for (group, loss) in losses() {
+        times.sample(&[&group], loss.time);
+    }
+    let mut keys = text.family(&RESTART_LOSS);
+    for (group, loss) in losses().filter(|(_, loss)| loss.keys_before > loss.keys_after) {
+        keys.sample(&[&group], loss.keys_before - loss.keys_after);
     }
 }
 

@@ -1,0 +1,367 @@
+//! The problems of a group: the words for a [`Comparison`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator::codis3::{Group, PromotingState, SyncState};
+
+use super::{Problem, Remedy};
+use crate::failover::SilentPrimary;
+use crate::migrations::slot_set;
+use crate::orders::Order;
+use crate::product::{Comparison, PARKED, PrimaryState, ReplicaState, ServerState};
+use crate::proxies::Unanswered;
+use crate::roles::Roles;
+use crate::servers::LastAnswer;
+
+/// For how long a loss is a problem. Afterwards, the event log and the metrics have it.
+const LOSS_SECONDS: u64 = 3600;
+
+/// The time that the dashboard needs to find a restart and to park the replicas.
+const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
+
+/// What is known of a group.
+pub(super) struct GroupFacts<'a> {
+    pub(super) group: &'a Group,
+    pub(super) compared: &'a Comparison,
+    pub(super) last: &'a BTreeMap<String, LastAnswer>,
+    pub(super) roles: &'a Roles,
+    pub(super) slots: &'a [u16],
+    /// It has or receives slots.
+    pub(super) is_used: bool,
+    pub(super) silent: Option<&'a SilentPrimary>,
+    /// Why its primary is not replaced.
+    pub(super) hindrance: Option<String>,
+    /// A promotion endangers keys that migrate.
+    pub(super) is_at_risk: bool,
+    /// Another group whose primary serves.
+    pub(super) spare: Option<u16>,
+    pub(super) is_maintained: &'a dyn Fn(&str) -> bool,
+    /// Seconds since 1970.
+    pub(super) now: u64,
+}
+
+impl GroupFacts<'_> {
+    /// The problem of the primary, and all others.
+    pub(super) fn problems(&self) -> (Option<Problem>, Vec<Problem>) {
+        let id = self.group.id;
+        let named = |problem: Problem| {
+            Problem { text: format!("group {id}: {}", problem.text), ..problem }.of_group(id)
+        };
+        let mut others: Vec<Problem> = self.loss().into_iter().map(named).collect();
+        if self.group.promoting.state != PromotingState::Nothing {
+            let text = format!("group {id} promotes a replica: its requests wait");
+            others.push(Problem::new("promotion", text).of_group(id));
+            return (None, others);
+        }
+        let replicas =
+            self.compared.replicas.iter().filter_map(|(addr, verdict)| self.replica(addr, verdict));
+        others.extend(
+            replicas
+                .chain(self.hidden_keys())
+                .chain(self.risks().into_iter().map(Problem::warning))
+                .map(named),
+        );
+        (self.primary().map(named), others)
+    }
+
+    fn addr(&self) -> &str {
+        self.group.servers.first().map_or("", |server| &server.addr)
+    }
+
+    fn state(&self, addr: &str) -> Option<&ServerState> {
+        self.last.get(addr)?.state.as_ref()
+    }
+
+    fn keys(&self, addr: &str) -> u64 {
+        self.state(addr).map_or(0, |state| state.keys)
+    }
+
+    fn cause(&self, addr: &str) -> String {
+        let error = self.last.get(addr).and_then(|last| last.observed.answer.as_ref().err());
+        error.map(Unanswered::cause).unwrap_or_default()
+    }
+
+    /// Why the last change of a role has failed, for the end of a text.
+    fn failure(&self, addr: &str) -> String {
+        let error = self.roles.attempt(addr).and_then(|attempt| attempt.error);
+        error.map(|error| format!(" ({error})")).unwrap_or_default()
+    }
+
+    fn primary(&self) -> Option<Problem> {
+        let addr = self.addr();
+        let effect = |what: &str| match self.slots.len() {
+            0 => String::new(),
+            count => format!("; its {count} slots {what}"),
+        };
+        let why = self.hindrance.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+        if let Some(SilentPrimary { silent, observers, .. }) = self.silent.filter(|one| one.is_dead)
+        {
+            let advice = self
+                .compared
+                .candidate
+                .as_ref()
+                .map(|best| format!(": promote {}, it has the most data", best.addr));
+            let text = format!(
+                "the primary {addr} is dead for {silent} of {observers} dashboards and proxies{}{why}{}",
+                advice.unwrap_or_default(),
+                effect("are not served")
+            );
+            return Some(self.with_successor(Problem::new("dead_primary", text)));
+        }
+        Some(match &self.compared.primary {
+            PrimaryState::Unasked | PrimaryState::Serving => return None,
+            PrimaryState::Silent => {
+                let text = format!("the primary {addr} does not answer ({})", self.cause(addr));
+                match self
+                    .silent
+                    .filter(|one| one.observers > 0)
+                    .map(|one| (one.silent, one.observers))
+                {
+                    Some((silent, all)) if silent * 2 <= all => {
+                        let others = all - silent;
+                        Problem::new(
+                            "unreachable_primary",
+                            format!(
+                                "{text}, but {others} of {all} dashboards and proxies do not confirm this"
+                            ),
+                        )
+                    }
+                    Some(_) => self.with_successor(Problem::new(
+                        "silent_primary",
+                        text + &effect("are not served"),
+                    )),
+                    None => self.with_successor(Problem::new(
+                        "silent_primary",
+                        text + &effect("may not be served"),
+                    )),
+                }
+            }
+            PrimaryState::Demoted(other) => {
+                let followed = self.state(addr)?.link.as_ref().map(|link| &link.primary)?;
+                let text = format!(
+                    "the primary {addr} is a replica of {followed} and refuses writes{}",
+                    self.failure(addr)
+                );
+                Problem::new("wrong_role", text)
+                    .with_remedy(self.promotion(other.as_deref().unwrap_or(addr), self.is_at_risk))
+            }
+            PrimaryState::Undecided if self.state(addr)?.is_loading => Problem::new(
+                "restarted_primary",
+                format!("the primary {addr} loads its data{}", effect("are not served")),
+            ),
+            PrimaryState::Undecided if self.compared.lineage.run_id.is_empty() => return None,
+            PrimaryState::Undecided => {
+                let text = format!(
+                    "the primary {addr} has restarted: the dashboard waits some seconds for a replica that may have more data"
+                );
+                Problem::new("restarted_primary", text)
+            }
+            PrimaryState::Lost => {
+                let best = self.successor()?;
+                let text = format!(
+                    "the primary {addr} has come back without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
+                     or synchronize it to continue with the data of the primary",
+                    self.keys(addr),
+                    self.keys(best)
+                );
+                self.with_successor(Problem::new("lost_primary", text))
+            }
+        })
+    }
+
+    /// The candidate, or else the server with the most data.
+    fn successor(&self) -> Option<&str> {
+        if let Ok(candidate) = &self.compared.candidate {
+            return Some(&candidate.addr);
+        }
+        let answering = self
+            .compared
+            .replicas
+            .iter()
+            .map(|(addr, _)| addr.as_str())
+            .filter(|addr| self.state(addr).is_some());
+        answering.max_by_key(|addr| {
+            (self.compared.extents.get(*addr).map(|extent| extent.offset), self.keys(addr))
+        })
+    }
+
+    /// Adds the way out for a primary that does not serve.
+    fn with_successor(&self, mut problem: Problem) -> Problem {
+        if let Some(best) = self.successor() {
+            let is_safe =
+                self.compared.candidate.is_ok() && !self.is_at_risk && self.keys(self.addr()) == 0;
+            if self.compared.candidate.is_err() && self.state(self.addr()).is_none() {
+                problem.text = format!(
+                    "{}. Start it again with its data. If that is gone, {best} has {} keys",
+                    problem.text,
+                    self.keys(best)
+                );
+            }
+            return problem.with_remedy(self.promotion(best, !is_safe));
+        }
+        let Some(spare) = self.spare.filter(|_| !self.slots.is_empty()) else {
+            problem.text += ". Start it again. If its data is gone, add an empty replica and promote that with force";
+            return problem;
+        };
+        problem.text = format!(
+            "{}. Start it again. If its data is gone, group {spare} can serve the slots, without their keys",
+            problem.text
+        );
+        problem.with_remedy(Remedy {
+            label: "Give up its keys".to_owned(),
+            command: format!("assign --slots {} --to {spare} --force", slot_set(self.slots)),
+            order: Order::Assign { slots: self.slots.iter().map(|slot| (*slot, spare)).collect() },
+        })
+    }
+
+    fn promotion(&self, addr: &str, is_forced: bool) -> Remedy {
+        Remedy {
+            label: format!("Promote {addr}"),
+            command: format!("promote {addr}{}", if is_forced { " --force" } else { "" }),
+            order: Order::Promote { group: self.group.id, addr: addr.to_owned() },
+        }
+    }
+
+    fn replica(&self, addr: &str, verdict: &ReplicaState) -> Option<Problem> {
+        let (primary, keys) = (self.addr(), self.keys(addr));
+        let is_requested = self
+            .group
+            .servers
+            .iter()
+            .any(|one| one.addr == addr && one.action.state == SyncState::Pending);
+        let failure = self.failure(addr);
+        let (kind, text) = match verdict {
+            ReplicaState::Unasked | ReplicaState::Waiting | ReplicaState::Following => return None,
+            ReplicaState::Silent | ReplicaState::Astray(None) if (self.is_maintained)(addr) => {
+                return None;
+            }
+            ReplicaState::Loading => {
+                let text = format!(
+                    "the replica {addr} receives or loads its data, and cannot take over yet"
+                );
+                return Some(Problem::new("loading_replica", text).warning());
+            }
+            ReplicaState::Astray(_) if is_requested && failure.is_empty() => return None,
+            ReplicaState::Silent => (
+                "silent_replica",
+                format!(
+                    "the replica {addr} does not answer ({}): start it again, or remove it",
+                    self.cause(addr)
+                ),
+            ),
+            ReplicaState::Behind => (
+                "replica_behind",
+                format!(
+                    "the replica {addr} is more than 10 seconds behind, and cannot take over: check its connection to {primary}, or remove it"
+                ),
+            ),
+            ReplicaState::Disconnected => (
+                "disconnected_replica",
+                format!(
+                    "the replica {addr} has no connection to {primary}{failure}: its log has the reason, such as a wrong masterauth. Correct that, or remove it"
+                ),
+            ),
+            ReplicaState::Astray(None) => (
+                "wrong_role",
+                format!("{addr} should be a replica, but does not follow the primary{failure}"),
+            ),
+            ReplicaState::Astray(Some(other)) if other == PARKED => (
+                "wrong_role",
+                format!("the replica {addr} does not follow the primary again yet{failure}"),
+            ),
+            ReplicaState::Astray(Some(other)) => (
+                "wrong_role",
+                format!(
+                    "the replica {addr} follows {other} instead of the primary {primary}{failure}"
+                ),
+            ),
+            ReplicaState::OnlyCopy => {
+                let text = format!(
+                    "{addr} should be a replica, but does not follow the primary: its {keys} keys may have data that {primary} \
+                     ({} keys) lacks. Save what you need, or promote it with force. A synchronization deletes its keys, and asks first",
+                    self.keys(primary)
+                );
+                ("only_copy", text)
+            }
+            ReplicaState::TooOld => (
+                "old_replica",
+                format!(
+                    "{addr} cannot load the snapshots of the newer primary {primary}, and keeps its {keys} keys: upgrade it, or remove it"
+                ),
+            ),
+            ReplicaState::Twin(other) => {
+                ("same_server", format!("{addr} is the same server as {other}"))
+            }
+        };
+        let (group, addr) = (self.group.id, addr.to_owned());
+        let remedy = match verdict {
+            ReplicaState::Astray(_) | ReplicaState::OnlyCopy => Remedy {
+                label: format!("Synchronize {addr}"),
+                command: format!("group synchronize {addr}"),
+                order: Order::Synchronize { addr },
+            },
+            _ => Remedy {
+                label: format!("Remove {addr}"),
+                command: format!("group remove-server {addr}"),
+                order: Order::RemoveServer { group, addr },
+            },
+        };
+        Some(Problem::new(kind, text).with_remedy(remedy))
+    }
+
+    fn loss(&self) -> Option<Problem> {
+        let loss = self
+            .compared
+            .lineage
+            .loss
+            .as_ref()
+            .filter(|loss| self.now < loss.time + LOSS_SECONDS)?;
+        Some(Problem::new("lost_data", loss.to_string()))
+    }
+
+    fn hidden_keys(&self) -> Option<Problem> {
+        let (addr, keys) = (self.addr(), self.keys(self.addr()));
+        let text = format!(
+            "{addr} has {keys} keys, but no slots, so clients do not find them: assign the slots of these keys to it"
+        );
+        (!self.is_used && keys > 0).then(|| Problem::new("keys_without_slots", text))
+    }
+
+    /// What would go wrong later.
+    fn risks(&self) -> Vec<Problem> {
+        let (addr, mut risks) = (self.addr(), Vec::new());
+        if self.compared.replicas.is_empty() {
+            let text = format!("{addr} has no replica, so nothing can replace it");
+            return self.is_used.then(|| Problem::new("no_replica", text)).into_iter().collect();
+        }
+        let primary = self.state(addr);
+        if primary.and_then(|state| state.sync_delay).is_some_and(|delay| delay < SYNC_DELAY_MIN) {
+            let text = format!(
+                "if {addr} restarts without its data, its replicas delete theirs before the dashboard can prevent it: set \
+                 repl-diskless-sync yes and repl-diskless-sync-delay 5 on all servers of the group"
+            );
+            risks.push(Problem::new("fast_sync", text));
+        }
+        for server in &self.group.servers {
+            let (other, Some(state)) = (&server.addr, self.state(&server.addr)) else { continue };
+            if let Some(refusal) = &state.role_refusal {
+                risks.push(Problem::new("fixed_role", format!("the dashboard cannot change the role of {other}: permit REPLICAOF ({refusal})")));
+            }
+            if primary.is_some_and(|primary| !primary.format.reads(state.format)) {
+                risks.push(Problem::new("mixed_versions", format!("after a promotion of the newer server {other}, {addr} cannot load its snapshots")));
+            } else if state.is_linked()
+                && primary.is_some_and(|primary| !state.format.reads(primary.format))
+            {
+                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr}, and cannot synchronize again after a long interruption")));
+            }
+            if let Some(error) = self.roles.attempt(other).and_then(|attempt| attempt.unsaved) {
+                let text = format!(
+                    "{other} cannot save its role in its configuration file ({error}), so it has the old one after a restart"
+                );
+                risks.push(Problem::new("unsaved_role", text));
+            }
+        }
+        risks
+    }
+}

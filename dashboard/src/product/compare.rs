@@ -1,0 +1,280 @@
+//! Compares a group with what its servers report: what is wrong, and the next steps.
+//!
+//! ```text
+//! the group, its lineage, the last answers ──► compare ──► the state of each server, the next lineage, steps
+//! ```
+//!
+//! Pure. Nothing depends on what was done before: a step that has failed is part of the next comparison again. `roles.rs`
+//! executes the steps. `status`, the page, the metrics and `drill` show the same comparison.
+//!
+//! | file         | question                                             |
+//! |--------------|------------------------------------------------------|
+//! | `primary.rs` | is the process at the primary's address the primary? |
+//! | `members.rs` | does each other server follow it, and may it?        |
+//! | `choice.rs`  | which replica takes over?                            |
+//!
+//! Invariants:
+//! F-12 a server is only told to follow a primary that answers and has the group's data.
+//! F-13 a replica is parked while the process at its primary's address lacks data that the replica has.
+
+mod choice;
+mod members;
+mod primary;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinator::codis3::{Group, GroupServer, PromotingState, SyncState};
+
+pub use self::choice::Candidate;
+pub(crate) use self::members::ReplicaState;
+pub(crate) use self::primary::PrimaryState;
+use super::lineage::{Extent, Lineage, Standing};
+use super::recent::{Recent, Recents};
+use super::server_state::{PARKED, ServerState};
+
+/// After this time, a primary that has come back without its data may have writes of clients. An operator decides then.
+const IMPOSTOR_SECONDS_MAX: u64 = 60;
+
+/// The last answer of a server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Sight<'a> {
+    /// There is no recent one.
+    Unasked,
+    /// It has not answered for so long.
+    Silent(Duration),
+    Answer(&'a ServerState),
+}
+
+/// What the dashboard may do by itself.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Mandate {
+    /// Otherwise, it only executes requested synchronizations, and keeps data safe.
+    pub(crate) repairs_roles: bool,
+    /// For how long the primary has been silent, if it is dead.
+    pub(crate) dead_for: Option<Duration>,
+    /// Why no replica replaces a dead primary.
+    pub(crate) obstacle_if_dead: Option<String>,
+    /// The same for one that has come back without its data.
+    pub(crate) obstacle_if_lost: Option<String>,
+}
+
+/// Everything that a comparison depends on.
+pub(crate) struct Scene<'a> {
+    pub(crate) group: &'a Group,
+    pub(crate) sight: &'a dyn Fn(&str) -> Sight<'a>,
+    pub(crate) recents: &'a Recents,
+    /// The address of another server of the product with the run id of this one.
+    pub(crate) twin: &'a dyn Fn(&str) -> Option<String>,
+    pub(crate) maintained: &'a BTreeSet<String>,
+    /// Slots migrate from or to the group.
+    pub(crate) is_migrating: bool,
+    pub(crate) mandate: &'a Mandate,
+    /// Seconds since 1970.
+    pub(crate) now: u64,
+}
+
+/// A change that brings a group closer to what it should be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RoleStep {
+    /// This replica stops following, and keeps its data.
+    Park(String),
+    /// This server follows the primary.
+    Follow(String),
+    /// The primary stops being a replica.
+    Lead,
+    /// The product notes whether this server has the primary's data.
+    Mark(String, SyncState),
+    /// The candidate replaces the primary.
+    TakeOver(String),
+    /// This server becomes the primary of the product, because the primary follows it.
+    Adopt(String),
+}
+
+/// The result of [`compare`].
+#[derive(Clone, Debug)]
+pub(crate) struct Comparison {
+    /// To be stored if it has changed.
+    pub(crate) lineage: Lineage,
+    pub(crate) primary: PrimaryState,
+    /// All other servers, in the order of the group.
+    pub(crate) replicas: Vec<(String, ReplicaState)>,
+    /// How much of the data each server has, by address.
+    pub(crate) extents: BTreeMap<String, Extent>,
+    /// The servers that were not behind when the primary was last seen.
+    pub(crate) current: BTreeSet<String>,
+    /// The replica that takes over, or why none does.
+    pub(crate) candidate: Result<Candidate, String>,
+    /// Why the candidate does not take over by itself.
+    pub(crate) obstacle: Option<String>,
+    pub(crate) steps: Vec<RoleStep>,
+}
+
+impl Comparison {
+    /// The servers that answer, but do not have their role.
+    pub(crate) fn wrong_roles(&self) -> impl Iterator<Item = &String> {
+        let is_wrong = |verdict: &ReplicaState| {
+            matches!(
+                verdict,
+                ReplicaState::Astray(_)
+                    | ReplicaState::OnlyCopy
+                    | ReplicaState::TooOld
+                    | ReplicaState::Twin(_)
+            )
+        };
+        let primary = matches!(self.primary, PrimaryState::Demoted(_) | PrimaryState::Lost);
+        let replicas = self.replicas.iter().filter(move |(_, verdict)| is_wrong(verdict));
+        replicas.map(|(addr, _)| addr).chain(primary.then_some(&self.lineage.primary))
+    }
+}
+
+/// A comparison in progress.
+struct Comparing<'a> {
+    scene: &'a Scene<'a>,
+    /// The address of the primary.
+    addr: &'a str,
+    others: &'a [GroupServer],
+    lineage: Lineage,
+}
+
+/// Compares a group. `None`: it has no server.
+pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Comparison> {
+    let (first, others) = scene.group.servers.split_first()?;
+    let mut it = Comparing { scene, addr: &first.addr, others, lineage: lineage.clone() };
+    it.follow_product();
+    let primary = it.judge_primary();
+    let replicas: Vec<_> =
+        others.iter().map(|one| (one.addr.clone(), it.judge_replica(one, &primary))).collect();
+    let candidate = it.choose(&primary);
+    let obstacle = it.obstacle(&primary);
+    let steps =
+        it.steps(&primary, &replicas, candidate.as_ref().ok().filter(|_| obstacle.is_none()));
+    let addrs = || scene.group.servers.iter().map(|server| &server.addr);
+    let extents = addrs().filter_map(|addr| Some((addr.clone(), it.extent(addr)?))).collect();
+    let current = addrs().filter(|addr| it.currency(addr).is_ok()).cloned().collect();
+    Some(Comparison {
+        lineage: it.lineage,
+        primary,
+        replicas,
+        extents,
+        current,
+        candidate,
+        obstacle,
+        steps,
+    })
+}
+
+/// Whether proxies may read from a server, and migrations wait for it.
+fn is_synced(server: &GroupServer) -> bool {
+    matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
+}
+
+impl<'a> Comparing<'a> {
+    fn state(&self, addr: &str) -> Option<&'a ServerState> {
+        match (self.scene.sight)(addr) {
+            Sight::Answer(state) => Some(state),
+            Sight::Unasked | Sight::Silent(_) => None,
+        }
+    }
+
+    /// The other servers that answer.
+    fn answering(&self) -> impl Iterator<Item = (&'a str, &'a ServerState)> {
+        self.others.iter().filter_map(|one| Some((one.addr.as_str(), self.state(&one.addr)?)))
+    }
+
+    /// The last answers of the accepted primary.
+    fn recent(&self) -> Option<&'a Recent> {
+        self.scene.recents.of(&self.lineage.primary, &self.lineage.run_id)
+    }
+
+    /// How much of the data a server has.
+    fn extent(&self, addr: &str) -> Option<Extent> {
+        let state = self.state(addr)?;
+        if state.history.is_some() {
+            return self.lineage.extent(state);
+        }
+        // Without a replication id: the process has followed the accepted primary, and no other one since.
+        let (known, link) = (self.lineage.server(addr), state.link.as_ref()?);
+        let is_other = self.state(self.addr).is_some_and(|one| one.run_id != self.lineage.run_id);
+        let has_data = (known.standing, &known.run_id) == (Standing::Copy, &state.run_id)
+            && (link.primary == self.addr || link.primary == PARKED)
+            && !(link.is_syncing || (link.is_up && is_other));
+        has_data.then_some(Extent {
+            offset: state.offset,
+            has_diverged: false,
+            has_own_writes: false,
+        })
+    }
+
+    fn is_promoting(&self) -> bool {
+        self.scene.group.promoting.state != PromotingState::Nothing
+    }
+
+    fn obstacle(&self, primary: &PrimaryState) -> Option<String> {
+        let mandate = self.scene.mandate;
+        if *primary != PrimaryState::Lost {
+            return mandate.obstacle_if_dead.clone();
+        }
+        let since = self.lineage.impostor.as_ref().map_or(0, |impostor| impostor.time);
+        let is_old =
+            self.lineage.run_id.is_empty() || self.scene.now > since + IMPOSTOR_SECONDS_MAX;
+        let has_keys = self.state(self.addr).is_some_and(|state| state.keys > 0);
+        mandate.obstacle_if_lost.clone().or_else(|| {
+            let is_open = self.lineage.run_id.is_empty() || (is_old && has_keys);
+            is_open.then(|| "clients may have written to it since".to_owned())
+        })
+    }
+
+    /// `successor`: the candidate, if it may take over by itself.
+    fn steps(
+        &self,
+        primary: &PrimaryState,
+        replicas: &[(String, ReplicaState)],
+        successor: Option<&Candidate>,
+    ) -> Vec<RoleStep> {
+        let mandate = self.scene.mandate;
+        let is_dead = mandate.dead_for.is_some();
+        let successor = successor.filter(|_| is_dead || *primary == PrimaryState::Lost);
+        // A dead primary may restart at any time. A failover does not wait for that.
+        let is_unreplaced =
+            is_dead && mandate.repairs_roles && successor.is_none() && !self.is_promoting();
+        let mut steps = Vec::new();
+        for (server, (addr, verdict)) in self.others.iter().zip(replicas) {
+            let Some(state) = self.state(addr) else { continue };
+            // INVARIANT F-13.
+            let is_at_risk = match primary {
+                PrimaryState::Serving => {
+                    matches!(verdict, ReplicaState::OnlyCopy | ReplicaState::TooOld)
+                }
+                PrimaryState::Lost | PrimaryState::Undecided => true,
+                PrimaryState::Silent => is_unreplaced,
+                PrimaryState::Unasked | PrimaryState::Demoted(_) => false,
+            };
+            let is_exposed =
+                state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
+            let is_released = self.lineage.server(addr).standing == Standing::Released;
+            if is_at_risk && is_exposed && state.keys > 0 && !state.is_loading && !is_released {
+                steps.push(RoleStep::Park(addr.clone()));
+            }
+            if !self.is_promoting() {
+                steps.extend(self.replica_steps(server, state, verdict));
+            }
+        }
+        if self.is_promoting() {
+            return steps;
+        }
+        match (successor, primary) {
+            (Some(candidate), _) => steps.push(RoleStep::TakeOver(candidate.addr.clone())),
+            (None, PrimaryState::Demoted(other))
+                if mandate.repairs_roles && !self.lineage.run_id.is_empty() =>
+            {
+                steps.push(other.clone().map_or(RoleStep::Lead, RoleStep::Adopt));
+            }
+            _ => {}
+        }
+        steps
+    }
+}
+
+#[cfg(test)]
+mod tests;

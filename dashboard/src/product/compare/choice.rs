@@ -1,0 +1,133 @@
+//! Which replica takes over from a primary that is dead, or has lost its data.
+//!
+//! The one with the highest offset, then the lowest priority number (0: never), then one in the data center of the old primary.
+//!
+//! Invariants:
+//! F-2 a primary that still sends data to a replica is not replaced.
+//! F-3 a replica only takes over if it has the history of the group, and was not behind when the primary was last seen.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use coordinator::codis3::GroupServer;
+
+use super::{Comparing, PrimaryState, Sight, is_synced};
+use crate::product::lineage::Standing;
+use crate::product::recent::BEHIND_MAX;
+use crate::product::server_state::ServerState;
+
+/// Redis reports times in whole seconds, and both ends of an interval are rounded.
+const ROUNDING: Duration = Duration::from_millis(1500);
+
+/// If no dashboard has ever seen the primary, a replica may have lost its connection so long before it was found dead.
+const DISCONNECTED_MAX: Duration = Duration::from_secs(70);
+
+/// The replica that takes over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// Its address.
+    pub addr: String,
+    /// Its replication offset.
+    pub offset: u64,
+}
+
+impl Comparing<'_> {
+    /// The best replica, or the reason why none can take over.
+    pub(super) fn choose(&self, primary: &PrimaryState) -> Result<Candidate, String> {
+        if self.others.is_empty() {
+            return Err("the group has no replica".to_owned());
+        }
+        let datacenter = self.scene.group.servers.first().map(|first| &first.datacenter);
+        let (mut possible, mut reasons) = (Vec::new(), Vec::new());
+        for (place, replica) in self.others.iter().enumerate() {
+            let addr = &replica.addr;
+            let state = match (self.scene.sight)(addr) {
+                // Otherwise, a new leader would choose the fastest one.
+                Sight::Unasked => return Err(format!("{addr} has not been asked yet")),
+                Sight::Silent(_) => {
+                    reasons.push(format!("{addr} does not answer"));
+                    continue;
+                }
+                Sight::Answer(state) => state,
+            };
+            // INVARIANT F-2.
+            if *primary != PrimaryState::Lost && self.has_contact(addr, state) {
+                return Err(format!("it still sends data to its replica {addr}"));
+            }
+            match self.rank(replica, state) {
+                Ok(offset) => {
+                    let is_distant = Some(&replica.datacenter) != datacenter;
+                    let is_maintained = self.scene.maintained.contains(addr);
+                    possible.push((
+                        (Reverse(offset), is_maintained, state.priority, is_distant, place),
+                        addr,
+                    ));
+                }
+                Err(reason) => reasons.push(format!("{addr} {reason}")),
+            }
+        }
+        let best = possible.into_iter().min_by_key(|(rank, _)| *rank);
+        let best =
+            best.map(|((Reverse(offset), ..), addr)| Candidate { addr: addr.clone(), offset });
+        best.ok_or_else(|| format!("no replica can take over by itself: {}", reasons.join(", ")))
+    }
+
+    /// Whether a replica has received data of the primary since that was silent.
+    fn has_contact(&self, addr: &str, state: &ServerState) -> bool {
+        let silent_for = self.scene.mandate.dead_for.unwrap_or_default();
+        let idle_for = state.link.as_ref().and_then(|link| link.idle_for);
+        let is_chained = self.others.iter().any(|one| state.follows(&one.addr));
+        let is_replica = state.follows(self.addr) || (self.extent(addr).is_some() && !is_chained);
+        is_replica && idle_for.is_some_and(|time| time + ROUNDING < silent_for)
+    }
+
+    /// The offset of a replica that can take over.
+    fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
+        let offset = self.currency(&server.addr)?;
+        // Migrations have not waited for it.
+        let is_heir = self.lineage.heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
+        let has_all = self.recent().is_some_and(|last| offset >= last.offset());
+        if !(is_synced(server) || is_heir || (has_all && !self.scene.is_migrating)) {
+            return Err("has not finished its synchronization".to_owned());
+        }
+        if state.priority == 0 {
+            return Err("has the priority 0".to_owned());
+        }
+        if let Some(refusal) = &state.role_refusal {
+            return Err(format!("refuses to change its role ({refusal})"));
+        }
+        Ok(offset)
+    }
+
+    /// The offset of a server that has the data of the group, and is not behind (INVARIANT F-3).
+    pub(super) fn currency(&self, addr: &str) -> Result<u64, String> {
+        let known = self.lineage.server(addr);
+        let Some((extent, state)) = self.extent(addr).zip(self.state(addr)) else {
+            let is_empty = self.state(addr).is_some_and(|state| state.keys == 0);
+            return Err(match (is_empty, known.standing) {
+                (true, _) => "has never had the data".to_owned(),
+                (false, Standing::Copy) => {
+                    "has restarted or followed another server, so the age of its data is unknown"
+                        .to_owned()
+                }
+                (false, _) => "does not have the history of the primary".to_owned(),
+            });
+        };
+        if extent.has_diverged {
+            return Err("has the outdated data of an earlier primary".to_owned());
+        }
+        let down_for = state.link.as_ref().and_then(|link| link.down_for).unwrap_or_default();
+        let silent_for = self.scene.mandate.dead_for.unwrap_or_default();
+        if self.lineage.run_id.is_empty() && down_for > silent_for + DISCONNECTED_MAX {
+            return Err(format!("has had no connection for {} seconds", down_for.as_secs()));
+        }
+        match self.recent().and_then(|last| last.is_behind(extent.offset)) {
+            Some(false) => Ok(extent.offset),
+            None if known.run_id != state.run_id => {
+                Err("has restarted, so the age of its data is unknown".to_owned())
+            }
+            None if !known.is_behind => Ok(extent.offset),
+            _ => Err(format!("was more than {} seconds behind", BEHIND_MAX.as_secs())),
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! What is stored about the data of a group, so that every leader can tell who has it.
+//!
+//! An address is not an identity. The primary is a process, with a run id. The data is a chain of replication ids, each
+//! until the offset at which the next one begins. A server has the group's data as far as it shares this chain.
+//!
+//! Bounds: the last [`SPANS_MAX`] ids; an entry for each server of the group.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::server_state::{Position, ServerState};
+
+const SPANS_MAX: usize = 8;
+
+/// Fewer keys are not stored again when they shrink, because a queue would cause a write every second.
+const FEW_KEYS: u64 = 1000;
+
+/// A replication id of the group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Span {
+    id: String,
+    /// Later writes with this id do not belong to the group's data. `None`: it is the current one.
+    end: Option<u64>,
+}
+
+/// What the data of a server is to its group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Standing {
+    /// It may be the only copy of something.
+    #[default]
+    Kept,
+    /// It was seen as a replica of the primary.
+    Copy,
+    /// A promotion has replaced it. What only this server has was reported as lost.
+    Superseded,
+    /// An operator has confirmed that it is replaced.
+    Released,
+}
+
+/// A server other than the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KnownServer {
+    pub(crate) standing: Standing,
+    /// The process that was last seen as a replica.
+    pub(crate) run_id: String,
+    /// It was behind, or did not answer, while the primary answered.
+    pub(crate) is_behind: bool,
+}
+
+/// A process of the primary that lacks data which another server has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Impostor {
+    pub(crate) run_id: String,
+    /// When it was found, in seconds since 1970.
+    pub(crate) time: u64,
+}
+
+/// The server that a promotion makes the primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Heir {
+    pub(crate) addr: String,
+    pub(crate) run_id: String,
+    /// Its replication id as a replica.
+    pub(crate) history: Option<String>,
+    /// Where that has left an earlier one.
+    pub(crate) branch: Option<Position>,
+    /// Whether it has the group's data.
+    pub(crate) has_history: bool,
+    /// The servers whose data it replaces.
+    pub(crate) superseded: Vec<String>,
+    /// It does not wait for the last writes, even if the primary answers.
+    pub(crate) is_forced: bool,
+}
+
+impl Heir {
+    /// Whether the server still has the data for which it was chosen.
+    pub(crate) fn is_unchanged(&self, state: &ServerState) -> bool {
+        let left = state.branch.as_ref().map(|branch| &branch.id);
+        let has_data = self.history.is_none()
+            || state.history == self.history
+            || left == self.history.as_ref();
+        state.run_id == self.run_id && has_data && !state.is_loading
+    }
+}
+
+/// A primary that has come back with less data, while no other server had it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RestartLoss {
+    /// When it was found, in seconds since 1970.
+    pub time: u64,
+    /// The primary.
+    pub addr: String,
+    /// Its keys when it was last seen with its data.
+    pub keys_before: u64,
+    /// Its keys afterwards.
+    pub keys_after: u64,
+}
+
+impl fmt::Display for RestartLoss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { addr, keys_before, keys_after, .. } = self;
+        write!(
+            f,
+            "the primary {addr} has lost data and continues without it: it had {keys_before} keys, and came back with {keys_after}"
+        )
+    }
+}
+
+/// How much of the group's data a server has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Extent {
+    /// It has all writes until this offset.
+    pub(crate) offset: u64,
+    /// It also has writes of an earlier primary that the group has dropped.
+    pub(crate) has_diverged: bool,
+    /// It has executed writes as a primary, outside of the group.
+    pub(crate) has_own_writes: bool,
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Lineage {
+    pub(crate) group: u16,
+    /// Empty: nothing is known.
+    pub(crate) primary: String,
+    /// The accepted process of the primary. Empty: none was seen.
+    pub(crate) run_id: String,
+    /// About as many keys as it has.
+    pub(crate) keys: u64,
+    spans: Vec<Span>,
+    /// By address.
+    pub(crate) servers: BTreeMap<String, KnownServer>,
+    pub(crate) impostor: Option<Impostor>,
+    pub(crate) heir: Option<Heir>,
+    /// The last one.
+    pub(crate) loss: Option<RestartLoss>,
+}
+
+impl Lineage {
+    /// A group of which nothing is known.
+    pub(crate) fn unknown(group: u16) -> Self {
+        Self { group, ..Self::default() }
+    }
+
+    /// What is known of a server.
+    pub(crate) fn server(&self, addr: &str) -> KnownServer {
+        self.servers.get(addr).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn set_standing(&mut self, addr: &str, standing: Standing) {
+        self.servers.entry(addr.to_owned()).or_default().standing = standing;
+    }
+
+    /// How much of the data a server has, by its replication ids. `None`: they do not show it.
+    pub(crate) fn extent(&self, state: &ServerState) -> Option<Extent> {
+        let within = |id: &String, offset: u64| {
+            let end = self.spans.iter().find(|span| span.id == *id)?.end.unwrap_or(u64::MAX);
+            let has_own_writes = state.offset > offset;
+            Some(Extent { offset: offset.min(end), has_diverged: offset > end, has_own_writes })
+        };
+        // A server that loads a snapshot has deleted its keys, but still reports their history.
+        let own = state.history.as_ref().filter(|_| !state.is_loading)?;
+        within(own, state.offset).or_else(|| {
+            let branch = state.branch.as_ref()?;
+            within(&branch.id, branch.offset)
+        })
+    }
+
+    /// Begins the chain again with this id.
+    pub(crate) fn begin_with(&mut self, id: Option<String>) {
+        self.spans = id.into_iter().map(|id| Span { id, end: None }).collect();
+    }
+
+    /// Makes a process the accepted primary, and continues the chain with its history.
+    pub(crate) fn accept(&mut self, addr: &str, state: &ServerState) {
+        addr.clone_into(&mut self.primary);
+        self.run_id.clone_from(&state.run_id);
+        self.impostor = None;
+        self.servers.remove(addr);
+        if state.keys / 2 >= self.keys
+            || (self.keys > FEW_KEYS && state.keys < self.keys / 2)
+            || self.keys == 0
+        {
+            self.keys = state.keys;
+        }
+        self.continue_with(state.history.as_ref(), state.branch.as_ref());
+    }
+
+    /// Continues the chain with an id, from the place at which it has left the chain.
+    fn continue_with(&mut self, id: Option<&String>, branch: Option<&Position>) {
+        let Some(id) = id else { return };
+        if self.spans.last().is_some_and(|last| last.id == *id) {
+            return;
+        }
+        let left = branch.and_then(|branch| {
+            Some((self.spans.iter().position(|span| span.id == branch.id)?, branch.offset))
+        });
+        self.spans.truncate(left.map_or(0, |(place, _)| place + 1));
+        for span in &mut self.spans {
+            span.end = left.map(|(_, offset)| offset.min(span.end.unwrap_or(u64::MAX)));
+        }
+        self.spans.push(Span { id: id.clone(), end: None });
+        let surplus = self.spans.len().saturating_sub(SPANS_MAX);
+        self.spans.drain(..surplus);
+    }
+
+    /// The primary lacks data that the group had. So each other server may have the only copy.
+    pub(crate) fn keep_all(&mut self) {
+        let others =
+            self.servers.values_mut().filter(|server| server.standing != Standing::Released);
+        others.for_each(|server| server.standing = Standing::Kept);
+    }
+
+    /// The promotion of the heir is stored: it is the primary.
+    pub(crate) fn inherit(&mut self, heir: Heir) {
+        let old = std::mem::replace(&mut self.primary, heir.addr);
+        let run_id = std::mem::replace(&mut self.run_id, heir.run_id);
+        self.servers.insert(old, KnownServer { run_id, ..KnownServer::default() });
+        self.servers.remove(&self.primary);
+        self.impostor = None;
+        if heir.has_history {
+            // It may have been a primary for a while.
+            if self.spans.iter().all(|span| Some(&span.id) != heir.history.as_ref()) {
+                self.continue_with(heir.history.as_ref(), heir.branch.as_ref());
+            }
+        } else {
+            self.begin_with(heir.history);
+            self.keep_all();
+            self.keys = 0;
+        }
+        for addr in &heir.superseded {
+            self.set_standing(addr, Standing::Superseded);
+        }
+    }
+}

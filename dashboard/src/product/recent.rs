@@ -1,0 +1,142 @@
+//! What primaries have reported lately, to judge their replicas and their next process.
+//!
+//! Bounds: [`RUNS_MAX`] processes for each address, [`OFFSETS_MAX`] offsets for each process.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::server_state::ServerState;
+
+const RUNS_MAX: usize = 4;
+const OFFSETS_MAX: usize = 120;
+
+/// A replica that lacks older writes does not take over.
+pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(10);
+
+/// The writes that a replica has not received, as far as they are known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Loss {
+    /// Their size in the replication stream.
+    pub(crate) bytes: u64,
+    /// The time for which the replica was behind, in milliseconds.
+    pub(crate) ms: u64,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = Duration::from_millis(self.ms).as_secs_f64();
+        write!(f, "{} bytes, {seconds:.1} seconds", self.bytes)
+    }
+}
+
+/// The last answers of one process as a primary.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recent {
+    run_id: String,
+    pub(crate) keys: u64,
+    pub(crate) aof_bytes: Option<u64>,
+    /// Each offset with the last time at which it was seen.
+    offsets: VecDeque<(Instant, u64)>,
+    answers: u64,
+}
+
+impl Recent {
+    fn note(&mut self, at: Instant, state: &ServerState) {
+        (self.keys, self.aof_bytes) = (state.keys, state.aof_bytes);
+        self.answers += 1;
+        while self.offsets.back().is_some_and(|(_, last)| *last >= state.offset) {
+            self.offsets.pop_back();
+        }
+        self.offsets.push_back((at, state.offset));
+        let surplus = self.offsets.len().saturating_sub(OFFSETS_MAX);
+        self.offsets.drain(..surplus);
+    }
+
+    /// The last offset.
+    pub(crate) fn offset(&self) -> u64 {
+        self.offsets.back().map_or(0, |(_, offset)| *offset)
+    }
+
+    /// What a replica with this offset lacks at least.
+    pub(crate) fn loss(&self, replica: u64) -> Loss {
+        // The replica had everything until this time.
+        let complete = self.offsets.iter().rev().find(|(_, offset)| *offset <= replica);
+        let times = complete.or_else(|| self.offsets.front()).zip(self.offsets.back());
+        let ms = times.map_or(0, |(since, last)| last.0.duration_since(since.0).as_millis());
+        Loss {
+            bytes: self.offset().saturating_sub(replica),
+            ms: u64::try_from(ms).unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Whether a replica with this offset was behind for more than [`BEHIND_MAX`] at the last answer. `None`: the answers
+    /// do not reach back so far.
+    pub(crate) fn is_behind(&self, replica: u64) -> Option<bool> {
+        let is_behind = Duration::from_millis(self.loss(replica).ms) > BEHIND_MAX;
+        let is_known = self.offsets.front().is_some_and(|(_, first)| *first <= replica);
+        (is_behind || is_known).then_some(is_behind)
+    }
+}
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recents(BTreeMap<String, Vec<Recent>>);
+
+impl Recents {
+    /// Notes the answer of a server, if it is a primary.
+    pub(crate) fn note(&mut self, addr: &str, at: Instant, state: &ServerState) {
+        if state.link.is_some() || state.is_loading {
+            return;
+        }
+        let runs = self.0.entry(addr.to_owned()).or_default();
+        if let Some(run) = runs.iter_mut().find(|run| run.run_id == state.run_id) {
+            return run.note(at, state);
+        }
+        // A server that crashes again and again must not push out the process that had the data.
+        runs.sort_by_key(|run| std::cmp::Reverse(run.answers));
+        runs.truncate(RUNS_MAX - 1);
+        let mut run = Recent { run_id: state.run_id.clone(), ..Recent::default() };
+        run.note(at, state);
+        runs.push(run);
+    }
+
+    /// The answers of a process.
+    pub(crate) fn of(&self, addr: &str, run_id: &str) -> Option<&Recent> {
+        self.0.get(addr)?.iter().find(|run| run.run_id == run_id)
+    }
+
+    /// Forgets all other servers.
+    pub(crate) fn retain(&mut self, is_known: impl Fn(&String) -> bool) {
+        self.0.retain(|addr, _| is_known(addr));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn note(recents: &mut Recents, run_id: &str, at: Instant, offset: u64) {
+        let info = crate::servers::fields(&format!("run_id:{run_id}\nmaster_repl_offset:{offset}"));
+        recents.note("p:1", at, &ServerState::of(&info));
+    }
+
+    #[test]
+    fn the_loss_is_the_difference_of_the_offsets() {
+        let (begun, mut recents) = (Instant::now(), Recents::default());
+        for (second, offset) in [(0, 900), (1, 100), (2, 200), (3, 300)] {
+            note(&mut recents, "first", begun + Duration::from_secs(second), offset);
+        }
+        for crash in 0..10 {
+            note(&mut recents, &crash.to_string(), begun, 0);
+        }
+        let last = recents.of("p:1", "first").unwrap();
+        assert_eq!(last.loss(300), Loss { bytes: 0, ms: 0 });
+        assert_eq!(last.loss(310), Loss { bytes: 0, ms: 0 });
+        assert_eq!(last.loss(150), Loss { bytes: 150, ms: 2000 });
+        assert_eq!(last.loss(50), Loss { bytes: 250, ms: 2000 });
+        assert_eq!([150, 50].map(|offset| last.is_behind(offset)), [Some(false), None]);
+    }
+}

@@ -1,0 +1,257 @@
+//! What a server says about its data and its replication: the fields of INFO that the rules use.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The fields of INFO, and some settings.
+pub type ServerInfo = BTreeMap<String, String>;
+
+/// The field for the seconds that a primary waits before it sends a snapshot to a replica.
+pub(crate) const SYNC_DELAY_FIELD: &str = "keyway_sync_delay";
+
+/// The field for the error with which a server refuses to change its role.
+pub(crate) const ROLE_REFUSAL_FIELD: &str = "keyway_role_refusal";
+
+/// A replica that follows this address keeps its data and its history, because no server has the port.
+pub(crate) const PARKED: &str = "127.0.0.1:0";
+
+/// Old servers report the time since 1970 for a replica that never had a connection.
+const DOWN_SECONDS_MAX: u64 = 1_000_000_000;
+
+/// A place in a replication stream. Offsets are only comparable within one id.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    pub(crate) id: String,
+    pub(crate) offset: u64,
+}
+
+/// The connection of a replica to its primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ReplicaLink {
+    pub(crate) primary: String,
+    pub(crate) is_up: bool,
+    /// It receives a snapshot.
+    pub(crate) is_syncing: bool,
+    /// The time since it has received data, while it is connected.
+    pub(crate) idle_for: Option<Duration>,
+    /// The time without a connection; `None`: this process has never had one.
+    pub(crate) down_for: Option<Duration>,
+}
+
+/// The version of the snapshots that a server writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SnapshotFormat {
+    Redis(u64),
+    /// Valkey 9 and later, by major version.
+    Valkey(u64),
+}
+
+/// The last format that both Redis and Valkey read.
+const COMMON_FORMAT: u64 = 11;
+
+impl SnapshotFormat {
+    fn of(info: &ServerInfo) -> Self {
+        let version = |name: &str| {
+            let mut parts = info.get(name)?.split('.').map(|part| part.parse::<u16>().ok());
+            Some((u64::from(parts.next()??), u64::from(parts.next()??)))
+        };
+        match version("valkey_version") {
+            Some((major @ 9.., _)) => return Self::Valkey(major),
+            Some(_) => return Self::Redis(COMMON_FORMAT),
+            None => {}
+        }
+        Self::Redis(match version("redis_version").unwrap_or_default() {
+            (..=2, _) | (3, ..2) => 6,
+            (3, _) => 7,
+            (4, _) => 8,
+            (5 | 6, _) => 9,
+            (7, ..2) => 10,
+            (7, ..4) => COMMON_FORMAT,
+            (7, _) | (8, ..5) => 12,
+            // Each later version may have a format of its own.
+            (major, minor) => major * 100 + minor,
+        })
+    }
+
+    /// Whether a server with this format can load the snapshots of another one.
+    pub(crate) fn reads(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Redis(own), Self::Redis(other)) | (Self::Valkey(own), Self::Valkey(other)) => {
+                own >= other
+            }
+            (Self::Valkey(_), Self::Redis(other)) => other <= COMMON_FORMAT,
+            (Self::Redis(_), Self::Valkey(_)) => false,
+        }
+    }
+}
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ServerState {
+    /// Identifies the process.
+    pub(crate) run_id: String,
+    pub(crate) uptime: Duration,
+    pub(crate) keys: u64,
+    pub(crate) is_loading: bool,
+    /// `None`: it is a primary.
+    pub(crate) link: Option<ReplicaLink>,
+    /// The replication id. Replicas before Redis 4.0 do not report it.
+    pub(crate) history: Option<String>,
+    pub(crate) offset: u64,
+    /// Where its history has left an earlier one: at a promotion, or at a start from a snapshot.
+    pub(crate) branch: Option<Position>,
+    /// The first offset from which a replica can continue without a snapshot.
+    pub(crate) backlog_from: Option<u64>,
+    pub(crate) priority: u64,
+    /// The size of its append-only file.
+    pub(crate) aof_bytes: Option<u64>,
+    pub(crate) format: SnapshotFormat,
+    /// The addresses of its replicas, and whether they have the data.
+    pub(crate) replicas: Vec<(String, bool)>,
+    /// See [`SYNC_DELAY_FIELD`]; `None`: it refuses CONFIG.
+    pub(crate) sync_delay: Option<Duration>,
+    /// See [`ROLE_REFUSAL_FIELD`].
+    pub(crate) role_refusal: Option<String>,
+}
+
+impl ServerState {
+    pub(crate) fn of(info: &ServerInfo) -> Self {
+        let number = |name: &str| info.get(name)?.parse::<u64>().ok();
+        let seconds =
+            |name: &str| number(name).filter(|it| *it < DOWN_SECONDS_MAX).map(Duration::from_secs);
+        let is = |name: &str, value: &str| info.get(name).is_some_and(|found| found == value);
+        let is_up = is("master_link_status", "up");
+        let link = is("role", "slave").then(|| ReplicaLink {
+            primary: followed(info).unwrap_or_default(),
+            is_up,
+            is_syncing: is("master_sync_in_progress", "1"),
+            idle_for: seconds("master_last_io_seconds_ago").filter(|_| is_up),
+            down_for: if is_up {
+                Some(Duration::ZERO)
+            } else {
+                seconds("master_link_down_since_seconds")
+            },
+        });
+        let run_id = info.get("run_id").cloned().unwrap_or_default();
+        let id = info.get("master_replid").cloned();
+        let old_offset = number("slave_repl_offset").filter(|_| id.is_none());
+        let branch = info.get("master_replid2").zip(number("second_repl_offset"));
+        Self {
+            uptime: seconds("uptime_in_seconds").unwrap_or_default(),
+            keys: key_count(info),
+            is_loading: is("loading", "1") || is("async_loading", "1"),
+            // Before Redis 4.0, the run id of a primary is its replication id.
+            history: id.or_else(|| link.is_none().then(|| run_id.clone())),
+            offset: old_offset.or_else(|| number("master_repl_offset")).unwrap_or_default(),
+            branch: branch
+                .map(|(id, next)| Position { id: id.clone(), offset: next.saturating_sub(1) }),
+            backlog_from: number("repl_backlog_first_byte_offset")
+                .and_then(|first| first.checked_sub(1)),
+            priority: number("slave_priority").unwrap_or(100),
+            aof_bytes: number("aof_current_size").filter(|_| is("aof_enabled", "1")),
+            format: SnapshotFormat::of(info),
+            replicas: replicas(info),
+            sync_delay: seconds(SYNC_DELAY_FIELD),
+            role_refusal: info.get(ROLE_REFUSAL_FIELD).cloned(),
+            run_id,
+            link,
+        }
+    }
+
+    /// Whether it is a replica of this address.
+    pub(crate) fn follows(&self, addr: &str) -> bool {
+        self.link.as_ref().is_some_and(|link| link.primary == addr)
+    }
+
+    /// Whether it is a replica with a connection.
+    pub(crate) fn is_linked(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.is_up)
+    }
+
+    /// Whether it receives the writes of this server, perhaps through another replica.
+    pub(crate) fn replicates(&self, addr: &str, primary: &Self) -> bool {
+        self.is_linked()
+            && match &self.history {
+                Some(_) => self.history == primary.history,
+                None => self.follows(addr),
+            }
+    }
+
+    /// Whether it can load the data of a primary, or continue without a snapshot.
+    pub(crate) fn can_follow(&self, primary: &Self) -> bool {
+        let end = match &primary.branch {
+            Some(branch) if self.history.as_ref() == Some(&branch.id) => Some(branch.offset),
+            _ => (self.history == primary.history).then_some(u64::MAX),
+        };
+        let continues = primary
+            .backlog_from
+            .zip(end)
+            .is_some_and(|(from, end)| (from..=end).contains(&self.offset));
+        self.format.reads(primary.format) || continues
+    }
+}
+
+/// The address that a replica follows.
+pub(crate) fn followed(info: &ServerInfo) -> Option<String> {
+    Some(join(info.get("master_host")?, info.get("master_port")?))
+}
+
+fn replicas(info: &ServerInfo) -> Vec<(String, bool)> {
+    let lines = (0..).map_while(|index| info.get(&format!("slave{index}")));
+    let replica = |line: &String| {
+        let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name));
+        Some((join(field("ip=")?, field("port=")?), field("state=") == Some("online")))
+    };
+    lines.filter_map(replica).collect()
+}
+
+/// INFO has IPv6 addresses without brackets.
+fn join(host: &str, port: &str) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}
+
+/// The number of keys in all databases.
+#[must_use]
+pub fn key_count(info: &ServerInfo) -> u64 {
+    let databases = info.iter().filter(|(name, _)| {
+        name.strip_prefix("db").is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()))
+    });
+    let keys = |value: &String| value.strip_prefix("keys=")?.split(',').next()?.parse::<u64>().ok();
+    databases.filter_map(|(_, value)| keys(value)).fold(0, u64::saturating_add)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(text: &str) -> ServerState {
+        ServerState::of(&crate::servers::fields(&text.replace(' ', "\n")))
+    }
+
+    #[test]
+    fn ipv6_addresses_get_brackets() {
+        let state =
+            state("role:slave master_host:::1 master_port:7 slave0:ip=::1,port=8,state=online");
+        assert!(state.follows("[::1]:7"));
+        assert_eq!(state.replicas, [("[::1]:8".to_owned(), true)]);
+    }
+
+    #[test]
+    fn a_server_reads_older_snapshots_of_its_kind() {
+        let format = |version: &str| state(version).format;
+        for (reader, writer, expected) in [
+            ("redis_version:7.0.15", "redis_version:3.2.11", true),
+            ("redis_version:3.2.11", "redis_version:7.0.15", false),
+            ("redis_version:7.4.1", "redis_version:8.0.0", true),
+            ("redis_version:8.0.0", "redis_version:8.8.0", false),
+            ("redis_version:7.2.4", "redis_version:7.2.4 valkey_version:8.1.0", true),
+            ("valkey_version:9.1.0", "redis_version:7.2.4", true),
+            ("valkey_version:9.1.0", "redis_version:7.4.0", false),
+            ("redis_version:8.8.0", "redis_version:7.2.4 valkey_version:9.0.0", false),
+        ] {
+            assert_eq!(format(reader).reads(format(writer)), expected, "{reader} {writer}");
+        }
+    }
+}

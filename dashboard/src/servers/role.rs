@@ -1,0 +1,152 @@
+//! Changes the role of a server.
+//!
+//! Only REPLICAOF or SLAVEOF has to be permitted. Everything else is done if the server allows it.
+
+use std::sync::Arc;
+
+use net::client::within;
+use net::migrate::SOURCE_USER_PREFIX;
+use net::{ClientError, Credentials, RedisClient};
+use resp::value::Value;
+use tokio::time::Instant;
+
+use super::{ANSWER_TIMEOUT, Servers, setting};
+use crate::product::{PARKED, ServerState};
+
+/// The name in all versions, and that since Redis 5.
+const COMMANDS: [&str; 2] = ["SLAVEOF", "REPLICAOF"];
+
+/// The role that a server gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NewRole<'a> {
+    Primary,
+    /// A replica of this address.
+    Replica(&'a str),
+    /// A replica without a primary. It is not saved in the configuration file.
+    Parked,
+}
+
+impl Servers {
+    /// Gives a server a role, if `is_expected` holds for its state on the same connection. So no other process gets it.
+    /// Returns the error of a server that cannot save the role in its configuration file.
+    pub(crate) async fn set_role(
+        &self,
+        addr: &str,
+        role: NewRole<'_>,
+        is_expected: impl Fn(&ServerState) -> bool,
+    ) -> Result<Option<String>, String> {
+        let changing = self.contact(addr, |contact| Arc::clone(&contact.changing));
+        let _changing = changing.lock().await;
+        let changed = async {
+            let mut client = self.connect(addr).await?;
+            let info = self.read_info(addr, &mut client).await?;
+            let before = ServerState::of(&info);
+            if !is_expected(&before) {
+                return Ok(Err(format!("{addr} has changed in the meantime")));
+            }
+            let unsaved = self.change_role(&mut client, role, &before).await?;
+            let seen = Instant::now();
+            self.note(addr, seen, Ok(self.read_info(addr, &mut client).await?));
+            Ok(Ok(unsaved.filter(|_| info.get("config_file").is_some_and(|file| !file.is_empty()))))
+        };
+        within(ANSWER_TIMEOUT, changed).await.map_err(|error| format!("{addr}: {error}"))?
+    }
+
+    async fn change_role(
+        &self,
+        client: &mut RedisClient,
+        role: NewRole<'_>,
+        before: &ServerState,
+    ) -> Result<Option<String>, ClientError> {
+        let primary = match role {
+            NewRole::Primary => None,
+            NewRole::Replica(primary) => Some(primary),
+            NewRole::Parked => Some(PARKED),
+        };
+        let (host, port) = primary.and_then(|addr| addr.rsplit_once(':')).unwrap_or(("NO", "ONE"));
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        if role != NewRole::Parked {
+            add_credentials(client, &self.credentials).await?;
+        }
+        if primary.is_some_and(|primary| before.follows(primary)) {
+            return Ok(None);
+        }
+        if self.limits_writes && role == NewRole::Primary {
+            // Its replicas connect later.
+            client.request(&[b"CONFIG", b"SET", b"min-slaves-to-write", b"0"]).await?;
+        }
+        let mut answer = Value::as_error(
+            &client.request(&[b"SLAVEOF", host.as_bytes(), port.as_bytes()]).await?,
+        )
+        .map(str::to_owned);
+        if answer.as_deref().is_some_and(is_unavailable) {
+            answer = client
+                .request(&[b"REPLICAOF", host.as_bytes(), port.as_bytes()])
+                .await?
+                .as_error()
+                .map(str::to_owned);
+        }
+        if let Some(reply) = answer {
+            return Err(ClientError::Refused { command: "REPLICAOF".to_owned(), reply });
+        }
+        if role == NewRole::Parked {
+            return Ok(None);
+        }
+        // So its clients notice the new role.
+        client.request(&[b"CLIENT", b"KILL", b"TYPE", b"normal"]).await?;
+        if primary.is_some() {
+            revoke_source_users(client).await?;
+        }
+        Ok(client.request(&[b"CONFIG", b"REWRITE"]).await?.as_error().map(str::to_owned))
+    }
+}
+
+/// Whether a server permits changes of its role; the inner error is its refusal. The request names no valid port, so it
+/// changes nothing.
+pub(super) async fn command(client: &mut RedisClient) -> Result<Result<(), String>, ClientError> {
+    let mut refusal = String::new();
+    for name in COMMANDS {
+        let answer = client.request(&[name.as_bytes(), b"keyway", b"-"]).await?;
+        match answer.as_error().filter(|error| is_unavailable(error)) {
+            Some(error) => {
+                error.split(", with args").take(1).for_each(|error| error.clone_into(&mut refusal))
+            }
+            None => return Ok(Ok(())),
+        }
+    }
+    Ok(Err(refusal))
+}
+
+/// Whether an error says that a command is renamed or forbidden.
+fn is_unavailable(error: &str) -> bool {
+    error.starts_with("NOPERM") || error.starts_with("ERR unknown command")
+}
+
+/// Gives the credentials of the product to a server that has none for replication.
+async fn add_credentials(
+    client: &mut RedisClient,
+    credentials: &Credentials,
+) -> Result<(), ClientError> {
+    let Credentials { user, password } = credentials;
+    let password = password.expose();
+    if password.is_empty()
+        || setting(client, "masterauth").await?.is_some_and(|own| !own.is_empty())
+    {
+        return Ok(());
+    }
+    client.request(&[b"CONFIG", b"SET", b"masterauth", password.as_bytes()]).await?;
+    if !user.is_empty() {
+        client.request(&[b"CONFIG", b"SET", b"masteruser", user.as_bytes()]).await?;
+    }
+    Ok(())
+}
+
+/// Revokes the permissions of the sources that have sent keys to an old primary. Servers without `ACL` have none.
+async fn revoke_source_users(client: &mut RedisClient) -> Result<(), ClientError> {
+    let users = client.request(&[b"ACL", b"USERS"]).await?;
+    let users = users.as_array().unwrap_or_default().iter().filter_map(Value::as_str);
+    for user in users.filter(|user| user.starts_with(SOURCE_USER_PREFIX)) {
+        client.request(&[b"ACL", b"SETUSER", user.as_bytes(), b"-@all"]).await?;
+    }
+    Ok(())
+}
