@@ -129,6 +129,9 @@ struct TakenSlots {
     /// Where it gets its lease, if a dashboard demands one.
     #[serde(default)]
     lease: Option<LeaseForm>,
+    /// For how long the dashboards have extended this lease, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    granted_ms: Option<u64>,
     /// The processes that it may use as primaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     primaries: Option<PrimariesForm>,

@@ -5,6 +5,8 @@
 //! | `Execute`       | HTTP server | the leader executes an order; others refuse it           |
 //! | `QueryOverview` | HTTP server | returns the product and its state, or the leader's address |
 //! | `QueryLoad`     | HTTP server | asks all proxies for the requests of each slot           |
+//! | `GrantLease`    | HTTP server | extends the lease of a proxy, in every role              |
+//! | `QueryGrant`    | HTTP server | returns the time since then                              |
 //! | `Reload`        | HTTP server | the leader begins a new term, and reads the product again |
 //! | `Resign`        | wiring      | the process stops: its session ends, so another dashboard can lead at once |
 //!
@@ -36,7 +38,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::election::{Elected, elect, register};
 use crate::error::DashboardError;
 use crate::guard::Consent;
-use crate::leases::LeaseSource;
+use crate::leases::{Grants, LeaseSource};
 use crate::orders::{Order, OrderResult};
 use crate::overview::{DashboardRole, LastTerm};
 use crate::place::Place;
@@ -94,6 +96,16 @@ pub struct Resign;
 #[rtype(result = "()")]
 pub struct Reload;
 
+/// Extends the lease of the proxy with this token. False: this process stops.
+#[derive(Message)]
+#[rtype(result = "bool")]
+pub struct GrantLease(pub String);
+
+/// Asks for how long the lease of the proxy with this token was not extended.
+#[derive(Message)]
+#[rtype(result = "Duration")]
+pub struct QueryGrant(pub String);
+
 /// The current role.
 enum Current {
     Searching(Option<String>),
@@ -114,6 +126,7 @@ struct State {
     stopping: Notify,
     stopped: Notify,
     orders: Cell<usize>,
+    grants: Rc<Grants>,
     log: Logger,
 }
 
@@ -144,6 +157,7 @@ impl DashboardActor {
             stopping: Notify::new(),
             stopped: Notify::new(),
             orders: Cell::new(0),
+            grants: Rc::new(Grants::new()),
             log,
         })))
     }
@@ -226,6 +240,27 @@ impl Handler<QueryLoad> for DashboardActor {
             Current::Searching(_) | Current::Following(_) => None,
         };
         Box::pin(async move { Some(leader?.control.slot_requests().await) })
+    }
+}
+
+impl Handler<GrantLease> for DashboardActor {
+    type Result = bool;
+
+    fn handle(&mut self, GrantLease(token): GrantLease, _: &mut Self::Context) -> bool {
+        // INVARIANT F-20: the next process may start while this one still has connections.
+        if self.0.is_stopping.get() {
+            return false;
+        }
+        self.0.grants.grant(token);
+        true
+    }
+}
+
+impl Handler<QueryGrant> for DashboardActor {
+    type Result = MessageResult<QueryGrant>;
+
+    fn handle(&mut self, QueryGrant(token): QueryGrant, _: &mut Self::Context) -> Self::Result {
+        MessageResult(self.0.grants.unused_for(&token))
     }
 }
 
@@ -362,12 +397,14 @@ impl State {
     }
 
     /// Where proxies get their leases; `None`: they need none.
-    fn lease_source(&self) -> Option<LeaseSource> {
+    fn lease_source(&self, session: Duration) -> Option<LeaseSource> {
         let Place::Coordinator { kind, addrs, .. } = &self.place else { return None };
         (self.settings.failover.mode == FailoverMode::On).then(|| LeaseSource {
             kind: kind.to_string(),
             addrs: addrs.clone(),
-            session: self.settings.timeouts.session,
+            session,
+            settings: Rc::clone(&self.settings),
+            grants: Rc::clone(&self.grants),
         })
     }
 
@@ -379,7 +416,7 @@ impl State {
         standby: Standby,
         mut session: coordinator::SessionEvents,
     ) -> Result<(), CoordinatorError> {
-        let (settings, source) = (Rc::clone(&self.settings), self.lease_source());
+        let (settings, source) = (Rc::clone(&self.settings), self.lease_source(session.timeout()));
         let leader = Leader::begin(settings, store, proxies, source, standby, &self.log).await?;
         let control = Rc::clone(&leader.control);
         self.change_to(Current::Leading(leader));

@@ -14,12 +14,13 @@ use actors::topology::Predecessor;
 use actors::worker::Shared;
 use anyhow::{Context as _, bail, ensure};
 use config::Config;
+use discovery::lease::LeaseTerms;
 use routing::{KeySpace, SlotTable};
 use serde::de::DeserializeOwned;
 use slog::{Logger, info, warn};
 use tokio::net::{UnixStream, lookup_host};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::link::{Link, Received};
 use super::{Answer, Begin, Offer, Progress, Request, TakenSlots, socket_addr};
@@ -108,6 +109,7 @@ impl OldProcess {
         launch: &mut Launch,
         shared: &Shared,
     ) -> anyhow::Result<Signals> {
+        let asked = Instant::now();
         self.link.send(&Request::Take, b"", &[]).await?;
         let Received { message: Answer::Slots(taken), .. } = answer(&mut self.link).await? else {
             bail!("unexpected answer of the running proxy");
@@ -128,9 +130,13 @@ impl OldProcess {
         check_password_again(&shared.settings, probed, &table).await?;
         launch.table = table;
         launch.sentinels = sentinels.iter().filter_map(|addr| addr.parse().ok()).collect();
-        let lease = lease.as_ref().map(web::lease::terms_of).transpose();
+        let lease = lease.as_ref().map(LeaseTerms::of_form).transpose();
         launch.lease =
             lease.map_err(anyhow::Error::msg).context("read the lease of the running proxy")?;
+        if let Some(terms) = &mut launch.lease {
+            // The old process has measured the time later.
+            terms.granted_until = taken.granted_ms.map(|ms| asked + Duration::from_millis(ms));
+        }
         launch.online = if self.offer.is_online { Online::Now } else { Online::Later };
         shared.set_next_client_id(next_client_id + CLIENT_ID_GAP);
         let (predecessor, signals) = signals();

@@ -13,7 +13,7 @@ use actors::topology::{Freeze, Thaw, TopologyActor};
 use actors::worker::Shared;
 use anyhow::{Context as _, bail};
 use config::Config;
-use discovery::lease::ProxyLease;
+use discovery::lease::{LeaseTerms, ProxyLease};
 use discovery::sentinel::{QuerySentinels, SentinelActor};
 use mover::{MoverActor, ResumeMoves, SuspendMoves};
 use routing::KeySpace;
@@ -197,13 +197,17 @@ impl Replaceable {
             return Ok(false);
         }
         let sentinels = self.sentinels.send(QuerySentinels).await?;
+        let lease = self.lease.terms();
+        let granted_until = lease.as_ref().and_then(|terms| terms.granted_until);
+        let granted_for = granted_until.and_then(|end| end.checked_duration_since(Instant::now()));
         let taken = TakenSlots {
             is_cluster: table.key_space() == KeySpace::Cluster,
             epoch: table.epoch(),
             slots: SavedState::of(&table),
             next_client_id: self.shared.next_client_id(),
             sentinels: sentinels.servers.iter().map(ToString::to_string).collect(),
-            lease: self.lease.terms().as_ref().map(web::lease::form_of),
+            lease: lease.as_ref().map(LeaseTerms::form),
+            granted_ms: granted_for.and_then(|time| u64::try_from(time.as_millis()).ok()),
             primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),

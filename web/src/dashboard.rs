@@ -10,6 +10,7 @@
 //! | `page.rs`   | the page                                                                |
 //! | `history.rs` | the last hour of requests, errors and memory, for the page              |
 //! | `leader.rs` | passes requests on to the leader                                        |
+//! | `grants.rs` | extends the leases of proxies                                           |
 //! | `liveness.rs` | which servers answer this dashboard                                   |
 //!
 //! Every dashboard of a product answers every request: one that is not the leader passes it on.
@@ -18,6 +19,7 @@
 
 mod access;
 mod codis;
+mod grants;
 mod history;
 mod leader;
 mod liveness;
@@ -36,6 +38,7 @@ use actix::Addr;
 use actix_server::Server;
 use actix_web::middleware::from_fn;
 use actix_web::{guard, web};
+use admin_api::lease::GRANTS_PATH;
 use admin_api::liveness::LIVENESS_PATH;
 use config::{Secret, User};
 use dashboard::stored::Dashboard;
@@ -143,6 +146,8 @@ pub fn serve_dashboard(
         app.app_data(web::Data::new(questioners));
         let own_site = OwnSite { hosts: hosts.clone(), log: admin.log.clone() };
         app.app_data(web::Data::new(admin.clone())).app_data(web::Data::new(own_site));
+        // These requests have a proof instead of a user.
+        app.service(web::resource(GRANTS_PATH).get(grants::report).put(grants::extend));
         app.service(web::scope("").wrap(from_fn(access::check)).configure(routes));
     })
 }

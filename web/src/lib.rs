@@ -45,7 +45,7 @@ mod history;
 mod hosts;
 mod hot_keys;
 mod identity;
-pub mod lease;
+mod lease;
 mod live;
 mod liveness;
 mod locks;

@@ -49,7 +49,17 @@ const DIRECTIONS: [(&str, &[&str]); 18] = [
     // The tests need a command table for the settings of a worker.
     (
         "discovery",
-        &["actors", "coordinator", "net", "command", "resp", "routing", "config", "samaritan"],
+        &[
+            "actors",
+            "admin_api",
+            "coordinator",
+            "net",
+            "command",
+            "resp",
+            "routing",
+            "config",
+            "samaritan",
+        ],
     ),
     ("actors", &["net", "routing", "command", "compression", "resp", "config", "hot_keys"]),
     ("net", &["resp", "routing", "config"]),

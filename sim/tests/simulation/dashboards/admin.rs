@@ -12,13 +12,14 @@ use actors::expected_primaries::Expectation;
 use admin_api::auth::proxy_xauth;
 use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
 use admin_api::http::{HttpError, Response};
-use admin_api::lease::LeaseForm;
+use admin_api::lease::{GRANTS_PATH, GrantReport, LeaseForm};
 use admin_api::liveness::{LIVENESS_PATH, LivenessReport};
 use admin_api::primaries::PrimariesForm;
 use admin_api::sim::{AdminRequest, PendingResponse};
 use admin_api::stats::Stats;
 use admin_api::{Model, SlotForm, UpdateOrder, slots};
 use config::Secret;
+use dashboard::{GrantLease, QueryGrant};
 use discovery::lease::LeaseTerms;
 use routing::KeySpace;
 use serde::Serialize;
@@ -57,15 +58,18 @@ pub(super) fn token(index: usize) -> String {
     format!("p{index}")
 }
 
-/// Sends a request of the running dashboard.
+/// Sends a request of the running dashboard or proxy.
 pub(super) fn send(site: &Rc<Site>, request: AdminRequest) -> PendingResponse {
     let (answer, answered) = oneshot::channel();
-    // Renewals are repeated all the time, and are no step of an operation.
-    if request.method == "PUT" && !request.path.starts_with("/api/proxy/primaries/") {
-        site.note_step(running() - FIRST);
+    if request.path == GRANTS_PATH {
+        site.stage.world.spawn(Rc::clone(site).carry_grant(running(), request, answer));
+    } else {
+        // Renewals are repeated all the time, and are no step of an operation.
+        if request.method == "PUT" && !request.path.starts_with("/api/proxy/primaries/") {
+            site.note_step(running() - FIRST);
+        }
+        site.stage.world.spawn(Rc::clone(site).carry(running() - FIRST, request, answer));
     }
-    let carried = Rc::clone(site).carry(running() - FIRST, request, answer);
-    site.stage.world.spawn(carried);
     let refused = || HttpError::Connect("connection refused".to_owned());
     Box::pin(async move { answered.await.map_err(|_| refused()) })
 }
@@ -85,7 +89,7 @@ impl Site {
             // No packet arrives.
             return pause(LATE_MS_MAX).await;
         }
-        if let Some(response) = self.respond_as_dashboard(&request).await {
+        if let Some(response) = self.respond_as_dashboard(from, &request).await {
             let _ = answer.send(response);
             return;
         }
@@ -124,6 +128,54 @@ impl Site {
         let _ = answer.send(response);
     }
 
+    /// Carries a request about a grant from a process to a dashboard.
+    async fn carry_grant(
+        self: Rc<Self>,
+        from: usize,
+        request: AdminRequest,
+        answer: oneshot::Sender<Response>,
+    ) {
+        let world = &self.stage.world;
+        let to = (0..self.dashboards.len()).find(|to| dashboard_addr(*to) == request.addr).unwrap();
+        let travel = async || {
+            world.delay().await;
+            if self.has_faults.get() && world.random.percent(4) {
+                pause(world.random.below(LATE_MS_MAX / 10)).await;
+            }
+            let is_connected = match from.checked_sub(FIRST) {
+                Some(other) => self.are_connected(other, to),
+                None => self.reaches_proxy(to, from) || self.outage.is_bridge(from, to),
+            };
+            if !is_connected {
+                pause(LATE_MS_MAX).await;
+            }
+            is_connected
+        };
+        if !travel().await {
+            return;
+        }
+        let Some(actor) = self.dashboards[to].actor() else { return };
+        let token = request.query.strip_prefix("proxy=").unwrap().to_owned();
+        let response = if request.method == "PUT" {
+            let Ok(true) = actor.send(GrantLease(token)).await else { return };
+            world.event(format_args!("dashboard {to} extends the lease of proxy {from}"));
+            json(&"OK")
+        } else {
+            let Ok(unused_for) = actor.send(QueryGrant(token)).await else { return };
+            json(&GrantReport { unused_for_ms: unused_for.as_millis().try_into().unwrap() })
+        };
+        if travel().await {
+            let _ = answer.send(response);
+        }
+    }
+
+    fn are_connected(&self, one: usize, other: usize) -> bool {
+        let is_cut = |index: usize| {
+            self.dashboards[index].has_lost(Lost::All) || self.outage.is_separated(index)
+        };
+        !is_cut(one) && !is_cut(other)
+    }
+
     async fn respond(&self, index: usize, request: &AdminRequest) -> Response {
         let proxy = &self.stage.proxies[index];
         let path = request.path.trim_start_matches("/api/proxy/");
@@ -154,10 +206,7 @@ impl Site {
             }
             "lease" => {
                 let form: Option<LeaseForm> = serde_json::from_slice(&request.body).unwrap();
-                let terms = form.map(|form| {
-                    let session = Duration::from_millis(form.session_timeout_ms);
-                    LeaseTerms::new(&form.kind, &form.addrs, &form.directory, session).unwrap()
-                });
+                let terms = form.map(|form| LeaseTerms::of_form(&form).unwrap());
                 match self.defect {
                     Some(Defect::IgnoredLease) => json(&"OK"),
                     _ => proxy
@@ -193,12 +242,12 @@ impl Site {
     }
 
     /// The response of another dashboard; `None`: the request is not for one that runs.
-    async fn respond_as_dashboard(&self, request: &AdminRequest) -> Option<Response> {
+    async fn respond_as_dashboard(&self, from: usize, request: &AdminRequest) -> Option<Response> {
         let is_addressed = |dashboard: &&Rc<Dashboard>| {
             request.addr == dashboard_addr(dashboard.index) && request.path == LIVENESS_PATH
         };
         let dashboard = self.dashboards.iter().find(is_addressed)?;
-        if !dashboard.responds() || dashboard.has_lost(Lost::All) {
+        if !dashboard.responds() || !self.are_connected(from, dashboard.index) {
             pause(LATE_MS_MAX).await;
         }
         Some(json(&self.liveness(FIRST + dashboard.index, request).await))

@@ -1,0 +1,49 @@
+//! When this dashboard has last extended the lease of each proxy. It needs no coordinator, and nothing is stored.
+//!
+//! Invariants:
+//! F-20 the reported time is never too long: an earlier process may have extended every lease until this one started.
+//!
+//! Bounds: [`PROXIES_MAX`] entries.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const PROXIES_MAX: usize = 4096;
+
+/// See the module.
+#[derive(Debug)]
+pub(crate) struct Grants {
+    /// By token.
+    last: RefCell<BTreeMap<String, Instant>>,
+    /// Earlier grants are not known.
+    known_since: Cell<Instant>,
+}
+
+impl Grants {
+    pub(crate) fn new() -> Self {
+        Self { last: RefCell::default(), known_since: Cell::new(Instant::now()) }
+    }
+
+    /// Extends the lease of a proxy.
+    pub(crate) fn grant(&self, token: String) {
+        let mut last = self.last.borrow_mut();
+        if last.len() >= PROXIES_MAX {
+            last.clear();
+            self.known_since.set(Instant::now());
+        }
+        last.insert(token, Instant::now());
+    }
+
+    /// For how long the lease of a proxy was not extended, at least (INVARIANT F-20).
+    pub(crate) fn unused_for(&self, token: &str) -> Duration {
+        let last = self.last.borrow().get(token).copied();
+        #[cfg(feature = "sim")]
+        if last.is_none() && crate::sim::has_defect(crate::sim::Defect::ForgottenGrants) {
+            return Duration::from_secs(3600);
+        }
+        last.unwrap_or(self.known_since.get()).elapsed()
+    }
+}
