@@ -282,7 +282,7 @@ impl Control {
 
     /// Sends a proxy the order whether it needs a lease. `is_new`: its process has not been started yet.
     pub(crate) async fn enroll(&self, proxy: &Proxy, is_new: bool) -> Result<(), String> {
-        let enrolled = self.leases.enroll(proxy, is_new).await;
+        let enrolled = self.leases.enroll(proxy, is_new, || self.next_update()).await;
         enrolled.map_err(|error| {
             // It is not known what is stored.
             self.resign();
@@ -301,7 +301,7 @@ impl Control {
     }
 
     /// Held while a proxy is updated.
-    fn filling(&self, token: &str) -> Arc<Mutex<()>> {
+    pub(crate) fn filling(&self, token: &str) -> Arc<Mutex<()>> {
         Arc::clone(self.filling.borrow_mut().entry(token.to_owned()).or_default())
     }
 

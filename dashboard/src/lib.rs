@@ -87,7 +87,9 @@ mod store;
 mod term;
 mod weights;
 
-pub use actor::{DashboardActor, Execute, QueryLoad, QueryOverview, Reload, Resign};
+pub use actor::{
+    DashboardActor, Execute, GrantLease, QueryGrant, QueryLoad, QueryOverview, Reload, Resign,
+};
 pub use coordinator::codis3 as stored;
 pub use error::DashboardError;
 pub use events::{ProductEvent, RequestCounts};

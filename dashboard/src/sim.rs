@@ -49,6 +49,10 @@ pub enum Defect {
     TrustedAddress,
     /// Every server of a group is made a replica, whatever data it has (D-9).
     UnguardedReplica,
+    /// A lease counts as revoked although dashboards extend it (F-21).
+    IgnoredGrants,
+    /// A dashboard that has restarted reports that it has extended no lease (F-20).
+    ForgottenGrants,
 }
 
 thread_local! {

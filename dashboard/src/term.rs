@@ -11,7 +11,7 @@ use crate::error::DashboardError;
 use crate::events::Events;
 use crate::failover::{Failover, SilentPrimary};
 use crate::guard::Consent;
-use crate::leases::{LeaseSource, Leases};
+use crate::leases::{LeaseSource, Leases, follow_dashboards};
 use crate::migrations::Migrations;
 use crate::observer::Observer;
 use crate::orders::{self, Order, OrderResult};
@@ -92,6 +92,7 @@ impl Leader {
         control.spawn(sentinels::run(Rc::clone(&control), observer()));
         control.spawn(crate::expectations::run(Rc::clone(&control)));
         control.spawn(min_replicas::run(Rc::clone(&control)));
+        control.spawn(follow_dashboards(Rc::clone(&control)));
         Ok(leader)
     }
 

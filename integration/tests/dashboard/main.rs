@@ -17,6 +17,7 @@ mod lost_servers;
 mod migration_checks;
 mod migrations;
 mod moving_failovers;
+mod outages;
 mod page;
 mod page_states;
 mod promotions;

@@ -14,6 +14,7 @@ mod course;
 mod failovers;
 mod link;
 mod operator;
+mod outages;
 mod partition;
 mod process;
 mod scenarios;
@@ -36,6 +37,7 @@ use crate::world::{World, pause};
 use admin::{Front, admin_addr};
 pub(crate) use course::{Course, Defect};
 use link::Link;
+pub(crate) use outages::Outage;
 use partition::Partition;
 use process::{Dashboard, FIRST, Lost};
 pub(crate) use scenarios::Scenario;
@@ -114,6 +116,7 @@ struct Site {
     partition: Cell<Option<Partition>>,
     /// A server that only proxies reach.
     hidden: Cell<Option<usize>>,
+    outage: outages::Cuts,
 }
 
 /// The machines of the dashboards.
@@ -172,6 +175,7 @@ impl Site {
             leases: (0..PROXIES).map(|_| RefCell::default()).collect(),
             partition: Cell::default(),
             hidden: Cell::default(),
+            outage: outages::Cuts::default(),
         });
         SITE.with(|current| current.replace(Rc::downgrade(&site)));
         let known = Rc::downgrade(&site);

@@ -1,5 +1,6 @@
 //! The tests: many seeds, one seed twice, and defects.
 
+mod outages;
 mod scenarios;
 
 use std::ops::Range;

@@ -47,7 +47,7 @@ impl Site {
 
     /// Opens the session for the lease of a proxy.
     pub(super) fn open_lease(&self, proxy: usize, timeouts: Timeouts) -> Connecting {
-        if self.is_isolated(proxy) {
+        if self.is_isolated(proxy) || self.outage.has_lost_coordinator(proxy) {
             return Box::pin(async { Err(link::unreachable().await) });
         }
         let memory = Arc::new(self.store.connect(timeouts));

@@ -102,6 +102,8 @@ pub(crate) enum Scenario {
     Sentinel,
     /// The coordinator executes a revocation long after the leader has given it up.
     LateRevocation,
+    /// Proxies lose the coordinator, and dashboards extend their leases (F-20 to F-22).
+    Outage(super::Outage),
 }
 
 /// Lets a proxy wait for servers for much longer than a failover takes, as in production.
@@ -147,6 +149,7 @@ impl Site {
             Scenario::DirectClient => self.write_without_proxy().await,
             Scenario::Sentinel => self.leave_primary_to_sentinel().await,
             Scenario::LateRevocation => self.revoke_late().await,
+            Scenario::Outage(outage) => self.play_outage(outage).await,
         }
     }
 
