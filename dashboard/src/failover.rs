@@ -29,7 +29,8 @@ use crate::migrations::Migrations;
 use crate::observer::Observer;
 use crate::observers::Observers;
 use crate::product::{
-    Candidate, Cause, Comparison, Mandate, PrimaryState, Product, Silence, check_migrations,
+    Candidate, Cause, Comparison, Mandate, PrimaryState, Product, ReplicaState, Silence,
+    check_migrations,
 };
 use crate::replication::{self, Promoted};
 use crate::{histories, sentinels};
@@ -188,7 +189,10 @@ impl Failover {
             }
             return;
         };
-        if self.advised.borrow_mut().insert(group, addr.clone()).as_ref() == Some(addr) {
+        let is_early =
+            compared.replicas.iter().any(|(_, verdict)| *verdict == ReplicaState::Unasked);
+        if is_early || self.advised.borrow_mut().insert(group, addr.clone()).as_ref() == Some(addr)
+        {
             return;
         }
         let (candidate, obstacle) =
@@ -274,23 +278,29 @@ impl Failover {
         let mut mandate = Mandate { repairs_roles, dead_for, ..Mandate::default() };
         if has_obstacles || dead_for.is_some() {
             let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
-            mandate.obstacle_if_lost = self.obstacle(control, group.id);
-            mandate.obstacle_if_dead = mandate
-                .obstacle_if_lost
-                .clone()
-                .or_else(|| obstacle_if_dead(control, group.id, observers));
+            mandate.obstacle_if_lost = self.obstacle(control, group.id, || None);
+            mandate.obstacle_if_dead =
+                self.obstacle(control, group.id, || obstacle_if_dead(control, group.id, observers));
         }
         mandate
     }
 
     /// Why a failover must not begin now.
-    fn obstacle(&self, control: &Control, group: u16) -> Option<String> {
+    fn obstacle(
+        &self,
+        control: &Control,
+        group: u16,
+        further: impl FnOnce() -> Option<String>,
+    ) -> Option<String> {
         let mode = control.settings.failover.mode;
         if let Some(reason) = sentinels::responsible(control) {
             return Some(reason);
         }
         if mode != FailoverMode::On {
             return Some(format!("the setting failover is \"{mode}\""));
+        }
+        if let Some(reason) = further() {
+            return Some(reason);
         }
         if !control.store.is_connected() {
             return Some("this dashboard has no contact with the coordinator".to_owned());

@@ -3,14 +3,15 @@
 //! ```text
 //! HTTP server (crate `web`) ── Execute, QueryOverview ──► DashboardActor
 //!                                                          │ leads, if the election says so
-//!      coordinator ◄── store ◄── control ◄── orders, migrations, replication, observer
-//!                                   │                 │                       │
-//!                          proxies ◄┘     servers ◄───┴───────────────────────┘
+//!      coordinator ◄── store ◄── control ◄── orders, migrations, roles ◄── compare ◄── observer
+//!                                   │                 │           │                       │
+//!                          proxies ◄┘     servers ◄───┴───────────┴───────────────────────┘
 //! ```
 //!
 //! | file             | content                                                         |
 //! |------------------|-----------------------------------------------------------------|
 //! | `actor.rs`       | the DashboardActor: leads or follows                            |
+//! | `term.rs`        | what a leader reads and runs                                    |
 //! | `place.rs`       | where the product is stored                                     |
 //! | `election.rs`    | which dashboard is the leader                                   |
 //! | `isolation.rs`   | a leader without proxies or servers resigns                     |
@@ -19,14 +20,20 @@
 //! | `control.rs`     | changes of the product, and updates of all proxies              |
 //! | `hanging.rs`     | slot updates that wait for a primary that hangs                 |
 //! | `orders.rs`      | the requests of operators                                       |
+//! | `proxy_orders.rs` | adds, starts, drains and removes proxies                       |
+//! | `guard.rs`       | steps that need a confirmation                                  |
 //! | `new_servers.rs` | adds servers with their replicas, and gives slots to them       |
 //! | `old_product.rs` | reads a product of Codis 1.9, Codis 2.0 or RebornDB             |
 //! | `weights.rs`     | estimates the keys, the memory and the load of slots            |
 //! | `migrations.rs`  | runs slot migrations                                            |
 //! | `source_users.rs` | lets targets refuse the keys of a source that was replaced      |
 //! | `arrivals.rs`    | keys that arrive while their group promotes a replica            |
-//! | `replication.rs` | replicas and promotions                                         |
-//! | `failover.rs`    | watches the primaries, and replaces dead ones                   |
+//! | `roles.rs`       | the loop that repairs groups; `product/compare.rs` decides      |
+//! | `histories.rs`   | stores the lineage of each group's data                         |
+//! | `replication.rs` | promotions                                                      |
+//! | `detector.rs`    | finds primaries that do not answer                              |
+//! | `failover.rs`    | replaces primaries that are dead or have lost their data        |
+//! | `problems.rs`    | what needs attention, with remedies                             |
 //! | `losses.rs`      | records the writes that a failover loses                        |
 //! | `standby.rs`     | watches the primaries while another dashboard leads             |
 //! | `leases.rs`      | the leases of proxies                                           |

@@ -46,7 +46,14 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The failover of group {{ $labels.group }} may have lost writes"
-          description: "No dashboard had reached the old primary. `keyway admin --dashboard ADDR events` has the offset after which writes are lost."
+          description: "Nobody has seen the last moment of the old primary. `keyway admin --dashboard ADDR events` has the offset after which writes are lost."
+
+      - alert: KeywayPrimaryLostData
+        expr: time() - keyway_product_restart_loss_timestamp_seconds < 3600
+        labels: { severity: critical }
+        annotations:
+          summary: "The primary of group {{ $labels.group }} has come back with less data, and no other server had it"
+          description: "`keyway admin --dashboard ADDR events` has the numbers of keys. Only a backup has the others."
 
       - alert: KeywayReplicaDown
         expr: keyway_product_server_up{role="replica"} == 0
@@ -62,7 +69,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The replica {{ $labels.server }} of group {{ $labels.group }} is not connected to its primary"
-          description: "It does not receive writes. Synchronize it on the page of the dashboard, and check its log."
+          description: "It does not receive writes. `keyway admin --dashboard ADDR status` and its log have the reason."
 
       - alert: KeywayWrongRole
         expr: keyway_product_server_role_correct == 0
@@ -70,7 +77,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.server }} is not a {{ $labels.role }}, as group {{ $labels.group }} expects"
-          description: "Another program may have changed its role. Synchronize it on the page of the dashboard, or promote the right server."
+          description: "The dashboard has not repaired it. `keyway admin --dashboard ADDR status` has the reason and the remedy."
 
       - alert: KeywayProxyUnreachable
         expr: keyway_product_proxy_up == 0

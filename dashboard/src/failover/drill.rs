@@ -63,9 +63,9 @@ impl Failover {
                     "- {} would be the new primary; writes that would be lost: {loss}",
                     candidate.addr
                 ));
-                let obstacle = self
-                    .obstacle(control, group)
-                    .or_else(|| obstacle_if_dead(control, group, Some(answers.known)));
+                let obstacle = self.obstacle(control, group, || {
+                    obstacle_if_dead(control, group, Some(answers.known))
+                });
                 let after = control.settings.failover.after;
                 lines.push(match obstacle {
                     None => format!(
@@ -83,6 +83,17 @@ impl Failover {
                 .filter(|one| one.group == Some(group))
                 .map(|one| format!("- {}", one.text)),
         );
+        let has_no_config = |addr: &&String| {
+            control
+                .servers
+                .last()
+                .get(*addr)
+                .and_then(|last| last.state.as_ref())
+                .is_some_and(|state| state.sync_delay.is_none())
+        };
+        lines.extend(known.servers.iter().map(|server| &server.addr).filter(has_no_config).map(|addr| {
+            format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")
+        }));
         lines.push("nothing was changed".to_owned());
         Ok(OrderResult::Text(lines.join("\n")))
     }

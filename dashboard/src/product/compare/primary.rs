@@ -53,7 +53,11 @@ impl Comparing<'_> {
             }
             // Somebody has requested its synchronization before it was known here.
             let is_released = !is_synced(server) || state.is_some_and(|one| one.follows(addr));
-            let standing = if is_released { Standing::Released } else { Standing::Kept };
+            let standing = match state.and_then(|one| self.lineage.extent(one)) {
+                Some(extent) if !extent.has_diverged && !extent.has_own_writes => Standing::Copy,
+                _ if is_released => Standing::Released,
+                _ => Standing::Kept,
+            };
             self.lineage.set_standing(&server.addr, standing);
         }
         match self.state(addr).filter(|state| state.link.is_none() && !state.is_loading) {
