@@ -1,37 +1,53 @@
-//! Makes a dashboard put this proxy online: `--dashboard` is its address; `--filesystem`, `--zookeeper` and
-//! `--etcd` name the coordinator in which this address is stored.
+//! Registers this proxy with a dashboard, and signs it off. `--dashboard` is its address; `--filesystem`, `--zookeeper`
+//! and `--etcd` name the coordinator in which this address is stored. A dashboard of Keyway also sends its address.
 //!
-//! The dashboard sends requests to the admin server of the proxy, so this runs beside the started proxy.
-//! Failures are logged and retried after `dashboard_retry_delay`. After the last attempt, or if the dashboard
-//! manages another product, the proxy exits with status 1 for its service manager. It makes no further attempt
-//! when the proxy is online.
+//! | the proxy                                             | request                                         |
+//! |-------------------------------------------------------|-------------------------------------------------|
+//! | is not online yet                                     | put it online, every `dashboard_retry_delay`    |
+//! | has replaced a process that had not joined            | the same                                        |
+//! | is not queried any more: the store may have been lost | the same                                        |
+//! | stops, and its last request has ended                 | sign it off                                     |
+//!
+//! The dashboard sends requests to the admin server of the proxy, so this runs beside the started proxy. If the dashboard
+//! manages another product, a proxy that is not online exits with status 1.
 //!
 //! Each attempt reads the address again, in a new session with the coordinator, because the dashboard may
 //! have moved.
 //!
-//! Bounds: the number of attempts; each has the timeouts of `admin_api`, and [`READ_TIMEOUT`] for a file or
-//! [`STORE_TIMEOUTS`] for a coordinator.
+//! Bounds: one attempt at a time, with the timeouts of `admin_api`, and [`READ_TIMEOUT`] for a file or
+//! [`STORE_TIMEOUTS`] for a coordinator. [`SIGN_OFF_TIMEOUT`] for all attempts to sign off.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::worker::Shared;
-use admin_api::{OnlineError, bring_online};
-use anyhow::{Context as _, bail};
+use admin_api::client::{ApiError, sign_off};
+use admin_api::{Model, OnlineError, bring_online};
+use anyhow::{Context as _, anyhow};
 use config::Secret;
 use coordinator::codis3::{Dashboard, Paths, Stored as _};
 use coordinator::{Kind, NodePath, Timeouts, filesystem_file};
 use slog::{Logger, info, warn};
 use tokio::time::{sleep, timeout};
+use web::Registration;
 
 use crate::cli::ProxyArgs;
+use crate::replacement::Progress;
 
-/// The number of attempts with `--dashboard`.
-const DASHBOARD_ATTEMPTS: u32 = 10;
+/// Each refusal is an event of the dashboard, so the delay grows with them, up to this factor.
+const DELAY_FACTOR_MAX: u32 = 5;
 
-/// The number of attempts with a coordinator: a new dashboard may have to take over first.
-const COORDINATOR_ATTEMPTS: u32 = 30;
+/// Of the failed attempts of a waiting proxy, the first ones and then every so many are logged.
+const LOGGED_ATTEMPTS: u32 = 20;
+
+/// How long a proxy that stops waits for its dashboard, which may be restarting.
+const SIGN_OFF_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The timeout for one attempt to sign off, and the pause after it.
+const SIGN_OFF_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
+const SIGN_OFF_PAUSE: Duration = Duration::from_millis(100);
 
 /// The timeout for reading a file, which may be on a network file system.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,13 +97,6 @@ impl Source {
         filesystem.or(zookeeper).or(etcd)
     }
 
-    fn attempts(&self) -> u32 {
-        match self {
-            Self::Dashboard(_) => DASHBOARD_ATTEMPTS,
-            Self::Filesystem(_) | Self::Coordinator { .. } => COORDINATOR_ATTEMPTS,
-        }
-    }
-
     async fn addr(&self, product_name: &str) -> anyhow::Result<String> {
         let path = Paths::new(product_name)?.dashboard();
         match self {
@@ -121,59 +130,133 @@ fn addr_in(path: &NodePath, stored: &[u8]) -> anyhow::Result<String> {
     Ok(admin_addr)
 }
 
-/// Returns when the proxy is online.
-///
-/// # Errors
-/// The dashboard manages another product, or all attempts have failed.
-pub(crate) async fn run(
-    source: &Source,
-    admin_addr: &str,
-    shared: &Shared,
-    log: &Logger,
-) -> anyhow::Result<()> {
-    let config = &shared.settings.config;
-    let attempts = source.attempts();
-    for number in 1..=attempts {
-        if shared.lifecycle.is_online() {
-            return Ok(());
-        }
-        match attempt(source, admin_addr, shared).await {
-            Ok(dashboard) => {
-                info!(log, "the dashboard has put the proxy online"; "dashboard" => dashboard);
-                return Ok(());
+/// See the module.
+pub(crate) struct Registrar<'a> {
+    source: Option<Source>,
+    admin_addr: &'a str,
+    registration: Arc<Registration>,
+    shared: &'a Shared,
+    log: &'a Logger,
+}
+
+impl<'a> Registrar<'a> {
+    pub(crate) fn new(
+        source: Option<Source>,
+        model: &'a Model,
+        registration: &Arc<Registration>,
+        shared: &'a Shared,
+        log: &'a Logger,
+    ) -> Self {
+        let (admin_addr, registration) = (&model.admin_addr, Arc::clone(registration));
+        Self { source, admin_addr, registration, shared, log }
+    }
+
+    /// Keeps the proxy registered. Only returns if the dashboard manages another product.
+    pub(crate) async fn run(&self, progress: &Progress) -> anyhow::Error {
+        // A slot update would end the process that this one replaces, before it has handed over all clients.
+        progress.alone().await;
+        let lifecycle = &self.shared.lifecycle;
+        let mut has_own_slots = lifecycle.has_started();
+        let (mut failures, mut factor) = (0_u32, 1);
+        loop {
+            has_own_slots &= self.registration.joined().is_none();
+            let is_new = self.source.is_some() && (has_own_slots || !lifecycle.has_started());
+            if !is_new && !self.registration.is_forgotten() {
+                (failures, factor) = (0, 1);
+            } else if let Err(error) = self.register(failures).await {
+                let cause = error.downcast_ref();
+                if !lifecycle.has_started()
+                    && matches!(cause, Some(OnlineError::OtherProduct { .. }))
+                {
+                    return error;
+                }
+                let is_refused =
+                    matches!(cause, Some(OnlineError::Failed { error: ApiError::Refused(_), .. }));
+                factor = if is_refused { DELAY_FACTOR_MAX.min(factor + 1) } else { 1 };
+                failures = failures.saturating_add(1);
+                self.log_failure(&error, is_new, failures);
+            } else {
+                (has_own_slots, failures, factor) = (false, 0, 1);
             }
-            Err(error) if is_final(&error) => return Err(error),
-            Err(error) => {
-                let error = format!("{error:#}");
-                warn!(log, "the dashboard has not put the proxy online yet"; "error" => error,
-                    "attempt" => number, "attempts" => attempts);
-            }
-        }
-        if number < attempts {
-            sleep(config.dashboard_retry_delay).await;
+            let delay = self.shared.settings.config.dashboard_retry_delay;
+            sleep(delay.saturating_mul(factor.max(2) - 1)).await;
         }
     }
-    bail!("the dashboard has not put the proxy online after {attempts} attempts, see the log")
-}
 
-/// Makes one attempt and returns the address of the dashboard.
-async fn attempt(source: &Source, admin_addr: &str, shared: &Shared) -> anyhow::Result<String> {
-    let product_name = &shared.settings.config.product_name;
-    let dashboard = source.addr(product_name).await?;
-    let passwords = shared.settings.config.admin_passwords();
-    let password = passwords.first().copied().cloned().unwrap_or_default();
-    bring_online(&dashboard, product_name, admin_addr, &password).await?;
-    // The dashboard starts any proxy that it finds at this address.
-    anyhow::ensure!(
-        shared.lifecycle.is_online(),
-        "the dashboard at `{dashboard}` has started another proxy: `{admin_addr}` is not the address \
-         of this one, see `host_admin`"
-    );
-    Ok(dashboard)
-}
+    /// Removes the proxy from its product. Call it when its last request has ended.
+    pub(crate) async fn sign_off(&self) {
+        if self.registration.dashboard().is_none() {
+            return;
+        }
+        self.registration.end();
+        let (name, password) = (&self.shared.settings.config.product_name, self.password());
+        let mut last_error = anyhow!("no response in time");
+        let attempts = async {
+            // The last leader first: that needs no session with a coordinator.
+            for attempt in 1.. {
+                let sent = async {
+                    let dashboard = self.dashboard(attempt).await?;
+                    anyhow::Ok(sign_off(&dashboard, name, self.admin_addr, &password).await?)
+                };
+                match timeout(SIGN_OFF_ATTEMPT_TIMEOUT, sent).await {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => last_error = error,
+                    Err(_) => {}
+                }
+                sleep(SIGN_OFF_PAUSE).await;
+            }
+        };
+        match timeout(SIGN_OFF_TIMEOUT, attempts).await {
+            Ok(()) => info!(self.log, "the proxy has signed off"),
+            Err(_) => {
+                info!(self.log, "the proxy could not sign off: if it does not start again, remove it with \
+                `keyway admin proxies remove --force`"; "error" => format!("{last_error:#}"))
+            }
+        }
+    }
 
-fn is_final(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(OnlineError::OtherProduct { .. }))
+    /// Makes one attempt to register.
+    async fn register(&self, attempt: u32) -> anyhow::Result<()> {
+        let dashboard = self.dashboard(attempt).await?;
+        let product_name = &self.shared.settings.config.product_name;
+        bring_online(&dashboard, product_name, self.admin_addr, &self.password()).await?;
+        // The dashboard starts any proxy that it finds at this address.
+        anyhow::ensure!(
+            self.shared.lifecycle.is_online(),
+            "the dashboard at `{dashboard}` has started another proxy: `{}` is not the address of this one, see \
+             `host_admin`",
+            self.admin_addr
+        );
+        self.registration.note_registered();
+        info!(self.log, "the dashboard has put the proxy online"; "dashboard" => dashboard);
+        Ok(())
+    }
+
+    /// The address for an attempt: in turn that of the command line, and that of the last leader.
+    async fn dashboard(&self, attempt: u32) -> anyhow::Result<String> {
+        match (&self.source, self.registration.dashboard()) {
+            (Some(source), last) if last.is_none() || attempt.is_multiple_of(2) => {
+                source.addr(&self.shared.settings.config.product_name).await
+            }
+            (_, last) => last.context("no dashboard is known"),
+        }
+    }
+
+    fn password(&self) -> Secret {
+        let passwords = self.shared.settings.config.admin_passwords();
+        passwords.first().copied().cloned().unwrap_or_default()
+    }
+
+    fn log_failure(&self, error: &anyhow::Error, is_new: bool, attempt: u32) {
+        let error = format!("{error:#}");
+        if is_new && (attempt < LOGGED_ATTEMPTS || attempt.is_multiple_of(LOGGED_ATTEMPTS)) {
+            warn!(self.log, "the dashboard has not put the proxy online yet"; "error" => error,
+                "attempt" => attempt);
+        } else if !is_new && attempt == 1 {
+            info!(self.log, "no dashboard queries the proxy: it keeps its slots, and tries to register again";
+                "error" => error);
+        }
+    }
 }
 
 /// Reads a file of the store. This needs no lock, because files are replaced atomically.

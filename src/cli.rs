@@ -4,6 +4,7 @@
 //! the settings file accept the same values.
 
 mod admin;
+mod backups;
 mod dashboard;
 mod ha;
 mod product;
@@ -17,6 +18,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use routing::BackendAddr;
 
 pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
+pub(crate) use backups::BackupCommand;
 pub(crate) use dashboard::{DashboardArgs, DashboardCommand, ImportArgs};
 pub(crate) use ha::HaArgs;
 pub(crate) use product::{
@@ -144,13 +146,13 @@ pub(crate) struct ProxyArgs {
     /// JSON file with the server of each slot, in the format of Codis
     #[arg(long, value_name = "FILE", conflicts_with_all = ["servers", "cluster"])]
     pub(crate) fillslots: Option<PathBuf>,
-    /// Codis dashboard that puts the proxy online; the proxy exits after 10 failed attempts
+    /// Dashboard that assigns the slots; the proxy waits for it
     #[arg(
         long, value_name = "ADDR", conflicts_with_all = ["servers", "cluster", "fillslots", "filesystem"],
         value_parser = values::dashboard
     )]
     pub(crate) dashboard: Option<BackendAddr>,
-    /// Directory of a filesystem coordinator with the address of the dashboard; 30 attempts
+    /// Directory of a filesystem coordinator with the address of the dashboard
     #[arg(long, value_name = "DIR", conflicts_with_all = ["servers", "cluster", "fillslots"])]
     pub(crate) filesystem: Option<PathBuf>,
     #[command(flatten)]
@@ -278,7 +280,7 @@ impl EarlierArgs {
 /// Coordinators with the address of a dashboard.
 #[derive(Args)]
 pub(crate) struct StoredDashboardArgs {
-    /// ZooKeeper with the address of the dashboard, `host:port,host:port`; 30 attempts
+    /// ZooKeeper with the address of the dashboard, `host:port,host:port`
     #[arg(
         long, value_name = "ADDRS", value_parser = values::zookeeper,
         conflicts_with_all = ["servers", "cluster", "fillslots", "dashboard", "filesystem"]
@@ -291,7 +293,7 @@ pub(crate) struct StoredDashboardArgs {
         conflicts_with_all = ["servers", "cluster", "fillslots", "dashboard", "filesystem", "etcd"]
     )]
     pub(crate) zookeeper_auth: Option<String>,
-    /// etcd (version 3) with the address of the dashboard, `host:port,host:port`; 30 attempts
+    /// etcd (version 3) with the address of the dashboard, `host:port,host:port`
     #[arg(
         long, value_name = "ADDRS", value_parser = values::etcd,
         conflicts_with_all = ["servers", "cluster", "fillslots", "dashboard", "filesystem", "zookeeper"]

@@ -1,6 +1,7 @@
 //! The commands of the program.
 
 mod admin;
+mod backups;
 mod check;
 mod completions;
 mod dashboard;

@@ -26,7 +26,7 @@ use web::Identity;
 
 use self::host::Replacement;
 pub(crate) use self::host::{Host, SharedHost, Sockets, StartedProxy};
-use crate::auto_online::{self, Source};
+use crate::auto_online::{Registrar, Source};
 use crate::backends::{Probed, check_password, lowest_version, probe_and_log};
 use crate::banner::{self, Banner, Origin};
 use crate::logging::{LevelHandle, LogFile, reopen_on_hangup};
@@ -114,8 +114,8 @@ pub(crate) async fn serve(
     if old.is_none() {
         start.save(&log)?;
     }
-    let Start { table, is_saved, unused, state, .. } = start;
-    let state_dir = state.as_ref().map(|state| state.path().to_owned());
+    let (is_saved, unused) = (start.is_saved, std::mem::take(&mut start.unused));
+    let state_dir = start.state.as_ref().map(|state| state.path().to_owned());
     let commands = CommandTable::load().context("load the command table")?;
     let shared = Arc::new(Shared::new(settings, commands, worker_count(&config), client_addr));
     host.iter().for_each(|host| host.inherit(&shared));
@@ -125,7 +125,8 @@ pub(crate) async fn serve(
     let model = identity.model.clone();
     let admin = AdminParts { socket: admin_listener.into_std()?, identity, log_level };
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
-    let mut launch = Launch::new(table, state, online);
+    let mut launch = Launch::new(start, online, dashboard.is_some());
+    let registrar = Registrar::new(dashboard, &model, &launch.registration, &shared, &log);
     let taken = match &mut old {
         Some(old) => Some(old.take_slots(source, &backends, &mut launch, &shared).await?),
         None => None,
@@ -152,14 +153,14 @@ pub(crate) async fn serve(
     announce(&banner, host.is_none(), &model.token, &shared, &log);
     let replaceable = handed.map(|it| proxy.replaceable(it, state_dir, &shared, progress.clone()));
     let replacement = Replacement::of(host, replaceable, &shared, &proxy);
-    let failed = never_online(dashboard, &model.admin_addr, &shared, &log);
-    Box::pin(run_to_end(proxy, failed, replacement, &mut signals, &progress, &shared, &log)).await
+    Box::pin(run_to_end(proxy, registrar, replacement, &mut signals, &progress, &shared, &log))
+        .await
 }
 
 /// Waits until the proxy has to stop or is replaced, and stops it.
 async fn run_to_end(
     proxy: Proxy,
-    never_online: impl Future<Output = anyhow::Error>,
+    registrar: Registrar<'_>,
     replacement: Option<Replacement>,
     signals: &mut Signals,
     progress: &Progress,
@@ -168,7 +169,7 @@ async fn run_to_end(
 ) -> anyhow::Result<()> {
     let failed = async {
         tokio::select! {
-            error = never_online => error,
+            error = registrar.run(progress) => error,
             error = proxy.failed() => anyhow::anyhow!(error),
         }
     };
@@ -204,7 +205,7 @@ async fn run_to_end(
         }
         signals.again().await;
     };
-    stop(proxy, successor, deadline, again, log).await?;
+    stop(proxy, successor, &registrar, deadline, again, log).await?;
     failure.map_or(Ok(()), Err)
 }
 
@@ -313,6 +314,7 @@ async fn stop_cause(
 async fn stop(
     proxy: Proxy,
     mut successor: Option<Successor>,
+    registrar: &Registrar<'_>,
     deadline: Duration,
     again: impl Future<Output = ()>,
     log: &Logger,
@@ -323,7 +325,13 @@ async fn stop(
             Some(successor) => proxy.hand_over(successor, deadline).await,
             None => deadline,
         };
-        proxy.stop(deadline).await;
+        let sign_off = async {
+            // The successor continues with the registration.
+            if successor.is_none() {
+                registrar.sign_off().await;
+            }
+        };
+        proxy.stop(deadline, sign_off).await;
     };
     tokio::select! {
         () = stopped => {
@@ -350,21 +358,6 @@ fn log_start(shared: &Shared, admin_addr: SocketAddr, token: &str, log: &Logger)
         info!(log, "not online: waiting for a dashboard to assign slots and to start the proxy";
             "token" => token);
     }
-}
-
-/// Returns the error if no dashboard has put the proxy online. Otherwise it never returns.
-async fn never_online(
-    dashboard: Option<Source>,
-    admin_addr: &str,
-    shared: &Shared,
-    log: &Logger,
-) -> anyhow::Error {
-    if let Some(source) = dashboard
-        && let Err(error) = auto_online::run(&source, admin_addr, shared, log).await
-    {
-        return error;
-    }
-    std::future::pending().await
 }
 
 /// The signals that stop the proxy.

@@ -6,10 +6,12 @@
 //! | the same as at the first start, or the same as the saved ones | the saved slots                 |
 //! | servers, among them all that have slots                      | the saved slots                  |
 //! | a slot file, and no slot has changed since the first start   | the slots of the file            |
-//! | nothing: a dashboard assigns the slots                       | the saved slots, until it does   |
+//! | nothing: a dashboard assigns the slots                       | the saved slots, offline until it does |
 //! | anything else                                                | the proxy does not start         |
 //!
 //! Without saved slots, this is the first start. The given slots are used, and saved when the ports are bound.
+//!
+//! A proxy that has joined a dashboard only starts without given slots, because it would miss later migrations.
 //!
 //! The proxy also does not start if [`other_states`] finds other slots for the same servers.
 
@@ -19,17 +21,19 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use admin_api::SlotForm;
+use admin_api::generation::Joined;
 use anyhow::Context as _;
 use config::Config;
 use mover::StateError;
 use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use thiserror::Error;
+use web::{FirstSlots, Registration};
 
 use self::other_states::OtherState;
 use crate::replacement::new::OldProcess;
 use crate::slots::Source;
-use crate::state::{SavedSlots, State};
+use crate::state::{JOINED_FILE, SLOTS_FILE, SavedSlots, State, read_joined};
 use crate::state_path::{Place, place};
 
 /// The settings do not match the saved slots or the data of the servers. An operator has to decide.
@@ -60,12 +64,32 @@ pub(crate) enum RefusedStart {
         /// The directory with the saved slots.
         dir: PathBuf,
     },
+    /// A dashboard may have migrated slots since the proxy of a directory has stopped.
+    #[error(
+        "the proxy of `{0}` has joined a dashboard, so its saved slots may be outdated and clients could miss \
+         keys\nstart without servers, and with the dashboard:\n  keyway proxy --dashboard {dashboard}\n\
+         to leave the dashboard permanently, and use the last slots that it has sent:\n  rm \"{0}/{JOINED_FILE}\"",
+        dir.display()
+    )]
+    Joined {
+        /// The directory with the saved slots.
+        dir: PathBuf,
+        /// The address of the dashboard.
+        dashboard: String,
+    },
     /// Another directory has other slots for the same servers.
     #[error(transparent)]
     OtherState(Box<OtherState>),
     /// Clients could not access some keys.
     #[error("{0}")]
     StrayKeys(String),
+}
+
+impl RefusedStart {
+    fn joined(dir: &Path, Joined { dashboard, .. }: &Joined) -> Self {
+        let dashboard = if dashboard.is_empty() { "HOST:PORT" } else { dashboard };
+        Self::Joined { dir: dir.to_owned(), dashboard: dashboard.to_owned() }
+    }
 }
 
 /// Servers with a separator.
@@ -91,6 +115,10 @@ pub(crate) struct Start {
     pub(crate) is_checked: bool,
     /// `None` if nothing is saved.
     pub(crate) state: Option<State>,
+    /// Whether the proxy may run moves, also those of its journal.
+    pub(crate) has_mover: bool,
+    first_slots: FirstSlots,
+    joined: Option<Joined>,
     place: Place,
     source: Source,
 }
@@ -104,12 +132,7 @@ impl Start {
         old: Option<&mut OldProcess>,
         log: &Logger,
     ) -> anyhow::Result<Self> {
-        let mut place = place(config, |name| std::env::var_os(name));
-        if source == Source::Dashboard && matches!(place, Place::Default(_))
-            || source == Source::Cluster
-        {
-            place = Place::Nowhere;
-        }
+        let place = used_place(config, source);
         let replaces = old.is_some();
         let lock = match (old, place.path()) {
             (Some(old), Some(path)) => old.take_state_lock(path)?.map(|lock| (path, lock)),
@@ -121,7 +144,19 @@ impl Start {
         };
         let dir = place.path().unwrap_or(Path::new(""));
         let servers = primaries(&given);
+        let joined = place.path().map(read_joined).transpose()?.flatten();
+        // The process that this one replaces has the current slots, and passes its registration on.
+        if let Some(joined) = joined.as_ref().filter(|_| source != Source::Dashboard && !replaces) {
+            return Err(RefusedStart::joined(dir, joined).into());
+        }
         let first = saved.first.clone();
+        let first_slots = match source {
+            Source::Dashboard if first.is_some() => FirstSlots::Kept,
+            Source::Dashboard => FirstSlots::Missing,
+            Source::Servers | Source::File | Source::Cluster => FirstSlots::Given,
+        };
+        let has_mover = joined.is_none()
+            && (source != Source::Dashboard || matches!(place, Place::Configured(_)));
         let chosen = choose(source, &given, saved, dir)?;
         let is_saved = chosen.is_some();
         let table = chosen.unwrap_or(given);
@@ -138,7 +173,27 @@ impl Start {
         for addr in &unused {
             info!(log, "backend has no slots: `keyway admin slots move` adds some"; "backend" => %addr);
         }
-        Ok(Self { table, is_saved, unused, is_checked: true, state, place, source })
+        let is_checked = true;
+        Ok(Self {
+            table,
+            is_saved,
+            unused,
+            is_checked,
+            state,
+            has_mover,
+            first_slots,
+            joined,
+            place,
+            source,
+        })
+    }
+
+    /// The registration of the proxy with a dashboard, as it was saved.
+    pub(crate) fn registration(&self, has_dashboard_argument: bool) -> Registration {
+        let save = self.state.as_ref().map(State::save_joined);
+        let registration = Registration::new(self.first_slots, has_dashboard_argument, save);
+        registration.inherit(self.joined.clone());
+        registration
     }
 
     /// Whether the slots were distributed over servers without knowing which keys these have.
@@ -158,6 +213,19 @@ impl Start {
             }
             (result, _) => result.context("use `state_dir`"),
         }
+    }
+}
+
+/// The directory of the proxy. One without given slots only uses its default directory if it had slots before.
+fn used_place(config: &Config, source: Source) -> Place {
+    let is_used = |dir: &Path| {
+        !config.topology.is_in_coordinator()
+            && [SLOTS_FILE, JOINED_FILE].iter().any(|name| dir.join(name).exists())
+    };
+    match (source, place(config, |name| std::env::var_os(name))) {
+        (Source::Cluster, _) => Place::Nowhere,
+        (Source::Dashboard, Place::Default(dir)) if !is_used(&dir) => Place::Nowhere,
+        (_, place) => place,
     }
 }
 

@@ -5,6 +5,8 @@
 //! | `slots.json`       | the current slots                                                          |
 //! | `first-slots.json` | the slots of the first start, which [`crate::start`] compares with the command line |
 //! | `moves.json`       | the journal                                                                |
+//! | `dashboard.json`   | the dashboard that the proxy has joined, and the generation of the slots   |
+//! | `slots.json.before-dashboard` | the slots that the proxy had before                             |
 //!
 //! A slot file has a format version, the slots and the locks, so both are updated atomically. `--fillslots` also
 //! reads it. A file with an older format is kept as `NAME.format-N` when it is replaced.
@@ -14,6 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use actors::topology::SaveSlots;
 use admin_api::SlotForm;
+use admin_api::generation::Joined;
 use admin_api::slots::{self, SAVED_FORMAT};
 use anyhow::{Context as _, Result};
 use mover::{JOURNAL_FILE, StateDir, StateError, state_file};
@@ -21,6 +24,7 @@ use routing::locked_slots::Assignments;
 use routing::slot_lock::LockState;
 use routing::{KeySpace, SlotId, SlotLock, SlotTable};
 use serde::{Deserialize, Serialize};
+use web::SaveJoined;
 
 use crate::slots::KEY_SPACE;
 
@@ -29,6 +33,15 @@ pub(crate) const SLOTS_FILE: &str = "slots.json";
 
 /// The name of the file with the slots of the first start.
 const FIRST_SLOTS_FILE: &str = "first-slots.json";
+
+/// The name of the file that marks the slots as those of a dashboard.
+pub(crate) const JOINED_FILE: &str = "dashboard.json";
+
+/// The format of that file.
+const JOINED_FORMAT: u64 = 1;
+
+/// The name of the file with the last slots before the proxy joined a dashboard.
+const OLD_SLOTS_FILE: &str = "slots.json.before-dashboard";
 
 /// The maximum growth of the file while slots are locked: longer names of states, and longer addresses
 /// after a failover.
@@ -104,6 +117,25 @@ impl State {
         Ok(())
     }
 
+    /// Returns the function that saves the registration. The first time, it moves the old slots away.
+    pub(crate) fn save_joined(&self) -> SaveJoined {
+        let (path, slots) = (self.dir.file(JOINED_FILE), self.slots_file());
+        let (old_slots, saving) = (self.dir.file(OLD_SLOTS_FILE), Mutex::new(()));
+        Arc::new(move |joined| {
+            let _saving = saving.lock().unwrap_or_else(PoisonError::into_inner);
+            let is_first = !path.try_exists()?;
+            let file = JoinedFile { format: JOINED_FORMAT, joined: joined.clone() };
+            let text = serde_json::to_vec_pretty(&file)?;
+            // ORDER: without both files, the next start would be a first start.
+            state_file::replace(&path, &text).map_err(std::io::Error::other)?;
+            if is_first && slots.try_exists()? {
+                std::fs::rename(&slots, &old_slots)
+                    .inspect_err(|_| drop(state_file::remove(&path)))?;
+            }
+            Ok(())
+        })
+    }
+
     /// Returns the function that saves a table.
     pub(crate) fn save_slots(&self) -> SaveSlots {
         let path = self.slots_file();
@@ -131,6 +163,28 @@ impl State {
             Ok(())
         })
     }
+}
+
+#[derive(Serialize, Deserialize)]
+struct JoinedFile {
+    format: u64,
+    #[serde(flatten)]
+    joined: Joined,
+}
+
+/// Reads which dashboard the proxy of a directory has joined, if any.
+pub(crate) fn read_joined(dir: &Path) -> Result<Option<Joined>> {
+    let path = dir.join(JOINED_FILE);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let bytes = state_file::read(&path)?.unwrap_or_default();
+    let JoinedFile { format, joined } = serde_json::from_slice(&bytes)
+        .with_context(|| format!("`{}` is damaged: repair or delete it", path.display()))?;
+    if format > JOINED_FORMAT {
+        return Err(StateError::Newer { path, format, known: JOINED_FORMAT }.into());
+    }
+    Ok(Some(joined))
 }
 
 /// The content of a slot file.

@@ -42,7 +42,7 @@ use mover::{AwaitSlots, HaltMoves, MoverActor, MoverDependencies};
 use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use tokio::sync::mpsc::unbounded_channel;
-use web::{Admin, HistoryActor, Identity, MeterActor, Reports, ServerHandle};
+use web::{Admin, HistoryActor, Identity, MeterActor, Registration, Reports, ServerHandle};
 
 use crate::backends::learn_version;
 use crate::coordination::Coordination;
@@ -51,6 +51,7 @@ use crate::limits;
 use crate::logging::LevelHandle;
 use crate::replacement::Progress;
 use crate::replacement::old::{Handed, Passed, Replaceable, Successor};
+use crate::start::Start;
 use crate::state::State;
 
 /// The timeout for running requests when the admin server stops.
@@ -99,12 +100,17 @@ pub(crate) struct Launch {
     pub(crate) sentinels: Vec<BackendAddr>,
     /// Where it got its lease.
     pub(crate) lease: Option<LeaseTerms>,
+    pub(crate) registration: Arc<Registration>,
+    has_mover: bool,
 }
 
 impl Launch {
     /// A proxy that replaces no other one.
-    pub(crate) fn new(table: SlotTable, state: Option<State>, online: Online) -> Self {
-        Self { table, state, online, predecessor: None, sentinels: Vec::new(), lease: None }
+    pub(crate) fn new(start: Start, online: Online, has_dashboard_argument: bool) -> Self {
+        let registration = Arc::new(start.registration(has_dashboard_argument));
+        let Start { table, state, has_mover, .. } = start;
+        let (predecessor, sentinels, lease) = (None, Vec::new(), None);
+        Self { table, state, online, predecessor, sentinels, lease, registration, has_mover }
     }
 }
 
@@ -121,6 +127,7 @@ pub(crate) struct Proxy {
     workers: Workers,
     sentinels: Addr<SentinelActor>,
     lease: ProxyLease,
+    registration: Arc<Registration>,
     coordination: Coordination,
     _cluster: Option<ClusterWatch>,
     /// Locks the `state_dir`.
@@ -137,7 +144,7 @@ impl Proxy {
         admin: AdminParts,
         log: &Logger,
     ) -> anyhow::Result<Self> {
-        let Launch { table, state, online, predecessor, sentinels: servers, lease } = launch;
+        let Launch { table, state, online, predecessor, sentinels: servers, lease, .. } = launch;
         let lease = ProxyLease::start(&shared, lease, log.clone());
         let table = &table;
         let workers = Workers::new(Arc::clone(&shared));
@@ -153,7 +160,8 @@ impl Proxy {
         }
         let cluster = watch_cluster(&shared, &topology, log);
         let sentinels = follow_sentinels(servers, &shared, &topology, log).await?;
-        let mover = state.as_ref().map(|state| mover(state, &shared, &admin, table, log));
+        let journaled = state.as_ref().filter(|_| launch.has_mover);
+        let mover = journaled.map(|state| mover(state, &shared, &admin, table, log));
         let mover = mover.transpose()?.map(Actor::start);
         let AdminParts { socket: admin_socket, identity, log_level } = admin;
         let admin_addr = admin_socket.local_addr()?;
@@ -166,6 +174,7 @@ impl Proxy {
             mover: mover.clone(),
             coordinator: coordination.status(),
             lease: lease.clone(),
+            registration: Arc::clone(&launch.registration),
             meter: MeterActor::new(Arc::clone(&shared)).start(),
             identity: Arc::new(identity),
             set_log_level: Arc::new(move |level| log_level.set(level)),
@@ -193,6 +202,7 @@ impl Proxy {
             workers,
             sentinels,
             lease,
+            registration: launch.registration,
             coordination,
             _cluster: cluster,
             _state: state,
@@ -236,6 +246,7 @@ impl Proxy {
             mover: self.mover.clone(),
             sentinels: self.sentinels.clone(),
             lease: self.lease.clone(),
+            registration: Arc::clone(&self.registration),
             progress,
             log: self.log.clone(),
         }
@@ -282,7 +293,8 @@ impl Proxy {
 
     /// Accepts no more clients, finishes the requests in flight within a deadline, and stops all actors.
     /// The admin server stops last, so the client that has requested the shutdown receives its response.
-    pub(crate) async fn stop(mut self, deadline: Duration) {
+    /// `sign_off` runs before, when no request can reach a server any more.
+    pub(crate) async fn stop(mut self, deadline: Duration, sign_off: impl Future<Output = ()>) {
         // Jodis clients should use other proxies before this one closes its port.
         self.coordination.withdraw().await;
         // The admin server refuses the requests of the mover from now on.
@@ -302,6 +314,7 @@ impl Proxy {
         }
         self.coordination.leave().await;
         self.lease.leave().await;
+        sign_off.await;
         drop(self.reports);
         let stopped = self.admin_server.stop(true);
         let _ = tokio::time::timeout(ADMIN_STOP_TIMEOUT, stopped).await;

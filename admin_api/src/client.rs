@@ -16,7 +16,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
+use crate::auth::{PROOF_HEADER, dashboard_xauth, fleet_proof, proxy_xauth};
+use crate::generation::{Announcement, GENERATION_HEADER};
 use crate::http::{ClientRequest, HttpClient, HttpError, Method, Response, one_line, send};
 use crate::model::Model;
 
@@ -193,9 +194,12 @@ impl AuthenticatedClient {
         &self,
         body: Vec<u8>,
         (epoch, sequence): (u64, u64),
+        announcement: &Announcement,
         cut_off_after: Option<Duration>,
     ) -> Result<Bytes, ApiError> {
+        let announcement = serde_json::to_string(announcement).map_err(|_| ApiError::Body)?;
         let request = self.request(Method::PUT, "fillslots/{xauth}");
+        let request = request.insert_header((GENERATION_HEADER, announcement));
         let mut request = request.insert_header((UPDATE_HEADER, format!("{epoch}-{sequence}")));
         if let Some(limit) = cut_off_after {
             request = request.insert_header((CUT_OFF_HEADER, limit.as_millis().to_string()));
@@ -234,6 +238,24 @@ impl AuthenticatedClient {
         let path = path.replace("{xauth}", self.xauth.expose());
         self.client.request(method, &format!("/api/proxy/{path}"))
     }
+}
+
+/// Notifies a dashboard of Keyway that the proxy with this admin address has ended its last request.
+///
+/// # Errors
+/// The proxy may still be registered.
+pub async fn sign_off(
+    dashboard: &str,
+    product_name: &str,
+    admin_addr: &str,
+    password: &Secret,
+) -> Result<(), ApiError> {
+    let xauth = dashboard_xauth(product_name);
+    let url = format!("http://{dashboard}/api/topom/proxy/offline/{}/{admin_addr}", xauth.expose());
+    let proof = fleet_proof(product_name, password, &[admin_addr.to_owned()]);
+    let request = HttpClient::new(READ_TIMEOUT).request(Method::PUT, &url);
+    let request = request.insert_header((PROOF_HEADER, proof.expose()));
+    successful(send(request, Vec::new(), WRITE_TIMEOUT).await?).map(drop)
 }
 
 #[cfg(test)]

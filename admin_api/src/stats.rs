@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::generation::RegistrationStats;
+
 /// The statistics of a proxy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -32,6 +34,9 @@ pub struct Stats {
     /// Memory and threads, if requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub runtime: Option<Runtime>,
+    /// Only for a dashboard of Keyway.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub registration: Option<RegistrationStats>,
 }
 
 /// The Redis Sentinels that the proxy follows; an empty object without any.

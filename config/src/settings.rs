@@ -118,14 +118,13 @@ settings! {
     open_files_min: Count = 0;
     /// Maximum time to finish requests in flight when the proxy stops. 0: do not wait.
     shutdown_timeout: Period = Duration::from_secs(10);
-    /// Delay between attempts to register with a dashboard, which then brings the proxy online. The
-    /// number of attempts is 10 with `--dashboard`, 30 with `--zookeeper`, `--etcd` and
-    /// `--filesystem`, and unlimited with `dashboard_addr`.
+    /// Delay between attempts to register with a dashboard, which then brings the proxy online. It
+    /// is up to four times as long while the dashboard refuses the proxy.
     dashboard_retry_delay: Period = Duration::from_secs(3);
     /// Directory for state that survives a restart: the slots and the slot migrations. Every proxy
     /// needs its own directory. `auto`: a directory for this `product_name` and `admin_addr`, below
     /// `$STATE_DIRECTORY` (which systemd sets), `$XDG_STATE_HOME/keyway` or
-    /// `~/.local/state/keyway`. It is only used if the command line or the settings assign the
+    /// `~/.local/state/keyway`. It is only created if the command line or the settings assign the
     /// slots. Empty: nothing is saved, and this proxy cannot migrate slots.
     state_dir: StatePath = StatePath::Auto;
     /// File to write the process id to while the proxy runs. Empty: none.

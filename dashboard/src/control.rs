@@ -10,7 +10,10 @@
 //! refuse those that arrive late, also from an earlier leader. If a proxy does not accept one, it is marked, and [`crate::observer`] updates it as soon
 //! as it answers.
 //!
-//! After a failed write to the coordinator, the leader resigns (`store.rs`).
+//! After a failed write to the coordinator, the leader resigns (`store.rs`). An outdated leader changes nothing
+//! (`control/generations.rs`).
+
+mod generations;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +29,8 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::generations::Standing;
+pub(crate) use self::generations::{ProxyTable, generation_of};
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
 use crate::hanging;
@@ -35,6 +40,7 @@ use crate::losses::Losses;
 use crate::maintenance::MaintainedServers;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 use crate::proxies::{Patience, Proxies, SlotRequests};
+use crate::proxy_orders::{DepartedProxies, RefusedProxies};
 use crate::sentinels::Configuration;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
@@ -83,6 +89,10 @@ pub(crate) struct Control {
     pub(crate) maintained: RefCell<MaintainedServers>,
     /// What the Sentinels have.
     pub(crate) sentinels: Configuration,
+    /// Proxies that do not belong to the product.
+    pub(crate) departed: DepartedProxies,
+    pub(crate) refused_proxies: RefusedProxies,
+    standing: Standing,
     has_resigned: Cell<bool>,
     /// Notified when the leader resigns.
     resigned: Notify,
@@ -121,6 +131,9 @@ impl Control {
             replicas: RefCell::default(),
             maintained: RefCell::default(),
             sentinels: Configuration::default(),
+            departed: DepartedProxies::default(),
+            refused_proxies: RefusedProxies::default(),
+            standing: Standing::default(),
             has_resigned: Cell::new(false),
             resigned: Notify::new(),
         }
@@ -133,7 +146,7 @@ impl Control {
 
     /// Whether this leader may change servers and proxies.
     pub(crate) fn may_act(&self) -> bool {
-        !self.has_resigned.get()
+        !self.has_resigned.get() && self.standing.is_current() && !self.standing.is_replaced.get()
     }
 
     /// Makes the changes that `plan` returns for the current product.
@@ -158,6 +171,7 @@ impl Control {
         old: &[ProductChange],
         cut_off_after: Option<Duration>,
     ) -> Result<(), DashboardError> {
+        self.check_current()?;
         self.apply(new);
         let (patience, lease_limit) = match cut_off_after {
             Some(_) => {
@@ -190,6 +204,9 @@ impl Control {
         patience: Patience,
         lease_limit: Duration,
     ) -> Result<(), DashboardError> {
+        if !self.standing.is_current() {
+            return self.check_current();
+        }
         let proxies: Vec<Proxy> =
             self.read(|product| product.proxies().into_iter().cloned().collect());
         let mut updates = JoinSet::new();
@@ -269,6 +286,7 @@ impl Control {
     /// Sends all slots to one proxy.
     pub(crate) async fn fill_proxy(&self, proxy: &Proxy) -> Result<(), String> {
         let _turn = self.filling(&proxy.token).lock_owned().await;
+        self.check_current().map_err(|error| error.to_string())?;
         if self.read(|product| product.proxy(&proxy.token).is_none()) {
             // It would never receive later updates.
             return Err("it was removed from the product".to_owned());
@@ -380,6 +398,9 @@ impl Control {
     pub(crate) async fn note(&self, user: &str, action: String, error: Option<String>) {
         self.events.add(user, action, error);
         self.save_document(Document::Events, self.events.encode()).await;
+        if self.standing.is_replaced.get() {
+            self.resign();
+        }
     }
 
     /// Stores a document. A failure only loses this version.
@@ -399,11 +420,15 @@ impl Control {
         data: Vec<u8>,
     ) -> Result<(), DashboardError> {
         let _turn = self.turn.lock().await;
+        self.check_current()?;
         self.write_or_resign(self.store.save_document(name, data)).await
     }
 
     async fn store(&self, changes: &[ProductChange]) -> Result<(), DashboardError> {
-        self.write_or_resign(self.store.write(changes)).await
+        self.check_current()?;
+        self.write_or_resign(self.store.write(changes)).await?;
+        self.announce();
+        Ok(())
     }
 
     async fn write_or_resign(

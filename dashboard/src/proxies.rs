@@ -3,14 +3,17 @@
 //! Bounds: one request per proxy and purpose; [`STATS_TIMEOUT`], [`CHANGE_TIMEOUT`] and the timeouts of
 //! [`admin_api::client`].
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, successful};
+use admin_api::generation::{Announcement, FROM_DASHBOARD, Joined};
 use admin_api::http::{HttpClient, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
+use admin_api::moves::MoverReport;
 use admin_api::primaries::PrimariesForm;
 use admin_api::readiness::ReadinessReport;
 use admin_api::stats::Stats;
@@ -78,13 +81,30 @@ pub(crate) struct Proxies {
     http: HttpClient,
     product_name: String,
     password: Secret,
+    /// Sent with each slot update.
+    announcement: RefCell<Announcement>,
 }
 
 impl Proxies {
     /// All proxies have the same password for their admin APIs.
     pub(crate) fn new(product_name: &str, password: Secret) -> Self {
         let http = HttpClient::new(CONNECT_TIMEOUT);
-        Self { http, product_name: product_name.to_owned(), password }
+        Self {
+            http,
+            product_name: product_name.to_owned(),
+            password,
+            announcement: RefCell::default(),
+        }
+    }
+
+    /// Sets the announcement of all later slot updates.
+    pub(crate) fn announce(&self, announcement: Announcement) {
+        self.announcement.replace(announcement);
+    }
+
+    /// What a proxy reports after such an update.
+    pub(crate) fn announced(&self) -> Joined {
+        self.announcement.borrow().joined()
     }
 
     /// The client for other dashboards.
@@ -141,9 +161,11 @@ impl Proxies {
     ) -> Result<(), String> {
         let body = serde_json::to_vec(slots).map_err(|error| error.to_string())?;
         let client = self.client(proxy);
+        let announcement = self.announcement.borrow().clone();
         let filled = async {
             loop {
-                let sent = client.fill_in_order(body.clone(), next_number(), cut_off_after);
+                let sent =
+                    client.fill_in_order(body.clone(), next_number(), &announcement, cut_off_after);
                 if let Ok(answer) = timeout(REPEAT_PERIOD, sent).await {
                     return answer;
                 }
@@ -194,7 +216,7 @@ impl Proxies {
     /// Reads the statistics.
     pub(crate) async fn stats(&self, proxy: &Proxy) -> Result<Stats, Unanswered> {
         let client = self.client(proxy);
-        let answer = timeout(STATS_TIMEOUT, client.get("stats/{xauth}")).await;
+        let answer = timeout(STATS_TIMEOUT, client.ask("stats/{xauth}", &[FROM_DASHBOARD])).await;
         let body = answer.map_err(|_| Unanswered::Late)?;
         body.and_then(|body| parse(&body)).map_err(|error| Unanswered::Error(error.to_string()))
     }
@@ -204,6 +226,13 @@ impl Proxies {
         let client = self.client(proxy);
         let answer = timeout(STATS_TIMEOUT, client.page("/keyway/live", &[])).await;
         answer.ok()?.and_then(|body| parse(&body)).ok()
+    }
+
+    /// Whether a proxy has unfinished moves of its own. A `codis-proxy` has none.
+    pub(crate) async fn has_moves(&self, proxy: &Proxy) -> bool {
+        let answer = timeout(STATS_TIMEOUT, self.client(proxy).get("slots/moves/{xauth}")).await;
+        let report = answer.ok().and_then(|body| parse::<MoverReport>(&body.ok()?).ok());
+        report.is_some_and(|report| !report.moving.is_empty())
     }
 
     /// Reads what the clients of a proxy use. A `codis-proxy` has no such report.

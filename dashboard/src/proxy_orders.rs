@@ -1,17 +1,37 @@
-//! Adds, starts, drains and removes proxies.
+//! Adds, starts, drains and removes proxies, and takes the product from them.
+//!
+//! | file            | content                                                    |
+//! |-----------------|------------------------------------------------------------|
+//! | `joining.rs`    | a proxy joins, with or without slots of its own            |
+//! | `departures.rs` | a proxy signs off, and returns                             |
+//! | `recovery.rs`   | replaces the product by the state of proxies, or a backup  |
+//! | `backups.rs`    | the format of a backup                                     |
+//! | `tables.rs`     | compares and takes over the slot table of a proxy          |
+
+mod backups;
+mod departures;
+mod joining;
+mod recovery;
+mod tables;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use admin_api::stats::Stats;
+use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
 use slog::{info, warn};
 
+use self::backups::Backup;
+pub(crate) use self::departures::DepartedProxies;
+pub(crate) use self::joining::{RefusedProxies, add_proxy};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
+use crate::guard::Consent;
 use crate::observer::Observations;
-use crate::orders::{Order, one};
+use crate::orders::{Order, OrderResult};
 use crate::problems::{Problem, Remedy};
 use crate::product::{ProductChange, Refusal};
 use crate::proxies::Unanswered;
@@ -56,6 +76,14 @@ impl ProxyCare {
         must_compare: bool,
     ) {
         let Ok(stats) = answer else { return };
+        if control.meet(proxy, stats).await.is_err() {
+            return;
+        }
+        if departures::has_ended(stats) {
+            // It may not have the address of this leader. After an error, the leader has resigned.
+            let _ = departures::remove(control, proxy, stats).await;
+            return;
+        }
         if let Err(error) = sentinels::follow_proxy(control, stats).await {
             warn!(control.log, "cannot follow the Sentinels"; "error" => %error);
         }
@@ -72,14 +100,28 @@ impl ProxyCare {
             } else {
                 info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr);
             }
-        } else if stats.online && (must_compare || control.is_outdated(&proxy.token)) {
+        } else if stats.online {
             // After an error the next round tries again.
-            let _ = control.compare_proxy(proxy).await;
+            let _ = refresh(control, proxy, stats, must_compare).await;
         }
     }
 }
 
-/// The proxies that do not answer, or have no lease.
+/// Updates the slots of a proxy if they differ, and then its generation.
+async fn refresh(
+    control: &Control,
+    proxy: &Proxy,
+    stats: &Stats,
+    must_compare: bool,
+) -> Result<(), String> {
+    let is_behind = control.is_behind(stats);
+    if must_compare || is_behind || control.is_outdated(&proxy.token) {
+        control.compare_proxy(proxy).await?;
+    }
+    if is_behind { control.stamp(proxy).await } else { Ok(()) }
+}
+
+/// The proxies that were refused, do not answer, or have no lease.
 pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
     let missing = control.leases.missing();
     let problem = |proxy: &Proxy| {
@@ -101,24 +143,45 @@ pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
         );
         Some(Problem::new("missing_lease", text))
     };
-    control.read(|product| product.proxies().into_iter().filter_map(problem).collect())
+    let mut problems = control.refused_proxies.problems();
+    control.read(|product| problems.extend(product.proxies().into_iter().filter_map(problem)));
+    problems
 }
 
-pub(crate) async fn add_proxy(
+/// Queries the proxies at the beginning of a term. Afterwards, [`Control::may_act`] has its result.
+pub(crate) async fn begin(control: &Rc<Control>) -> Result<(), CoordinatorError> {
+    control.survey().await?;
+    departures::begin(control).await
+}
+
+/// Refuses an order while the dashboard is outdated, unless it may end that, or reports a newer proxy.
+pub(crate) fn check_order(control: &Control, order: &Order) -> Result<(), DashboardError> {
+    match order {
+        Order::Recover { .. } | Order::Restore { .. } | Order::AddProxy { .. } => Ok(()),
+        _ => control.check_current(),
+    }
+}
+
+/// Executes an order that signs a proxy off, or that saves or replaces the product.
+pub(crate) async fn execute(
     control: &Control,
-    addr: &str,
-    is_new: bool,
-) -> Result<(), DashboardError> {
-    config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
-    let proxy = control.proxies.find(addr).await.map_err(DashboardError::Proxies)?;
-    one(control, |product| {
-        if is_new && product.proxy(&proxy.token).is_some() {
-            return Err(Refusal::new(format!("the proxy at {addr} is already registered")));
+    order: Order,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    Ok(OrderResult::Text(match order {
+        Order::Backup => backups::write(control)?,
+        Order::Restore { backup } => {
+            recovery::restore(control, Backup::parse(backup)?, consent).await?
         }
-        Ok(product.register_proxy(proxy.clone()))
-    })
-    .await?;
-    bring_online(control, &proxy).await.map_err(DashboardError::Proxies)
+        Order::Recover { keeps_product } => {
+            recovery::recover(control, keeps_product, consent).await?
+        }
+        Order::SignOffProxy { addr } => {
+            return departures::sign_off(control, &addr).await.map(|()| OrderResult::Done);
+        }
+        // The caller executes all others.
+        _ => return Ok(OrderResult::Done),
+    }))
 }
 
 /// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
@@ -160,6 +223,7 @@ pub(crate) async fn remove_proxy(
             "proxy" => &proxy.admin_addr, "error" => error);
     }
     control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
+    departures::forget(control, &proxy).await?;
     control.leases.forget(token).await.map_err(DashboardError::Store)
 }
 

@@ -12,6 +12,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use admin_api::generation::{Generation, Generations};
 use coordinator::codis3::{self, GroupId, Paths, Stored};
 use coordinator::{
     Change as NodeChange, Coordinator, CoordinatorError, Lifetime, NodePath, Permissions,
@@ -47,6 +48,12 @@ pub(crate) enum Document {
     Plan,
     /// The format version of all nodes of the product.
     Format,
+    /// The generations that the product has had.
+    Generations,
+    /// The proxies whose slots are newer than the product.
+    NewerProxies,
+    /// The proxies that have signed off, and are added again when they return.
+    Departed,
     /// What is known of the data of a group.
     History(u16),
 }
@@ -69,6 +76,7 @@ pub(crate) struct Store {
     changes_max: usize,
     /// The versions of all known nodes.
     versions: RefCell<BTreeMap<NodePath, Version>>,
+    generations: RefCell<Generations>,
 }
 
 impl Store {
@@ -78,7 +86,13 @@ impl Store {
         epoch: Epoch,
         changes_max: usize,
     ) -> Self {
-        Self { coordinator, paths, epoch, changes_max, versions: RefCell::default() }
+        let (versions, generations) = (RefCell::default(), RefCell::default());
+        Self { coordinator, paths, epoch, changes_max, versions, generations }
+    }
+
+    /// The generations that the product has had.
+    pub(crate) fn generations(&self) -> Generations {
+        self.generations.borrow().clone()
     }
 
     /// The number of the leader.
@@ -132,17 +146,43 @@ impl Store {
             let sentinels = codis3::Sentinels::decode(&path, &bytes)?;
             product.apply(&[ProductChange::Sentinels(sentinels)]);
         }
+        // Damaged ones count as none: then the proxies are newer, and the product is recovered from them.
+        let generations = self.load_document(Document::Generations).await?;
+        self.generations.replace(serde_json::from_slice(&generations).unwrap_or_default());
         Ok(product)
     }
 
-    /// Writes changes, in this order.
+    /// Writes changes, in this order, together with their generation.
     pub(crate) async fn write(&self, changes: &[ProductChange]) -> Result<(), CoordinatorError> {
+        if changes.is_empty() {
+            // Still checks the epoch.
+            return self.write_nodes(Vec::new()).await;
+        }
+        self.supersede(changes, &[], &[]).await
+    }
+
+    /// The same for a product that supersedes the generations `accepted` of another store. Deletes the documents
+    /// `obsolete`, if they were read.
+    pub(crate) async fn supersede(
+        &self,
+        changes: &[ProductChange],
+        accepted: &[Generation],
+        obsolete: &[Document],
+    ) -> Result<(), CoordinatorError> {
+        let mut generations = self.generations();
+        generations.count(self.epoch.number, accepted);
+        let encoded = serde_json::to_vec(&generations).unwrap_or_default();
+        let documents = obsolete.iter().map(|name| (*name, None));
+        let documents = documents.chain([(Document::Generations, Some(encoded))]);
         let nodes = changes.iter().map(|change| self.encode(change));
+        let nodes = nodes.chain(documents.map(|(name, data)| Ok((self.document(name)?, data))));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         match nodes.len() > self.changes_max {
-            true => self.write_planned(nodes).await,
-            false => self.write_nodes(nodes).await,
+            true => self.write_planned(nodes).await?,
+            false => self.write_nodes(nodes).await?,
         }
+        self.generations.replace(generations);
+        Ok(())
     }
 
     /// Writes nodes in one transaction; `None` deletes a node.
@@ -229,6 +269,9 @@ impl Store {
             Document::Maintenance => "maintenance",
             Document::Plan => "plan",
             Document::Format => "format",
+            Document::Generations => "generations",
+            Document::NewerProxies => "newer",
+            Document::Departed => "departed",
             Document::History(group) => &format!("history-{group:04}"),
         };
         self.paths.dashboard().parent().unwrap_or_else(NodePath::root).child(name)

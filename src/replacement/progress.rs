@@ -49,7 +49,7 @@ impl Progress {
     }
 
     /// Returns after [`Self::set_alone`].
-    pub(super) async fn alone(&self) {
+    pub(crate) async fn alone(&self) {
         let _ = self.subscribe().wait_for(|state| state.is_alone).await;
     }
 

@@ -24,7 +24,7 @@ use routing::{BackendAddr, SlotAssignment, SlotId, SlotTable};
 use slog::{Logger, warn};
 
 use super::{RefusedStart, is_same};
-use crate::state::{SLOTS_FILE, SavedSlots};
+use crate::state::{SLOTS_FILE, SavedSlots, read_joined};
 use crate::state_path::base;
 
 /// A directory with other slots for the servers of this proxy.
@@ -108,6 +108,9 @@ pub(super) fn check(
         return Ok(());
     }
     let others = others(own_dir, log);
+    if first.is_none() && !config.allow_stray_keys {
+        check_not_joined(table, &others)?;
+    }
     let found = match first {
         None => at_first_start(table, &others),
         Some(first) => at_restart(table, first, own_dir.and_then(saved_at), &others),
@@ -125,6 +128,16 @@ pub(super) fn check(
         there: servers(other.current.assignment(slot)),
         here: servers(table.assignment(slot)),
     })))
+}
+
+/// Refuses a first start over servers that a dashboard manages. Even equal slots would miss its next migration.
+fn check_not_joined(table: &SlotTable, others: &[Stored]) -> Result<(), RefusedStart> {
+    let own = all_servers(table);
+    let has_own = |other: &&Stored| all_servers(&other.current).iter().any(|it| own.contains(it));
+    let refusal = |other: &Stored| {
+        Some(RefusedStart::joined(&other.dir, &read_joined(&other.dir).ok().flatten()?))
+    };
+    others.iter().filter(has_own).find_map(refusal).map_or(Ok(()), Err)
 }
 
 /// All default directories with slots, except that of this proxy.

@@ -16,6 +16,7 @@ use slog::Logger;
 
 use crate::identity::Identity;
 use crate::meter::MeterActor;
+use crate::registration::Registration;
 use crate::reply::Refusal;
 
 /// The timeout for an actor. Dashboards wait for one second.
@@ -41,6 +42,8 @@ pub struct Admin {
     pub coordinator: Option<Arc<dyn CoordinatorStatus>>,
     /// The lease, which a dashboard may demand.
     pub lease: ProxyLease,
+    /// The registration with a dashboard.
+    pub registration: Arc<Registration>,
     /// Counts since the last reset.
     pub meter: Addr<MeterActor>,
     /// The model, the accepted xauths and host names.

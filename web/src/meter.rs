@@ -145,6 +145,7 @@ impl MeterActor {
             closed: lifecycle.is_closed(),
             draining: lifecycle.is_draining(),
             sentinels: SentinelStats::default(),
+            registration: None,
             ops: Ops {
                 total: since(counts.requests, self.baseline.requests),
                 fails: since(counts.fails, self.baseline.fails),

@@ -30,6 +30,7 @@ type AdminData = web::Data<Admin>;
 /// `POST slots/move`: starts a move. Responds with its id when the request is checked and saved.
 pub(crate) async fn start(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     accept_for_slots(&request, &admin, "slots/move")?;
+    check_own_slots(&admin)?;
     let body = read(&request, body).await?;
     let move_request: MoveRequest =
         serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
@@ -51,6 +52,7 @@ struct AdoptForm {
 /// `POST slots/adopt`: continues the moves of lost proxies. Each becomes a new move.
 pub(crate) async fn adopt(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     accept_for_slots(&request, &admin, "slots/adopt")?;
+    check_own_slots(&admin)?;
     let body = read(&request, body).await?;
     let form: AdoptForm =
         serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
@@ -125,6 +127,12 @@ pub(crate) async fn control(request: HttpRequest, admin: AdminData) -> Response 
 
 pub(crate) fn mover(admin: &Admin) -> Result<&actix::Addr<MoverActor>, Refusal> {
     admin.mover.as_ref().ok_or_else(|| refused(MoverError::NoStateDir))
+}
+
+/// A dashboard would undo the move within seconds, and leave its keys behind.
+fn check_own_slots(admin: &Admin) -> Result<(), Refusal> {
+    let text = "a dashboard assigns the slots of this proxy: use `keyway admin migrate` with that dashboard";
+    admin.registration.joined().map_or(Ok(()), |_| Err(Refusal::new(text)))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature is that of `map_err`")]

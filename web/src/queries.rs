@@ -219,7 +219,8 @@ pub(crate) async fn stats(request: HttpRequest, admin: AdminData) -> Response {
         Some(text) => parse_flags(text)?,
         None => Flags::default(),
     };
-    Ok(reply::json(&current_stats(&admin, flags).await?))
+    let registration = admin.registration.stats(&request);
+    Ok(reply::json(&Stats { registration, ..current_stats(&admin, flags).await? }))
 }
 
 /// `/api/proxy/slots/{xauth}`.

@@ -40,9 +40,11 @@ pub(crate) fn check_xauth(request: &HttpRequest, admin: &Admin) -> Result<(), Re
     checked
 }
 
-/// Checks the xauth. A proxy that shuts down refuses every request.
+/// Checks the xauth. A proxy that shuts down refuses every request, except for the queries of the dashboard while it
+/// signs off.
 pub(crate) fn verify_xauth(request: &HttpRequest, admin: &Admin) -> Result<(), Refusal> {
-    if admin.shared.lifecycle.is_closed() {
+    let is_signing_off = || request.method().is_safe() && admin.registration.has_ended();
+    if admin.shared.lifecycle.is_closed() && !is_signing_off() {
         return Err(Refusal::new("use of closed proxy"));
     }
     let given = match request.match_info().get("xauth") {

@@ -16,6 +16,7 @@ fn stats() -> Stats {
         },
         backend: BackendPolicy { primary_only: false },
         runtime: None,
+        registration: None,
     }
 }
 

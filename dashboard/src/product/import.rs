@@ -1,5 +1,7 @@
 //! Takes over the groups and slots of an earlier product.
 
+mod tables;
+
 use std::collections::BTreeMap;
 
 use coordinator::codis3::{Group, GroupServer, Slot, SlotAction};

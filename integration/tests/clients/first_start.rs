@@ -230,18 +230,28 @@ fn a_changed_slot_file_is_used_unless_slots_have_changed_as_well() {
 }
 
 #[test]
-fn slots_of_a_dashboard_are_not_saved_by_default() {
+fn saved_slots_are_outdated_when_a_dashboard_has_sent_others() {
     let server = RedisServer::start();
     let launch = Launch::new();
-    launch.start([&server]).terminate();
-    // Without servers, the proxy waits for a dashboard.
-    let mut proxy = launch.options().start();
-    assert_eq!(ends(&proxy), [Value::Null, Value::Null]);
     let slots: Value =
         (0..1024).map(|id| json!({"id": id, "backend_addr": "127.0.0.1:1"})).collect();
+    // A proxy that never had its own slots saves nothing by default.
+    launch.options().start().admin().fill(&slots).expect_ok();
+    assert!(!launch.state_dir().exists());
+
+    launch.start([&server]).terminate();
+    // Without servers, the proxy waits for a dashboard, which may take over its slots.
+    let mut proxy = launch.options().start();
+    assert_eq!(ends(&proxy), [(); 2].map(|()| json!(addr(&server))));
+    assert_eq!(proxy.admin().get("/readyz").status, 503);
     proxy.admin().fill(&slots).expect_ok();
     proxy.terminate();
-    assert_eq!(ends(&launch.start([&server])), [(); 2].map(|()| json!(addr(&server))));
+    let error = launch.refusal(&[&addr(&server)], 2);
+    let mark = launch.state_dir().join("dashboard.json");
+    assert!(error.contains("has joined a dashboard"), "{error}");
+    assert!(error.ends_with(&format!("rm \"{}\"", mark.display())), "{error}");
+    fs::remove_file(mark).expect("leave the dashboard");
+    assert_eq!(ends(&launch.start([&server])), [(); 2].map(|()| json!("127.0.0.1:1")));
 }
 
 #[test]

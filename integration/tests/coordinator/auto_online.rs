@@ -11,7 +11,7 @@ use integration::admin::all_slots_on;
 use integration::http_receiver::{HttpReceiver, HttpRequest};
 use integration::ports::free_port;
 use integration::proxy::program;
-use integration::wait::DEADLINE;
+use integration::wait::{DEADLINE, wait_until};
 use integration::zookeeper::client::{Lifetime, NodeAcl};
 use integration::{AdminClient, Etcd, Gate, KeywayProxy, RedisServer, ZooKeeper, ZooKeeperClient};
 use serde_json::{Value, json};
@@ -175,19 +175,24 @@ fn a_dashboard_is_found_in_etcd() {
 }
 
 #[test]
-fn the_proxy_exits_after_30_attempts_to_reach_a_coordinator() {
-    let text = "the dashboard has not put the proxy online after 30 attempts";
-    for flag in ["--zookeeper", "--etcd"] {
+fn the_proxy_waits_for_a_dashboard_or_a_coordinator_that_does_not_run() {
+    for (flag, cause) in [
+        ("--zookeeper", "cannot connect to the coordinator at `127.0.0.1:"),
+        ("--etcd", "cannot connect to the coordinator at `127.0.0.1:"),
+        ("--dashboard", "the dashboard at `127.0.0.1:"),
+    ] {
         let mut proxy = KeywayProxy::options()
-            .config("dashboard_retry_delay = \"10ms\"")
+            .config("dashboard_retry_delay = \"1ms\"")
             .argument(&format!("{flag}=127.0.0.1:{}", free_port()))
             .allow_log(NOT_YET)
-            .allow_log(text)
             .start();
-        assert_eq!(proxy.wait_exit(DEADLINE).code(), Some(1));
-        let log = proxy.log().text();
-        assert_eq!(log.matches(NOT_YET).count(), 30, "{log}");
-        assert!(log.contains("cannot connect to the coordinator at `127.0.0.1:"), "{log}");
+        // A codis-proxy exits after 30 attempts at most. Only each 20th one is logged by then.
+        wait_until("the proxy has made 40 attempts", DEADLINE, || {
+            let lines = proxy.log().text().matches(NOT_YET).count();
+            if lines > 20 { Ok(()) } else { Err(lines) }
+        });
+        assert!(proxy.log().text().contains(cause), "{}", proxy.log().text());
+        proxy.terminate();
     }
 }
 
@@ -222,21 +227,6 @@ fn the_proxy_exits_if_the_dashboard_has_another_product() {
     release.send(()).expect("the dashboard waits");
     assert_eq!(proxy.wait_exit(DEADLINE).code(), Some(1));
     assert!(proxy.log().text().contains(&format!("error: {text}")), "{}", proxy.log().text());
-}
-
-#[test]
-fn the_proxy_exits_after_10_attempts_to_reach_a_dashboard() {
-    let text = "the dashboard has not put the proxy online after 10 attempts";
-    let mut proxy = KeywayProxy::options()
-        .config("dashboard_retry_delay = \"200ms\"")
-        .argument(&format!("--dashboard=127.0.0.1:{}", free_port()))
-        .allow_log(NOT_YET)
-        .allow_log(text)
-        .start();
-    assert_eq!(proxy.wait_exit(DEADLINE).code(), Some(1));
-    let log = proxy.log().text();
-    assert_eq!(log.matches(NOT_YET).count(), 10, "{log}");
-    assert!(log.contains(&format!("error: {text}")), "{log}");
 }
 
 #[test]

@@ -72,6 +72,7 @@ pub(super) mod samples {
             rusage: ResourceUsage { cpu: 0.25, mem: 34_127_872, ..ResourceUsage::default() },
             backend: BackendPolicy::default(),
             runtime: Some(Runtime::of(&usage, 2, 77)),
+            registration: None,
         }
     }
 

@@ -1,0 +1,156 @@
+//! Generations: how a dashboard notices that its store is older than the slots of a proxy.
+//!
+//! Every change of a product has the next generation. Dashboards send it with their slot updates, and proxies keep and
+//! report it. A number alone would not be enough, because an old store counts its own changes, too. So a generation
+//! has the epoch of the leader that made the change, and a store has the last generation of each leader:
+//!
+//! ```text
+//! the store that was lost    10-7 ── 20-9 ── 30-12      a proxy reports 30-12
+//! its backup, in use again   10-7 ── 20-8 ── 40-15      has not had 30-12, nor 20-9
+//! ```
+//!
+//! Invariants: G-1 a proxy refuses the updates of a dashboard whose store has not had the proxy's generation.
+//!
+//! Bounds: the last [`EPOCHS_MAX`] leaders that have changed the product.
+
+use serde::{Deserialize, Serialize};
+
+/// The header of a slot update with an [`Announcement`] in JSON.
+pub const GENERATION_HEADER: &str = "keyway-generation";
+
+/// The query of a dashboard's request for statistics. Only then they have a [`RegistrationStats`].
+pub const FROM_DASHBOARD: (&str, &str) = ("from", "dashboard");
+
+const EPOCHS_MAX: usize = 32;
+
+/// A version of a product. The default is that of a product without counted changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Generation {
+    /// The epoch of the leader that has made the change.
+    pub epoch: u64,
+    /// The number of the change.
+    pub number: u64,
+}
+
+/// The generations that a store has had.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Generations {
+    /// The last one of each leader. The current one is at the end.
+    last: Vec<Generation>,
+    /// All generations up to this epoch are included.
+    complete_until: u64,
+}
+
+impl Generations {
+    /// The generation of the last change.
+    #[must_use]
+    pub fn current(&self) -> Generation {
+        self.last.last().copied().unwrap_or_default()
+    }
+
+    /// Whether the store has had a generation.
+    #[must_use]
+    pub fn includes(&self, Generation { epoch, number }: Generation) -> bool {
+        epoch <= self.complete_until
+            || self.last.iter().any(|last| last.epoch == epoch && last.number >= number)
+    }
+
+    /// Counts a change of the leader with this epoch. The change supersedes the generations `accepted` of another store.
+    pub fn count(&mut self, epoch: u64, accepted: &[Generation]) {
+        let mut number = self.current().number;
+        for generation in accepted {
+            number = number.max(generation.number);
+            if !self.includes(*generation) {
+                self.push(*generation);
+            }
+        }
+        self.push(Generation { epoch, number: number.saturating_add(1) });
+    }
+
+    fn push(&mut self, generation: Generation) {
+        self.last.retain(|last| last.epoch != generation.epoch);
+        self.last.push(generation);
+        if self.last.len() > EPOCHS_MAX {
+            self.complete_until = self.complete_until.max(self.last.remove(0).epoch);
+        }
+    }
+}
+
+/// What a dashboard sends with each slot update.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Announcement {
+    /// Its address.
+    pub dashboard: String,
+    /// Those of its store.
+    pub generations: Generations,
+}
+
+/// What a proxy keeps of the last announcement.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Joined {
+    /// The address of the dashboard; empty if it sends no announcements.
+    pub dashboard: String,
+    /// The generation of the proxy's slots.
+    pub generation: Generation,
+}
+
+impl Announcement {
+    /// What a proxy keeps when it has executed the update.
+    #[must_use]
+    pub fn joined(&self) -> Joined {
+        Joined { dashboard: self.dashboard.clone(), generation: self.generations.current() }
+    }
+}
+
+/// What a proxy reports to its dashboard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RegistrationStats {
+    /// The last announcement.
+    pub joined: Joined,
+    /// Whether its slots do not come from a dashboard.
+    pub has_own_slots: bool,
+    /// Whether it registers by itself after a restart.
+    pub has_dashboard_argument: bool,
+    /// Whether it is stopping, and its last request has ended.
+    pub has_ended: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn after(generations: &Generations, epoch: u64, changes: usize) -> Generations {
+        let mut generations = generations.clone();
+        (0..changes).for_each(|_| generations.count(epoch, &[]));
+        generations
+    }
+
+    #[test]
+    fn an_old_store_does_not_catch_up_by_its_own_changes() {
+        let backup = after(&Generations::default(), 10, 3);
+        let (same_leader, next_leader) = (after(&backup, 10, 1), after(&backup, 20, 1));
+        let mut restored = after(&backup, 30, 100);
+        assert!(restored.includes(Generation::default()) && restored.includes(backup.current()));
+        assert!(!restored.includes(same_leader.current()));
+        assert!(!restored.includes(next_leader.current()));
+        assert!(!Generations::default().includes(backup.current()));
+
+        restored.count(30, &[next_leader.current()]);
+        assert!(restored.includes(next_leader.current()));
+        assert!(!restored.includes(after(&next_leader, 20, 1).current()));
+        assert_eq!(restored.current(), Generation { epoch: 30, number: 104 });
+    }
+
+    #[test]
+    fn the_oldest_leaders_stay_included() {
+        let first = after(&Generations::default(), 1, 1);
+        let last = (2..100).fold(first.clone(), |store, epoch| after(&store, epoch, 2));
+        assert_eq!(last.last.len(), EPOCHS_MAX);
+        assert!(last.includes(first.current()));
+        assert!(!last.includes(after(&last, 99, 1).current()));
+    }
+}

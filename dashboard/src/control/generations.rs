@@ -1,0 +1,264 @@
+//! Notices that the store of this dashboard is outdated: it comes from a backup, or the right one was lost.
+//!
+//! ```text
+//! a proxy reports a generation that the store has not had ──► its slots are stored as evidence ──► the term ends
+//! the next leader finds the evidence ──► it only observes ──► recover or restore ──► the term ends
+//! ```
+//!
+//! [`admin_api::generation`] describes generations. The evidence is stored, so that a restart of the proxy or of the
+//! dashboard does not remove it.
+//!
+//! Invariants: G-2 a leader changes nothing before it has queried all proxies, and nothing while it has such evidence.
+//!
+//! Bounds: [`SURVEY_TIMEOUT`]; [`NEWER_MAX`] proxies, of which one is stored with its slots.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::SlotForm;
+use admin_api::generation::{Announcement, Generation};
+use admin_api::stats::Stats;
+use coordinator::CoordinatorError;
+use coordinator::codis3::Proxy;
+use serde::{Deserialize, Serialize};
+use slog::warn;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::Control;
+use crate::error::DashboardError;
+use crate::orders::Order;
+use crate::problems::{Problem, Remedy};
+use crate::product::{Product, ProductChange, Refusal};
+use crate::store::Document;
+
+/// How long a new leader waits for proxies. A slower one still refuses its updates (G-1).
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Further proxies register again after the recovery.
+const NEWER_MAX: usize = 256;
+
+/// The slots of a proxy, with their generation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ProxyTable {
+    pub(crate) proxy: Proxy,
+    pub(crate) generation: Generation,
+    pub(crate) is_online: bool,
+    pub(crate) sentinels: Vec<String>,
+    /// Empty if they are unknown.
+    pub(crate) slots: Vec<SlotForm>,
+}
+
+impl ProxyTable {
+    pub(crate) fn new(proxy: &Proxy, stats: &Stats, slots: Vec<SlotForm>) -> Self {
+        let (generation, sentinels) = (generation_of(stats), stats.sentinels.servers.clone());
+        Self { proxy: proxy.clone(), generation, is_online: stats.online, sentinels, slots }
+    }
+
+    pub(crate) fn has_slots(&self) -> bool {
+        self.slots.iter().any(|slot| !slot.backend_addr.is_empty())
+    }
+
+    /// The table from which a product is recovered. A proxy that is not online may have only some slots. A lock that
+    /// not all proxies have has had no effect.
+    pub(crate) fn best<'a>(tables: impl Iterator<Item = &'a Self>) -> Option<&'a Self> {
+        tables.filter(|table| table.has_slots()).max_by_key(|table| {
+            let unlocked = table.slots.iter().filter(|slot| !slot.locked).count();
+            (table.is_online, table.generation, unlocked)
+        })
+    }
+}
+
+/// Whether the store is outdated.
+#[derive(Default)]
+pub(super) struct Standing {
+    /// The proxies whose generation the store has not had, by token.
+    newer: RefCell<BTreeMap<String, ProxyTable>>,
+    /// Whether the tasks that change servers and proxies have started.
+    is_acting: Cell<bool>,
+    /// The product was replaced: the term ends with the next event, which is that of the order.
+    pub(super) is_replaced: Cell<bool>,
+}
+
+impl Standing {
+    pub(super) fn is_current(&self) -> bool {
+        self.newer.borrow().is_empty()
+    }
+}
+
+/// The generation of a proxy's slots; the default for codis-proxies and earlier versions.
+pub(crate) fn generation_of(stats: &Stats) -> Generation {
+    stats.registration.as_ref().map(|it| it.joined.generation).unwrap_or_default()
+}
+
+impl Control {
+    /// Finds out whether the store is outdated. A new leader calls it before it starts its tasks (INVARIANT G-2).
+    pub(crate) async fn survey(&self) -> Result<(), CoordinatorError> {
+        self.announce();
+        let stored = self.store.load_document(Document::NewerProxies).await?;
+        let mut newer: BTreeMap<String, ProxyTable> =
+            serde_json::from_slice(&stored).unwrap_or_default();
+        let generations = self.store.generations();
+        newer.retain(|_, table| !generations.includes(table.generation));
+        self.standing.newer.replace(newer);
+        let proxies = self.read(|product| product.proxies().into_iter().cloned().collect());
+        for (proxy, stats) in self.answering(proxies, SURVEY_TIMEOUT).await {
+            // The result is in `standing`.
+            let _ = self.meet(&proxy, &stats).await;
+        }
+        self.standing.is_acting.set(self.may_act());
+        Ok(())
+    }
+
+    /// The statistics of those proxies that answer in time.
+    pub(crate) async fn answering(
+        &self,
+        proxies: Vec<Proxy>,
+        limit: Duration,
+    ) -> Vec<(Proxy, Stats)> {
+        let mut answers = JoinSet::new();
+        for proxy in proxies {
+            let client = Rc::clone(&self.proxies);
+            answers.spawn_local(async move {
+                let stats = timeout(limit, client.stats(&proxy)).await.ok()?.ok()?;
+                Some((proxy, stats))
+            });
+        }
+        answers.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// Checks the generation of a proxy. An error: this leader must not change anything.
+    pub(crate) async fn meet(&self, proxy: &Proxy, stats: &Stats) -> Result<(), DashboardError> {
+        let generation = generation_of(stats);
+        let is_noted = {
+            let newer = self.standing.newer.borrow();
+            let noted = newer.get(&proxy.token).filter(|table| !table.slots.is_empty());
+            noted.is_some_and(|table| table.generation == generation) || newer.len() >= NEWER_MAX
+        };
+        if is_noted || self.store.generations().includes(generation) {
+            return self.check_current();
+        }
+        let slots = self.proxies.slots(proxy).await.unwrap_or_default();
+        let table = ProxyTable::new(proxy, stats, slots);
+        if !table.slots.is_empty() && !table.has_slots() {
+            // It has nothing to lose.
+            return self.accept(generation).await;
+        }
+        // ORDER: after the request, during which the product may have been recovered.
+        if !self.store.generations().includes(generation) {
+            self.note_newer(table).await;
+        }
+        self.check_current()
+    }
+
+    async fn note_newer(&self, table: ProxyTable) {
+        warn!(self.log, "this dashboard is outdated and changes nothing: a proxy has newer slots";
+            "proxy" => &table.proxy.admin_addr);
+        self.standing.newer.borrow_mut().insert(table.proxy.token.clone(), table);
+        let _turn = self.turn.lock().await;
+        let mut stored = self.standing.newer.borrow().clone();
+        let best = ProxyTable::best(stored.values()).map(|table| table.proxy.token.clone());
+        let others = stored.iter_mut().filter(|(token, _)| Some(*token) != best.as_ref());
+        others.for_each(|(_, table)| table.slots.clear());
+        let stored = serde_json::to_vec(&stored).unwrap_or_default();
+        let saved = self.store.save_document(Document::NewerProxies, stored);
+        if self.write_or_resign(saved).await.is_ok() && self.standing.is_acting.get() {
+            // Ends migrations and all other steps that have begun.
+            self.resign();
+        }
+    }
+
+    /// Lets the product supersede the slots of this generation of another store.
+    pub(crate) async fn accept(&self, generation: Generation) -> Result<(), DashboardError> {
+        let _turn = self.turn.lock().await;
+        self.check_current()?;
+        self.write_or_resign(self.store.supersede(&[], &[generation], &[])).await?;
+        self.announce();
+        Ok(())
+    }
+
+    /// Replaces the product by one that supersedes the slots of these generations. The term ends after the order,
+    /// so that the next leader observes the new groups from the beginning.
+    pub(crate) async fn replace(
+        &self,
+        accepted: &[Generation],
+        plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
+    ) -> Result<(), DashboardError> {
+        let _turn = self.turn.lock().await;
+        let changes = self.read(plan)?;
+        let mut obsolete = vec![Document::NewerProxies, Document::Maintenance];
+        self.read(|product| obsolete.extend(product.groups().map(|it| Document::History(it.id))));
+        let mut generations = self.store.generations();
+        generations.count(self.epoch(), accepted);
+        if !self.newer_proxies().iter().all(|table| generations.includes(table.generation)) {
+            return Err(Refusal::new("another proxy has reported its slots: try again").into());
+        }
+        self.write_or_resign(self.store.supersede(&changes, accepted, &obsolete)).await?;
+        self.standing.is_replaced.set(true);
+        self.standing.newer.borrow_mut().retain(|_, table| !generations.includes(table.generation));
+        self.announce();
+        self.apply(&changes);
+        Ok(())
+    }
+
+    /// The proxies whose generation the store has not had.
+    pub(crate) fn newer_proxies(&self) -> Vec<ProxyTable> {
+        self.standing.newer.borrow().values().cloned().collect()
+    }
+
+    /// Fails unless this leader may change the product (INVARIANT G-2).
+    pub(crate) fn check_current(&self) -> Result<(), DashboardError> {
+        match self.outdated_text() {
+            Some(text) => {
+                Err(Refusal::new(format!("{text}; `keyway admin recover` takes their state"))
+                    .into())
+            }
+            None if self.standing.is_replaced.get() => Err(DashboardError::NoLeader),
+            None => Ok(()),
+        }
+    }
+
+    /// The problem of an outdated store.
+    pub(crate) fn outdated_problem(&self) -> Option<Problem> {
+        Some(Problem::new("outdated_dashboard", self.outdated_text()?).with_remedy(Remedy {
+            label: "Take the state from the proxies".to_owned(),
+            command: "recover".to_owned(),
+            order: Order::Recover { keeps_product: false },
+        }))
+    }
+
+    fn outdated_text(&self) -> Option<String> {
+        let newer = self.standing.newer.borrow();
+        let first = &newer.values().next()?.proxy.admin_addr;
+        let others = match newer.len() - 1 {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        Some(format!(
+            "this dashboard is outdated, so it changes nothing and replaces no dead primary: its store is older \
+             than the slots of the proxies ({first}{others})"
+        ))
+    }
+
+    /// Whether a proxy has an earlier generation, or the address of an earlier leader.
+    pub(crate) fn is_behind(&self, stats: &Stats) -> bool {
+        stats.registration.as_ref().is_some_and(|it| it.joined != self.proxies.announced())
+    }
+
+    /// Sends the current generation to a proxy that has the current slots: not every change updates slots.
+    pub(crate) async fn stamp(&self, proxy: &Proxy) -> Result<(), String> {
+        let Ok(_turn) = self.filling(&proxy.token).try_lock_owned() else { return Ok(()) };
+        if self.is_outdated(&proxy.token) {
+            return Ok(());
+        }
+        self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await
+    }
+
+    /// Lets all later updates have the generation of the store.
+    pub(super) fn announce(&self) {
+        let dashboard = self.settings.model.admin_addr.clone();
+        self.proxies.announce(Announcement { dashboard, generations: self.store.generations() });
+    }
+}

@@ -1,0 +1,152 @@
+//! Replaces the product: by the state of the proxies, or by a backup.
+//!
+//! Both can end the state of an outdated dashboard (`control/generations.rs`). If a proxy or the product would lose
+//! slots by it, an operator has to confirm that.
+//!
+//! Bounds: [`ANSWER_TIMEOUT`] for the proxies.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use admin_api::SlotForm;
+use admin_api::generation::Generation;
+use coordinator::codis3::{ActionState, Proxy};
+
+use super::backups::Backup;
+use super::tables;
+use crate::control::{Control, ProxyTable, all_slots};
+use crate::error::DashboardError;
+use crate::guard::{self, Consent};
+use crate::product::{Product, ProductChange, Refusal, is_promoting};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Takes the slots, the primaries and the unfinished migrations from the proxy with the newest generation. With
+/// `keeps_product`, the proxies get the slots of the product instead.
+pub(super) async fn recover(
+    control: &Control,
+    keeps_product: bool,
+    consent: Consent,
+) -> Result<String, DashboardError> {
+    if control.newer_proxies().is_empty() {
+        return Err(Refusal::new("no proxy has newer slots than this dashboard").into());
+    }
+    let all = read_tables(control, Vec::new()).await;
+    let generations = control.store.generations();
+    let newer = || all.iter().filter(|table| !generations.includes(table.generation));
+    if keeps_product {
+        let slots = control.read(|product| product.all_forms(&Proxy::default()));
+        confirm_loss(control, newer(), &slots, consent).await?;
+        let text = "the proxies have the slots of this dashboard";
+        return replace(control, &all, None, text, |_| Ok(Vec::new())).await;
+    }
+    let best = ProxyTable::best(newer());
+    let best = best.ok_or_else(|| Refusal::new("no proxy with newer slots answers: try again"))?;
+    let later = all.iter().filter(|table| table.generation > best.generation);
+    confirm_loss(control, later, &best.slots, consent).await?;
+    let groups = tables::groups_of(control, &best.slots, true).await?;
+    let migrating = best.slots.iter().filter(|slot| !slot.migrate_from.is_empty()).count();
+    let text = format!(
+        "the state of the proxy {} was taken over; groups with slots: {}, their servers: {}, migrating slots: \
+         {migrating}",
+        best.proxy.admin_addr,
+        groups.len(),
+        groups.values().map(Vec::len).sum::<usize>(),
+    );
+    replace(control, &all, None, &text, |product| tables::take_over(product, best, &groups)).await
+}
+
+/// Replaces the groups, the slots and the Sentinels by those of a backup.
+pub(super) async fn restore(
+    control: &Control,
+    backup: Backup,
+    consent: Consent,
+) -> Result<String, DashboardError> {
+    let new = backup.product(&control.settings.model.product_name)?;
+    let slots = new.all_forms(&Proxy::default());
+    let all = read_tables(control, backup.proxies).await;
+    let generations = control.store.generations();
+    // Other proxies have no clients, and older slots than the product.
+    let is_in_use =
+        |table: &&ProxyTable| table.is_online || !generations.includes(table.generation);
+    confirm_loss(control, all.iter().filter(is_in_use), &slots, consent).await?;
+    let is_current = control.may_act();
+    let old = control.read(|product| product.all_forms(&Proxy::default()));
+    if is_current && let Some(loss) = tables::hidden_keys(control, &old, &slots).await {
+        guard::require(consent, format!("the product has other slots than the backup, so {loss}"))?;
+    }
+    let plan = |product: &Product| {
+        let is_busy = product.slots().iter().any(|slot| slot.action.state != ActionState::Nothing)
+            || product.groups().any(|group| is_promoting(product, group.id));
+        if is_current && is_busy {
+            let text = "slots migrate, or a group promotes a replica: wait until that has ended";
+            return Err(Refusal::new(text));
+        }
+        Ok(product.changes_to(&new))
+    };
+    let text = format!("the product was restored; groups: {}", new.groups().count());
+    replace(control, &all, Some(backup.generation), &text, plan).await
+}
+
+/// The tables of the product's proxies and of others, as far as they answer, and the stored ones with newer generations.
+async fn read_tables(control: &Control, others: Vec<Proxy>) -> Vec<ProxyTable> {
+    let by_token = |table: ProxyTable| (table.proxy.token.clone(), table);
+    let mut tables: BTreeMap<_, _> = control.newer_proxies().into_iter().map(by_token).collect();
+    let known: Vec<Proxy> =
+        control.read(|product| product.proxies().into_iter().cloned().collect());
+    let newer = tables.values().map(|table| table.proxy.clone());
+    let proxies = others.into_iter().chain(known).chain(newer);
+    let proxies: BTreeMap<_, _> = proxies.map(|proxy| (proxy.token.clone(), proxy)).collect();
+    for (proxy, stats) in control.answering(proxies.into_values().collect(), ANSWER_TIMEOUT).await {
+        let slots = control.proxies.slots(&proxy).await.unwrap_or_default();
+        let table = ProxyTable::new(&proxy, &stats, slots);
+        // A proxy that has restarted since has lost its slots.
+        let is_later =
+            |stored: &ProxyTable| table.has_slots() && table.generation >= stored.generation;
+        if tables.get(&proxy.token).is_none_or(is_later) {
+            tables.insert(proxy.token, table);
+        }
+    }
+    tables.into_values().collect()
+}
+
+/// Requires a confirmation if one of these proxies has other slots than `new`.
+async fn confirm_loss(
+    control: &Control,
+    proxies: impl Iterator<Item = &ProxyTable>,
+    new: &[SlotForm],
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    for table in proxies {
+        if let Some(loss) = tables::hidden_keys(control, &table.slots, new).await {
+            let addr = &table.proxy.admin_addr;
+            return guard::require(consent, format!("the proxy {addr} has other slots, so {loss}"));
+        }
+    }
+    Ok(())
+}
+
+/// Stores the changes together with the proxies, and sends all slots to them.
+async fn replace(
+    control: &Control,
+    proxies: &[ProxyTable],
+    generation: Option<Generation>,
+    text: &str,
+    plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
+) -> Result<String, DashboardError> {
+    let accepted: Vec<_> = proxies.iter().map(|table| table.generation).chain(generation).collect();
+    let with_proxies = |product: &Product| {
+        let (mut changes, mut copy) = (plan(product)?, product.clone());
+        for table in proxies.iter().filter(|table| product.proxy(&table.proxy.token).is_none()) {
+            let change = copy.register_proxy(table.proxy.clone());
+            copy.apply(std::slice::from_ref(&change));
+            changes.push(change);
+        }
+        Ok(changes)
+    };
+    control.replace(&accepted, with_proxies).await?;
+    Ok(match control.fill(&all_slots()).await {
+        Ok(()) => text.to_owned(),
+        Err(error) => format!("{text}; but {error}"),
+    })
+}

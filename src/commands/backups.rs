@@ -1,0 +1,56 @@
+//! `keyway admin backup`, `restore` and `recover`.
+//!
+//! Bounds: a backup has at most [`BACKUP_BYTES_MAX`] bytes.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use dashboard::Order;
+use mover::state_file;
+
+use super::product::Client;
+use crate::cli::BackupCommand;
+
+/// The largest request that a dashboard accepts.
+const BACKUP_BYTES_MAX: u64 = 8 << 20;
+
+/// The order for a command.
+pub(super) fn order(command: &BackupCommand) -> Result<Order> {
+    Ok(match command {
+        BackupCommand::Backup { .. } => Order::Backup,
+        BackupCommand::Restore { file, .. } => {
+            let backup =
+                read(file).with_context(|| format!("read the backup `{}`", file.display()))?;
+            Order::Restore { backup }
+        }
+        BackupCommand::Recover { keep_product, .. } => {
+            Order::Recover { keeps_product: *keep_product }
+        }
+    })
+}
+
+/// Saves a backup, and returns the output of the command.
+pub(super) async fn save(dashboard: &Client<'_>, file: &Path, is_json: bool) -> Result<String> {
+    let response = dashboard.order(&Order::Backup).await?;
+    let backup: String = serde_json::from_str(&response).context("read the backup")?;
+    if file == Path::new("-") {
+        return Ok(backup);
+    }
+    // A device must not be replaced by a file.
+    ensure!(file.is_file() || !file.exists(), "`{}` is not a regular file", file.display());
+    // An earlier backup stays complete if this one fails.
+    state_file::replace(&std::path::absolute(file)?, format!("{backup}\n").as_bytes())?;
+    Ok(match is_json {
+        true => "\"OK\"".to_owned(),
+        false => format!("the product was saved in `{}`", file.display()),
+    })
+}
+
+fn read(file: &Path) -> Result<serde_json::Value> {
+    let mut bytes = Vec::new();
+    File::open(file)?.take(BACKUP_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() as u64 <= BACKUP_BYTES_MAX, "it has more than {BACKUP_BYTES_MAX} bytes");
+    Ok(serde_json::from_slice(&bytes)?)
+}
