@@ -140,6 +140,9 @@ struct TakenSlots {
     /// A migration needs a confirmation if clients run scripts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     script_calls: BTreeMap<String, u64>,
+    /// The dashboard that it has joined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined: Option<admin_api::generation::Joined>,
 }
 
 /// The address of the socket for a proxy with this address for clients.

@@ -24,12 +24,14 @@
 //! | `client.rs`    | requests to a proxy                                             |
 //! | `dashboard.rs` | requests to dashboards                                          |
 //! | `update_order.rs` | refuses slot updates that arrive late                        |
+//! | `generation.rs` | refuses slot updates of an outdated dashboard                  |
 //! | `sim.rs`       | hooks for the simulation                                        |
 
 pub mod addresses;
 pub mod auth;
 pub mod client;
 mod dashboard;
+pub mod generation;
 pub mod hot_keys;
 pub mod http;
 pub mod lease;

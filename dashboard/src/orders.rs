@@ -117,6 +117,17 @@ pub enum Order {
     RemoveSentinel { addr: String, is_forced: bool },
     /// Configures all Sentinels again, and sends them to all proxies.
     ResyncSentinels,
+    /// Removes the proxy with this admin address, if it confirms that it has stopped.
+    SignOffProxy { addr: String },
+    /// Returns a backup of the product, as a JSON text.
+    Backup,
+    /// Replaces the product by a backup.
+    Restore { backup: serde_json::Value },
+    /// Lets an outdated dashboard take the state from the proxies; with `keeps_product`, they get its state instead.
+    Recover {
+        #[serde(default)]
+        keeps_product: bool,
+    },
 }
 
 impl Order {
@@ -173,6 +184,7 @@ async fn execute(
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
+    crate::proxy_orders::check_order(control, &order)?;
     match order {
         Order::CreateGroup { group } => one(control, |product| product.create_group(group)).await?,
         Order::RemoveGroup { group } => one(control, |product| product.remove_group(group)).await?,
@@ -218,7 +230,7 @@ async fn execute(
                 set_in_sync(control, group).await?;
             }
         }
-        Order::AddProxy { addr, is_new } => add_proxy(control, &addr, is_new).await?,
+        Order::AddProxy { addr, is_new } => add_proxy(control, &addr, is_new, consent).await?,
         Order::ReinitProxy { token } => {
             let proxy = known_proxy(control, &token)?;
             bring_online(control, &proxy).await.map_err(DashboardError::Proxies)?;
@@ -230,6 +242,12 @@ async fn execute(
             sentinels::remove(control, &addr, is_forced).await?;
         }
         Order::ResyncSentinels => sentinels::configure_all(control).await?,
+        Order::SignOffProxy { .. }
+        | Order::Backup
+        | Order::Restore { .. }
+        | Order::Recover { .. } => {
+            return crate::proxy_orders::execute(control, order, consent).await;
+        }
         order => return slots::execute(control, migrations, order).await,
     }
     Ok(OrderResult::Done)

@@ -71,6 +71,7 @@ impl Leader {
         control.losses.restore(&failovers);
         let control = Rc::new(control);
         histories::load(&control).await?;
+        proxy_orders::begin(&control).await?;
         let (migrations, observer) = (Rc::new(migrations), Rc::<Observer>::default());
         let failover = Failover::new(
             standby.end(&control.servers),
@@ -81,6 +82,10 @@ impl Leader {
         let leader =
             Rc::new(Self { control: Rc::clone(&control), migrations, observer, failover, roles });
         control.spawn(Rc::clone(&leader.observer).run(Rc::clone(&control)));
+        if !control.may_act() {
+            // INVARIANT G-2: an outdated leader only observes.
+            return Ok(leader);
+        }
         control.spawn(Rc::clone(&leader.migrations).run(Rc::clone(&control)));
         control.spawn(replication::run(Rc::clone(&control)));
         let observer = || Rc::clone(&leader.observer);
@@ -117,6 +122,10 @@ impl Leader {
     /// What needs attention.
     fn problems(&self, all: &BTreeMap<u16, Comparison>, silent: &[SilentPrimary]) -> Vec<Problem> {
         let control = &self.control;
+        if let Some(outdated) = control.outdated_problem() {
+            // All others would be derived from the wrong product.
+            return vec![outdated];
+        }
         let mut problems = problems::of_groups(control, &self.roles, &self.failover, all, silent);
         problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
         problems.extend(self.migrations.problems());

@@ -36,6 +36,15 @@ impl KeywayDashboard {
         Self::launch(command(dir), &[])
     }
 
+    /// The same on this port, so that proxies find it again after a restart.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn on_port(dir: &Path, port: u16) -> Self {
+        Self::launch(command(dir), &["--listen", &format!("127.0.0.1:{port}")])
+    }
+
     /// Starts a dashboard for the product in a ZooKeeper. Another one takes over after the session timeout.
     ///
     /// # Panics
@@ -81,7 +90,10 @@ impl KeywayDashboard {
     }
 
     fn launch(mut command: Command, arguments: &[&str]) -> Self {
-        command.args(["dashboard", "--log-format", "json", "--listen", "127.0.0.1:0"]);
+        command.args(["dashboard", "--log-format", "json"]);
+        if !arguments.contains(&"--listen") {
+            command.args(["--listen", "127.0.0.1:0"]);
+        }
         command.args(arguments).stdout(Stdio::null()).stderr(Stdio::piped());
         let process = Process::spawn("keyway dashboard", &mut command);
         let mut process = process.unwrap_or_else(|error| panic!("start keyway: {error}"));

@@ -116,6 +116,8 @@ pub(crate) enum ProductCommand {
         #[command(subcommand)]
         command: SentinelsCommand,
     },
+    #[command(flatten)]
+    Backups(super::BackupCommand),
 }
 
 impl ProductCommand {
@@ -136,6 +138,7 @@ impl ProductCommand {
             }
             | Self::Migrations { command: MigrationsCommand::DeleteStray { yes, .. } }
             | Self::Proxies { command: ProxiesCommand::Add { yes, .. } } => Some(("--yes", *yes)),
+            Self::Backups(command) => Some(("--yes", command.is_confirmed())),
             _ => None,
         }
     }

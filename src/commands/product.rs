@@ -62,6 +62,9 @@ async fn execute(
         ProductCommand::Rebalance { by, yes, allow_eviction, .. } => {
             rebalance(dashboard, *by, *yes, *allow_eviction, is_json).await
         }
+        ProductCommand::Backups(crate::cli::BackupCommand::Backup { file }) => {
+            super::backups::save(dashboard, file, is_json).await
+        }
         ProductCommand::Maintenance { .. } | ProductCommand::Drill { .. } => {
             let body = dashboard.order(&order(dashboard, command).await?).await?;
             let text = || parse::<String>(body.as_bytes());

@@ -129,6 +129,7 @@ impl OldProcess {
         check_slots(source, &launch.table, &table)?;
         check_password_again(&shared.settings, probed, &table).await?;
         launch.table = table;
+        launch.registration.inherit(taken.joined);
         launch.sentinels = sentinels.iter().filter_map(|addr| addr.parse().ok()).collect();
         let lease = lease.as_ref().map(LeaseTerms::of_form).transpose();
         launch.lease =

@@ -71,6 +71,7 @@ pub(crate) struct Replaceable {
     pub(crate) mover: Option<Addr<MoverActor>>,
     pub(crate) sentinels: Addr<SentinelActor>,
     pub(crate) lease: ProxyLease,
+    pub(crate) registration: Arc<web::Registration>,
     pub(crate) progress: Progress,
     pub(crate) log: Logger,
 }
@@ -211,6 +212,7 @@ impl Replaceable {
             primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),
+            joined: self.registration.joined(),
         };
         link.send(&Answer::Slots(taken), b"", &[]).await?;
         // Without a time limit: the new process may serve clients with this table at any time.

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use crate::admin::{ACTOR_TIMEOUT, Admin, no_response};
 use crate::coordinator::check_source_of_slots;
 use crate::meter::ResetStats;
+use crate::registration::{after_fill, before_fill};
 use crate::reply::{self, Refusal, Response};
 use crate::security::{log_command, log_refusal, verify_xauth};
 use crate::server::ConnectionState;
@@ -99,8 +100,9 @@ pub(crate) async fn fill_slots(
     let key_space = admin.shared.commands.key_space();
     let forms = slots::parse_request("body", &body, key_space).map_err(refused)?;
     let changes = slots::assignments(&forms, key_space).map_err(refused)?;
+    let announcement = before_fill(&request, &admin).await?;
     if changes.is_empty() {
-        return Ok(reply::ok());
+        return after_fill(announcement, &admin).await;
     }
     // ORDER: no other request runs between the check and the message to the actor.
     if let Some(number) = request.headers().get(UPDATE_HEADER) {
@@ -116,7 +118,8 @@ pub(crate) async fn fill_slots(
     let filled = filled.map_err(|_| {
         Refusal::new("timed out because of other slot updates; this one may still take effect")
     })?;
-    filled.map(|_| reply::ok()).map_err(refused)
+    filled.map_err(refused)?;
+    after_fill(announcement, &admin).await
 }
 
 /// After which time connections with requests in flight are closed; `None`: their replies are awaited.

@@ -21,6 +21,7 @@
 //! | `lease.rs`       | the lease of this proxy                                                  |
 //! | `primaries.rs`   | the processes that this proxy may use as primaries                       |
 //! | `liveness.rs`    | which servers answer this proxy                                          |
+//! | `registration.rs` | the generation of the slots, and the dashboard of this proxy            |
 //! | `find.rs`        | the slot and the server of a key                                         |
 //! | `coordinator.rs` | the state of the coordinator session                                     |
 //! | `dashboard.rs`   | the HTTP server of a dashboard                                           |
@@ -57,6 +58,7 @@ pub mod primaries;
 mod push;
 mod queries;
 mod readiness;
+mod registration;
 mod reply;
 mod samaritan;
 mod security;
@@ -77,6 +79,7 @@ pub use identity::Identity;
 pub use meter::MeterActor;
 pub use metrics::describe as describe_metrics;
 pub use push::Reports;
+pub use registration::{FirstSlots, Registration, SaveJoined};
 pub use samaritan::{
     RunningService, RunningServices, ServicesAdmin, ServicesServer, serve_services,
 };

@@ -75,6 +75,11 @@ impl fmt::Display for Order {
             Self::AddSentinels { addrs } => write!(f, "add Sentinels: {}", addrs.join(", ")),
             Self::RemoveSentinel { addr, .. } => write!(f, "remove the Sentinel {addr}"),
             Self::ResyncSentinels => write!(f, "configure all Sentinels"),
+            Self::SignOffProxy { addr } => write!(f, "sign off the proxy {addr}"),
+            Self::Backup => write!(f, "save a backup"),
+            Self::Restore { .. } => write!(f, "restore a backup"),
+            Self::Recover { keeps_product: false } => write!(f, "take the state from the proxies"),
+            Self::Recover { .. } => write!(f, "replace the newer slots of the proxies"),
         }
     }
 }

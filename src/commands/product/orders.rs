@@ -25,6 +25,7 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
             Order::Promote { group, addr }
         }
         ProductCommand::Maintenance { server } => Order::Maintain { addr: server.to_string() },
+        ProductCommand::Backups(command) => crate::commands::backups::order(command)?,
         ProductCommand::Drill { group } => Order::Drill { group: *group },
         ProductCommand::Assign { to, slots, yes } => {
             if !yes {

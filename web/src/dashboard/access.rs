@@ -30,7 +30,7 @@ use crate::reply::Refusal;
 use crate::security::{guess, header, log_refusal};
 
 const OPEN_PATHS: [&str; 4] = ["/healthz", "/readyz", "/api/topom/model", LIVENESS_PATH];
-const REGISTRATION: &str = "/api/topom/proxy/online/";
+const REGISTRATION: [&str; 2] = ["/api/topom/proxy/online/", "/api/topom/proxy/offline/"];
 const CODIS_API: &str = "/api/topom/";
 
 /// The name of the user who has signed in.
@@ -89,9 +89,10 @@ fn permission(
     Ok(Some(user.name.clone()))
 }
 
-/// Whether a proxy with the password of the product registers.
+/// Whether a proxy with the password of the product registers or signs off.
 fn is_registration(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
-    let Some(rest) = request.path().strip_prefix(REGISTRATION) else { return false };
+    let rest = REGISTRATION.iter().find_map(|prefix| request.path().strip_prefix(prefix));
+    let Some(rest) = rest else { return false };
     let addr = rest.rsplit('/').next().unwrap_or_default().to_owned();
     let proof = fleet_proof(&admin.model.product_name, &admin.proxy_password, &[addr]);
     let given = header(request, HeaderName::from_static(PROOF_HEADER)).unwrap_or_default();

@@ -210,6 +210,7 @@ fn proxy_order<'p>(parts: &[&'p str]) -> Parsed<'p> {
         ["online", xauth, addr] => {
             (*xauth, Order::AddProxy { addr: (*addr).to_owned(), is_new: false })
         }
+        ["offline", xauth, addr] => (*xauth, Order::SignOffProxy { addr: (*addr).to_owned() }),
         ["reinit", xauth, token] => (*xauth, Order::ReinitProxy { token: (*token).to_owned() }),
         ["remove", xauth, token, force] => {
             let is_forced = flag("force", force)?;
