@@ -12,6 +12,11 @@ use crate::slots::SlotForm;
 pub const SCRIPTS_ADVICE: &str = "Stop these clients during the migration, or make sure that their scripts declare all \
     keys (docs/moving-slots.md). Then confirm with `--yes`";
 
+/// The end of the refusal to delete stray keys that may be the only copies. A client that has the consent of its user repeats
+/// the request with `allow_key_loss`.
+pub const KEY_LOSS_ADVICE: &str =
+    "`--stray keep` keeps the keys. To delete them anyway, confirm with `--yes`";
+
 /// The method that moves keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -87,6 +92,9 @@ pub struct MoveOptions {
     /// Start even if clients use scripts or functions. Only in requests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_scripts: bool,
+    /// With [`StrayKeys::Delete`], also delete keys that the source does not have with the same value.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_key_loss: bool,
 }
 
 impl Default for MoveOptions {
@@ -106,6 +114,7 @@ impl Default for MoveOptions {
             stray: StrayKeys::Refuse,
             allow_eviction: false,
             allow_scripts: false,
+            allow_key_loss: false,
         }
     }
 }

@@ -66,8 +66,8 @@ pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};
 pub use transfer::server::CredentialsOf;
 pub use transfer::{
-    ComparedKey, KeyTransfer, Prepared, Remaining, Replicas, SourceUser, StrayAdvice,
-    StrayDeletion, TransferContext, TransferError, TransferLimits, TransferNotes, TransferObserver,
-    TransferRequest, Transferred, check_clients, check_request, fence, reason_to_turn,
-    rollback_refusal,
+    BlockingKeys, ComparedKey, KeyCensus, KeyCount, KeyTransfer, Obstacle, ObstacleKind, Prepared,
+    Remaining, Replicas, SourceUser, StrayAdvice, StrayDeletion, TransferContext, TransferError,
+    TransferLimits, TransferNotes, TransferObserver, TransferRequest, Transferred, check_clients,
+    check_request, fence, reason_to_turn, rollback_refusal,
 };

@@ -18,6 +18,8 @@
 //! | `stray.rs`           | keys on the target that it should not have                           |
 //! | `functions.rs`       | copies function libraries to the target                              |
 //! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
+//! | `blocking.rs`        | keys that block both servers for long                                |
+//! | `census.rs`          | counts the keys of each slot on a server                             |
 //! | `confirm.rs`         | waits for a replica of the target or of the source                   |
 //! | `source_user.rs`     | lets the target refuse late keys of a replaced source                |
 //! | `codis.rs`           | moves keys between Codis servers                                     |
@@ -31,7 +33,9 @@
 //! Bounds: one connection to each server for moving keys. Every request has a time limit.
 
 mod batch_size;
+mod blocking;
 mod bulk;
+mod census;
 pub(crate) mod checks;
 mod codis;
 mod compare;
@@ -59,9 +63,11 @@ use slog::Logger;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
+pub use blocking::BlockingKeys;
+pub use census::{KeyCensus, KeyCount};
 pub use checks::{check_clients, check_request, reason_to_turn, rollback_refusal};
 pub use confirm::Replicas;
-pub use memory::TransferNotes;
+pub use memory::{Obstacle, ObstacleKind, TransferNotes};
 pub use observer::{ComparedKey, TransferObserver};
 pub use rate_limiter::TransferLimits;
 use server::{CredentialsOf, ServerConn, ServerError};
@@ -422,6 +428,7 @@ impl KeyTransfer {
     }
 
     fn note_big_key(&self, database: u32, key: &[u8], bytes: u64, was_moved: bool) {
+        self.notes.blocking.note(database, key, bytes, was_moved);
         let slot = self.context.key_space.slot_of(key);
         self.observer.found_big_key(slot, database, &key_text(key), bytes, was_moved);
     }

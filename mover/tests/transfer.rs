@@ -172,7 +172,11 @@ async fn servers_are_checked_before_slots_are_locked() {
 
     let transfer = |stray| servers.transfer(MoveOptions { stray, ..MoveOptions::default() });
     assert!(!transfer(StrayKeys::Keep).prepare().await.unwrap().keeps_target);
-    assert!(transfer(StrayKeys::Delete).prepare().await.unwrap().keeps_target);
+    let error = transfer(StrayKeys::Delete).prepare().await.unwrap_err().to_string();
+    assert!(error.contains("may have the only copy of `{a}stray`"), "{error}");
+    let confirmed =
+        MoveOptions { stray: StrayKeys::Delete, allow_key_loss: true, ..MoveOptions::default() };
+    assert!(servers.transfer(confirmed).prepare().await.unwrap().keeps_target);
     assert_eq!(servers.sizes(), [":200", ":1", ":0", ":0"]);
 
     servers.target.kill();

@@ -244,7 +244,8 @@ pub(crate) struct MoveArgs {
     #[arg(long)]
     pub(crate) allow_eviction: bool,
     /// Start even if clients use commands that will fail because their keys are on several servers, or
-    /// scripts, which can lose keys that they do not declare; see `keyway admin readiness`
+    /// scripts, which can lose keys that they do not declare; see `keyway admin readiness`. With
+    /// `--stray delete`: also delete keys that the source does not have
     #[arg(long)]
     pub(crate) yes: bool,
 }

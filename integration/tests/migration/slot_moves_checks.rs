@@ -307,7 +307,14 @@ fn stray_keys_can_be_deleted_or_kept() {
         let (_source, target, proxy) = with_stray_key();
         let to = target.addr().to_string();
         let order = ["move", "--slots", "0-1023", "--to", &to, "--slots-at-once", "1024", "--wait"];
-        let order = [&order[..], &["--stray", choice]].concat();
+        let mut order = [&order[..], &["--stray", choice]].concat();
+        if choice == "delete" {
+            let said = refusal(&proxy, &to, &["--stray", choice]);
+            let risk = "the only copy of 2 keys: of 2 keys in these slots, 1 missing";
+            assert!(said.contains(risk) && said.contains("--yes"), "{said}");
+            assert_eq!(keys(&target), 2);
+            order.push("--yes");
+        }
         let moved = run_slots(&[proxy.admin_addr()], &order);
         assert_eq!(moved.status.code(), Some(0), "{}", String::from_utf8_lossy(&moved.stderr));
         let mut client = proxy.running().client();

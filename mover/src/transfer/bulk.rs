@@ -85,6 +85,12 @@ pub(super) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
         refused_in_a_row: 0,
         replicas: None,
     };
+    for (database, key, size) in transfer.notes.blocking.first() {
+        bulk.sort(database, key, size).await?;
+    }
+    if bulk.move_big().await? == Transferred::Interrupted {
+        return Ok(Transferred::Interrupted);
+    }
     for database in bulk.source.databases().await? {
         if bulk.move_small(database).await? == Transferred::Interrupted {
             return Ok(Transferred::Interrupted);

@@ -32,25 +32,59 @@ pub(super) fn is_in_sample(key: &[u8]) -> bool {
 /// The types whose content is part of the fingerprint.
 const COMPARED_TYPES: [&str; 6] = ["string", "hash", "set", "list", "zset", "stream"];
 
+/// What another server has of a key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Counterpart {
+    Missing,
+    /// It is too large, or has a type whose content is unknown.
+    Incomparable,
+    Comparable,
+}
+
+/// Looks up keys of a server on another one. Both have the same database selected. Expired keys are omitted.
+pub(super) async fn counterparts<'k>(
+    conn: &mut ServerConn,
+    other: &mut ServerConn,
+    keys: &'k [Vec<u8>],
+) -> Result<Vec<(&'k [u8], Counterpart)>, ServerError> {
+    let mut questions = Questions::new("TYPE");
+    keys.iter().for_each(|key| questions.push(&[b"TYPE", key]));
+    let kinds = conn.ask_all(&questions).await?;
+    let sizes = sizes(conn, keys).await?.into_iter().zip(sizes(other, keys).await?);
+    let found =
+        keys.iter().zip(kinds).zip(sizes).filter_map(|((key, kind), (size, other_size))| {
+            let is_known = kind.as_str().is_some_and(|kind| COMPARED_TYPES.contains(&kind));
+            let counterpart = match (size?, other_size) {
+                (_, None) => Counterpart::Missing,
+                (size, Some(other)) if is_known && size.max(other) <= BYTES_MAX => {
+                    Counterpart::Comparable
+                }
+                _ => Counterpart::Incomparable,
+            };
+            Some((key.as_slice(), counterpart))
+        });
+    Ok(found.collect())
+}
+
+/// Whether a key is known to be equal on both servers.
+pub(super) async fn has_copy(
+    conn: &mut ServerConn,
+    other: &mut ServerConn,
+    (key, counterpart): (&[u8], Counterpart),
+) -> Result<bool, ServerError> {
+    Ok(counterpart == Counterpart::Comparable
+        && fingerprints(conn, &[key]).await? == fingerprints(other, &[key]).await?)
+}
+
 /// The first key of a server that is not known to be equal on another one. Both have the same database selected.
 pub(super) async fn first_without_copy<'k>(
     conn: &mut ServerConn,
     other: &mut ServerConn,
     keys: &'k [Vec<u8>],
 ) -> Result<Option<&'k [u8]>, ServerError> {
-    let mut questions = Questions::new("TYPE");
-    keys.iter().for_each(|key| questions.push(&[b"TYPE", key]));
-    let kinds = conn.ask_all(&questions).await?;
-    let sizes = sizes(conn, keys).await?.into_iter().zip(sizes(other, keys).await?);
-    for ((key, kind), (size, other_size)) in keys.iter().zip(kinds).zip(sizes) {
-        // A key without a size has expired.
-        let Some(size) = size else { continue };
-        let is_comparable = kind.as_str().is_some_and(|kind| COMPARED_TYPES.contains(&kind))
-            && other_size.is_some_and(|other_size| size.max(other_size) <= BYTES_MAX);
-        if !is_comparable
-            || fingerprints(conn, &[key]).await? != fingerprints(other, &[key]).await?
-        {
-            return Ok(Some(key));
+    for found in counterparts(conn, other, keys).await? {
+        if !has_copy(conn, other, found).await? {
+            return Ok(Some(found.0));
         }
     }
     Ok(None)

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 
 use super::scan::{Scan, sizes};
 use super::server::{ANSWER_TIMEOUT, Questions, ServerConn, ServerError};
-use super::{KeyTransfer, key_text};
+use super::{BlockingKeys, KeyTransfer, key_text};
 
 /// What a key needs in the tables of a server, beyond its `MEMORY USAGE`.
 const KEY_OVERHEAD_BYTES: u64 = 16;
@@ -37,7 +37,7 @@ const MEASURED_MAX: usize = 64;
 const UNCHECKED_TIME: Duration = Duration::from_millis(100);
 
 /// The way out for data that may be lost.
-const CACHE_ADVICE: &str = "If it is a cache, confirm that with `--allow-eviction`";
+const CACHE_ADVICE: &str = ". If it is a cache, confirm that with `--allow-eviction`";
 
 /// A key: its estimated size, its database and its name.
 type Estimated = (u64, u32, Vec<u8>);
@@ -51,6 +51,39 @@ pub struct TransferNotes {
     unchecked_until: Cell<Option<Instant>>,
     /// The lengths of keys as `MIGRATE` sends them.
     measured: RefCell<BTreeMap<Estimated, u64>>,
+    /// Keys that block both servers for long.
+    pub blocking: BlockingKeys,
+    /// Set together with an error for which an operator has a special remedy. The driver takes it.
+    pub obstacle: RefCell<Option<Obstacle>>,
+}
+
+/// The reason why a transfer cannot continue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    /// Its kind.
+    pub kind: ObstacleKind,
+    /// The error without the commands that it advises.
+    pub text: String,
+}
+
+/// See [`Obstacle`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObstacleKind {
+    /// The target has stray keys, and the source has all of them with the same values.
+    StrayCopies,
+    /// The target has stray keys that may be the only copies.
+    StrayKeys,
+    /// The target evicts keys, or would do so.
+    Eviction,
+}
+
+impl TransferNotes {
+    /// Notes an obstacle, and returns the text of its error.
+    pub(super) fn obstructed(&self, kind: ObstacleKind, text: String, advice: &str) -> String {
+        let error = format!("{text}{advice}");
+        self.obstacle.replace(Some(Obstacle { kind, text }));
+        error
+    }
 }
 
 /// The largest key that a target accepts.
@@ -95,23 +128,25 @@ pub(super) async fn check_fit(
         let sum = needed.entry(&transfer.request.target).or_default();
         *sum += estimate(transfer, &mut source, limit, share).await?;
         if let Some(room) = room.filter(|room| *sum > *room) {
-            return Err(too_small(target.addr(), memory, *sum, room));
+            return Err(too_small(transfer, memory, *sum, room));
         }
     }
     Ok(())
 }
 
-fn too_small(target: &BackendAddr, memory: ServerMemory, needed: u64, room: u64) -> ServerError {
-    let (effect, advice) = match memory.evicts {
-        true => ("evict", format!(". {CACHE_ADVICE}")),
-        false => ("refuse", String::new()),
-    };
-    ServerError::Unfit(format!(
-        "the keys do not fit into {target}: they need about {}, and it has room for {}. It would {effect} keys: raise \
-         its `maxmemory`, or move fewer slots{advice}",
+fn too_small(transfer: &KeyTransfer, memory: ServerMemory, needed: u64, room: u64) -> ServerError {
+    let effect = if memory.evicts { "evict" } else { "refuse" };
+    let text = format!(
+        "the keys do not fit into {}: they need about {}, and it has room for {}. It would {effect} keys: raise its \
+         `maxmemory`, or move fewer slots",
+        transfer.request.target,
         megabytes(needed),
         megabytes(room)
-    ))
+    );
+    ServerError::Unfit(match memory.evicts {
+        true => transfer.notes.obstructed(ObstacleKind::Eviction, text, CACHE_ADVICE),
+        false => text,
+    })
 }
 
 fn megabytes(bytes: u64) -> String {
@@ -215,7 +250,10 @@ async fn measure(
 ) -> Result<u64, ServerError> {
     let mut source = transfer.connect(&transfer.request.source).await?;
     source.select(database).await?;
-    let length = source.dump_length(key).await?.unwrap_or(0);
+    transfer.observer.measures(&transfer.request.source, size, false);
+    let length = source.dump_length(key).await;
+    transfer.observer.measures(&transfer.request.source, size, true);
+    let length = length?.unwrap_or(0);
     let mut measured = transfer.notes.measured.borrow_mut();
     if measured.len() >= MEASURED_MAX {
         measured.pop_first();
@@ -264,8 +302,10 @@ pub(super) async fn check_eviction(
             format!("has evicted {evicted} keys")
         }
     };
-    Err(ServerError::Unfit(format!(
+    let text = format!(
         "{addr} {state}, so no more keys move: raise its `maxmemory`. A cancel only helps if the keys can return to \
-         the source. If it is a cache, continue with `resume --allow-eviction`"
-    )))
+         the source"
+    );
+    let advice = ". If it is a cache, continue with `resume --allow-eviction`";
+    Err(ServerError::Unfit(transfer.notes.obstructed(ObstacleKind::Eviction, text, advice)))
 }

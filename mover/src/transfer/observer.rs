@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use routing::SlotId;
+use routing::{BackendAddr, SlotId};
 
 use super::Replicas;
 
@@ -37,6 +37,16 @@ pub trait TransferObserver {
     /// The target has evicted keys during the transfer.
     fn evicted(&self, keys: u64) {
         let _ = keys;
+    }
+
+    /// Stray keys were deleted on the target.
+    fn deleted(&self, keys: u64) {
+        let _ = keys;
+    }
+
+    /// The source begins or ends to send a key of about this size for a measurement. That blocks it like a migration.
+    fn measures(&self, source: &BackendAddr, bytes: u64, is_over: bool) {
+        let _ = (source, bytes, is_over);
     }
 
     /// A key was compared after it had moved.

@@ -54,18 +54,27 @@ impl Scan {
         Ok(keys)
     }
 
+    /// The same without trial keys.
+    pub(super) async fn next_keys(
+        &mut self,
+        conn: &mut ServerConn,
+    ) -> Result<Vec<Vec<u8>>, ServerError> {
+        let keys = self.next(conn).await?.into_iter().filter_map(|key| match key {
+            Value::Bulk(key) if !is_trial_key(&key) => Some(key),
+            _ => None,
+        });
+        Ok(keys.collect())
+    }
+
     /// The next keys of these slots, without trial keys.
     pub(super) async fn next_of(
         &mut self,
         conn: &mut ServerConn,
         slots: &SlotSet,
     ) -> Result<Vec<Vec<u8>>, ServerError> {
-        let keys = self.next(conn).await?.into_iter().filter_map(|key| match key {
-            Value::Bulk(key) if !is_trial_key(&key) => Some(key),
-            _ => None,
-        });
-        let key_space = self.key_space;
-        Ok(keys.filter(|key| slots.contains(key_space.slot_of(key))).collect())
+        let mut keys = self.next_keys(conn).await?;
+        keys.retain(|key| slots.contains(self.key_space.slot_of(key)));
+        Ok(keys)
     }
 }
 

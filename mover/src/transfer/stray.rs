@@ -5,20 +5,21 @@
 //! time, and before each batch is locked.
 //!
 //! They may also be the only copies of live data. So an error only advises to delete them if the source has all of them
-//! with the same values.
+//! with the same values, and other keys are only deleted with `allow_key_loss`.
 //!
 //! Slots that migrate to the target already are not searched. The target may have their keys.
 
 use std::time::Duration;
 
 use admin_api::SlotSet;
-use admin_api::moves::StrayKeys;
+use admin_api::moves::{KEY_LOSS_ADVICE, StrayKeys};
 use slog::{info, warn};
 use tokio::time::timeout;
 
+use super::compare::Counterpart;
 use super::scan::Scan;
 use super::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
-use super::{KeyTransfer, TransferError, compare, key_text, prepare};
+use super::{KeyCount, KeyTransfer, ObstacleKind, TransferError, compare, key_text, prepare};
 
 /// Stray keys to list in the error.
 const NAMED_MAX: usize = 5;
@@ -90,22 +91,103 @@ impl<'t> StrayDeletion<'t> {
         Ok(Self { transfer, target })
     }
 
-    /// Deletes the keys of the slots on the target.
+    /// The text for an operator if the deletion would lose keys. The servers are compared for at most `time`.
     ///
     /// # Errors
-    /// The target does not answer or refuses a request, or another driver has ended the deletion.
-    pub async fn run(mut self) -> Result<(), TransferError> {
-        Ok(delete(&mut self.target, self.transfer, &self.transfer.request.slots).await?)
+    /// A server does not answer or refuses a request.
+    pub async fn risk(
+        transfer: &KeyTransfer,
+        time: Duration,
+    ) -> Result<Option<String>, TransferError> {
+        Ok(risk(transfer, &transfer.request.slots, time).await?)
+    }
+
+    /// Deletes the keys of the slots on the target. Without `allows_loss`, only those that the source has, too.
+    ///
+    /// # Errors
+    /// A server does not answer or refuses a request, a key has no copy, or another driver has ended the deletion.
+    pub async fn run(mut self, allows_loss: bool) -> Result<(), TransferError> {
+        let slots = &self.transfer.request.slots;
+        Ok(delete(&mut self.target, self.transfer, slots, allows_loss).await?)
     }
 }
 
-/// Searches the target for some time. Fails if it has stray keys, and the request does not say what to do with them.
+/// The stray keys of a target, compared with the source.
+#[derive(Default)]
+struct Compared {
+    all: u64,
+    missing: u64,
+    /// Those that may have another value on the source.
+    different: u64,
+}
+
+/// The text for an operator if the source does not have all stray keys.
+async fn risk(
+    transfer: &KeyTransfer,
+    slots: &SlotSet,
+    time: Duration,
+) -> Result<Option<String>, ServerError> {
+    let mut compared = Compared::default();
+    let searched = timeout(time, compare_all(transfer, slots, &mut compared)).await;
+    let is_complete = searched.ok().transpose()?.is_some();
+    let Compared { all, missing, different } = compared;
+    let (source, target) = (&transfer.request.source, &transfer.request.target);
+    let count = |keys| KeyCount { keys, is_complete };
+    Ok((missing + different > 0).then(|| {
+        format!(
+            "{target} may have the only copy of {}: of {} in these slots, {missing} missing on {source}, and \
+             {different} not known to have the same value there. If these are the live keys, the slots belong to \
+             {target} without a migration",
+            count(missing + different),
+            count(all)
+        )
+    }))
+}
+
+async fn compare_all(
+    transfer: &KeyTransfer,
+    slots: &SlotSet,
+    compared: &mut Compared,
+) -> Result<(), ServerError> {
+    let (mut source, mut target) = transfer.connect_both().await?;
+    for database in target.databases().await? {
+        target.select(database).await?;
+        let has_database = source.select(database).await.is_ok();
+        let mut scan = Scan::new(transfer.context.key_space);
+        while !scan.is_over() {
+            let keys = scan.next_of(&mut target, slots).await?;
+            let found = match has_database {
+                true => compare::counterparts(&mut target, &mut source, &keys).await?,
+                false => keys.iter().map(|key| (key.as_slice(), Counterpart::Missing)).collect(),
+            };
+            for one in found {
+                compared.all += 1;
+                if one.1 == Counterpart::Missing {
+                    compared.missing += 1;
+                } else if !compare::has_copy(&mut target, &mut source, one).await? {
+                    compared.different += 1;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Searches the target for some time. Fails if it has stray keys, and the request does not say what to do with them,
+/// or would delete their only copies without `allow_key_loss`.
 pub(crate) async fn check(
     transfer: &KeyTransfer,
     slots: &SlotSet,
     time: Duration,
 ) -> Result<(), TransferError> {
-    if transfer.request.options.stray != StrayKeys::Refuse {
+    let options = &transfer.request.options;
+    if options.stray == StrayKeys::Delete
+        && !options.allow_key_loss
+        && let Some(risk) = risk(transfer, slots, time).await?
+    {
+        return Err(TransferError::Unfit { text: format!("{risk}. {KEY_LOSS_ADVICE}") });
+    }
+    if options.stray != StrayKeys::Refuse {
         return Ok(());
     }
     let mut found = Found::default();
@@ -123,7 +205,8 @@ pub(crate) async fn is_clean(
 ) -> Result<bool, TransferError> {
     let KeyTransfer { request, context, .. } = transfer;
     if request.options.stray == StrayKeys::Delete {
-        delete(&mut transfer.connect(&request.target).await?, transfer, slots).await?;
+        let mut target = transfer.connect(&request.target).await?;
+        delete(&mut target, transfer, slots, request.options.allow_key_loss).await?;
         return Ok(true);
     }
     let mut found = Found::default();
@@ -139,11 +222,7 @@ pub(crate) async fn is_clean(
 
 fn refusal(transfer: &KeyTransfer, found: &Found) -> TransferError {
     let (source, target) = (&transfer.request.source, &transfer.request.target);
-    let name = |key: &Vec<u8>| {
-        let text = key_text(key);
-        let start: String = text.chars().take(NAME_CHARS_MAX).collect();
-        format!("`{start}{}`", if start.len() < text.len() { "…" } else { "" })
-    };
+    let name = |key: &Vec<u8>| format!("`{}`", short_name(key));
     let names: Vec<String> = found.keys.iter().take(NAMED_MAX).map(name).collect();
     let more = if found.keys.len() > NAMED_MAX { " and more" } else { "" };
     let StrayAdvice { for_copies, for_others } = &transfer.stray_advice;
@@ -151,18 +230,33 @@ fn refusal(transfer: &KeyTransfer, found: &Found) -> TransferError {
         Some(key) => format!("{} was not found on {source} with the same value", name(key)),
         None => format!("Not all of them could be compared with {source} in time"),
     };
-    let end = match found.is_complete {
-        true => format!("{source} has all of them with the same values: {for_copies}"),
-        false => format!(
-            "{doubt}, so these may be the only copies. A script may have written them, or the slots may be assigned to \
-             the wrong server: look at them first. {for_others}"
+    let (kind, end, advice) = match found.is_complete {
+        true => (
+            ObstacleKind::StrayCopies,
+            format!("{source} has all of them with the same values"),
+            format!(": {for_copies}"),
+        ),
+        false => (
+            ObstacleKind::StrayKeys,
+            format!(
+                "{doubt}, so these may be the only copies. A script may have written them, or the slots may be assigned \
+                 to the wrong server: look at them first"
+            ),
+            format!(". {for_others}"),
         ),
     };
     let text = format!(
         "{target} has keys of slots that it does not serve: {}{more}. Clients would find them after the move. {end}",
         names.join(", ")
     );
-    TransferError::Unfit { text }
+    TransferError::Unfit { text: transfer.notes.obstructed(kind, text, &advice) }
+}
+
+/// The beginning of a key as text.
+fn short_name(key: &[u8]) -> String {
+    let text = key_text(key);
+    let start: String = text.chars().take(NAME_CHARS_MAX).collect();
+    format!("{start}{}", if start.len() < text.len() { "…" } else { "" })
 }
 
 /// Searches the target for keys of some slots, until one has no copy on the source.
@@ -194,13 +288,17 @@ async fn find(
     Ok(())
 }
 
-/// Deletes all keys of some slots. No client uses them on this server, so one scan finds all.
+/// Deletes all keys of some slots. No client uses them on this server, so one scan finds all. Without `allows_loss`, it fails
+/// at a key that the source does not have with the same value.
 async fn delete(
     conn: &mut ServerConn,
     transfer: &KeyTransfer,
     slots: &SlotSet,
+    allows_loss: bool,
 ) -> Result<(), ServerError> {
     let (key_space, mut deleted) = (transfer.context.key_space, 0);
+    let source_addr = &transfer.request.source;
+    let mut source = if allows_loss { None } else { Some(transfer.connect(source_addr).await?) };
     for database in conn.databases().await? {
         conn.select(database).await?;
         let mut scan = Scan::new(key_space);
@@ -209,7 +307,17 @@ async fn delete(
             if keys.is_empty() {
                 continue;
             }
-            deleted += keys.len() as u64;
+            if let Some(source) = &mut source {
+                source.select(database).await?;
+                if let Some(key) = compare::first_without_copy(conn, source, &keys).await? {
+                    return Err(ServerError::Unfit(format!(
+                        "{} may have the only copy of `{}`: it was not found on {source_addr} with the same value. Its \
+                         deletion needs a new request with a confirmation",
+                        conn.addr(),
+                        short_name(key)
+                    )));
+                }
+            }
             let request = |command| -> Vec<&[u8]> {
                 std::iter::once(command).chain(keys.iter().map(Vec::as_slice)).collect()
             };
@@ -218,6 +326,8 @@ async fn delete(
                 // UNLINK needs Redis 4.0.
                 conn.expect(&request(b"DEL")).await?;
             }
+            deleted += keys.len() as u64;
+            transfer.observer.deleted(keys.len() as u64);
         }
     }
     if deleted > 0 {
