@@ -9,11 +9,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use crate::migrations::slot_set;
+
 /// The user of changes that the dashboard makes by itself, in the event log.
 pub(crate) const OWN_NAME: &str = "dashboard";
 
 const EVENTS_MAX: usize = 300;
 const TEXT_CHARS_MAX: usize = 500;
+
+/// The most ranges of slots in a text.
+const RANGES_MAX: usize = 8;
 
 /// A change that was requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +32,9 @@ pub struct ProductEvent {
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// It was accepted, and is executed later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_queued: bool,
 }
 
 /// The number of requests since this dashboard leads.
@@ -53,6 +61,15 @@ impl Events {
     }
 
     pub(crate) fn add(&self, user: &str, action: String, error: Option<String>) {
+        self.push(user, action, error, false);
+    }
+
+    /// Adds a request that is executed later.
+    pub(crate) fn add_queued(&self, user: &str, action: String) {
+        self.push(user, action, None, true);
+    }
+
+    fn push(&self, user: &str, action: String, error: Option<String>, is_queued: bool) {
         let RequestCounts { done, failed } = self.counts.get();
         self.counts.set(match &error {
             None => RequestCounts { done: done + 1, failed },
@@ -64,8 +81,15 @@ impl Events {
             user: cut(user.to_owned()),
             action: cut(action),
             error: error.map(cut),
+            is_queued,
         };
         let mut events = self.last.borrow_mut();
+        // A client that repeats a refused request must not push the changes out of the log.
+        let is_repeated =
+            |last: &ProductEvent| ProductEvent { time: event.time, ..last.clone() } == event;
+        if event.error.is_some() && events.back().is_some_and(is_repeated) {
+            events.pop_back();
+        }
         events.push_back(event);
         let surplus = events.len().saturating_sub(EVENTS_MAX);
         events.drain(..surplus);
@@ -83,6 +107,21 @@ impl Events {
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(&self.all()).unwrap_or_default()
     }
+}
+
+/// Slots as ranges. A long list ends with the number of all slots.
+pub(crate) fn slots_text(slots: &[u16]) -> String {
+    let text = slot_set(slots).to_string();
+    match text.match_indices(',').nth(RANGES_MAX - 1).and_then(|(end, _)| text.get(..end)) {
+        Some(start) => format!("{start},… ({} in all)", slots.len()),
+        None => text,
+    }
+}
+
+/// The old and the new group of slots; 0: offline.
+pub(crate) fn route_text(old: u16, new: u16) -> String {
+    let name = |group| if group == 0 { "offline".to_owned() } else { format!("group {group}") };
+    format!("from {} to {}", name(old), name(new))
 }
 
 /// Seconds since 1970.

@@ -1,9 +1,32 @@
 //! The guard for destructive steps.
 //!
+//! | file        | risk                                            |
+//! |-------------|-------------------------------------------------|
+//! | `slots.rs`  | slots get a group that does not have their keys |
+//! | `copies.rs` | a server with the only copy of keys is removed  |
+//!
 //! Invariants: D-9 the dashboard never takes a step by itself that could destroy or hide the only copy of keys. An
 //! operator has to confirm it after seeing the risk.
+//!
+//! Bounds: keys are counted for [`COUNT_TIME`], on all servers at the same time.
+
+pub(crate) mod copies;
+pub(crate) mod slots;
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use mover::{KeyCensus, TransferContext};
 
 use crate::error::DashboardError;
+
+/// After this time, a number of keys is a lower bound.
+pub(crate) const COUNT_TIME: Duration = Duration::from_secs(5);
+
+tokio::task_local! {
+    /// The risks that the current order has taken.
+    static ACCEPTED: RefCell<Vec<String>>;
+}
 
 /// Whether the operator has confirmed an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,8 +43,25 @@ impl Consent {
 
 /// Refuses a step that is not confirmed. `risk` says what would be lost, with the number of keys.
 pub(crate) fn require(consent: Consent, risk: String) -> Result<(), DashboardError> {
-    match consent {
-        Consent::Given => Ok(()),
-        Consent::Missing => Err(DashboardError::Unconfirmed(risk)),
+    if consent == Consent::Missing {
+        return Err(DashboardError::Unconfirmed(risk));
     }
+    // Outside of an order, there is no event for it.
+    let _ = ACCEPTED.try_with(|accepted| accepted.borrow_mut().push(risk));
+    Ok(())
+}
+
+/// The same for a step that may have no risk.
+pub(crate) fn check(consent: Consent, risk: Option<String>) -> Result<(), DashboardError> {
+    risk.map_or(Ok(()), |risk| require(consent, risk))
+}
+
+/// Executes an order, and also returns the risks that were confirmed for it.
+pub(crate) async fn with_accepted_risks<T>(order: impl Future<Output = T>) -> (T, Vec<String>) {
+    ACCEPTED.scope(RefCell::default(), async { (order.await, ACCEPTED.with(RefCell::take)) }).await
+}
+
+/// The keys of a server; `None`: they cannot be counted.
+async fn census(addr: &str, context: &TransferContext) -> Option<KeyCensus> {
+    KeyCensus::of(&addr.parse().ok()?, context, COUNT_TIME).await.ok()
 }

@@ -4,21 +4,25 @@
 //! |-------------------------|------------------------------------------------------------------|
 //! | no new server has any   | all offline slots are spread evenly over the new groups          |
 //! | one new server has some | it gets all offline slots; a rebalance gives some to the others  |
-//! | several have some       | none: only the operator can know which keys belong to which slot |
+//! | several have some       | refused: only the operator can know which keys belong to a slot  |
 //!
-//! If slots are assigned already, new groups get none.
+//! If slots are assigned already, new groups get none. Keys that clients would not find need a confirmation.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use coordinator::codis3::Slot;
-
+use mover::KeyCount;
 use tokio::task::JoinSet;
 
 use crate::control::{Control, slots_of};
 use crate::error::DashboardError;
+use crate::guard::{self, Consent};
 pub(crate) use crate::product::key_count;
 use crate::product::{Product, ProductChange, Refusal};
+
+/// The most servers in a chain of replicas.
+const CHAIN_MAX: usize = 8;
 
 /// Checks that a server answers and can belong to a group.
 pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), DashboardError> {
@@ -72,20 +76,43 @@ async fn run_id(control: &Control, addr: &str) -> Option<String> {
     control.servers.info(addr).await.ok()?.get("run_id").cloned()
 }
 
+/// The primary of a server, with the replicas that belong to the group: those of a primary, or the chain up from a replica.
+async fn find_group(
+    control: &Control,
+    addr: &str,
+) -> Result<(String, Vec<String>), DashboardError> {
+    let (mut current, mut chain) = (addr.to_owned(), Vec::new());
+    while chain.len() < CHAIN_MAX && !chain.contains(&current) {
+        check(control, &current).await.map_err(|error| match chain.last() {
+            Some(replica) => {
+                Refusal::new(format!("{replica} replicates {current}: {error}")).into()
+            }
+            None => error,
+        })?;
+        let role = control.servers.role(&current).await.map_err(DashboardError::Server)?;
+        match role.primary {
+            Some(primary) => chain.push(std::mem::replace(&mut current, primary)),
+            None if chain.is_empty() => return Ok((current, role.replicas)),
+            None => return Ok((current, chain)),
+        }
+    }
+    let text = format!("{addr} has no primary: {} are all replicas", chain.join(", "));
+    Err(Refusal::new(text).into())
+}
+
 /// Creates a group for each primary, with its replicas.
-pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<(), DashboardError> {
+pub(crate) async fn add(
+    control: &Control,
+    addrs: &[String],
+    consent: Consent,
+) -> Result<(), DashboardError> {
     if addrs.is_empty() {
         return Err(Refusal::new("there are no addresses: enter at least one server").into());
     }
     // In the order of the request, so that the numbers of the groups are as expected.
     let mut primaries: Vec<(String, BTreeSet<String>)> = Vec::new();
     for addr in addrs {
-        check(control, addr).await?;
-        let role = control.servers.role(addr).await.map_err(DashboardError::Server)?;
-        let (primary, replicas) = match role.primary {
-            Some(primary) => (primary, vec![addr.clone()]),
-            None => (addr.clone(), role.replicas),
-        };
+        let (primary, replicas) = find_group(control, addr).await?;
         match primaries.iter_mut().find(|(known, _)| *known == primary) {
             Some((_, known)) => known.extend(replicas),
             None => primaries.push((primary, replicas.into_iter().collect())),
@@ -98,30 +125,65 @@ pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<(), Dashb
     if let Some(addr) = has_known {
         return Err(Refusal::new(format!("{addr} already belongs to a group")).into());
     }
-    let (mut with_keys, mut ids) = (Vec::new(), BTreeSet::new());
+    let (mut with_keys, mut ids, mut counts) = (Vec::new(), BTreeSet::new(), Vec::new());
     for (addr, _) in &primaries {
         let info = control.servers.info(addr).await;
         let info = info.map_err(|_| DashboardError::Server(format!("{addr} does not answer")))?;
         if info.get("run_id").is_some_and(|id| !ids.insert(id.clone())) {
             return Err(Refusal::new(format!("{addr} is given twice, with different names")).into());
         }
-        if key_count(&info) > 0 {
+        let keys = KeyCount { keys: key_count(&info), is_complete: true };
+        if keys.keys > 0 {
             with_keys.push(addr.clone());
+            counts.push(format!("{addr} has {keys}"));
         }
     }
-    if !control.read(has_slots) && with_keys.len() > 1 {
-        let text = format!(
-            "{} have keys: add one of them alone, or assign the slots yourself with \
-             `keyway admin group create` and `keyway admin assign`",
-            with_keys.join(" and ")
-        );
-        return Err(Refusal::new(text).into());
-    }
+    let before = control.read(Product::clone);
+    let changes = plan(&before, &primaries, &with_keys)?;
+    guard::check(consent, risk(control, &before, &changes, &counts).await?)?;
     // In one change: after an error, the product has all servers with their slots, or none.
-    let added = |product: &Product| plan(product, &primaries, &with_keys);
+    let added = |product: &Product| match has_slots(product) == has_slots(&before) {
+        true => plan(product, &primaries, &with_keys),
+        false => Err(Refusal::new("the slots have just changed: try again")),
+    };
     let changes = control.change(added).await?;
     let filled = control.fill(&slots_of(&changes)).await;
     filled.map_err(|error| DashboardError::Proxies(format!("the servers were added, but {error}")))
+}
+
+/// The keys that clients would not find after these changes. `counts` has a text for each new primary with keys.
+async fn risk(
+    control: &Control,
+    before: &Product,
+    changes: &[ProductChange],
+    counts: &[String],
+) -> Result<Option<String>, Refusal> {
+    let keys = counts.join(" and ");
+    if has_slots(before) {
+        let text = format!(
+            "{keys}, which clients would not find, because a new group gets no slots. If these are the keys of some \
+             slots, create a group for the server and assign these slots to it"
+        );
+        return Ok((!counts.is_empty()).then_some(text));
+    }
+    if counts.len() > 1 {
+        return Err(Refusal::new(format!(
+            "{keys}, and their slots are not known. If a proxy serves them, add this proxy: it brings its slots. \
+             Otherwise create a group for each server, and assign its slots to it"
+        )));
+    }
+    let (mut with_groups, mut slots) = (before.clone(), Vec::new());
+    for change in changes {
+        match change {
+            ProductChange::Slot(slot) => slots.push((slot.id, slot.group_id)),
+            change => with_groups.apply(std::slice::from_ref(change)),
+        }
+    }
+    // Only groups that exist already can have other keys.
+    if before.groups().all(|group| group.servers.is_empty()) {
+        return Ok(None);
+    }
+    Ok(guard::slots::risk(control, &with_groups, &slots).await)
 }
 
 /// Plans a group for each primary with its replicas. If no slot has a group yet, the new groups get all slots.

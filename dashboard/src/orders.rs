@@ -1,5 +1,6 @@
 //! The requests that change a product, and how the leader executes them.
 
+mod record;
 mod slots;
 mod text;
 
@@ -7,17 +8,17 @@ use std::collections::BTreeSet;
 
 use coordinator::codis3::SyncState;
 use serde::{Deserialize, Serialize};
-use slog::info;
 
 use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
-use crate::guard::Consent;
+use crate::guard::{self, Consent, copies};
 use crate::migrations::Migrations;
 use crate::migrations::requests::Allowed;
 use crate::product::{Product, ProductChange, RebalancePlan, Refusal, Share, plan_import};
 use crate::proxy_orders::{add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy};
 use crate::replication::slots_of_group;
 use crate::{maintenance, new_servers, roles, sentinels};
+use record::Record;
 
 /// A request that changes the product. In JSON, `order` has the name of the variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +29,14 @@ pub enum Order {
     CreateGroup { group: u16 },
     /// Removes an empty group.
     RemoveGroup { group: u16 },
+    /// Spreads the slots of a group over the other groups, and then removes it with its servers.
+    DrainGroup {
+        group: u16,
+        #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
+        allow: Allowed,
+    },
+    /// Ends that, and cancels the migrations of the group.
+    CancelDrain { group: u16 },
     /// Adds a server to a group.
     AddServer {
         group: u16,
@@ -131,6 +140,30 @@ pub enum Order {
 }
 
 impl Order {
+    /// Whether the order has only been accepted when it returns.
+    #[must_use]
+    pub fn is_queued(&self) -> bool {
+        matches!(
+            self,
+            Self::Migrate { .. }
+                | Self::MigrateSome { .. }
+                | Self::Rebalance { .. }
+                | Self::DrainGroup { .. }
+                | Self::DeleteStrayKeys { .. }
+        )
+    }
+
+    /// The accepted risks of an order that starts migrations.
+    pub fn allowed_mut(&mut self) -> Option<&mut Allowed> {
+        match self {
+            Self::Migrate { allow, .. }
+            | Self::MigrateSome { allow, .. }
+            | Self::Rebalance { allow, .. }
+            | Self::DrainGroup { allow, .. } => Some(allow),
+            _ => None,
+        }
+    }
+
     /// The proxy that the order concerns.
     #[must_use]
     pub fn proxy_token(&self) -> Option<&str> {
@@ -162,17 +195,11 @@ pub(crate) async fn execute_and_note(
     user: &str,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
-    let text = control.read(|product| text::describe(&order, product));
-    let is_change = !matches!(
-        order,
-        Order::Rebalance { is_confirmed: false, .. } | Order::CheckMigrations { .. }
-    );
-    let done = execute(control, migrations, order, consent).await;
-    if is_change {
-        let error = done.as_ref().err().map(ToString::to_string);
-        let result = error.as_deref().unwrap_or("done");
-        info!(control.log, "request"; "action" => &text, "user" => user, "result" => result);
-        control.note(user, text, error).await;
+    let record = Record::begin(control, migrations, &order);
+    let executed = Box::pin(execute(control, migrations, order, consent));
+    let (done, risks) = guard::with_accepted_risks(executed).await;
+    if let Some(record) = record {
+        record.end(control, user, &done, &risks).await;
     }
     done
 }
@@ -193,16 +220,12 @@ async fn execute(
             one(control, |product| product.add_server(group, &addr, &datacenter)).await?;
         }
         Order::AddReplica { group, addr, datacenter } => {
-            new_servers::check(control, &addr).await?;
-            roles::check_replica(control, group, &addr, consent).await?;
-            one(control, |product| product.add_server(group, &addr, &datacenter)).await?;
-            roles::release(control, &addr).await?;
+            add_replica(control, group, &addr, &datacenter, consent).await?;
         }
-        Order::AddServers { addrs } => new_servers::add(control, &addrs).await?,
+        Order::AddServers { addrs } => new_servers::add(control, &addrs, consent).await?,
         Order::Import { groups, slots } => import(control, &groups, &slots).await?,
         Order::RemoveServer { group, addr } => {
-            one(control, |product| product.remove_server(group, &addr)).await?;
-            resend_group(control, group).await?;
+            remove_server(control, group, &addr, consent).await?
         }
         Order::Promote { group, addr } => {
             return roles::promote(control, group, &addr, consent).await;
@@ -222,14 +245,7 @@ async fn execute(
             .await?;
         }
         Order::Resend { group: Some(group) } => resend_group(control, group).await?,
-        Order::Resend { group: None } => {
-            let groups: Vec<u16> =
-                control.read(|product| product.groups().map(|one| one.id).collect());
-            control.fill(&all_slots()).await?;
-            for group in groups {
-                set_in_sync(control, group).await?;
-            }
-        }
+        Order::Resend { group: None } => resend_all(control).await?,
         Order::AddProxy { addr, is_new } => add_proxy(control, &addr, is_new, consent).await?,
         Order::ReinitProxy { token } => {
             let proxy = known_proxy(control, &token)?;
@@ -242,13 +258,15 @@ async fn execute(
             sentinels::remove(control, &addr, is_forced).await?;
         }
         Order::ResyncSentinels => sentinels::configure_all(control).await?,
-        Order::SignOffProxy { .. }
-        | Order::Backup
-        | Order::Restore { .. }
-        | Order::Recover { .. } => {
+        Order::SignOffProxy { .. } | Order::Backup => {
             return crate::proxy_orders::execute(control, order, consent).await;
         }
-        order => return slots::execute(control, migrations, order).await,
+        Order::Restore { .. } | Order::Recover { .. } => {
+            let result = crate::proxy_orders::execute(control, order, consent).await?;
+            migrations.forget_drains(control).await;
+            return Ok(result);
+        }
+        order => return slots::execute(control, migrations, order, consent).await,
     }
     Ok(OrderResult::Done)
 }
@@ -258,6 +276,41 @@ pub(crate) async fn one(
     plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
 ) -> Result<(), DashboardError> {
     control.change(|product| Ok(vec![plan(product)?])).await.map(drop)
+}
+
+async fn add_replica(
+    control: &Control,
+    group: u16,
+    addr: &str,
+    datacenter: &str,
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    new_servers::check(control, addr).await?;
+    control.read(|product| product.add_server(group, addr, datacenter))?;
+    roles::check_replica(control, group, addr, consent).await?;
+    one(control, |product| product.add_server(group, addr, datacenter)).await?;
+    roles::release(control, addr).await
+}
+
+async fn remove_server(
+    control: &Control,
+    group: u16,
+    addr: &str,
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    control.read(|product| product.remove_server(group, addr))?;
+    guard::check(consent, copies::risk_of_server(control, group, addr).await)?;
+    one(control, |product| product.remove_server(group, addr)).await?;
+    resend_group(control, group).await
+}
+
+async fn resend_all(control: &Control) -> Result<(), DashboardError> {
+    let groups: Vec<u16> = control.read(|product| product.groups().map(|one| one.id).collect());
+    control.fill(&all_slots()).await?;
+    for group in groups {
+        set_in_sync(control, group).await?;
+    }
+    Ok(())
 }
 
 async fn import(

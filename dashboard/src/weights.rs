@@ -9,11 +9,11 @@
 //!
 //! Bounds: one question per primary, and two per proxy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::codis3::Proxy;
+use coordinator::codis3::{GroupId, Proxy};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -21,7 +21,8 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::new_servers::key_count;
 use crate::product::{
-    RebalancePlan, Refusal, Share, plan_by_weight, plan_rebalance, spread_weights,
+    Product, ProductChange, RebalancePlan, Refusal, Share, plan_by_weight, plan_rebalance,
+    spread_weights,
 };
 use crate::servers::ServerInfo;
 
@@ -31,10 +32,20 @@ const MEASURED: Duration = Duration::from_secs(3);
 /// With fewer requests in this time, the load of the slots is a matter of chance.
 const REQUESTS_MIN: u64 = 300;
 
-/// Plans a rebalance.
-pub(crate) async fn plan(control: &Control, share: Share) -> Result<RebalancePlan, DashboardError> {
+/// Plans a rebalance. Groups that are being drained get no slots.
+pub(crate) async fn plan(
+    control: &Control,
+    share: Share,
+    draining: &BTreeSet<u16>,
+) -> Result<RebalancePlan, DashboardError> {
+    let remaining = || {
+        let ids = draining.iter().filter_map(|group| GroupId::new(*group));
+        let mut product = control.read(Product::clone);
+        product.apply(&ids.map(ProductChange::RemoveGroup).collect::<Vec<_>>());
+        product
+    };
     let weights = match share {
-        Share::Slots => return Ok(control.read(plan_rebalance)?),
+        Share::Slots => return Ok(plan_rebalance(&remaining())?),
         Share::Keys => of_groups(control, key_count).await?,
         Share::Memory => of_groups(control, memory).await?,
         Share::Load => match of_slots(control).await {
@@ -50,7 +61,7 @@ pub(crate) async fn plan(control: &Control, share: Share) -> Result<RebalancePla
             None => of_groups(control, |info| number(info, "instantaneous_ops_per_sec")).await?,
         },
     };
-    Ok(control.read(|product| plan_by_weight(product, &weights))?)
+    Ok(plan_by_weight(&remaining(), &weights)?)
 }
 
 /// The memory of the data. Older servers only have the total.

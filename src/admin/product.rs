@@ -85,6 +85,7 @@ pub(crate) fn events(events: &[EventReport], has_colours: bool) -> String {
         let time = admin_api::times::rfc3339(UNIX_EPOCH + Duration::from_secs(event.time));
         let result = match &event.error {
             Some(error) => Cell::text(error).mark(Mark::Bad),
+            None if event.is_queued => Cell::text("queued"),
             None => Cell::text("done"),
         };
         vec![Cell::text(&time), Cell::text(&event.user), Cell::text(&event.action), result]
@@ -116,6 +117,7 @@ pub(crate) fn plan(plan: &BTreeMap<u16, u16>, by: Share, is_confirmed: bool) -> 
 fn server(group: &GroupReport, place: usize, server: &ServerReport) -> Vec<Cell> {
     let is_first = place == 0;
     let slots = if is_first { group.slots.to_string() } else { String::new() };
+    let slots = if is_first && group.is_draining { format!("{slots} (draining)") } else { slots };
     let state = match &server.error {
         _ if server.is_in_maintenance => Cell::text("maintenance").mark(Mark::Odd),
         Some(error) => failure("down", error),

@@ -133,6 +133,7 @@ impl ProductCommand {
                 command:
                     GroupCommand::Add { yes, .. }
                     | GroupCommand::AddReplica { yes, .. }
+                    | GroupCommand::Drain { yes, .. }
                     | GroupCommand::Synchronize { yes, .. }
                     | GroupCommand::RemoveServer { yes, .. },
             }
@@ -202,6 +203,23 @@ pub(crate) enum GroupCommand {
         #[arg(long, value_name = "GROUP", conflicts_with = "server")]
         group: Option<u16>,
     },
+    /// Spread the slots of a group over the other groups, then remove it with its servers
+    Drain {
+        /// The number of the group
+        group: u16,
+        /// Wait until the group is removed
+        #[arg(long)]
+        wait: bool,
+        /// Stop the drain. Slots that have migrated stay where they are
+        #[arg(long, conflicts_with_all = ["wait", "yes", "allow_eviction"])]
+        cancel: bool,
+        /// Also if clients use scripts, or if the group has keys of slots that it does not serve
+        #[arg(long)]
+        yes: bool,
+        /// Move keys even if the target does not have room for them and evicts keys; only for caches
+        #[arg(long)]
+        allow_eviction: bool,
+    },
     /// Remove a server from its group
     RemoveServer {
         /// The server
@@ -211,7 +229,7 @@ pub(crate) enum GroupCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Remove an empty group
+    /// Remove a group without servers; `drain` removes any group
     Remove {
         /// The number of the group
         group: u16,

@@ -1,6 +1,7 @@
 //! `keyway admin --dashboard`: sends requests to a dashboard and shows the product.
 
 mod client;
+mod drain;
 mod orders;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,9 @@ use routing::BackendAddr;
 
 use super::slots::warn;
 use crate::admin::product;
-use crate::cli::{MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand};
+use crate::cli::{
+    GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
+};
 use crate::output::{self, Failure};
 pub(super) use client::Client;
 use orders::order;
@@ -78,8 +81,16 @@ async fn execute(
             {
                 dashboard.order(&Order::AllowEviction).await?;
             }
-            let is_confirmed = matches!(command, ProductCommand::Migrate { yes: true, .. });
+            let is_confirmed = command.confirmation().is_some_and(|(_, is_given)| is_given);
             let body = dashboard.migration_order(&order, is_confirmed).await?;
+            let mut is_queued = order.is_queued();
+            if let ProductCommand::Group {
+                command: GroupCommand::Drain { group, wait: true, .. },
+            } = command
+            {
+                drain::wait(dashboard, *group).await?;
+                is_queued = false;
+            }
             if has_second_step(command) {
                 let resynced = dashboard.order(&Order::ResyncSentinels).await;
                 resynced.context("the change is stored, but is not complete everywhere")?;
@@ -90,7 +101,8 @@ async fn execute(
             // Some results need an explanation, such as lost writes.
             let result = parse::<String>(body.as_bytes()).ok().filter(|text| text != "OK");
             let text = described(command, &order);
-            Ok(format!("{}: {text}: {}", dashboard.addr, result.as_deref().unwrap_or("done")))
+            let state = if is_queued { "queued, see `status`" } else { "done" };
+            Ok(format!("{}: {text}: {}", dashboard.addr, result.as_deref().unwrap_or(state)))
         }
     }
 }

@@ -5,7 +5,9 @@
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use admin_api::moves::{MoveOptions, MoveReport, MoveRequest, MoverReport, SCRIPTS_ADVICE};
+use admin_api::moves::{
+    KEY_LOSS_ADVICE, MoveOptions, MoveReport, MoveRequest, MoverReport, SCRIPTS_ADVICE,
+};
 use admin_api::readiness::{READINESS_PATH, ReadinessReport};
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde::Deserialize;
@@ -21,7 +23,7 @@ use crate::output::{self, Failure};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The maximum number of consecutive failed polls: two minutes, enough for a restart of the proxy.
-const FAILED_POLLS_MAX: u32 = 240;
+pub(super) const FAILED_POLLS_MAX: u32 = 240;
 
 /// Without a terminal, every tenth poll prints a line.
 const POLLS_PER_LINE: u32 = 10;
@@ -152,13 +154,14 @@ async fn check_readiness(proxy: &Proxy, args: &MoveArgs) -> Result<()> {
 async fn start(proxy: &Proxy, args: &AdminArgs, move_args: &MoveArgs) -> Result<(), Failure> {
     check_readiness(proxy, move_args).await?;
     let others = others(args);
-    let send = async |allow_scripts| {
+    let send = async |accepted: Accepted| {
         let mut request = request(move_args, others.clone());
-        request.options.allow_scripts = allow_scripts;
+        request.options.allow_scripts = accepted.scripts;
+        request.options.allow_key_loss = accepted.key_loss;
         let body = serde_json::to_vec(&request).context("write the body")?;
         proxy.post("slots/move/{xauth}", body, &others).await
     };
-    let response = confirming_scripts(move_args.yes, send).await?;
+    let response = confirming(move_args.yes, send).await?;
     let started: Started = serde_json::from_str(&response)
         .with_context(|| format!("{}: the response has no id of the move", proxy.addr()))?;
     let id = started.id;
@@ -173,20 +176,34 @@ async fn start(proxy: &Proxy, args: &AdminArgs, move_args: &MoveArgs) -> Result<
     Ok(print(if args.json { &response } else { &text })?)
 }
 
-/// Sends a request for a migration. If it is refused because clients use scripts, and the user has confirmed it, shows the
-/// reason and sends it again with scripts allowed. So versions without this check never get the option.
-pub(super) async fn confirming_scripts(
+/// The risks of a migration that `--yes` accepts.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Accepted {
+    pub(super) scripts: bool,
+    key_loss: bool,
+}
+
+/// Sends a request for a migration. If it is refused because of a risk that the user has confirmed, shows the reason and
+/// sends it again with this risk accepted. So versions without such a check never get its option.
+pub(super) async fn confirming(
     is_confirmed: bool,
-    send: impl AsyncFn(bool) -> Result<String>,
+    send: impl AsyncFn(Accepted) -> Result<String>,
 ) -> Result<String> {
-    let error = match send(false).await {
-        Err(error) if is_confirmed => error,
-        result => return result,
-    };
-    let text = format!("{error:#}");
-    let Some((reason, _)) = text.split_once(SCRIPTS_ADVICE) else { return Err(error) };
-    warn(reason);
-    send(true).await
+    let mut accepted = Accepted::default();
+    loop {
+        let error = match send(accepted).await {
+            Err(error) if is_confirmed => error,
+            result => return result,
+        };
+        let text = format!("{error:#}");
+        let risks =
+            [(SCRIPTS_ADVICE, &mut accepted.scripts), (KEY_LOSS_ADVICE, &mut accepted.key_loss)];
+        let mut new = risks.into_iter().filter(|(_, is_accepted)| !**is_accepted);
+        let found = new.find_map(|(advice, flag)| Some((text.split_once(advice)?.0, flag)));
+        let Some((reason, is_accepted)) = found else { return Err(error) };
+        warn(reason);
+        *is_accepted = true;
+    }
 }
 
 /// Shows a warning, which may be the text of a refusal.
@@ -221,6 +238,7 @@ fn request(args: &MoveArgs, proxies: Vec<String>) -> MoveRequest {
             stray: args.stray,
             allow_eviction: args.allow_eviction,
             allow_scripts: false,
+            allow_key_loss: false,
         },
         adopts: None,
     }
@@ -274,7 +292,7 @@ async fn wait(proxy: &Proxy, args: &AdminArgs, id: u64) -> Result<(), Failure> {
     }
 }
 
-fn show(text: &str) {
+pub(super) fn show(text: &str) {
     let mut stderr = io::stderr().lock();
     // Standard error may be closed; the move continues.
     let _ = stderr.write_all(text.as_bytes()).and_then(|()| stderr.flush());

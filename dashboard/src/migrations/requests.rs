@@ -16,11 +16,13 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::grace::Checked;
 use super::slot_set;
 use crate::arrivals::{context, primary_of};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::product::{Product, Refusal, allow_eviction};
+use crate::guard::{self, Consent};
+use crate::product::{Product, ProductChange, Refusal, allow_eviction};
 
 /// The time limit for the checks of the servers.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,23 +45,19 @@ impl Allowed {
     }
 }
 
-/// Checks and stores migrations: slots with their new groups.
-pub(crate) async fn request(
-    control: &Control,
+/// The changes that request migrations: slots with their new groups.
+pub(crate) fn changes(
+    product: &Product,
     slots: &[(u16, u16)],
     allow: Allowed,
-) -> Result<(), DashboardError> {
-    check(control, slots, allow).await?;
-    let requested = |product: &Product| {
-        let changes = product.request_migrations(slots)?;
-        if !allow.eviction {
-            return Ok(changes);
-        }
-        let mut copy = product.clone();
-        copy.apply(&changes);
-        Ok(allow_eviction(&copy, slots.iter().map(|(slot, _)| *slot)))
-    };
-    control.change(requested).await.map(drop)
+) -> Result<Vec<ProductChange>, Refusal> {
+    let changes = product.request_migrations(slots)?;
+    if !allow.eviction {
+        return Ok(changes);
+    }
+    let mut copy = product.clone();
+    copy.apply(&changes);
+    Ok(allow_eviction(&copy, slots.iter().map(|(slot, _)| *slot)))
 }
 
 /// Refuses migrations that would fail or lose keys.
@@ -67,8 +65,15 @@ pub(crate) async fn check(
     control: &Control,
     slots: &[(u16, u16)],
     allow: Allowed,
-) -> Result<(), Refusal> {
-    control.read(|product| product.request_migrations(slots))?;
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    let product = control.read(Product::clone);
+    product.request_migrations(slots)?;
+    // No key moves for an offline slot: it is assigned.
+    let is_offline =
+        |(slot, _): &(u16, u16)| product.slot(*slot).is_ok_and(|slot| slot.group_id == 0);
+    let offline: Vec<_> = slots.iter().copied().filter(is_offline).collect();
+    guard::check(consent, guard::slots::risk(control, &product, &offline).await)?;
     let transfers = transfers(control, slots, allow);
     if transfers.is_empty() {
         return Ok(());
@@ -77,12 +82,14 @@ pub(crate) async fn check(
     if let Ok(Err(TransferError::Unfit { text })) =
         timeout(CHECK_TIMEOUT, check_request(&transfers, &reports)).await
     {
-        return Err(Refusal::new(text));
+        return Err(Refusal::new(text).into());
     }
-    check_clients(&transfers, &reports).await.map_err(|error| Refusal::new(error.to_string()))
+    check_clients(&transfers, &reports)
+        .await
+        .map_err(|error| Refusal::new(error.to_string()).into())
 }
 
-/// One transfer for each pair of groups. Offline slots have no keys.
+/// One transfer for each pair of groups. Offline slots have none.
 fn transfers(control: &Control, slots: &[(u16, u16)], allow: Allowed) -> Vec<KeyTransfer> {
     let mut pairs: BTreeMap<(u16, u16), Vec<u16>> = BTreeMap::new();
     for (slot, target) in slots {
@@ -99,7 +106,8 @@ fn transfers(control: &Control, slots: &[(u16, u16)], allow: Allowed) -> Vec<Key
             options: MoveOptions { allow_eviction, allow_scripts, ..MoveOptions::default() },
             keeps_target: false,
         };
-        Some(KeyTransfer::planned(request, context(control, source, target)))
+        let observer = Rc::new(Checked(Rc::clone(&control.graces)));
+        Some(KeyTransfer::new(request, context(control, source, target), observer))
     };
     pairs.into_iter().filter_map(transfer).collect()
 }

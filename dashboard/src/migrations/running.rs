@@ -6,12 +6,13 @@ use std::rc::Rc;
 
 use config::FailoverMode;
 use coordinator::codis3::ActionState;
-use mover::{Replicas, TransferNotes, TransferObserver};
-use routing::SlotId;
+use mover::{Obstacle, Replicas, TransferNotes, TransferObserver};
+use routing::{BackendAddr, SlotId};
 use tokio::time::Instant;
 
 use crate::control::Control;
 use crate::events::OWN_NAME;
+use crate::guard::Consent;
 use crate::product::{Batch, followers, is_promoting};
 
 /// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
@@ -55,8 +56,14 @@ pub(super) struct Running {
     evicted: Cell<u64>,
     /// The transfer has to use new limits.
     pub(super) has_new_rates: Cell<bool>,
-    /// Before it begins, the target deletes the keys that it has in the slots.
-    pub(super) deletes_stray_keys: Cell<bool>,
+    /// Before it begins, the target deletes the keys that it has in the slots. With consent, also the only copies.
+    pub(super) stray_deletion: Cell<Option<Consent>>,
+    /// The stray keys that were deleted, and are not in the event log yet.
+    pub(super) deleted: Cell<u64>,
+    /// The reason for the error in `progress`, if it has a special remedy.
+    pub(super) obstacle: RefCell<Option<Obstacle>>,
+    /// Whether both primaries have answered after the last error.
+    pub(super) do_servers_answer: Cell<bool>,
     /// The first large keys that have moved, with their size.
     large_keys: RefCell<BTreeMap<String, u64>>,
     control: Rc<Control>,
@@ -83,10 +90,37 @@ impl Running {
             notes: Rc::default(),
             evicted: Cell::new(0),
             has_new_rates: Cell::new(false),
-            deletes_stray_keys: Cell::new(false),
+            stray_deletion: Cell::new(None),
+            deleted: Cell::new(0),
+            obstacle: RefCell::default(),
+            do_servers_answer: Cell::new(true),
             large_keys: RefCell::default(),
             control: Rc::clone(control),
         }
+    }
+
+    /// Both groups, the lower one first: the same for both directions.
+    pub(super) fn groups(&self) -> (u16, u16) {
+        let BatchProgress { source, target, .. } = *self.progress.borrow();
+        (source.min(target), source.max(target))
+    }
+
+    /// Whether keys may have moved, or may do so at any time.
+    pub(super) fn has_begun(&self) -> bool {
+        let has_begun = |slot: &u16| {
+            let state =
+                self.control.read(|product| product.slot(*slot).map(|slot| slot.action.state));
+            !matches!(state, Ok(ActionState::Nothing | ActionState::Pending))
+        };
+        self.progress.borrow().slots.iter().any(has_begun)
+    }
+
+    /// Sets the reason why the batch makes no progress; `None`: it continues.
+    pub(super) fn set_error(&self, error: Option<String>) {
+        let is_reason =
+            |one: &Obstacle| error.as_ref().is_some_and(|error| error.contains(&one.text));
+        self.obstacle.replace(self.notes.obstacle.take().filter(is_reason));
+        self.progress.borrow_mut().error = error;
     }
 
     /// Adds the keys that the target has evicted to the event log.
@@ -159,7 +193,7 @@ impl TransferObserver for Running {
     }
 
     fn waits(&self, reason: Option<String>) {
-        self.progress.borrow_mut().error = reason;
+        self.set_error(reason);
     }
 
     fn moved(&self, keys: u64, bytes: u64) {
@@ -170,6 +204,14 @@ impl TransferObserver for Running {
 
     fn evicted(&self, keys: u64) {
         self.evicted.set(self.evicted.get() + keys);
+    }
+
+    fn deleted(&self, keys: u64) {
+        self.deleted.set(self.deleted.get() + keys);
+    }
+
+    fn measures(&self, source: &BackendAddr, bytes: u64, is_over: bool) {
+        self.control.graces.for_measurement(source, bytes, is_over);
     }
 
     fn found_big_key(&self, _: SlotId, _: u32, key: &str, bytes: u64, was_moved: bool) {

@@ -59,6 +59,7 @@ pub(super) async fn turn(
         (batch.reversed(product), batch.with_state(product, ActionState::Migrating))
     });
     control.lock(&batch.slots, &new, &old, None).await?;
+    running.notes.blocking.clear();
     running.is_cancelled.set(false);
     running.is_final.set(true);
     let (source, target) = (batch.target, batch.source);

@@ -3,8 +3,9 @@
 use super::{Order, OrderResult};
 use crate::control::{Control, all_slots, slots_of};
 use crate::error::DashboardError;
+use crate::guard::{self, Consent};
 use crate::migrations::{Migrations, requests};
-use crate::product::{Refusal, allow_eviction};
+use crate::product::{Product, Refusal, allow_eviction};
 use crate::store::Document;
 use crate::weights;
 
@@ -13,26 +14,39 @@ pub(super) async fn execute(
     control: &Control,
     migrations: &Migrations,
     order: Order,
+    consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
+    let request = async |slots: &[(u16, u16)], allow| {
+        migrations.check_targets(slots)?;
+        requests::check(control, slots, allow, consent).await?;
+        let requested = |product: &Product| {
+            migrations.check_targets(slots)?;
+            requests::changes(product, slots, allow)
+        };
+        control.change(requested).await.map(drop)
+    };
     match order {
-        Order::Migrate { slots, allow } => requests::request(control, &slots, allow).await?,
-        Order::CheckMigrations { slots, allow } => requests::check(control, &slots, allow).await?,
+        Order::Migrate { slots, allow } => request(&slots, allow).await?,
+        Order::CheckMigrations { slots, allow } => {
+            migrations.check_targets(&slots)?;
+            requests::check(control, &slots, allow, consent).await?;
+        }
         Order::AllowEviction => {
             control.change(|product| Ok(allow_eviction(product, all_slots().into_iter()))).await?;
         }
         Order::MigrateSome { source, target, count, allow } => {
             let slots = control.read(|product| product.some_slots(source, count))?;
             let slots: Vec<_> = slots.into_iter().map(|slot| (slot, target)).collect();
-            requests::request(control, &slots, allow).await?;
+            request(&slots, allow).await?;
         }
-        Order::CancelMigrations { slots } => {
-            let withdrawn = control.change(|product| product.withdraw_migrations(&slots)).await?;
-            if !migrations.cancel(&slots) && withdrawn.is_empty() {
-                let text = "none of the slots has a migration that can be cancelled";
-                return Err(Refusal::new(text).into());
-            }
+        Order::CancelMigrations { slots } => cancel(control, migrations, &slots).await?,
+        Order::DrainGroup { group, allow } => {
+            migrations.drain(control, group, allow, consent).await?;
         }
-        Order::DeleteStrayKeys { slots } => migrations.delete_stray_keys(control, &slots)?,
+        Order::CancelDrain { group } => migrations.cancel_drain(control, group).await?,
+        Order::DeleteStrayKeys { slots } => {
+            migrations.delete_stray_keys(control, &slots, consent).await?;
+        }
         Order::PauseMigrations { is_paused } => {
             migrations.set_paused(is_paused);
             control.store_document(Document::Migrations, migrations.encode()).await?;
@@ -41,15 +55,12 @@ pub(super) async fn execute(
             migrations.set_rates(keys_per_second, bytes_per_second);
             control.store_document(Document::Migrations, migrations.encode()).await?;
         }
-        Order::Assign { slots } => {
-            let changes = control.change(|product| product.assign(&slots)).await?;
-            control.fill(&slots_of(&changes)).await?;
-        }
+        Order::Assign { slots } => assign(control, migrations, &slots, consent).await?,
         Order::Rebalance { is_confirmed, by, allow } => {
-            let plan = weights::plan(control, by).await?;
+            let plan = weights::plan(control, by, &migrations.draining()).await?;
             if is_confirmed {
                 let slots: Vec<_> = plan.iter().map(|(slot, group)| (*slot, *group)).collect();
-                requests::request(control, &slots, allow).await?;
+                request(&slots, allow).await?;
             }
             return Ok(OrderResult::Plan(plan));
         }
@@ -57,4 +68,44 @@ pub(super) async fn execute(
         _ => {}
     }
     Ok(OrderResult::Done)
+}
+
+async fn cancel(
+    control: &Control,
+    migrations: &Migrations,
+    slots: &[u16],
+) -> Result<(), DashboardError> {
+    control.read(|product| product.withdraw_migrations(slots))?;
+    // A drain would request the migrations again.
+    for group in control.read(|product| migrations.drains_of(product, slots)) {
+        migrations.end_drain(control, group).await?;
+    }
+    let withdrawn = control.change(|product| product.withdraw_migrations(slots)).await?;
+    if !migrations.cancel(slots) && withdrawn.is_empty() {
+        return Err(Refusal::new("none of the slots has a migration that can be cancelled").into());
+    }
+    Ok(())
+}
+
+async fn assign(
+    control: &Control,
+    migrations: &Migrations,
+    slots: &[(u16, u16)],
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    let assigned = |product: &Product| {
+        migrations.check_targets(slots)?;
+        product.assign(slots)
+    };
+    let before = control.read(Product::clone);
+    assigned(&before)?;
+    guard::check(consent, guard::slots::risk(control, &before, slots).await)?;
+    let changes = control.change(|product| {
+        let owner = |product: &Product, slot| product.slot(slot).map(|slot| slot.group_id);
+        match slots.iter().find(|(slot, _)| owner(product, *slot) != owner(&before, *slot)) {
+            Some((slot, _)) => Err(Refusal::new(format!("slot {slot} has just changed its group"))),
+            None => assigned(product),
+        }
+    });
+    control.fill(&slots_of(&changes.await?)).await
 }

@@ -1,16 +1,19 @@
 //! The texts of orders, for the event log and the command line.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use super::Order;
-use crate::migrations::slot_set;
-use crate::product::{Product, Share};
+use crate::events::slots_text;
+use crate::product::Share;
 
 impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::CreateGroup { group } => write!(f, "create group {group}"),
             Self::RemoveGroup { group } => write!(f, "remove group {group}"),
+            Self::DrainGroup { group, .. } => write!(f, "drain group {group}"),
+            Self::CancelDrain { group } => write!(f, "cancel the drain of group {group}"),
             Self::AddServer { group, addr, .. } => write!(f, "add {addr} to group {group}"),
             Self::AddReplica { group, addr, .. } => {
                 write!(f, "add the replica {addr} to group {group}")
@@ -26,14 +29,7 @@ impl fmt::Display for Order {
                 write!(f, "simulate the death of the primary of group {group}")
             }
             Self::SetReplicaReads { group, addr, is_enabled } => {
-                let verb = if *is_enabled { "enable" } else { "disable" };
-                let group =
-                    group.map_or_else(|| "all groups".to_owned(), |id| format!("group {id}"));
-                write!(
-                    f,
-                    "{verb} reads of {} of {group}",
-                    addr.as_deref().unwrap_or("all replicas")
-                )
+                f.write_str(&replica_reads(*group, addr.as_deref(), *is_enabled))
             }
             Self::Synchronize { addr } => write!(f, "synchronize {addr} with its primary"),
             Self::CancelSynchronization { addr } => {
@@ -45,31 +41,24 @@ impl fmt::Display for Order {
             Self::ReinitProxy { token } => write!(f, "send all slots to the proxy {token}"),
             Self::DrainProxy { token } => write!(f, "drain the proxy {token}"),
             Self::RemoveProxy { token, .. } => write!(f, "remove the proxy {token}"),
-            Self::Migrate { slots, .. } => write!(f, "migrate {} slots", slots.len()),
+            Self::Migrate { slots, .. } => write!(f, "migrate {}", targets(slots)),
             Self::CheckMigrations { slots, .. } => write!(f, "check {} migrations", slots.len()),
             Self::AllowEviction => write!(f, "let the targets of all migrations evict keys"),
             Self::MigrateSome { source, target, count, .. } => {
                 write!(f, "migrate {count} slots from group {source} to group {target}")
             }
             Self::CancelMigrations { slots } => {
-                write!(f, "cancel the migration of slots {}", slot_set(slots))
+                write!(f, "cancel the migration of slots {}", slots_text(slots))
             }
             Self::DeleteStrayKeys { slots } => {
-                write!(f, "delete the stray keys of slots {}", slot_set(slots))
+                write!(f, "delete the stray keys of slots {}", slots_text(slots))
             }
             Self::PauseMigrations { is_paused: true } => write!(f, "pause all migrations"),
             Self::PauseMigrations { is_paused: false } => write!(f, "resume all migrations"),
             Self::LimitMigrations { keys_per_second, bytes_per_second } => {
-                match (keys_per_second, bytes_per_second) {
-                    (0, 0) => write!(f, "remove the limit for migrations"),
-                    (keys, 0) => write!(f, "limit migrations to {keys} keys per second"),
-                    (0, bytes) => write!(f, "limit migrations to {bytes} bytes per second"),
-                    (keys, bytes) => {
-                        write!(f, "limit migrations to {keys} keys and {bytes} bytes per second")
-                    }
-                }
+                f.write_str(&limits(*keys_per_second, *bytes_per_second))
             }
-            Self::Assign { slots } => write!(f, "assign {} slots", slots.len()),
+            Self::Assign { slots } => write!(f, "assign {}", targets(slots)),
             Self::Rebalance { by: Share::Slots, .. } => write!(f, "rebalance the slots"),
             Self::Rebalance { by, .. } => write!(f, "rebalance the slots by {by}"),
             Self::AddSentinels { addrs } => write!(f, "add Sentinels: {}", addrs.join(", ")),
@@ -84,16 +73,30 @@ impl fmt::Display for Order {
     }
 }
 
-/// The text of an order for the event log: with the address of a proxy instead of its token.
-pub(super) fn describe(order: &Order, product: &Product) -> String {
-    let mut text = order.to_string();
-    if let Order::Migrate { allow, .. }
-    | Order::MigrateSome { allow, .. }
-    | Order::Rebalance { allow, .. } = order
-    {
-        text += if allow.scripts { ", although clients use scripts" } else { "" };
-        text += if allow.eviction { ", with eviction allowed" } else { "" };
+fn replica_reads(group: Option<u16>, addr: Option<&str>, is_enabled: bool) -> String {
+    let verb = if is_enabled { "enable" } else { "disable" };
+    let group = group.map_or_else(|| "all groups".to_owned(), |id| format!("group {id}"));
+    format!("{verb} reads of {} of {group}", addr.unwrap_or("all replicas"))
+}
+
+fn limits(keys_per_second: u64, bytes_per_second: u64) -> String {
+    match (keys_per_second, bytes_per_second) {
+        (0, 0) => "remove the limit for migrations".to_owned(),
+        (keys, 0) => format!("limit migrations to {keys} keys per second"),
+        (0, bytes) => format!("limit migrations to {bytes} bytes per second"),
+        (keys, bytes) => format!("limit migrations to {keys} keys and {bytes} bytes per second"),
     }
-    let proxy = order.proxy_token().and_then(|token| product.proxy(token));
-    proxy.map_or_else(|| text.clone(), |proxy| text.replace(&proxy.token, &proxy.admin_addr))
+}
+
+/// Such as `slots 0-9 to group 2; slots 10 to offline`.
+fn targets(slots: &[(u16, u16)]) -> String {
+    let mut by_group: BTreeMap<u16, Vec<u16>> = BTreeMap::new();
+    for (slot, group) in slots {
+        by_group.entry(*group).or_default().push(*slot);
+    }
+    let texts = by_group.iter().map(|(group, slots)| match group {
+        0 => format!("slots {} to offline", slots_text(slots)),
+        group => format!("slots {} to group {group}", slots_text(slots)),
+    });
+    if slots.is_empty() { "no slots".to_owned() } else { texts.collect::<Vec<_>>().join("; ") }
 }

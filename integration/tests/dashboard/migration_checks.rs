@@ -1,10 +1,10 @@
 //! Migrations that would lose keys, and those whose keys cannot return.
 
 use integration::moves::{check_keys, evicted, keys, limit_memory, write_keys};
-use integration::proxy::command;
 use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
+use crate::guards::{follow_remedy, run, wait_problem};
 use crate::scene::{PATIENCE, Scene, is_idle, proxy_with, sizes};
 
 const KEYS: usize = 300;
@@ -21,16 +21,6 @@ fn scene_of(source: RedisServer, target: RedisServer, bytes: usize) -> Scene {
     Scene { proxies: vec![proxy], dashboard, servers: vec![source, target], dir }
 }
 
-/// Runs `keyway admin`, and checks its exit status and a part of its output.
-#[track_caller]
-fn run(scene: &Scene, line: &str, status: i32, expected: &str) {
-    let mut command = command(scene.dir.path());
-    command.args(["admin", "--dashboard", &scene.dashboard.addr().to_string()]);
-    let output = command.args(line.split(' ')).output().expect("run keyway");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert!(output.status.code() == Some(status) && text.contains(expected), "{line}: {text}");
-}
-
 fn wait_sizes(scene: &Scene, expected: [usize; 2]) {
     scene.dashboard.wait_product("the migrations have ended", PATIENCE, |product| {
         is_idle(product) && sizes(product) == expected
@@ -40,7 +30,7 @@ fn wait_sizes(scene: &Scene, expected: [usize; 2]) {
 /// Starts a migration of all slots that stalls after its first keys, until the limit is removed.
 fn start_slowly(scene: &Scene) {
     run(scene, "migrations limit --keys-per-second 1", 0, "done");
-    run(scene, "migrate --slots 0-1023 --to 2", 0, "done");
+    run(scene, "migrate --slots 0-1023 --to 2", 0, "queued");
     scene.dashboard.wait_product("some keys have moved", PATIENCE, |product| {
         product.pointer("/migrations/0/keys").and_then(Value::as_u64) > Some(0)
     });
@@ -58,7 +48,7 @@ fn keys_that_do_not_fit_only_migrate_to_a_cache() {
     run(&scene, "rebalance --yes", 1, "--allow-eviction");
     run(&scene, "migrate --slots 0-1023 --to 2 --yes", 1, "the keys do not fit");
     assert_eq!(keys(&scene.servers[1]), 0);
-    run(&scene, "migrate --slots 0-1023 --to 2 --allow-eviction", 0, "done");
+    run(&scene, "migrate --slots 0-1023 --to 2 --allow-eviction", 0, "queued");
     wait_sizes(&scene, [0, 1024]);
     wait_event(&scene, "group 2 has evicted");
 }
@@ -69,12 +59,24 @@ fn a_migration_stops_before_its_target_evicts_keys() {
     start_slowly(&scene);
     limit_memory(&scene.servers[1], "allkeys-lru", 1 << 20);
     run(&scene, "migrations limit", 0, "done");
-    scene.dashboard.wait_product("the problem is shown", PATIENCE, |product| {
-        product["problems"].to_string().contains("would evict keys")
-    });
+    let problem = wait_problem(&scene, "eviction", "would evict keys");
+    assert_eq!(problem["remedy"]["order"]["order"], "cancel_migrations");
+    assert_eq!(
+        wait_problem(&scene, "cache", "group 2")["remedy"]["order"]["order"],
+        "allow_eviction"
+    );
     assert_eq!(evicted(&scene.servers[1]), 0);
     run(&scene, "migrations resume --allow-eviction", 0, "done");
     wait_sizes(&scene, [0, 1024]);
+}
+
+#[test]
+fn the_remedy_of_a_stalled_migration_cancels_it() {
+    let mut scene = scene_of(RedisServer::start(), RedisServer::start(), 1);
+    scene.servers[1].kill();
+    run(&scene, "migrate --slots 0-9 --to 2", 0, "queued");
+    follow_remedy(&scene, &wait_problem(&scene, "stalled_migration", "slots 0-9 make no progress"));
+    wait_sizes(&scene, [1024, 0]);
 }
 
 #[test]

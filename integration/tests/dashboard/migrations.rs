@@ -5,6 +5,7 @@ use integration::{KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::json;
 use tempfile::TempDir;
 
+use crate::guards::{follow_remedy, wait_problem};
 use crate::scene::{PATIENCE, Scene, is_idle, proxy_with, sizes};
 
 const CLIENTS: usize = 4;
@@ -128,11 +129,11 @@ fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
     client.command(&["SET", "{t}current", "1"]);
     scene.servers[1].client().command(&["SET", "{t}outdated", "1"]);
     let slot = routing::slot_of(b"t").number();
-    let delete = json!({"order": "delete_stray_keys", "slots": [slot]});
     scene.dashboard.expect(&json!({"order": "migrate", "slots": [[slot, 2]]}));
     scene.dashboard.wait_product("the migration names the key", PATIENCE, |product| {
         let error = product["migrations"][0]["error"].as_str().unwrap_or_default();
-        error.contains("`{t}outdated` was not found") && !product.to_string().contains("delete")
+        error.contains("`{t}outdated` was not found")
+            && !product.to_string().contains("delete-stray")
     });
     // The deletion is advised when the source has the key, too.
     client.command(&["SET", "{t}outdated", "1"]);
@@ -140,11 +141,10 @@ fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
     scene.dashboard.wait_product("the migration names the command", PATIENCE, |product| {
         product["migrations"][0]["error"].as_str().is_some_and(|error| error.contains(&advice))
     });
-    client.command(&["DEL", "{t}outdated"]);
-    scene.dashboard.expect(&delete);
+    follow_remedy(&scene, &wait_problem(&scene, "stray_keys", "has all of them"));
     scene.dashboard.wait_product("the slot has migrated", PATIENCE, |product| {
         is_idle(product) && sizes(product) == [1023, 1]
     });
-    assert_eq!(client.text(&["EXISTS", "{t}outdated"]), ":0\r\n");
+    assert_eq!(client.text(&["EXISTS", "{t}outdated"]), ":1\r\n");
     assert_eq!(client.text(&["EXISTS", "{t}current"]), ":1\r\n");
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, anyhow};
 use dashboard::Order;
 use routing::BackendAddr;
 
-use crate::commands::slots::confirming_scripts;
+use crate::commands::slots::{Accepted, confirming};
 
 /// The status of requests without a valid user.
 const STATUS_UNAUTHORIZED: u16 = 401;
@@ -60,17 +60,14 @@ impl<'a> Client<'a> {
         order: &Order,
         is_confirmed: bool,
     ) -> Result<String> {
-        let send = async |scripts| {
+        let send = async |accepted: Accepted| {
             let mut order = order.clone();
-            if let Order::Migrate { allow, .. }
-            | Order::MigrateSome { allow, .. }
-            | Order::Rebalance { allow, .. } = &mut order
-            {
-                allow.scripts = scripts;
+            if let Some(allow) = order.allowed_mut() {
+                allow.scripts = accepted.scripts;
             }
             self.order(&order).await
         };
-        confirming_scripts(is_confirmed, send).await
+        confirming(is_confirmed, send).await
     }
 
     pub(super) async fn request(

@@ -91,9 +91,11 @@ fn migrations_order(command: &MigrationsCommand) -> Order {
     }
 }
 
+/// Earlier versions of the dashboard, which do not report `failover`, assign slots without a look at their keys.
 async fn check_offline(dashboard: &Client<'_>, slots: &SlotSet) -> Result<()> {
-    let offline = dashboard.product().await?.offline;
-    if let Some(slot) = slots.iter().find(|slot| !offline.contains(*slot)) {
+    let report = dashboard.product().await?;
+    let served = slots.iter().find(|slot| !report.offline.contains(*slot));
+    if let Some(slot) = served.filter(|_| report.failover.is_empty()) {
         bail!("slot {slot} is not offline: `migrate` moves its keys, --force leaves them behind");
     }
     Ok(())
@@ -140,6 +142,11 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
         GroupCommand::RemoveServer { server, .. } => {
             let group = group_of(dashboard, server).await?;
             Order::RemoveServer { group, addr: server.to_string() }
+        }
+        GroupCommand::Drain { group, cancel: true, .. } => Order::CancelDrain { group: *group },
+        GroupCommand::Drain { group, allow_eviction, .. } => {
+            let allow = Allowed { eviction: *allow_eviction, scripts: false };
+            Order::DrainGroup { group: *group, allow }
         }
         GroupCommand::Remove { group } => Order::RemoveGroup { group: *group },
     })

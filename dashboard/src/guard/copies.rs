@@ -1,0 +1,84 @@
+//! Whether a server that leaves the product has the only copy of keys.
+
+use std::rc::Rc;
+
+use mover::KeyCount;
+use tokio::task::JoinSet;
+
+use super::census;
+use crate::arrivals::context;
+use crate::control::{Control, all_slots};
+use crate::new_servers::key_count;
+use crate::servers::ServerInfo;
+
+/// The risk of removing a server from its group.
+pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) -> Option<String> {
+    let members: Vec<String> = control.read(|product| {
+        let servers = product.group(group).into_iter().flat_map(|one| &one.servers);
+        servers.map(|server| server.addr.clone()).collect()
+    });
+    let primary = members.first()?;
+    if primary == addr {
+        return risk_of_group(control, group).await;
+    }
+    // ORDER: this server first, so that the offsets of the others are not older.
+    let own = control.servers.info(addr).await.ok();
+    let mut questions = JoinSet::new();
+    for other in members.iter().filter(|other| *other != addr).cloned() {
+        let (servers, is_primary) = (Rc::clone(&control.servers), other == *primary);
+        questions.spawn_local(async move { Some((is_primary, servers.info(&other).await.ok()?)) });
+    }
+    let others: Vec<(bool, ServerInfo)> =
+        questions.join_all().await.into_iter().flatten().collect();
+    let Some(own) = own else {
+        let text = format!(
+            "no server of group {group} answers, so {addr} may have the only copy of its keys"
+        );
+        return others.is_empty().then_some(text);
+    };
+    let is_linked = own.get("master_link_status").is_some_and(|status| status == "up");
+    let has_copy = |(is_primary, other): &(bool, ServerInfo)| {
+        (*is_primary && is_linked) || has_history_of(other, &own)
+    };
+    let keys = KeyCount { keys: key_count(&own), is_complete: true };
+    (keys.keys > 0 && !others.iter().any(has_copy)).then(|| {
+        format!(
+            "{addr} has {keys}, and no other server of group {group} is known to have all of them. If the group needs \
+             them, promote this server"
+        )
+    })
+}
+
+/// The risk of removing a group after its slots have migrated: its primary may have keys of other slots.
+pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<String> {
+    let addr = control.read(|product| product.primary(group).map(str::to_owned))?;
+    let Some(census) = census(&addr, &context(control, group, group)).await else {
+        let has_offline =
+            control.read(|product| product.slots().iter().any(|one| one.group_id == 0));
+        return has_offline
+            .then(|| format!("{addr} does not answer, and may have the keys of offline slots"));
+    };
+    let keys = control.read(|product| {
+        let is_other = |slot: &u16| product.slot(*slot).is_ok_and(|slot| slot.group_id != group);
+        census.count(all_slots().into_iter().filter(is_other))
+    });
+    (keys.keys > 0).then(|| {
+        format!(
+            "{addr} has {keys} of slots that group {group} does not serve, which may be the only copies. If clients \
+             need them, assign their slots to this group"
+        )
+    })
+}
+
+/// Whether a server has received every write that another one has.
+fn has_history_of(server: &ServerInfo, other: &ServerInfo) -> bool {
+    let number = |info: &ServerInfo, name: &str| info.get(name)?.parse::<u64>().ok();
+    let Some((id, offset)) = other.get("master_replid").zip(number(other, "master_repl_offset"))
+    else {
+        return false;
+    };
+    // The second offset is that of the first byte after the earlier history.
+    let has = |name, end, min| server.get(name) == Some(id) && number(server, end) >= Some(min);
+    has("master_replid", "master_repl_offset", offset)
+        || has("master_replid2", "second_repl_offset", offset.saturating_add(1))
+}

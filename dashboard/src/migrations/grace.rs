@@ -1,0 +1,169 @@
+//! Gives primaries time for a big key: `MIGRATE` blocks the source and the target, so that they answer no observer.
+//!
+//! A proxy may move a key at any time while its slot migrates. So both servers of a batch have a grace while the source
+//! has a blocking key (`mover::BlockingKeys`). These keys move first. A server that refuses connections has no grace.
+//!
+//! Bounds: [`GRACE_MAX`]; an entry of [`Graces`] expires unless a batch renews it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use config::FailoverMode;
+use mover::{KeyTransfer, TransferObserver};
+use net::client::within;
+use net::{ClientError, socket};
+use routing::{BackendAddr, SlotId};
+use slog::debug;
+use tokio::time::{Instant, sleep};
+
+use super::Migrations;
+use super::running::Running;
+use crate::arrivals::primary_of;
+use crate::control::Control;
+use crate::store::Document;
+
+/// An idle machine needs 10 ms per megabyte, a busy one or a slow network ten times as much.
+const MS_PER_MEGABYTE: u64 = 200;
+
+const GRACE_MAX: Duration = Duration::from_secs(300);
+
+/// How long a grace stays after its key has moved. The observers have to ask the server again.
+const LINGER: Duration = Duration::from_secs(4);
+
+/// How often a batch renews its graces, and the time limit for a connection.
+const RENEWAL_PERIOD: Duration = Duration::from_millis(250);
+
+/// How much longer than `failover_after` servers may be silent.
+#[derive(Default)]
+pub(crate) struct Graces {
+    /// When each grace of a server expires.
+    expiries: RefCell<BTreeMap<(String, Duration), Instant>>,
+}
+
+impl Graces {
+    /// The grace of a server; zero for most.
+    pub(crate) fn of(&self, addr: &str) -> Duration {
+        let (expiries, now) = (self.expiries.borrow(), Instant::now());
+        let valid = expiries.iter().filter(|((known, _), expiry)| known == addr && now < **expiry);
+        valid.map(|((_, grace), _)| *grace).max().unwrap_or_default()
+    }
+
+    /// The source sends a key for a measurement, which blocks it like a migration.
+    pub(super) fn for_measurement(&self, addr: &BackendAddr, bytes: u64, is_over: bool) {
+        self.grant(addr, bytes, if is_over { LINGER } else { grace_for(bytes) });
+    }
+
+    fn grant(&self, addr: &BackendAddr, bytes: u64, validity: Duration) {
+        let (mut expiries, now) = (self.expiries.borrow_mut(), Instant::now());
+        expiries.retain(|_, expiry| now < *expiry);
+        expiries.insert((addr.to_string(), grace_for(bytes)), now + validity);
+    }
+
+    fn revoke(&self, addr: &BackendAddr) {
+        self.expiries.borrow_mut().retain(|(known, _), _| known != addr.as_str());
+    }
+}
+
+fn grace_for(bytes: u64) -> Duration {
+    Duration::from_millis(bytes.saturating_mul(MS_PER_MEGABYTE) >> 20).min(GRACE_MAX)
+}
+
+/// The observer of a transfer that is only checked.
+pub(super) struct Checked(pub(super) Rc<Graces>);
+
+impl TransferObserver for Checked {
+    fn must_stop(&self) -> bool {
+        false
+    }
+
+    fn moved(&self, _: u64, _: u64) {}
+
+    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
+
+    fn measures(&self, source: &BackendAddr, bytes: u64, is_over: bool) {
+        self.0.for_measurement(source, bytes, is_over);
+    }
+}
+
+impl Migrations {
+    /// Searches the source of a batch for blocking keys, once, if dead primaries are replaced. The size of the largest one
+    /// is stored, because the next leader cannot search a source that is blocked.
+    pub(super) async fn find_blocking_keys(
+        &self,
+        control: &Control,
+        transfer: &KeyTransfer,
+        running: &Running,
+    ) {
+        let blocking = &running.notes.blocking;
+        if control.settings.failover.mode != FailoverMode::On || blocking.is_searched() {
+            return;
+        }
+        // The next step reports a source that fails.
+        if let Err(error) = transfer.find_blocking_keys().await {
+            debug!(control.log, "cannot search for big keys"; "error" => %error);
+        }
+        if blocking.largest() > self.largest_key(running) {
+            self.largest_keys.borrow_mut().insert(running.groups(), blocking.largest());
+            control.save_document(Document::Migrations, self.encode()).await;
+        }
+    }
+
+    /// Forgets the largest key of a batch that has ended.
+    pub(super) async fn forget_blocking_keys(&self, control: &Control, running: &Running) {
+        if self.largest_keys.borrow_mut().remove(&running.groups()).is_some() {
+            control.save_document(Document::Migrations, self.encode()).await;
+        }
+    }
+
+    /// Renews the graces of both servers of a batch, until it is dropped.
+    pub(super) async fn renew_graces(&self, control: &Control, running: &Running) {
+        let (low, high) = running.groups();
+        let mut refusing: [Option<BackendAddr>; 2] = [None, None];
+        loop {
+            let blocking = &running.notes.blocking;
+            let earlier = if blocking.is_searched() { 0 } else { self.largest_key(running) };
+            let bytes = if running.has_begun() { blocking.largest().max(earlier) } else { 0 };
+            for (group, refusing) in [low, high].into_iter().zip(&mut refusing) {
+                let Some(addr) = primary_of(control, group) else { continue };
+                if bytes > 0 && refusing.as_ref() != Some(&addr) {
+                    self.graces.grant(&addr, bytes, LINGER);
+                }
+                let has_grace = bytes > 0 || !self.graces.of(addr.as_str()).is_zero();
+                *refusing = (has_grace && refuses_connections(&addr).await).then_some(addr);
+                refusing.iter().for_each(|addr| self.graces.revoke(addr));
+            }
+            sleep(RENEWAL_PERIOD).await;
+        }
+    }
+
+    fn largest_key(&self, running: &Running) -> u64 {
+        self.largest_keys.borrow().get(&running.groups()).copied().unwrap_or(0)
+    }
+}
+
+/// The system of a blocked server still accepts connections, or lets them wait.
+async fn refuses_connections(addr: &BackendAddr) -> bool {
+    let connected = async { Ok(socket::connect(addr, Duration::ZERO).await?) };
+    matches!(within(RENEWAL_PERIOD, connected).await, Err(ClientError::Io(_)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grace_depends_on_the_size_and_is_bounded() {
+        let (graces, addr) = (Graces::default(), "host:1".parse().unwrap());
+        graces.grant(&addr, 100 << 20, LINGER);
+        graces.grant(&addr, 10 << 20, LINGER);
+        graces.grant(&addr, 200 << 20, Duration::ZERO);
+        assert_eq!(graces.of("host:1"), Duration::from_secs(20));
+        assert_eq!(graces.of("host:2"), Duration::ZERO);
+        graces.grant(&addr, u64::MAX, LINGER);
+        assert_eq!(graces.of("host:1"), GRACE_MAX);
+        graces.revoke(&addr);
+        assert_eq!(graces.of("host:1"), Duration::ZERO);
+    }
+}
