@@ -102,6 +102,9 @@ pub struct GroupReport {
     /// The last time that its primary came back with less data, while no other server had it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart_loss: Option<RestartLossReport>,
+    /// Whether its slots migrate to the other groups, so that it can be removed.
+    #[serde(default)]
+    pub is_draining: bool,
     /// Its servers. The first one is the primary.
     pub servers: Vec<ServerReport>,
 }
@@ -222,6 +225,9 @@ pub struct EventReport {
     /// Why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// It was accepted, and is executed later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_queued: bool,
 }
 
 /// A primary that some observers do not reach.

@@ -38,6 +38,7 @@ use crate::histories::Histories;
 use crate::leases::Leases;
 use crate::losses::Losses;
 use crate::maintenance::MaintainedServers;
+use crate::migrations::Graces;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 use crate::proxies::{Patience, Proxies, SlotRequests};
 use crate::proxy_orders::{DepartedProxies, RefusedProxies};
@@ -93,6 +94,8 @@ pub(crate) struct Control {
     pub(crate) departed: DepartedProxies,
     pub(crate) refused_proxies: RefusedProxies,
     standing: Standing,
+    /// The time that primaries get for big keys.
+    pub(crate) graces: Rc<Graces>,
     has_resigned: Cell<bool>,
     /// Notified when the leader resigns.
     resigned: Notify,
@@ -134,6 +137,7 @@ impl Control {
             departed: DepartedProxies::default(),
             refused_proxies: RefusedProxies::default(),
             standing: Standing::default(),
+            graces: Rc::default(),
             has_resigned: Cell::new(false),
             resigned: Notify::new(),
         }
@@ -215,6 +219,7 @@ impl Control {
             let (product, sent) = (Rc::clone(&self.product), Rc::clone(&self.updates));
             let (slots, epoch, failover) = (slots.to_vec(), self.epoch(), self.settings.failover);
             let filling = self.filling(&proxy.token);
+            let graces = Rc::clone(&self.graces);
             updates.spawn_local(async move {
                 // ORDER: the slots are read, and leases revoked, while no other update of the proxy is in progress.
                 let turn = if lease_limit.is_zero() {
@@ -232,7 +237,7 @@ impl Control {
                 let next_number = || (epoch, next(&sent));
                 let filled = tokio::select! {
                     biased;
-                    filled = hanging::fill(&client, &proxy, &forms, next_number, patience, failover) => filled,
+                    filled = hanging::fill(&client, &proxy, &forms, next_number, patience, failover, &graces) => filled,
                     true = leases.revoke_later(&proxy.token, patience, lease_limit) => {
                         Err("no response".to_owned())
                     }
@@ -401,6 +406,12 @@ impl Control {
         if self.standing.is_replaced.get() {
             self.resign();
         }
+    }
+
+    /// The same for a request that is executed later.
+    pub(crate) async fn note_queued(&self, user: &str, action: String) {
+        self.events.add_queued(user, action);
+        self.save_document(Document::Events, self.events.encode()).await;
     }
 
     /// Stores a document. A failure only loses this version.

@@ -2,7 +2,7 @@
 //!
 //! A proxy completes an update when the requests of its slots have their replies. A primary that hangs would delay it until
 //! `backend_recv_timeout`, and with it all later updates, also that for its own failover. So with `failover = "on"`, these
-//! requests end with an error when the primary has not answered for `failover_after`.
+//! requests end with an error when the primary has not answered for `failover_after`, and for the time that it gets for a big key.
 //!
 //! Bounds: the time limit of the update; one PING at a time for each of its primaries.
 
@@ -13,8 +13,9 @@ use admin_api::SlotForm;
 use config::FailoverMode;
 use coordinator::codis3::Proxy;
 use net::liveness::silent_servers;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::migrations::Graces;
 use crate::product::Cause;
 use crate::proxies::{Patience, Proxies, late};
 use crate::settings::FailoverSettings;
@@ -30,6 +31,7 @@ pub(crate) async fn fill(
     next_number: impl Fn() -> (u64, u64),
     patience: Patience,
     failover: FailoverSettings,
+    graces: &Graces,
 ) -> Result<(), String> {
     if failover.mode != FailoverMode::On || patience.cut_off_after.is_some() {
         return client.fill(proxy, forms, next_number, patience).await;
@@ -38,7 +40,7 @@ pub(crate) async fn fill(
         let silent = tokio::select! {
             biased;
             filled = client.fill(proxy, forms, &next_number, patience) => return filled,
-            silent = silent_primaries(forms, failover.after) => silent,
+            silent = silent_primaries(forms, failover.after, graces) => silent,
         };
         // Separately, because the proxy closes its connections to all servers of an update.
         let is_blocked = |form: &SlotForm| primaries(form).any(|addr| silent.contains_key(addr));
@@ -54,17 +56,23 @@ pub(crate) async fn fill(
 }
 
 /// Returns when primaries of these slots have not answered for so long.
-async fn silent_primaries(forms: &[SlotForm], after: Duration) -> BTreeMap<String, String> {
+async fn silent_primaries(
+    forms: &[SlotForm],
+    after: Duration,
+    graces: &Graces,
+) -> BTreeMap<String, String> {
     #[cfg(feature = "sim")]
     if crate::sim::has_defect(crate::sim::Defect::AwaitedPrimary) {
         return std::future::pending().await;
     }
+    let begun = Instant::now();
     loop {
         sleep(CHECK_DELAY).await;
         let addrs: BTreeSet<&String> = forms.iter().flat_map(primaries).collect();
         let addrs: Vec<String> = addrs.into_iter().cloned().collect();
         // A connection may be refused at once.
-        let (silent, ()) = tokio::join!(silent_servers(&addrs, after), sleep(after));
+        let (mut silent, ()) = tokio::join!(silent_servers(&addrs, after), sleep(after));
+        silent.retain(|addr, _| begun.elapsed() >= after + graces.of(addr));
         if !silent.is_empty() {
             return silent;
         }

@@ -45,6 +45,8 @@ pub struct ProductOverview {
     pub failover: FailoverMode,
     /// The last answers of proxies and servers.
     pub observations: Observations,
+    /// The groups that are being drained.
+    pub draining: BTreeSet<u16>,
     /// The running migrations.
     pub migrations: Vec<BatchProgress>,
     /// Whether migrations are paused.

@@ -59,7 +59,7 @@ impl Leader {
         }
         let product = store.load().await?;
         let events = Events::load(&store.load_document(Document::Events).await?);
-        let migrations = Migrations::restore(&store.load_document(Document::Migrations).await?);
+        let migrations = store.load_document(Document::Migrations).await?;
         let failovers = store.load_document(Document::Failovers).await?;
         let maintained = store.load_document(Document::Maintenance).await?;
         let leased = store.load_document(Document::Leases).await?;
@@ -72,7 +72,8 @@ impl Leader {
         let control = Rc::new(control);
         histories::load(&control).await?;
         proxy_orders::begin(&control).await?;
-        let (migrations, observer) = (Rc::new(migrations), Rc::<Observer>::default());
+        let migrations = Rc::new(Migrations::restore(&migrations, &control));
+        let observer = Rc::<Observer>::default();
         let failover = Failover::new(
             standby.end(&control.servers),
             Rc::clone(&observer),
@@ -128,7 +129,7 @@ impl Leader {
         }
         let mut problems = problems::of_groups(control, &self.roles, &self.failover, all, silent);
         problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
-        problems.extend(self.migrations.problems());
+        problems.extend(self.migrations.problems(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
         problems.extend(control.read(problems::of_slots));
@@ -149,6 +150,7 @@ impl Leader {
             failover: self.control.settings.failover.mode,
             observations: self.observer.observations(&self.control.servers),
             migrations: self.migrations.progress(),
+            draining: self.migrations.draining(),
             is_paused: self.migrations.is_paused(),
             keys_per_second: self.migrations.keys_per_second(),
             events: self.control.events(),

@@ -13,8 +13,8 @@ export function showEvents(events) {
 }
 
 /** @param {import("./product.js").ProductEvent} event */
-function eventRow({ time, user, action, error }) {
-  const text = element("td", ...withCode(sentence(action)));
+function eventRow({ time, user, action, error, is_queued: isQueued }) {
+  const text = element("td", ...withCode(sentence(isQueued ? `${action} (queued)` : action)));
   // An event of the dashboard is not always a request: its error can be the reason why nothing was done.
   if (error) text.append(part("span", "failure", ...withCode(sentence(user === OWN_NAME ? error : `failed: ${error}`))));
   return element("tr", element("td", moment(time)), element("td", user), text);

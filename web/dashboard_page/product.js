@@ -8,7 +8,7 @@ import { slotNumbers } from "./ranges.js";
  * @typedef {{ id: number, slots: string, is_draining?: boolean, servers: Server[] }} Group
  * @typedef {{ label: string, order: Order }} Remedy
  * @typedef {{ kind: string, text: string, is_warning: boolean, group?: ?number, remedy?: ?Remedy }} Problem
- * @typedef {{ time: number, user: string, action: string, error?: string }} ProductEvent
+ * @typedef {{ time: number, user: string, action: string, error?: string, is_queued?: boolean }} ProductEvent
  */
 
 /**

@@ -60,7 +60,9 @@ impl Product {
     /// It has servers or slots.
     pub fn remove_group(&self, id: u16) -> Result<ProductChange, Refusal> {
         if !self.existing_group(id)?.servers.is_empty() {
-            return Err(Refusal::new(format!("group {id} has servers: remove them first")));
+            return Err(Refusal::new(format!(
+                "group {id} has servers: drain it, which migrates its slots and removes it"
+            )));
         }
         check_unused(self, id)?;
         GroupId::new(id)
@@ -103,7 +105,9 @@ impl Product {
         let place = place_of(&group, addr)?;
         if place == 0 {
             if group.servers.len() > 1 {
-                let text = format!("{addr} is the primary of group {id}: promote a replica first");
+                let text = format!(
+                    "{addr} is the primary of group {id}: promote a replica first, or drain the group"
+                );
                 return Err(Refusal::new(text));
             }
             check_unused(self, id)?;
@@ -199,7 +203,7 @@ fn check_unused(product: &Product, id: u16) -> Result<(), Refusal> {
     let used = product.slots.iter().find(|slot| slot.group_id == id || slot.action.target_id == id);
     match used {
         Some(slot) => Err(Refusal::new(format!(
-            "group {id} has slots, such as slot {}: migrate them to other groups first",
+            "group {id} has slots, such as slot {}: drain it, which migrates its slots and removes it",
             slot.id
         ))),
         None => Ok(()),

@@ -47,11 +47,15 @@ fn impossible_requests_are_refused_with_a_reason() {
     };
     check(product.create_group(0), "`0` is not a group id, these are 1 to 9999");
     check(product.create_group(1), "group 1 already exists");
-    check(product.remove_group(1), "group 1 has servers: remove them first");
+    check(
+        product.remove_group(1),
+        "group 1 has servers: drain it, which migrates its slots and removes it",
+    );
     check(product.remove_group(3), "group 3 does not exist");
     let text = "10.0.0.1:6380 already belongs to group 1";
     check(product.add_server(2, "10.0.0.1:6380", ""), text);
-    let text = "10.0.0.1:6379 is the primary of group 1: promote a replica first";
+    let text =
+        "10.0.0.1:6379 is the primary of group 1: promote a replica first, or drain the group";
     check(product.remove_server(1, "10.0.0.1:6379"), text);
     check(product.remove_server(1, "h:1"), "group 1 has no server h:1");
     let text = "slot 7 already belongs to group 1";
@@ -66,7 +70,8 @@ fn impossible_requests_are_refused_with_a_reason() {
 fn a_group_with_slots_keeps_its_primary() {
     let mut product = assigned(&[511, 1023]);
     product.apply(&[product.remove_server(1, "10.0.0.1:6380").unwrap()]);
-    let text = "group 1 has slots, such as slot 0: migrate them to other groups first";
+    let text =
+        "group 1 has slots, such as slot 0: drain it, which migrates its slots and removes it";
     assert_eq!(refusal(product.remove_server(1, "10.0.0.1:6379")), text);
 }
 

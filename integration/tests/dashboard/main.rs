@@ -11,6 +11,7 @@ mod endurance;
 mod failover;
 mod first_steps;
 mod generations;
+mod guards;
 mod ha;
 mod import;
 mod joining;

@@ -80,6 +80,7 @@ fn event(event: &ProductEvent) -> EventReport {
         user: event.user.clone(),
         action: event.action.clone(),
         error: event.error.clone(),
+        is_queued: event.is_queued,
     }
 }
 
@@ -111,6 +112,7 @@ pub(super) fn report(
             keys_before: loss.keys_before,
             keys_after: loss.keys_after,
         }),
+        is_draining: overview.draining.contains(&group.id),
         is_promoting: group.promoting.state != PromotingState::Nothing,
         servers: group.servers.iter().map(|one| server(one, group, overview)).collect(),
     };

@@ -79,6 +79,7 @@ async fn order(site: Rc<Site>, runner: usize, from: usize, to: usize) {
         max_key_bytes: if random.percent(10) { MAX_KEY_BYTES } else { 0 },
         verify: *random.choose(&[Comparison::None, Comparison::All]),
         stray: *random.choose(&[StrayKeys::Keep, StrayKeys::Delete]),
+        allow_key_loss: true,
         ..MoveOptions::default()
     };
     let request = MoveRequest {
