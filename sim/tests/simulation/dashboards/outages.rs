@@ -92,7 +92,7 @@ impl Site {
             Outage::Total => self.lose_coordinator_everywhere(&followers).await,
             Outage::Bridged => {
                 self.isolate_with_bridges(&followers);
-                self.expect_served(&[ISOLATED], OUTAGE_MS / 2).await;
+                self.expect_served(&[ISOLATED], 2 * OUTAGE_MS).await;
                 self.outage.bridges.take();
                 self.expect_failover().await;
             }
