@@ -107,6 +107,8 @@ fn codis_proxy() -> HttpReceiver {
     });
     HttpReceiver::start(port, move |request| match request.path.split('/').nth(3) {
         Some("model") => (200, model.to_string()),
+        Some("stats") => (200, json!({"online": true}).to_string()),
+        Some("slots") => (200, "[]".to_owned()),
         Some("xping" | "fillslots" | "start" | "sentinels") => (200, "\"OK\"".to_owned()),
         _ => (404, "404 page not found\n".to_owned()),
     })
