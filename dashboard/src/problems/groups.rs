@@ -9,7 +9,7 @@ use super::{Problem, Remedy};
 use crate::failover::SilentPrimary;
 use crate::migrations::slot_set;
 use crate::orders::Order;
-use crate::product::{Comparison, PARKED, PrimaryState, ReplicaState, ServerState};
+use crate::product::{Comparison, PARKED, PrimaryState, ReplicaState, ServerState, Sight};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;
 use crate::servers::LastAnswer;
@@ -19,6 +19,9 @@ const LOSS_SECONDS: u64 = 3600;
 
 /// The time that the dashboard needs to find a restart and to park the replicas.
 const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
+
+/// A server that fails for a shorter time needs no remedy: it may be restarting, or this dashboard is overloaded.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// What is known of a group.
 pub(super) struct GroupFacts<'a> {
@@ -80,6 +83,18 @@ impl GroupFacts<'_> {
     fn cause(&self, addr: &str) -> String {
         let error = self.last.get(addr).and_then(|last| last.observed.answer.as_ref().err());
         error.map(Unanswered::cause).unwrap_or_default()
+    }
+
+    /// Whether a server has been silent, or without a connection to its primary, for more than [`PATIENCE`].
+    fn has_failed_long(&self, addr: &str) -> bool {
+        match self.last.get(addr).map(LastAnswer::sight) {
+            Some(Sight::Silent(time)) => time > PATIENCE,
+            Some(Sight::Answer(state)) => {
+                state.link.as_ref().and_then(|link| link.down_for).unwrap_or(state.uptime)
+                    > PATIENCE
+            }
+            Some(Sight::Unasked) | None => false,
+        }
     }
 
     /// Why the last change of a role has failed, for the end of a text.
@@ -188,6 +203,13 @@ impl GroupFacts<'_> {
 
     /// Adds the way out for a primary that does not serve.
     fn with_successor(&self, mut problem: Problem) -> Problem {
+        let is_dead = self.silent.is_some_and(|one| one.is_dead);
+        if self.compared.primary == PrimaryState::Silent
+            && !is_dead
+            && !self.has_failed_long(self.addr())
+        {
+            return problem;
+        }
         if let Some(best) = self.successor() {
             let is_safe =
                 self.compared.candidate.is_ok() && !self.is_at_risk && self.keys(self.addr()) == 0;
@@ -199,6 +221,10 @@ impl GroupFacts<'_> {
                 );
             }
             return problem.with_remedy(self.promotion(best, !is_safe));
+        }
+        if !self.group.servers.iter().all(|one| self.has_failed_long(&one.addr)) {
+            problem.text += ". Start it again";
+            return problem;
         }
         let Some(spare) = self.spare.filter(|_| !self.slots.is_empty()) else {
             problem.text += ". Start it again. If its data is gone, add an empty replica and promote that with force";
@@ -294,6 +320,11 @@ impl GroupFacts<'_> {
                 ("same_server", format!("{addr} is the same server as {other}"))
             }
         };
+        if matches!(verdict, ReplicaState::Silent | ReplicaState::Disconnected)
+            && !self.has_failed_long(addr)
+        {
+            return Some(Problem::new(kind, text));
+        }
         let (group, addr) = (self.group.id, addr.to_owned());
         let remedy = match verdict {
             ReplicaState::Astray(_) | ReplicaState::OnlyCopy => Remedy {
