@@ -137,8 +137,19 @@ impl KeywayDashboard {
     /// # Errors
     /// The cause of a refusal.
     pub fn order(&self, order: &Value) -> Result<Value, String> {
-        let (path, body) = ("/api/keyway/orders", order.to_string());
-        let reply = AdminClient::try_request(self.addr, "POST", path, body.as_bytes());
+        self.post("/api/keyway/orders", order)
+    }
+
+    /// Executes an order although it can destroy keys.
+    ///
+    /// # Errors
+    /// The cause of a refusal.
+    pub fn confirm(&self, order: &Value) -> Result<Value, String> {
+        self.post("/api/keyway/orders?confirm=true", order)
+    }
+
+    fn post(&self, path: &str, order: &Value) -> Result<Value, String> {
+        let reply = AdminClient::try_request(self.addr, "POST", path, order.to_string().as_bytes());
         let reply = reply.map_err(|error| error.to_string())?;
         if reply.status == 200 { Ok(reply.json()) } else { Err(reply.text()) }
     }

@@ -7,13 +7,14 @@
 //!        '--------------> cut       connections are closed, new ones refused, until pass()
 //!              cut
 //! ```
-//! The gate does not parse the data. Clients use its address instead of that of the server. It
-//! always stays the same.
+//! [`Gate::hold_replies`] delays only the replies of some connections. Clients use the address of the gate instead of
+//! that of the server. It always stays the same.
 //!
 //! Bounds: two threads per connection, and one buffer per direction.
 
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
@@ -42,6 +43,8 @@ struct State {
     server: SocketAddr,
     // Both sockets of each connection, to close them. Closed ones are removed with the next connection.
     streams: Vec<TcpStream>,
+    // A client that sends this text gets no more replies.
+    trigger: Option<&'static str>,
 }
 
 /// See the module.
@@ -60,7 +63,7 @@ impl Gate {
     /// When no port is free.
     #[must_use]
     pub fn before(server: SocketAddr) -> Self {
-        let state = State { mode: Mode::Passing, server, streams: Vec::new() };
+        let state = State { mode: Mode::Passing, server, streams: Vec::new(), trigger: None };
         let shared = Shared { state: Mutex::new(state), changed: Condvar::new() };
         let shared = Arc::new(shared);
         let (addr, listener) = wait_until("a port for the gate", DEADLINE, || {
@@ -87,6 +90,7 @@ impl Gate {
     /// # Panics
     /// When another process has taken the port of the gate while it was cut.
     pub fn pass(&mut self) {
+        self.shared.lock().trigger = None;
         self.shared.change(Mode::Passing);
         if self.acceptor.is_none() {
             let listener = wait_until("the port of the gate is free", DEADLINE, || {
@@ -103,6 +107,12 @@ impl Gate {
     pub fn freeze(&mut self) {
         assert!(self.acceptor.is_some(), "a gate that is cut cannot be frozen");
         self.shared.change(Mode::Frozen);
+    }
+
+    /// Delays the replies of each connection from the moment in which its client sends this text, until [`Self::pass`].
+    /// The server still receives all requests.
+    pub fn hold_replies(&self, trigger: &'static str) {
+        self.shared.lock().trigger = Some(trigger);
     }
 
     /// Closes all connections and refuses new ones.
@@ -143,9 +153,18 @@ impl Shared {
         self.changed.notify_all();
     }
 
-    /// Waits while the gate is frozen. Returns false if it is cut.
-    fn may_pass(&self) -> bool {
-        let frozen = |state: &mut State| state.mode == Mode::Frozen;
+    fn is_trigger(&self, bytes: &[u8]) -> bool {
+        let trigger = self.lock().trigger;
+        trigger.is_some_and(|text| bytes.windows(text.len()).any(|part| part == text.as_bytes()))
+    }
+
+    /// Waits while the gate is frozen, or holds these replies. Returns false if it is cut.
+    fn may_pass(&self, is_held: bool) -> bool {
+        let frozen = |state: &mut State| match state.mode {
+            Mode::Passing => is_held && state.trigger.is_some(),
+            Mode::Frozen => true,
+            Mode::Cut => false,
+        };
         let state = self.changed.wait_while(self.lock(), frozen);
         state.unwrap_or_else(PoisonError::into_inner).mode == Mode::Passing
     }
@@ -184,7 +203,7 @@ fn accept_on(listener: TcpListener, shared: &Arc<Shared>) -> JoinHandle<()> {
 
 /// Connects a client to the server when the gate is passing.
 fn join(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
-    if !shared.note(&client)? || !shared.may_pass() {
+    if !shared.note(&client)? || !shared.may_pass(false) {
         return client.shutdown(Shutdown::Both);
     }
     let server = shared.lock().server;
@@ -196,21 +215,27 @@ fn join(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     let (from_client, to_server) = (client.try_clone()?, server.try_clone()?);
-    let back = Arc::clone(shared);
-    let back = std::thread::spawn(move || carry(server, client, &back));
-    carry(from_client, to_server, shared);
-    back.join().map_err(|_| io::Error::other("the other direction has failed"))
+    let is_held = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let may_reply = |_: &[u8]| shared.may_pass(is_held.load(Ordering::SeqCst));
+        let back = scope.spawn(move || carry(server, client, may_reply));
+        carry(from_client, to_server, |request| {
+            is_held.fetch_or(shared.is_trigger(request), Ordering::SeqCst);
+            shared.may_pass(false)
+        });
+        back.join().map_err(|_| io::Error::other("the other direction has failed"))
+    })
 }
 
 /// Forwards data and the end of the connection in one direction.
-fn carry(mut from: TcpStream, mut to: TcpStream, shared: &Shared) {
+fn carry(mut from: TcpStream, mut to: TcpStream, may_pass: impl Fn(&[u8]) -> bool) {
     let mut chunk = vec![0; 64 * 1024];
     loop {
         let read = from.read(&mut chunk).unwrap_or(0);
-        if !shared.may_pass() {
+        let bytes = chunk.get(..read).unwrap_or_default();
+        if !may_pass(bytes) {
             return;
         }
-        let bytes = chunk.get(..read).unwrap_or_default();
         if bytes.is_empty() || to.write_all(bytes).is_err() {
             break;
         }

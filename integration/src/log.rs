@@ -58,7 +58,7 @@ impl LogLine {
 pub struct Log {
     lines: Arc<Mutex<Vec<LogLine>>>,
     // Nothing is sent. The reader drops its sender at the end of the pipe.
-    end: Receiver<()>,
+    end: Mutex<Receiver<()>>,
 }
 
 impl Log {
@@ -76,7 +76,7 @@ impl Log {
                 lock(&collected).push(LogLine::parse(&text));
             }
         });
-        Self { lines, end }
+        Self { lines, end: Mutex::new(end) }
     }
 
     /// Returns all lines so far.
@@ -104,7 +104,7 @@ impl Log {
     /// Waits for the end of the pipe. Call this after the process has ended.
     pub fn finish(&self) {
         // A child of the process may keep the pipe open. Then the log ends here.
-        let _ = self.end.recv_timeout(DEADLINE);
+        let _ = self.end.lock().map(|end| end.recv_timeout(DEADLINE));
     }
 }
 

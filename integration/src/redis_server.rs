@@ -11,7 +11,7 @@
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::process::Signal;
@@ -42,6 +42,7 @@ pub struct RedisOptions {
     arguments: Vec<String>,
     password: Option<String>,
     is_replica: bool,
+    file: Option<PathBuf>,
 }
 
 impl RedisOptions {
@@ -86,6 +87,13 @@ impl RedisOptions {
     pub fn option(mut self, name: &str, value: &str) -> Self {
         self.arguments.push(format!("--{name}"));
         self.arguments.extend(value.split(' ').map(str::to_owned));
+        self
+    }
+
+    /// Starts the server with a configuration file. The other options have priority.
+    #[must_use]
+    pub fn file(mut self, path: &Path) -> Self {
+        self.file = Some(path.to_owned());
         self
     }
 
@@ -202,6 +210,35 @@ impl RedisServer {
         self.wait_in_sync();
     }
 
+    /// The same with changed options.
+    ///
+    /// # Panics
+    /// When it does not start.
+    pub fn restart_with(&mut self, change: impl FnOnce(RedisOptions) -> RedisOptions) {
+        self.options = change(self.options.clone());
+        self.restart();
+    }
+
+    /// Changes an option of the running server, and of its later restarts.
+    ///
+    /// # Panics
+    /// When the server refuses it.
+    pub fn configure(&mut self, name: &str, value: &str) {
+        assert_eq!(self.client().text(&["CONFIG", "SET", name, value]), "+OK\r\n");
+        self.options = self.options.clone().option(name, value);
+    }
+
+    /// Deletes the snapshot, if there is one. A replica stores one when it synchronizes.
+    ///
+    /// # Panics
+    /// When it cannot be deleted.
+    pub fn delete_snapshot(&self) {
+        let path = self.dir.path().join("dump.rdb");
+        if path.exists() {
+            fs::remove_file(path).unwrap_or_else(|error| panic!("delete the snapshot: {error}"));
+        }
+    }
+
     /// Suspends the server. It still accepts connections and data, but does not respond.
     ///
     /// # Panics
@@ -257,6 +294,7 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Option<Process> {
     let log = File::create(&log_path).unwrap_or_else(|error| panic!("make a log: {error}"));
     let mut command = Command::new(&program);
     command
+        .args(&options.file)
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
         .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
         // By default, a primary waits five seconds for more replicas before it starts the

@@ -71,5 +71,10 @@ pub fn poll<T, E>(limit: Duration, mut probe: impl FnMut() -> Result<T, E>) -> R
     }
 }
 
+/// Lets time pass, where its length is part of the situation: the duration of a fault, or the rate of a client.
+pub fn let_pass(time: Duration) {
+    let _ = poll(time, || Err::<(), ()>(()));
+}
+
 #[cfg(test)]
 mod tests;

@@ -39,6 +39,22 @@ fn a_frozen_gate_delays_data() {
 }
 
 #[test]
+fn replies_are_held_after_the_trigger() {
+    let server = RedisServer::start();
+    let mut gate = Gate::before(server.addr());
+    gate.hold_replies("INCR");
+    let mut held = RawClient::connect(gate.addr()).with_deadline(MOMENT);
+    assert!(held.try_command(&["INCR", "key"]).is_err());
+    let mut other = RawClient::connect(gate.addr());
+    wait_until("the server has executed the request", DEADLINE, || {
+        let reply = other.text(&["GET", "key"]);
+        if reply == "$1\r\n1\r\n" { Ok(()) } else { Err(reply) }
+    });
+    gate.pass();
+    assert_eq!(held.with_deadline(DEADLINE).read_reply(), b":1\r\n");
+}
+
+#[test]
 fn a_cut_gate_closes_and_refuses_connections() {
     let server = RedisServer::start();
     let mut gate = Gate::before(server.addr());

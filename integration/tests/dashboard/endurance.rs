@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use integration::gate::Gate;
 use integration::random::Random;
-use integration::wait::poll;
+use integration::wait::let_pass;
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{
     Deadline, Ensemble, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until,
@@ -331,7 +331,7 @@ fn disturbance() -> Duration {
 /// Suspends a random process, or holds or cuts the connections of a server, for one to four seconds.
 fn disturb(scene: &mut Scene, random: &mut Random) {
     let length = Duration::from_millis(1000 + random.below(DISTURBANCE_MS - 1000));
-    let pause = || poll(length, || Err::<(), ()>(())).unwrap_or_default();
+    let pause = || let_pass(length);
     let pick = |random: &mut Random, count: usize| {
         usize::try_from(random.below(count as u64)).unwrap_or_default()
     };

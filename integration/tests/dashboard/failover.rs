@@ -253,9 +253,11 @@ fn the_next_leader_replaces_a_primary_that_died_together_with_the_first_one() {
         let old = scene.primary();
         let leader = scene.dashboards.iter().position(KeywayDashboard::is_leader);
         // Each dashboard reads the state once per second, the followers after up to four seconds.
-        let reads = scene.server(&old).calls("config|get");
+        let mut reads = scene.server(&old).calls("info");
         wait_until("all dashboards know the offset", PATIENCE, || {
-            let new = scene.server(&old).calls("config|get") - reads;
+            // The previous request of this test counts, too.
+            reads += 1;
+            let new = scene.server(&old).calls("info") - reads;
             if new >= 15 { Ok(()) } else { Err(new) }
         });
         workload.while_idle(|| {
@@ -269,8 +271,9 @@ fn the_next_leader_replaces_a_primary_that_died_together_with_the_first_one() {
     });
     report.history.merge(workload.read_all());
     assert_eq!(report.history.check(), Ok(()));
-    scene.wait("the next leader knows the loss", |product| {
-        product["failovers"][0]["is_loss_unknown"] == false
+    scene.wait("the next leader reports the offset, and no wrong amount", |product| {
+        let record = &product["failovers"][0];
+        record["offset"].as_u64() > Some(0) && record["is_loss_unknown"] == true
     });
     scene.end();
 }
@@ -372,7 +375,7 @@ fn the_dashboard_only_gives_advice_unless_it_may_act() {
     let answer = scene.dashboards[0].expect(&drill).to_string();
     assert!(answer.contains("3 of 3 dashboards and proxies"), "{answer}");
     assert!(answer.contains(&format!("{replica} would be the new primary")), "{answer}");
-    assert!(answer.contains("not by itself: `failover` is `advise`"), "{answer}");
+    assert!(answer.contains(r#"not by itself: the setting failover is \"advise\""#), "{answer}");
     scene.server(&old).kill();
     scene.wait("the problem names the replica", |product| {
         let problem = product["problems"][0].as_str().unwrap_or_default();

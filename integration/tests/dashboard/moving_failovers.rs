@@ -9,7 +9,9 @@ use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::scene::{is_idle, proxy_of, sizes};
+use crate::failover::wait_confirmed;
+use crate::scene::cases::HASTY;
+use crate::scene::{is_idle, numbers, proxy_of, sizes};
 
 const KEYS: usize = 4000;
 
@@ -29,10 +31,14 @@ struct Migrating {
 
 impl Migrating {
     fn start(keys_per_second: u64) -> Self {
+        Self::with(keys_per_second, &[])
+    }
+
+    fn with(keys_per_second: u64, variables: &[(&str, &str)]) -> Self {
         let dir = TempDir::new().expect("make a folder");
         let primaries = [RedisServer::start(), RedisServer::start()];
         let replicas = [0, 1].map(|one| RedisServer::options().replica_of(&primaries[one]).start());
-        let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
+        let dashboard = KeywayDashboard::with_failover(dir.path(), None, variables);
         let proxies = [proxy_of(&dashboard), proxy_of(&dashboard)];
         dashboard.add_servers(&[primaries[0].addr()]);
         dashboard.add_servers(&[primaries[1].addr()]);
@@ -208,4 +214,64 @@ fn source_and_target_that_hang_together_are_replaced_at_the_first_attempt() {
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": false}));
     scene.finish();
     scene.expect_all("GET", "$5\r\nvalue\r\n");
+}
+
+#[test]
+fn a_primary_that_dies_during_a_cancelled_migration_can_be_replaced_by_force() {
+    let mut scene = Migrating::with(KEYS_PER_SECOND, &[HASTY]);
+    let dashboard = &scene.dashboard;
+    // So the keys are still returning when the primary dies.
+    dashboard
+        .expect(&json!({"order": "limit_migrations", "keys_per_second": 1, "bytes_per_second": 0}));
+    let product = dashboard.product().expect("the dashboard answers");
+    let slots: Vec<u16> = [&product["migrations"][0]["slots"], &product["waiting"]]
+        .into_iter()
+        .flat_map(numbers)
+        .collect();
+    dashboard.expect(&json!({"order": "cancel_migrations", "slots": slots}));
+    dashboard.wait_product("the keys return", PATIENCE, |product| {
+        product["migrations"][0]["source"] == 2
+    });
+    wait_confirmed(&scene.primaries[1], 1);
+    scene.primaries[1].kill();
+    let promote =
+        json!({"order": "promote", "group": 2, "addr": scene.replicas[1].addr().to_string()});
+    dashboard.wait_product("a problem names the promotion", PATIENCE, |product| {
+        let mut details = product["details"].as_array().into_iter().flatten();
+        details.any(|problem| problem["remedy"]["order"] == promote)
+    });
+    let question = dashboard.order(&promote).expect_err("keys are at risk");
+    assert!(question.contains("\"Confirm\":true") && question.contains("slots"), "{question}");
+    dashboard.confirm(&promote).expect("the replica is promoted");
+    dashboard
+        .expect(&json!({"order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0}));
+    dashboard.wait_product("the keys have returned", PATIENCE, is_idle);
+    scene.expect_all("GET", "$5\r\nvalue\r\n");
+}
+
+#[test]
+fn old_keys_that_die_with_a_target_are_reported() {
+    let mut scene = Migrating::with(1, &[HASTY]);
+    // The replica cannot connect again with this user.
+    scene.replicas[1].client().command(&[
+        "CONFIG",
+        "SET",
+        "masteruser",
+        "absent",
+        "masterauth",
+        "wrong",
+    ]);
+    scene.replicas[1].client().command(&["CLIENT", "KILL", "TYPE", "master"]);
+    let mut client = scene.proxies[0].client();
+    for key in scene.unmoved_keys() {
+        assert_eq!(client.text(&["GET", &key]), "$5\r\nvalue\r\n");
+    }
+    scene.primaries[1].kill();
+    scene.wait_replaced(1);
+    scene.dashboard.wait_product("an event names the slots", PATIENCE, |product| {
+        let events = product["events"].as_array().into_iter().flatten();
+        let mut texts = events.filter_map(|event| event["action"].as_str());
+        product["failovers"][0]["is_loss_unknown"] == true
+            && texts.any(|text| text.contains("lost") && text.contains("slots"))
+    });
 }

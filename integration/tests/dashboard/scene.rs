@@ -1,5 +1,10 @@
 //! A product with a dashboard, servers and proxies.
 
+pub(crate) mod cases;
+pub(crate) mod group;
+mod watch;
+pub(crate) mod writer;
+
 use std::time::Duration;
 
 use integration::proxy::ProxyOptions;
@@ -50,16 +55,17 @@ pub(crate) fn proxy_with(dashboard: &KeywayDashboard, options: ProxyOptions) -> 
     proxy
 }
 
-/// The number of slots in a text such as `0-99,200`.
-pub(crate) fn count(slots: &Value) -> usize {
+/// The slots in a text such as `0-99,200`.
+pub(crate) fn numbers(slots: &Value) -> Vec<u16> {
     let ranges = slots.as_str().unwrap_or_default().split(',').filter(|range| !range.is_empty());
-    let number = |text: &str| text.parse::<usize>().unwrap_or_default();
-    ranges
-        .map(|range| match range.split_once('-') {
-            Some((first, last)) => number(last) - number(first) + 1,
-            None => 1,
-        })
-        .sum()
+    let number = |text: &str| text.parse::<u16>().unwrap_or_default();
+    let bounds = ranges.map(|range| range.split_once('-').unwrap_or((range, range)));
+    bounds.flat_map(|(first, last)| number(first)..=number(last)).collect()
+}
+
+/// Their number.
+pub(crate) fn count(slots: &Value) -> usize {
+    numbers(slots).len()
 }
 
 /// The number of slots of each group.

@@ -1,0 +1,168 @@
+//! A primary is killed, and restarts empty or from an old snapshot.
+//!
+//! Replication is asynchronous, so it is killed when its replica has all writes. The client continues at once: a
+//! write that the restarted process acknowledges must not be lost either.
+
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use std::time::Duration;
+
+use integration::RedisServer;
+use integration::wait::let_pass;
+use serde_json::json;
+
+use crate::scene::cases::{self, ADVISE, Case, OFF, SYNC_DELAY};
+use crate::scene::group::{Group, OLD_KEYS, expect_keys};
+use crate::scene::writer::Writer;
+
+/// Times until the restart in milliseconds: before, during and after a failover, which begins after five seconds.
+const DELAYS_MS: [u64; 7] = [0, 2000, 4700, 5200, 5700, 7000, 20_000];
+
+/// The same for a second death, within `failover_pause`.
+const SECOND_DELAYS_MS: [u64; 2] = [0, 9000];
+
+/// After this time, a replica that still follows the restarted primary has lost its data.
+const WIPE_TIME: Duration = Duration::from_secs(SYNC_DELAY + 3);
+
+/// What a server finds at its restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Disk {
+    Empty,
+    OldSnapshot,
+    AppendOnlyFile,
+}
+
+/// Kills a primary while a client writes, and restarts it after a delay.
+fn restart(group: &mut Group<'_>, writer: &Writer, primary: usize, disk: Disk, delay_ms: u64) {
+    match disk {
+        Disk::OldSnapshot => group.save(primary),
+        Disk::Empty | Disk::AppendOnlyFile => group.servers[primary].delete_snapshot(),
+    }
+    writer.wait_writes();
+    writer.while_idle(|| {
+        group.wait_replicated(primary);
+        group.servers[primary].kill();
+    });
+    let_pass(Duration::from_millis(delay_ms));
+    group.servers[primary].restart();
+}
+
+fn loses_no_key(group: &mut Group<'_>, primary: usize, disk: Disk, delay_ms: u64) {
+    assert!(!group.report().has("fast_sync"), "the default settings are safe");
+    let written = Writer::run(group, |group, writer| {
+        restart(group, writer, primary, disk, delay_ms);
+        if disk != Disk::AppendOnlyFile {
+            group.wait_primary(1 - primary);
+        }
+        writer.wait_writes();
+    });
+    group.expect_recovery();
+    expect_keys(group.client(), &written);
+    assert_eq!(group.metric("keyway_product_restart_lost_keys").unwrap_or(0), 0);
+}
+
+fn loses_no_key_within_the_pause(group: &mut Group<'_>, disk: Disk, delay_ms: u64) {
+    group.servers[0].kill();
+    group.wait_primary(1);
+    group.restart_empty(0);
+    group.wait_healthy();
+    loses_no_key(group, 1, disk, delay_ms);
+}
+
+#[test]
+fn no_key_is_lost_whenever_a_primary_restarts() {
+    let mut all = Vec::new();
+    for disk in [Disk::Empty, Disk::OldSnapshot] {
+        for delay in DELAYS_MS {
+            let name = format!("{disk:?} after {delay} ms");
+            all.push(Case::new(&name, move |group| loses_no_key(group, 0, disk, delay)));
+        }
+        for delay in SECOND_DELAYS_MS {
+            let name = format!("{disk:?} after {delay} ms, within the pause");
+            all.push(Case::new(&name, move |group| {
+                loses_no_key_within_the_pause(group, disk, delay)
+            }));
+        }
+    }
+    let complete =
+        Case::new("with all data", |group| loses_no_key(group, 0, Disk::AppendOnlyFile, 0));
+    all.push(complete.option("appendonly", "yes"));
+    cases::run(&[], all);
+}
+
+/// Restarts the primary, and checks that the replica keeps everything. Returns the keys from before the restart.
+fn replica_keeps_its_keys(group: &mut Group<'_>, disk: Disk, delay_ms: u64) -> Vec<String> {
+    if disk == Disk::OldSnapshot {
+        group.save(0);
+    }
+    let written = Writer::run(group, |_, writer| writer.wait_writes());
+    group.wait_replicated(0);
+    group.servers[0].kill();
+    let_pass(Duration::from_millis(delay_ms));
+    group.servers[0].restart();
+    let_pass(WIPE_TIME);
+    let keys = [group.old_keys(), written].concat();
+    expect_keys(group.servers[1].client(), &keys);
+    let report =
+        group.wait("a problem names the replica", |report| report.mentions(&group.addr(1)));
+    assert_eq!(report.servers[0]["addr"], group.addr(0), "only the operator decides");
+    keys
+}
+
+fn operator_keeps_the_old_keys(group: &mut Group<'_>, disk: Disk, delay_ms: u64) {
+    let keys = replica_keeps_its_keys(group, disk, delay_ms);
+    assert_eq!(group.wait_remedy(), group.promotion(1));
+    assert_eq!(group.client().text(&["SET", &group.key("later"), "value"]), "+OK\r\n");
+    let question = group.expect_question(&group.promotion(1));
+    assert!(question.contains(&group.addr(0)), "it names the server that loses writes: {question}");
+    group.confirm(&group.promotion(1));
+    group.wait_primary(1);
+    expect_keys(group.client(), &keys);
+}
+
+fn operator_drops_the_old_keys(group: &mut Group<'_>) {
+    let keys = replica_keeps_its_keys(group, Disk::Empty, 0);
+    group.servers[0].configure("repl-diskless-sync-delay", "0");
+    let order = json!({"order": "synchronize", "addr": group.addr(1)});
+    let question = group.expect_question(&order);
+    assert!(question.contains(&format!("{} keys", keys.len())), "{question}");
+    group.confirm(&order);
+    group.wait("the replica follows the restarted primary", |report| {
+        report.servers[1]["keys"] == 0 && report.servers[1]["lag"].is_u64()
+    });
+}
+
+fn loss_is_reported(group: &mut Group<'_>) {
+    group.servers.iter_mut().for_each(RedisServer::kill);
+    (0..group.servers.len()).for_each(|server| group.restart_empty(server));
+    group.wait("the loss is a problem", |report| report.has("lost_data"));
+    assert_eq!(group.metric("keyway_product_restart_lost_keys"), Some(OLD_KEYS));
+    let events = group.events();
+    assert!(events.iter().any(|event| event.contains(&format!("{OLD_KEYS} keys"))), "{events:?}");
+    group.wait("clients are served", |_| group.is_served());
+}
+
+fn risk_is_reported(group: &mut Group<'_>, name: &str, value: &str) {
+    group.servers[0].configure(name, value);
+    let report = group.wait("there is a warning", |report| report.has("fast_sync"));
+    assert!(report.mentions(name) && report.problems.is_empty(), "{report:?}");
+}
+
+#[test]
+fn without_failovers_a_replica_keeps_the_keys_and_losses_are_reported() {
+    let all = vec![
+        Case::new("empty", |group| operator_keeps_the_old_keys(group, Disk::Empty, 0)),
+        Case::new("snapshot", |group| operator_keeps_the_old_keys(group, Disk::OldSnapshot, 0)),
+        Case::new("after its death", |group| operator_keeps_the_old_keys(group, Disk::Empty, 6500)),
+        Case::new("the loss is accepted", operator_drops_the_old_keys),
+        Case::new("all servers restart", loss_is_reported),
+        Case::new("no replica", loss_is_reported).servers(vec![RedisServer::options()]),
+        Case::new("not diskless", |group| risk_is_reported(group, "repl-diskless-sync", "no")),
+        Case::new("no delay", |group| risk_is_reported(group, "repl-diskless-sync-delay", "0")),
+    ];
+    let unwatched = Case::new("off", |group| operator_keeps_the_old_keys(group, Disk::Empty, 0));
+    std::thread::scope(|scope| {
+        scope.spawn(|| cases::run(&[OFF], vec![unwatched]));
+        cases::run(&[ADVISE], all);
+    });
+}
