@@ -241,7 +241,7 @@ fn a_primary_that_dies_during_a_cancelled_migration_can_be_replaced_by_force() {
         details.any(|problem| problem["remedy"]["order"] == promote)
     });
     let question = dashboard.order(&promote).expect_err("keys are at risk");
-    assert!(question.contains("\"Confirm\":true") && question.contains("slots"), "{question}");
+    assert!(question.contains("\"Confirm\": true") && question.contains("slots"), "{question}");
     dashboard.confirm(&promote).expect("the replica is promoted");
     dashboard
         .expect(&json!({"order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0}));
