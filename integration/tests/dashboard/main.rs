@@ -24,5 +24,8 @@ mod outages;
 mod page;
 mod page_states;
 mod promotions;
+mod real_servers;
+mod restarts;
+mod roles;
 mod scene;
 mod sentinels;
