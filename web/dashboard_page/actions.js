@@ -55,6 +55,12 @@ const dialogs = {
     order: () => ({ order: "add_servers", addrs: value("addrs").split(/[\s,]+/).filter(Boolean) }),
   }),
   "remove-group": ({ group }) => removeGroup(productOf(), groupOf(group)),
+  "cancel-drain": ({ group }) => ask({
+    title: `Keep group ${group}`,
+    confirm: "Keep the group",
+    effect: () => `The drain ends, and its migrations are cancelled. Slots that have migrated stay in their new groups. ${WAY_BACK}`,
+    order: () => ({ order: "cancel_drain", group: Number(group) }),
+  }),
   "add-replica": ({ group }) => {
     const primary = groupOf(group).servers[0]?.addr;
     ask({
@@ -67,11 +73,15 @@ const dialogs = {
       order: () => ({ order: primary ? "add_replica" : "add_server", group: Number(group), addr: value("addr"), datacenter: value("datacenter") }),
     });
   },
-  assign: () => assign(productOf()),
+  assign: ({ group }) => assign(productOf(), groupOf(group)),
   maintain: ({ group, addr }) => maintain(groupOf(group), addr),
   drill: ({ group }) => drill(groupOf(group), send),
   "replica-reads": ({ group }) => replicaReads(groupOf(group)),
-  remedy: ({ text, label, order }) => remedy(text, label, JSON.parse(order)),
+  remedy: ({ text, label, order: json }) => {
+    const order = JSON.parse(json);
+    // Its own dialog shows the plan first.
+    return order.order === "rebalance" ? dialogs.rebalance() : remedy(text, label, order);
+  },
   "remove-server": ({ group, addr }) => ask({
     title: `Remove ${addr}`,
     confirm: "Remove",

@@ -43,6 +43,9 @@ export function removeGroup(product, group) {
   if (size > 0 && servers[0].error) {
     return inform(`Group ${id} cannot be removed`, "Its primary does not answer, so its keys cannot migrate. Start it, or promote a replica.");
   }
+  if (product.migrations.some(({ target }) => target === id)) {
+    return inform(`Group ${id} cannot be removed`, "Slots are migrating to it. Wait for this migration, or cancel it.");
+  }
   const first = size === 0
     ? "The group has no slots."
     : `Its ${plural(size, "slot")} migrate to ${targets.length === 1 ? `group ${targets[0].id}` : "the other groups"} while clients use all keys.`;
@@ -54,8 +57,11 @@ export function removeGroup(product, group) {
   });
 }
 
-/** @param {Product} product */
-export function assign(product) {
+/**
+ * @param {Product} product
+ * @param {Group} [target]
+ */
+export function assign(product, target) {
   const groups = product.groups.filter((group) => group.servers.length > 0 && !group.is_draining);
   /** @type {[number, string][]} */
   const options = groups.map(({ id, servers }) => [id, `Group ${id}, ${servers[0].addr}`]);
@@ -65,7 +71,7 @@ export function assign(product) {
     confirm: "Assign",
     fields: [
       field("Slots, such as 0-99,200", input("slots", "text", product.offline)),
-      field("To", select("target", [...options, [0, "No group: offline"]], groups[0]?.id ?? 0)),
+      field("To", select("target", [...options, [0, "No group: offline"]], (target ?? groups[0])?.id ?? 0)),
     ],
     effect: () => {
       if (slots().length === 0) return `Enter slots from 0 to ${SLOTS - 1}.`;
@@ -143,12 +149,12 @@ export async function drill({ id }, send) {
  * @param {Order} order
  */
 export function remedy(text, label, order) {
-  const isMigration = ["migrate", "migrate_some", "rebalance", "drain_group"].includes(order.order);
+  const isMigration = ["migrate", "migrate_some", "drain_group"].includes(order.order);
   const accepted = () => Object.fromEntries(Object.entries(allowed()).filter(([, isAllowed]) => isAllowed));
   ask({
     title: label,
     confirm: "Continue",
-    effect: () => sentence(text),
+    effect: () => sentence(text) + (order.order === "remove_proxy" ? "\nIf its process still runs, writes can be lost." : ""),
     order: () => (isMigration ? { ...order, allow: { .../** @type {object} */ (order.allow), ...accepted() } } : order),
   });
 }

@@ -29,7 +29,7 @@ function groupCard(group, canMigrate) {
   const { id, servers } = group;
   const items = servers.map((server, place) => serverItem(server, place, group));
   const content = items.length > 0 ? [element("ul", ...items), trendsPlace(id)] : [part("p", "empty", "No servers")];
-  const made = part("article", "group", groupTitle(group, canMigrate), ...content, groupButtons(group));
+  const made = part("article", "group", groupTitle(group, canMigrate), ...content, groupButtons(group, canMigrate));
   made.dataset.group = id;
   made.ariaLabel = `Group ${id}`;
   made.style.borderTopColor = groupColor(id - 1);
@@ -47,14 +47,15 @@ function groupTitle(group, canMigrate) {
   const made = part("div", "line", name, part("span", "hint", `${plural(count, "slot")}${isPromoting ? ", promoting a replica" : ""}`));
   if (isDraining) made.append(badge("draining", "warn"));
   else if (count > 0 && servers.length === 1) made.append(badge("no replica", "warn"));
-  if (!isDraining && !isPromoting) made.append(part("span", "actions", button("Remove", "remove-group", { group: id })));
+  const removal = isDraining ? button("Keep", "cancel-drain", { group: id }) : button("Remove", "remove-group", { group: id });
+  if (!isPromoting) made.append(part("span", "actions", removal));
   return made;
 }
 
-function groupButtons({ id, slots, servers, is_promoting: isPromoting, is_draining: isDraining }) {
+function groupButtons({ id, slots, servers, is_promoting: isPromoting, is_draining: isDraining }, canMigrate) {
   const made = part("div", "actions");
   const add = (isPossible, text, action) => isPossible && !isPromoting && made.append(button(text, action, { group: id }));
-  add(slots !== "" && !isDraining, "Migrate slots", "migrate");
+  add(canMigrate && slots !== "" && !isDraining, "Migrate slots", "migrate");
   add(true, servers.length > 0 ? "Add replica" : "Add server", "add-replica");
   add(servers.length > 1, "Replica reads", "replica-reads");
   add(servers.length > 0, "Drill", "drill");

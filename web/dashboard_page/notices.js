@@ -29,7 +29,7 @@ const MODES = {
 /** The labels and dialogs for the kinds of problems whose remedy needs a choice of the operator. */
 const DIALOGS = new Map([
   ["no_replica", ["Add replica", "add-replica"]],
-  ["offline_slots", ["Assign slots", "assign"]],
+  ["keys_without_slots", ["Assign slots", "assign"]],
 ]);
 
 /** The ids of the lists that show all their items. @type {Set<string>} */
@@ -37,8 +37,11 @@ const expanded = new Set();
 
 let dismissed = readDismissed();
 
-/** @param {Problem} problem */
-const isOutage = ({ text }) => text.includes("not served");
+/**
+ * Whether requests fail or data is lost.
+ * @param {Problem} problem
+ */
+const isOutage = ({ kind, text }) => ["lost_primary", "lost_data"].includes(kind) || /not (be )?served|refuses writes/.test(text);
 
 /**
  * The text and the colour for the state of the whole product.

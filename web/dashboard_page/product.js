@@ -26,6 +26,7 @@ import { slotNumbers } from "./ranges.js";
  * @property {string} product_name
  * @property {Group[]} groups
  * @property {string} offline
+ * @property {{ target: number }[]} migrations
  * @property {string[]} problems
  * @property {Problem[]} [details]
  * @property {string} [failover]

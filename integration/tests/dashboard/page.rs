@@ -97,8 +97,10 @@ fn the_page_adds_servers_and_shows_why_it_cannot() {
         browser.wait_for("it is shown", &has_text("#groups", &server.addr().to_string()));
     }
     browser.wait_for("half of the slots", &has_text(".group[data-group=\"1\"]", "512 slots"));
-    browser.wait_for("nothing is wrong", IS_SERVING);
+    browser.wait_for("it is not simply healthy", &has_text("#status", "Serving, 2 warnings"));
     browser.screenshot(&pictures(), "dashboard-new.png");
+    browser.click("#warnings [data-problem=no_replica] button");
+    browser.wait_for("the remedy", &has_text("#dialog-title", "Add a replica to group 1"));
     expect_no_errors(&mut browser);
 }
 

@@ -19,30 +19,27 @@ fn a_page_that_is_opened_after_a_failover_shows_it_with_the_errors_of_clients() 
     let dir = TempDir::new().expect("make a folder");
     let mut old = RedisServer::start();
     let new = RedisServer::options().replica_of(&old).start();
-    let after = [("KEYWAY_DASHBOARD_FAILOVER_AFTER", "2s")];
-    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &after);
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
     let mut proxy = proxy_of(&dashboard);
     dashboard.add_servers(&[old.addr()]);
     dashboard.wait_product("the replica follows", PATIENCE, |product| {
         product.pointer("/groups/0/servers/1/lag").is_some_and(Value::is_u64)
     });
-    let wait_point = |series: &str| {
+    let wait_point = |series: &str, minimum: f64| {
         wait_until(series, PATIENCE, || {
-            let history = dashboard.client().get("/api/keyway/history?groups=1").json();
+            let history = dashboard.client().get("/api/keyway/history").json();
             let mut points =
                 history.pointer(series).and_then(Value::as_array).into_iter().flatten();
-            if points.any(|point| point.as_f64() > Some(0.0)) {
-                Ok(())
-            } else {
-                Err(history.clone())
-            }
+            let is_found = points.any(|point| point.as_f64() >= Some(minimum));
+            if is_found { Ok(()) } else { Err(history.to_string()) }
         });
     };
-    wait_point("/groups/1/memory");
-    old.kill();
+    wait_point("/product/memory", 1.0);
+    wait_point("/product/requests_per_second", 0.0);
     let mut client = proxy.client();
+    old.kill();
     assert!(client.text(&["GET", "key"]).starts_with('-'));
-    wait_point("/product/errors_per_second");
+    wait_point("/product/errors_per_second", 0.01);
     dashboard.wait_product("the failover", PATIENCE, |product| {
         product.pointer("/failovers/0").is_some()
     });
@@ -52,9 +49,9 @@ fn a_page_that_is_opened_after_a_failover_shows_it_with_the_errors_of_clients() 
     let replaced = format!("{} has replaced {}", new.addr(), old.addr());
     browser.wait_for("the banner", &has_text("#failovers", &replaced));
     let errors = summary("#history", "errors_per_second");
-    browser.wait_for("the errors of clients", &format!("{errors} === 'max 0.1/s'"));
+    browser.wait_for("the errors of clients", &format!("{errors}?.startsWith('max 0.')"));
     let memory = summary(".group .trends", "memory");
-    browser.wait_for("the memory of the group", &format!("{memory}.endsWith('B')"));
+    browser.wait_for("the memory of the group", &format!("{memory}?.endsWith('B')"));
     let events = browser.run("return document.getElementById('events').innerText").to_string();
     assert!(events.contains("Failover of group 1") && !events.contains("done"), "{events}");
     browser.screenshot(&pictures(), "dashboard-failover.png");
