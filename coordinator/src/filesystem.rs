@@ -10,6 +10,8 @@
 //! operation, so a change of an older version is refused. Watches notice them with the next heartbeat. A
 //! program that changes the files without Codis' lock is not noticed.
 //!
+//! Codis' programs fail if that lock is taken. So only changes take it, and reads and heartbeats do not.
+//!
 //! Compared with the other coordinators:
 //!
 //! * Versions begin at 0 again when the directory is opened.
@@ -31,7 +33,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::local::{HasLocal, Local, Store};
 use crate::tree::{SessionId, Tree};
 use crate::{Change, CoordinatorError, NodePath, PendingAnswer, Timeouts};
-use disk::Disk;
+use disk::{Disk, Look};
 pub use files::filesystem_file;
 
 mod disk;
@@ -39,6 +41,9 @@ mod files;
 
 /// The delay before a busy lock is tried again. Operations of Codis take a few milliseconds.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(2);
+
+/// If the same operation of another program seems to last longer, that program may have crashed. Only the lock shows it.
+const OPERATION_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// A session with a directory of Codis 3.
 #[derive(Debug)]
@@ -63,7 +68,8 @@ impl Filesystem {
             .map_err(|_| {
                 let process = disk::owner(root);
                 unreachable(format!(
-                    "another process of keyway uses this directory (process {process}): stop it first"
+                    "another process of keyway uses this directory (process {process}): stop it first. Each product \
+                     needs its own directory"
                 ))
             })?
             .map_err(|error| unreachable(error.to_string()))?;
@@ -164,6 +170,29 @@ impl Shared {
         })
     }
 
+    /// Returns the current tree, without the lock if possible.
+    async fn look(self: &Arc<Self>) -> Result<Arc<Tree>, CoordinatorError> {
+        let (mut operation, mut since) = (Vec::new(), Instant::now());
+        while since.elapsed() < OPERATION_TIME_MAX {
+            let (shared, mut disk) = (Arc::clone(self), Arc::clone(&self.disk).lock_owned().await);
+            let looked = run(move || {
+                let open = lock(&shared.sessions).open.clone();
+                let look = disk.look(&open)?;
+                shared.publish(disk.tree());
+                Ok(look)
+            });
+            match looked.await {
+                Ok(Look::Current) => return Ok(Arc::clone(&lock(&self.seen))),
+                Ok(Look::Busy(text)) if text == operation => {}
+                Ok(Look::Busy(text)) => (operation, since) = (text, Instant::now()),
+                // An error that is not the result of a concurrent change happens again.
+                Ok(Look::NeedsLock) | Err(_) => break,
+            }
+            sleep(LOCK_RETRY_DELAY).await;
+        }
+        self.with(|disk| Ok(Arc::clone(disk.tree()))).await
+    }
+
     fn publish(&self, tree: &Arc<Tree>) {
         *lock(&self.seen) = Arc::clone(tree);
         self.revision.send_if_modified(|revision| {
@@ -193,15 +222,10 @@ impl FilesystemSession {
         Self { shared, id }
     }
 
-    /// Runs `work` with the locked directory, unless the session is over.
-    async fn with<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&mut Disk) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, CoordinatorError> {
-        if !lock(&self.shared.sessions).open.contains(&self.id) {
-            return Err(CoordinatorError::SessionOver);
-        }
-        self.shared.with(work).await
+    /// The directory, unless the session is over.
+    fn directory(&self) -> Result<&Arc<Shared>, CoordinatorError> {
+        let is_open = lock(&self.shared.sessions).open.contains(&self.id);
+        is_open.then_some(&self.shared).ok_or(CoordinatorError::SessionOver)
     }
 }
 
@@ -211,7 +235,7 @@ impl Store for FilesystemSession {
     }
 
     fn view(&self) -> PendingAnswer<'_, Arc<Tree>> {
-        Box::pin(self.with(|disk| Ok(Arc::clone(disk.tree()))))
+        Box::pin(async { self.directory()?.look().await })
     }
 
     fn seen(&self) -> Arc<Tree> {
@@ -224,11 +248,13 @@ impl Store for FilesystemSession {
 
     fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         let (changes, id) = (changes.to_vec(), self.id);
-        Box::pin(async move { self.with(move |disk| disk.commit(&changes, id)).await? })
+        Box::pin(
+            async move { self.directory()?.with(move |disk| disk.commit(&changes, id)).await? },
+        )
     }
 
     fn heartbeat(&self) -> PendingAnswer<'_, ()> {
-        Box::pin(self.with(|_| Ok(())))
+        Box::pin(async { self.view().await.map(drop) })
     }
 
     fn end(&self) -> PendingAnswer<'_, ()> {

@@ -6,7 +6,7 @@
 //! | file                | content                                                                 |
 //! |---------------------|-------------------------------------------------------------------------|
 //! | `data/PATH`         | a node: a file with its data, or a folder if it has children or no data |
-//! | `data.lck`          | locked by Codis' programs and by us during each operation               |
+//! | `data.lck`          | locked by Codis' programs during each operation, and by us for changes  |
 //! | `temp/`             | new files, before they are renamed                                      |
 //! | `keyway.lock`       | locked while a process of Keyway uses the directory; its process id     |
 //! | `keyway.extras`     | what Codis has no files for: see [`Extras`]                             |
@@ -17,7 +17,9 @@
 //! with the incomplete state, so the rest of the transaction could be wrong now.
 //!
 //! Every program writes to `data.lck` when it locks the directory. So if its text is still ours, no other
-//! program has changed a node, and the files do not have to be read again.
+//! program has changed a node, and the files do not have to be read again. Codis empties the file at the end of
+//! each operation, and replaces files by renaming. So we can also write our text and read the nodes without the
+//! lock: a change that we miss removes our text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
@@ -80,6 +82,16 @@ struct Journal {
     extras: Extras,
 }
 
+/// The result of [`Disk::look`].
+pub(super) enum Look {
+    /// The tree has all completed changes.
+    Current,
+    /// Another program is in the middle of an operation, with this text in `data.lck`.
+    Busy(Vec<u8>),
+    /// Files have to be changed first.
+    NeedsLock,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Disk {
@@ -89,6 +101,8 @@ pub(super) struct Disk {
     extras: Extras,
     /// The text that we have written to `data.lck`. `None`: the files may differ from the tree.
     mark: Option<String>,
+    /// The nodes were last read without the lock, so they are read again before a change.
+    is_provisional: bool,
     /// The tree after a transaction that has failed. It becomes valid if the journal is completed.
     attempted: Option<Arc<Tree>>,
     /// The lock of this process.
@@ -138,6 +152,7 @@ impl Disk {
             tree: Arc::default(),
             extras: Extras::default(),
             mark: None,
+            is_provisional: false,
             attempted: None,
             _lock: lock,
         }))
@@ -147,6 +162,39 @@ impl Disk {
         &self.tree
     }
 
+    /// Reads the nodes again without the lock, if another program has used the directory.
+    pub(super) fn look(&mut self, sessions: &BTreeSet<SessionId>) -> io::Result<Look> {
+        let has_ended = self.tree.owners().iter().any(|id| !sessions.contains(id));
+        let Some(mark) = self.mark.clone().filter(|_| !has_ended) else {
+            return Ok(Look::NeedsLock);
+        };
+        let path = self.root.join(CODIS_LOCK);
+        let text = fs::read(&path)?;
+        if text == mark.as_bytes() {
+            return Ok(Look::Current);
+        }
+        if !text.is_empty() {
+            return Ok(Look::Busy(text));
+        }
+        self.is_provisional = true;
+        // ORDER: the text before the nodes. After an error, there is no valid text.
+        self.mark = None;
+        fs::write(&path, &mark)?;
+        self.read_changes()?;
+        self.mark = Some(mark);
+        Ok(Look::Current)
+    }
+
+    /// Applies the changes of other programs to the tree.
+    fn read_changes(&mut self) -> io::Result<()> {
+        let changes = self.changes_of_others()?;
+        if !changes.is_empty() {
+            let applied = Arc::make_mut(&mut self.tree).apply(&changes, SessionId::default());
+            applied.map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
     /// Reads the nodes again if another program has used the directory. `lock` is that of
     /// [`lock_nodes`], as in all following functions.
     pub(super) fn refresh(&mut self, lock: &mut File) -> io::Result<()> {
@@ -154,7 +202,7 @@ impl Disk {
         lock.rewind()?;
         lock.read_to_end(&mut text)?;
         let text = String::from_utf8_lossy(&text);
-        if self.mark.as_deref() == Some(&*text) {
+        if self.mark.as_deref() == Some(&*text) && !self.is_provisional {
             return Ok(());
         }
         self.mark = None;
@@ -169,15 +217,11 @@ impl Disk {
         if is_first {
             Arc::make_mut(&mut self.tree).continue_after(self.extras.numbers_max);
         }
-        let changes = self.changes_of_others()?;
-        if !changes.is_empty() {
-            let applied = Arc::make_mut(&mut self.tree).apply(&changes, SessionId::default());
-            applied.map_err(io::Error::other)?;
-        }
+        self.read_changes()?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mark = format!("{{\"pid\":{},\"now\":\"{now:?}\"}}", std::process::id());
         rewrite(lock, &mark)?;
-        self.mark = Some(mark);
+        (self.mark, self.is_provisional) = (Some(mark), false);
         if is_first {
             Arc::make_mut(&mut self.tree).continue_after(self.extras.numbers_max);
             self.restore_extras()?;

@@ -117,6 +117,30 @@ async fn changes_of_other_programs_are_noticed() {
     assert_eq!(file(&root, "/topom").unwrap(), "codis", "the dashboard of Codis keeps its lock");
 }
 
+/// Goal: reads do not take the lock, for which Codis' programs do not wait. Method: they succeed while it is taken.
+#[tokio::test]
+async fn reads_and_heartbeats_do_not_need_the_lock_of_codis() {
+    let root = folder();
+    let filesystem = open(&root).await;
+    filesystem.multi(&[create("/topom", "keyway", Lifetime::Session)]).await.unwrap();
+    for value in ["1", "2"] {
+        as_codis(&root, |write| write("/slot", value));
+        let lock = File::open(root.path().join("data.lck")).unwrap();
+        lock.lock().unwrap();
+        for _ in 0..2 {
+            assert_eq!(data(&filesystem, "/slot").await.unwrap(), value);
+        }
+        tokio::time::timeout(PATIENCE, filesystem.local.store().heartbeat())
+            .await
+            .unwrap()
+            .unwrap();
+    }
+    // A program that crashes leaves its text.
+    as_codis(&root, |write| write("/slot", "3"));
+    fs::write(root.path().join("data.lck"), "{\"pid\": 1}").unwrap();
+    assert_eq!(data(&filesystem, "/slot").await.unwrap(), "3");
+}
+
 #[tokio::test]
 async fn only_one_process_uses_a_directory() {
     let root = folder();
@@ -124,7 +148,8 @@ async fn only_one_process_uses_a_directory() {
     let hasty = Timeouts { connect: Duration::from_millis(50), ..Timeouts::default() };
     let error = Filesystem::open(root.path(), hasty).await.unwrap_err().to_string();
     let expected = format!(
-        "another process of keyway uses this directory (process {}): stop it first",
+        "another process of keyway uses this directory (process {}): stop it first. Each product needs its own \
+         directory",
         std::process::id()
     );
     assert!(error.ends_with(&expected), "{error}");

@@ -85,12 +85,14 @@ impl World for FilesystemWorld {
     }
 
     fn freeze(&self) {
-        let lock = File::options().write(true).open(self.root.path().join("data.lck")).unwrap();
+        let path = self.root.path().join("data.lck");
+        let lock = File::options().write(true).open(&path).unwrap();
         lock.lock().unwrap();
+        std::fs::write(path, "{\"pid\": 1}").unwrap();
         *self.lock.lock().unwrap() = Some(lock);
     }
 
     fn thaw(&self) {
-        self.lock.lock().unwrap().take();
+        self.lock.lock().unwrap().take().unwrap().set_len(0).unwrap();
     }
 }
