@@ -285,7 +285,8 @@ impl RouterActor {
             SlotRoute::Backends(route) => match &request.fan_out {
                 Some(keys)
                     if self.worker.is_cluster
-                        || !self.routes.are_same(keys.slots(), SlotRoute::Backends(route)) =>
+                        || !self.routes.are_same(keys.slots(), SlotRoute::Backends(route))
+                        || self.needs_exists_by_key(keys) =>
                 {
                     self.fan_out(batch, &request, keys);
                 }

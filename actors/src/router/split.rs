@@ -1,6 +1,6 @@
 //! Splits requests whose keys have different routes.
 
-use command::{FanOutRequest, Part};
+use command::{FanOutKind, FanOutRequest, Part};
 
 use routing::SlotId;
 
@@ -47,7 +47,12 @@ impl RouterActor {
             batch.new_parts.reserve((rest + rest / 4).min(RESERVED_BYTES_MAX));
             batch.merges.reserve_exact(rest.min(RESERVED_BYTES_MAX) / request.len.max(1) as usize);
         }
-        let made = keys.split(request.frame(&batch.data), destination_of, &mut batch.new_parts);
+        let frame = request.frame(&batch.data);
+        let made = if self.needs_exists_by_key(keys) {
+            keys.split(frame, |place, _| place, &mut batch.new_parts)
+        } else {
+            keys.split(frame, destination_of, &mut batch.new_parts)
+        };
         let Some((parts, merge)) = made else {
             return self.forward_whole(batch, request, keys);
         };
@@ -63,6 +68,14 @@ impl RouterActor {
                 SlotRoute::Held | SlotRoute::Offline => {}
             }
         }
+    }
+
+    /// Whether EXISTS needs one part per key: the servers of Codis 1.9 to 3.0 are Redis 2.8, which accepts only one.
+    #[inline]
+    pub(super) fn needs_exists_by_key(&self, keys: &FanOutRequest) -> bool {
+        keys.kind() == Some(FanOutKind::Exists)
+            && keys.keys() <= KEYS_SPLIT_MAX
+            && self.worker.shared.redis_version().starts_with("2.")
     }
 
     /// Forwards a request that cannot be split, if all its slots have the same primary and none of
