@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::http::excerpt;
 use coordinator::codis1::{Family, Paths, Server, ServerType, Slot, SlotStatus, Stored};
 use coordinator::codis1::{group_of_name, slot_of_name};
 use coordinator::codis3::GroupId;
@@ -107,6 +108,16 @@ async fn check_stopped(coordinator: &dyn Coordinator, paths: &Paths) -> Result<(
             );
             return Err(Refusal::new(text).into());
         }
+    }
+    // Codis 2.0 has a persistent node. Its address is only a setting, so a refused connection proves nothing.
+    let path = paths.dashboard();
+    if let Some(node) = coordinator.read(&path).await? {
+        let text = format!(
+            "the dashboard of the old product runs or has crashed ({path} exists: {}): stop it with SIGTERM, its \
+             proxies continue to serve. If its process has ended, delete this node with the ZooKeeper shell",
+            excerpt(&String::from_utf8_lossy(&node.data))
+        );
+        return Err(Refusal::new(text).into());
     }
     let tasks = coordinator.list(&paths.tasks()).await?.unwrap_or_default();
     match tasks.len() {

@@ -101,5 +101,11 @@ fn a_running_dashboard_is_refused() {
         let path = root.child("dashboard").unwrap();
         coordinator.create(&path, "{}", Lifetime::Session, Permissions::File).await.unwrap();
         assert!(read().await.contains("the dashboard of the old product runs"));
+        // The node of Codis 2.0.
+        coordinator.delete(&path, None).await.unwrap();
+        let data = r#"{"addr": "vm:18087", "pid": 123}"#;
+        coordinator.create(&path, data, Lifetime::Persistent, Permissions::File).await.unwrap();
+        let expected = format!("runs or has crashed ({path} exists: {data})");
+        assert!(read().await.contains(&expected), "{}", read().await);
     });
 }
