@@ -21,6 +21,7 @@ mod api;
 mod choice;
 mod fences;
 mod followers;
+mod receivers;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -40,6 +41,7 @@ pub use api::OldDashboardClient;
 use self::api::{Api, ChangeError, Reported};
 use self::choice::Choice;
 use self::followers::Followers;
+use self::receivers::Receivers;
 use crate::detector::{ALARMED_PAUSE, Detector};
 use crate::observers::Observers;
 use crate::proxies::Proxies;
@@ -86,6 +88,7 @@ struct Ha {
     proxies: Rc<Proxies>,
     log: Logger,
     choice: Choice,
+    receivers: Receivers,
     /// The last reported primaries, by group.
     primaries: RefCell<BTreeMap<u16, String>>,
     /// When the silent primary of a group was last replaced, by any process.
@@ -122,6 +125,7 @@ pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> Infall
         settings,
         log,
         choice: Choice::default(),
+        receivers: Receivers::default(),
         primaries: RefCell::default(),
         replaced: RefCell::default(),
         observers: RefCell::default(),
@@ -261,6 +265,13 @@ impl Ha {
     /// Replaces the primary of a group if it is still dead, or repeats a promotion that is incomplete.
     async fn attempt(&self, id: u16) {
         let Some(reported) = self.read().await else { return };
+        if !self.settings.is_passive
+            && let Some(proxy) = self.receivers.awaited(&self.api, &reported.online).await
+        {
+            warn!(self.log, "a promotion waits for a registered proxy that does not answer, because Codis 1.9 \
+                would stop healthy proxies"; "group" => id, "proxy" => proxy);
+            return;
+        }
         let unconfirmed = self.unconfirmed.borrow_mut().remove(&id);
         let Some(group) = reported.groups.iter().find(|one| one.id == id) else { return };
         let primary = group.servers.first().map(|server| &server.addr);

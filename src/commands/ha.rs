@@ -51,7 +51,7 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
             );
         }
         info!(log, "watching the primaries"; "product" => &settings.product_name,
-            "dashboard" => ?settings.dashboard);
+            "dashboard" => %settings.dashboard);
         tokio::select! {
             never = replace_dead_primaries(settings, log.clone()) => match never {},
             cause = signals.next() => info!(log, "stopped"; "cause" => cause),

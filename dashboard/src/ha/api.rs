@@ -10,10 +10,12 @@
 //! Bounds: [`READ_TIMEOUT`] and [`CHANGE_TIMEOUT`].
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use admin_api::auth::dashboard_xauth;
-use admin_api::http::{HttpClient, Method, excerpt, send};
+use admin_api::client::{ApiError, successful};
+use admin_api::http::{HttpClient, Method, Response, excerpt, send};
 use coordinator::codis3::{Dashboard, Group, GroupServer, Proxy, Sentinels};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -27,9 +29,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const STATUS_OK: u16 = 200;
+const STATUS_NOT_FOUND: u16 = 404;
 
 /// The addresses of the stale fences follow this text.
 const FENCED: &str = "Some proxies may not stop cleanly:";
+
+/// The end of the error of Codis 3 for a synchronization that is requested already.
+const REQUESTED: &str = "action already exist";
 
 /// Why a change has failed.
 #[derive(Debug, Error)]
@@ -50,6 +56,13 @@ pub enum OldDashboardClient {
     Codis3(String),
 }
 
+impl fmt::Display for OldDashboardClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Codis2(addr) | Self::Codis3(addr)) = self;
+        f.write_str(addr)
+    }
+}
+
 /// What a dashboard reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reported {
@@ -57,6 +70,8 @@ pub(super) struct Reported {
     pub(super) groups: Vec<Group>,
     /// The admin addresses of the proxies.
     pub(super) proxies: Vec<String>,
+    /// The client addresses of the proxies that have to acknowledge a change. Not for Codis 3.
+    pub(super) online: Vec<String>,
     /// The servers that were taken out of use, with their groups.
     pub(super) offline: Vec<(u16, String)>,
     /// Whether Redis Sentinels monitor the groups.
@@ -101,6 +116,8 @@ struct OldProxy {
     addr: String,
     /// A proxy of Keyway has its admin API at this address.
     debug_var_addr: String,
+    #[serde(default)]
+    state: String,
 }
 
 #[derive(Deserialize)]
@@ -153,7 +170,9 @@ impl Api {
             OldDashboardClient::Codis2(_) => {
                 let groups: Vec<OldGroup> = self.list("/api/server_groups").await?;
                 let proxies: Vec<OldProxy> = self.list("/api/proxy/list").await?;
+                let online = proxies.iter().filter(|proxy| proxy.state == "online");
                 Ok(Reported {
+                    online: online.map(|proxy| proxy.addr.clone()).collect(),
                     offline: groups.iter().flat_map(offline_servers).collect(),
                     groups: groups.into_iter().map(group).collect(),
                     proxies: proxies.into_iter().map(|proxy| proxy.debug_var_addr).collect(),
@@ -167,6 +186,7 @@ impl Api {
                 Ok(Reported {
                     groups: stats.group.models,
                     proxies: proxies.map(|proxy| proxy.admin_addr).collect(),
+                    online: Vec::new(),
                     offline: Vec::new(),
                     has_sentinels: sentinels.is_some_and(|model| !model.servers.is_empty()),
                 })
@@ -178,6 +198,13 @@ impl Api {
     pub(super) async fn registered_proxies(&self) -> Result<Vec<String>, String> {
         let proxies: Vec<OldProxy> = self.list("/api/proxy/list").await?;
         Ok(proxies.into_iter().map(|proxy| proxy.addr).collect())
+    }
+
+    /// Whether the dashboard is that of Codis 1.9. Codis 2.0 does not have the first route, and only RebornDB has the second.
+    pub(super) async fn is_codis_1(&self) -> bool {
+        let status = async |path| self.fetch(path).await.map(|response| response.status);
+        status("/api/rebalance/status").await == Ok(STATUS_OK)
+            && status("/ping").await == Ok(STATUS_NOT_FOUND)
     }
 
     /// Removes the fences of all proxies that are not online.
@@ -206,7 +233,11 @@ impl Api {
                 self.change(Method::PUT, &url, replica_form(group, server)).await
             }
             OldDashboardClient::Codis3(_) => {
-                self.change_new(&format!("group/action/create/{{x}}/{server}")).await
+                match self.change_new(&format!("group/action/create/{{x}}/{server}")).await {
+                    // Another process was faster.
+                    Err(ChangeError::Other(cause)) if cause.ends_with(REQUESTED) => Ok(()),
+                    result => result,
+                }
             }
         }
     }
@@ -217,8 +248,7 @@ impl Api {
     }
 
     fn url(&self, path: &str) -> String {
-        let (OldDashboardClient::Codis2(addr) | OldDashboardClient::Codis3(addr)) = &self.dashboard;
-        format!("http://{addr}{path}")
+        format!("http://{}{path}", self.dashboard)
     }
 
     /// An empty list may be `null`.
@@ -226,12 +256,15 @@ impl Api {
         Ok(self.get::<Option<Vec<T>>>(path).await?.unwrap_or_default())
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+    async fn fetch(&self, path: &str) -> Result<Response, String> {
         let request = self.http.request(Method::GET, &self.url(path));
-        let response = send(request, Vec::new(), READ_TIMEOUT).await;
-        let response = response.map_err(|error| error.to_string())?;
+        send(request, Vec::new(), READ_TIMEOUT).await.map_err(|error| error.to_string())
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        let response = self.fetch(path).await?;
         if response.status != STATUS_OK {
-            return Err(refusal(response.status, &response.body));
+            return Err(refusal(&response));
         }
         serde_json::from_slice(&response.body)
             .map_err(|error| format!("unexpected response: {error}"))
@@ -248,13 +281,17 @@ impl Api {
             Some((_, addrs)) if !addrs.trim().is_empty() => {
                 ChangeError::Fenced(addrs.split_whitespace().map(excerpt).collect())
             }
-            _ => ChangeError::Other(refusal(response.status, &response.body)),
+            _ => ChangeError::Other(refusal(&response)),
         })
     }
 }
 
-fn refusal(status: u16, body: &[u8]) -> String {
-    format!("status {status}: {}", excerpt(&String::from_utf8_lossy(body)))
+/// The cause of an error, without the stack trace that Codis 3 adds.
+fn refusal(response: &Response) -> String {
+    if let Err(ApiError::Refused(cause)) = successful(response.clone()) {
+        return cause;
+    }
+    format!("status {}: {}", response.status, excerpt(&String::from_utf8_lossy(&response.body)))
 }
 
 fn replica_form(group: u16, addr: &str) -> Vec<u8> {

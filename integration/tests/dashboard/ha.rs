@@ -5,13 +5,16 @@
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use integration::http_receiver::HttpReceiver;
 use integration::log::Log;
 use integration::old_dashboard::{Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::process::Process;
 use integration::proxy::program;
 use integration::{KeywayDashboard, RedisServer, ZooKeeper, wait_until};
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::scene::PATIENCE;
@@ -168,4 +171,60 @@ fn dead_primaries_of_codis_3_are_replaced() {
     wait_replica(&old, &replica);
     drop(replica);
     first.wait_logged("the last failover of the group is too recent");
+}
+
+#[test]
+fn a_promotion_in_codis_1_9_waits_until_a_dead_proxy_is_not_registered() {
+    let mut old = RedisServer::start();
+    let replica = RedisServer::options().replica_of(&old).start();
+    let servers = [("master", old.addr()), ("slave", replica.addr())];
+    let servers = servers.map(|(kind, addr)| json!({"type": kind, "addr": addr}));
+    let groups = json!([{"id": 1, "product_name": "test", "servers": servers}]);
+    let dead = format!("127.0.0.1:{}", free_port());
+    let proxies = json!([{"addr": dead, "debug_var_addr": dead, "state": "online"}]);
+    let is_registered = Arc::new(AtomicBool::new(true));
+    let is_listed = Arc::clone(&is_registered);
+    let api = HttpReceiver::start(0, move |request| match request.path.as_str() {
+        "/api/server_groups" => (200, groups.to_string()),
+        "/api/proxy/list" if is_listed.load(Ordering::SeqCst) => (200, proxies.to_string()),
+        "/api/proxy/list" | "/api/rebalance/status" => (200, "null".to_owned()),
+        "/api/server_group/1/promote" => {
+            assert!(!is_listed.load(Ordering::SeqCst), "the dashboard stops healthy proxies");
+            (200, "{}".to_owned())
+        }
+        _ => (404, String::new()),
+    });
+    let ha = Ha::start(&["--codis-config", &api.addr().to_string()]);
+    ha.wait_logged("watching the primaries");
+    old.kill();
+    ha.wait_logged("a promotion waits for a registered proxy");
+    is_registered.store(false, Ordering::SeqCst);
+    ha.wait_logged("a dead primary was replaced");
+}
+
+#[test]
+fn errors_of_codis_3_are_logged_without_their_stack() {
+    let (primary, other) = (RedisServer::start(), RedisServer::start());
+    let (first, second) = (primary.addr(), other.addr());
+    let refusal =
+        |cause: &str| (800, json!({"Cause": cause, "Stack": [{"Name": "topom"}]}).to_string());
+    let mut reads = 0;
+    let api = HttpReceiver::start(0, move |request| match request.path.as_str() {
+        "/topom/model" => (200, json!({"product_name": "test"}).to_string()),
+        "/topom/stats" => {
+            reads += 1;
+            // Another process has promoted the second server.
+            let order = if reads == 1 { [first, second] } else { [second, first] };
+            let group = json!({"id": 1, "servers": order.map(|addr| json!({"server": addr}))});
+            let stats = json!({"group": {"models": [group]}, "proxy": {"models": []}});
+            if reads <= 3 { (200, stats.to_string()) } else { refusal("use of closed topom") }
+        }
+        _ => refusal(&format!("server-[{first}] action already exist")),
+    });
+    let ha = Ha::start(&["--dashboard", &api.addr().to_string()]);
+    ha.wait_logged(r#""use of closed topom""#);
+    let log = ha.log.text();
+    assert!(log.contains("a server follows its primary") && !log.contains("Stack"), "{log}");
+    let dashboard = ha.log.field_of("watching the primaries", "dashboard");
+    assert_eq!(dashboard, Some(api.addr().to_string()));
 }
