@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
-use config::{ConfigError, Loaded, Loader, Origin};
+use config::{Config, ConfigError, Loaded, Loader, Origin, Topology};
 
 use crate::cli::{Cli, ProxyArgs};
 use crate::output::{self, Failure};
@@ -17,7 +17,7 @@ const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// Loads the settings of a proxy: defaults, file, environment, flags.
 pub(crate) fn load(args: &ProxyArgs) -> Result<Loaded, Failure> {
-    let mut loader = Loader::new();
+    let mut loader = Loader::from_config(defaults(args));
     if let Some(path) = &args.config {
         loader.file(&path.display().to_string(), &read(path)?);
     }
@@ -29,6 +29,19 @@ pub(crate) fn load(args: &ProxyArgs) -> Result<Loaded, Failure> {
         loader.earlier_flag(flag, key, value);
     }
     loader.finish().map_err(refused)
+}
+
+/// The defaults of a proxy. reborn-agent starts `reborn-proxy` with an old file, and cannot pass `--topology`.
+fn defaults(args: &ProxyArgs) -> Config {
+    let program = std::env::args_os().next().unwrap_or_default();
+    let is_reborn = Path::new(&program).ends_with("reborn-proxy")
+        && args
+            .config
+            .as_ref()
+            .and_then(|path| path.extension())
+            .is_some_and(|end| end.eq_ignore_ascii_case("ini"));
+    let config = Config::default();
+    if is_reborn { Config { topology: Topology::Reborn, ..config } } else { config }
 }
 
 /// Loads the settings from the text of a file. `name` appears in errors; `topology` is for old files without
