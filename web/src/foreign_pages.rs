@@ -30,6 +30,9 @@ const SET_LOG_LEVEL: &str = "/setloglevel";
 /// The path of routes with an xauth. A page of another site could exhaust the rate limit for guesses.
 const API: &str = "/api/proxy/";
 
+/// The beginning of the query of all requests of codis-fe.
+const CODIS_FE_QUERY: &str = "forward=";
+
 /// Browsers send this header only to loopback addresses and over TLS.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 
@@ -72,14 +75,16 @@ fn check_host(request: &HttpRequest, hosts: &HostNames) -> Result<(), Refusal> {
 
 /// Checks the `Host` header.
 pub(crate) fn check_host_name(request: &HttpRequest, hosts: &HostNames) -> Result<(), Refusal> {
-    match header(request, HOST) {
-        Some(host) if !hosts.accepts(host) => Err(Refusal::new(format!(
-            "unknown host name `{}`: use the address of the server, or add the name to its setting \
-             `admin_hosts`",
-            excerpt(host)
-        ))),
-        _ => Ok(()),
-    }
+    let Some(host) = header(request, HOST).filter(|host| !hosts.accepts(host)) else {
+        return Ok(());
+    };
+    // codis-fe passes the name on under which it was opened. Any page can add its query, so that proves nothing.
+    let advice = if request.query_string().starts_with(CODIS_FE_QUERY) {
+        "open codis-fe by its IP address, or add its name to the dashboard's setting"
+    } else {
+        "use the address of the server, or add the name to its setting"
+    };
+    Err(Refusal::new(format!("unknown host name `{}`: {advice} `admin_hosts`", excerpt(host))))
 }
 
 /// Refuses requests from pages of another origin, unless they change nothing.

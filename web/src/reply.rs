@@ -21,7 +21,7 @@ const TEXT: &str = "text/plain; charset=utf-8";
 pub(crate) struct Refusal {
     cause: String,
     /// The request is executed if it is repeated with a confirmation.
-    needs_confirmation: bool,
+    pub(crate) needs_confirmation: bool,
 }
 
 impl Refusal {

@@ -5,6 +5,7 @@
 //! 1. Slots that migrate count for their target. The others stay until their group has its share.
 //! 2. Offline slots go to the groups with the fewest slots.
 //! 3. The largest groups give slots to the smallest ones, the highest numbers first.
+//! 4. All these slots are dealt in order, so that each group receives few ranges.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +57,7 @@ pub fn plan_rebalance(product: &Product) -> Result<RebalancePlan, Refusal> {
             share.fixed += 1;
         }
     }
-    let (mut plan, mut offline) = (RebalancePlan::new(), Vec::new());
+    let mut offline = Vec::new();
     for slot in product.slots.iter().filter(|slot| !migrates(slot.action.state)) {
         match shares.get_mut(&slot.group_id) {
             Some(share) if share.fixed < low => share.fixed += 1,
@@ -64,16 +65,14 @@ pub fn plan_rebalance(product: &Product) -> Result<RebalancePlan, Refusal> {
             None => offline.push(slot.id),
         }
     }
-    for slot in offline {
+    for _ in &offline {
         // The lowest id of the smallest groups.
-        if let Some((group, share)) = shares.iter_mut().min_by_key(|(_, share)| share.size()) {
+        if let Some(share) = shares.values_mut().min_by_key(|share| share.size()) {
             share.received += 1;
-            plan.insert(slot, *group);
         }
     }
     balance(&mut shares);
-    plan.extend(deal(&shares, &plan));
-    Ok(plan)
+    Ok(deal(&shares, offline))
 }
 
 /// Decides how many slots each group gives and receives.
@@ -97,16 +96,15 @@ fn balance(shares: &mut BTreeMap<u16, Share>) {
     }
 }
 
-/// Chooses the slots. `plan` has those that some groups receive already.
-fn deal(shares: &BTreeMap<u16, Share>, plan: &RebalancePlan) -> RebalancePlan {
+/// Chooses the slots that each group receives.
+fn deal(shares: &BTreeMap<u16, Share>, offline: Vec<u16>) -> RebalancePlan {
     let given = shares.values().flat_map(|share| share.movable.iter().rev().take(share.given));
-    let mut given: Vec<u16> = given.copied().collect();
+    let mut given: Vec<u16> = given.copied().chain(offline).collect();
     given.sort_unstable();
     let mut given = given.into_iter();
     let mut dealt = RebalancePlan::new();
     for (group, share) in shares {
-        let has = plan.values().filter(|receiver| *receiver == group).count();
-        dealt.extend(given.by_ref().take(share.received - has).map(|slot| (slot, *group)));
+        dealt.extend(given.by_ref().take(share.received).map(|slot| (slot, *group)));
     }
     dealt
 }

@@ -71,9 +71,7 @@ impl Product {
     /// # Errors
     /// The group has fewer slots.
     pub fn some_slots(&self, source: u16, count: usize) -> Result<Vec<u16>, Refusal> {
-        let is_free =
-            |slot: &&Slot| slot.group_id == source && slot.action.state == ActionState::Nothing;
-        let slots: Vec<u16> = self.slots.iter().filter(is_free).map(|slot| slot.id).collect();
+        let slots: Vec<u16> = self.idle_slots(source).collect();
         match slots.get(..count) {
             Some(slots) => Ok(slots.to_vec()),
             None => {
@@ -83,6 +81,22 @@ impl Product {
                 Err(Refusal::new(text))
             }
         }
+    }
+
+    /// The number of slots that can migrate from one group to another.
+    ///
+    /// # Errors
+    /// The target has no server.
+    pub fn movable_slots(&self, source: u16, target: u16) -> Result<usize, Refusal> {
+        check_serving(self, target)?;
+        Ok(if source == target { 0 } else { self.idle_slots(source).count() })
+    }
+
+    /// The slots of a group that do not migrate.
+    fn idle_slots(&self, group: u16) -> impl Iterator<Item = u16> {
+        let is_idle =
+            move |slot: &&Slot| slot.group_id == group && slot.action.state == ActionState::Nothing;
+        self.slots.iter().filter(is_idle).map(|slot| slot.id)
     }
 
     /// Removes the requests for migrations that have not started. Other slots do not change.

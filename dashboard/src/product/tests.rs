@@ -218,6 +218,13 @@ fn a_rebalance_is_that_of_codis() {
     assert_eq!(plan, expected);
 }
 
+#[test]
+fn offline_slots_are_dealt_in_ranges() {
+    let group = |slot| 1 + u16::from(slot >= 342) + u16::from(slot >= 683);
+    let expected: RebalancePlan = (0..1024).map(|slot| (slot, group(slot))).collect();
+    assert_eq!(plan_rebalance(&product(3)).unwrap(), expected);
+}
+
 proptest! {
     /// Whatever the assignment: the plan is even, and no slot moves without need.
     #[test]

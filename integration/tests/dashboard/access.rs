@@ -1,5 +1,6 @@
 //! Users and their roles.
 
+use integration::admin::HttpReply;
 use integration::proxy::command;
 use integration::{KeywayDashboard, RedisServer};
 use tempfile::TempDir;
@@ -40,4 +41,48 @@ fn viewers_read_and_operators_change_the_product() {
     assert_eq!(client.put(&register).status, 401);
     assert_eq!(client.put(&format!("/api/topom/group/create/{}/7", xauth())).status, 401);
     assert_eq!(client.get("/healthz").status, 200);
+}
+
+/// A request as codis-fe passes it on when a browser has opened it by this name.
+fn through_codis_fe(
+    dashboard: &KeywayDashboard,
+    host: &str,
+    method: &str,
+    path: &str,
+) -> HttpReply {
+    let mut client = dashboard.client();
+    let request = format!(
+        "{method} {path}?forward=codis-demo HTTP/1.1\r\nHost: {host}:9090\r\nOrigin: http://{host}:9090\r\n\
+         User-Agent: Mozilla/5.0\r\nX-Forwarded-For: 127.0.0.1\r\nContent-Length: 0\r\n\r\n"
+    );
+    client.send_raw(request.as_bytes());
+    client.finish(false).expect("it responds")
+}
+
+#[test]
+fn the_tools_of_codis_need_no_user_if_they_are_admitted() {
+    let dir = TempDir::new().expect("make a folder");
+    let settings = [
+        ("KEYWAY_DASHBOARD_USERS", "alice:operator:hunter2"),
+        ("KEYWAY_DASHBOARD_CODIS_TOOLS", "true"),
+        ("KEYWAY_DASHBOARD_ADMIN_HOSTS", "fe.example"),
+    ];
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &settings);
+    let mut client = dashboard.client();
+    for path in ["/topom", "/topom/model", "/topom/stats", "/topom/slots"] {
+        let reply = client.get(path);
+        assert!(
+            reply.status == 200 && !reply.text().contains("hunter2"),
+            "{path}: {}",
+            reply.text()
+        );
+    }
+    for path in ["/", "/topomx", "/api/keyway/product"] {
+        assert_eq!(client.get(path).status, 401, "{path}");
+    }
+    assert_eq!(through_codis_fe(&dashboard, "fe.example", "GET", "/topom").status, 200);
+    let create = format!("/api/topom/group/create/{}/7", xauth());
+    through_codis_fe(&dashboard, "fe.example", "PUT", &create).expect_ok();
+    let cause = through_codis_fe(&dashboard, "other.example", "GET", "/topom").cause();
+    assert!(cause.contains("open codis-fe by its IP address, or add its name"), "{cause}");
 }

@@ -1,5 +1,7 @@
 //! The API of Codis 3, as its tools use it.
 
+mod statistics;
+
 use integration::admin::dashboard_xauth;
 use integration::wait_until;
 use serde_json::{Value, json};
@@ -24,6 +26,7 @@ fn groups_and_slots_are_managed_like_in_codis() {
     }
     let plan = client.put(&format!("/api/topom/slots/rebalance/{x}/1")).json();
     assert_eq!(plan.as_object().map(serde_json::Map::len), Some(1024));
+    assert!((0..1024).all(|slot| plan[slot.to_string()] == 1 + slot / 512), "{plan}");
     scene
         .dashboard
         .wait_product("all slots are assigned", PATIENCE, |product| sizes(product) == [512, 512]);
@@ -42,6 +45,35 @@ fn groups_and_slots_are_managed_like_in_codis() {
     let overview = client.get("/topom").json();
     assert_eq!(overview["config"]["coordinator_name"], "directory");
     assert_eq!(overview["model"]["product_name"], "codis-demo");
+}
+
+#[test]
+fn the_number_of_slots_to_migrate_is_an_upper_limit() {
+    let scene = Scene::start(2, 2, 0);
+    let (mut client, x) = (scene.dashboard.client(), xauth());
+    client.put(&format!("/api/topom/slots/action/disabled/{x}/1")).expect_ok();
+    let mut some =
+        |rest: &str| client.put(&format!("/api/topom/slots/action/create-some/{x}/{rest}"));
+    for rest in ["2/2/5", "1/2/100000", "1/2/1"] {
+        some(rest).expect_ok();
+    }
+    assert!(some("1/3/1").cause().contains("group 3"));
+    assert_eq!(scene.dashboard.product().expect("there is a leader")["waiting"], "0-511");
+}
+
+#[test]
+fn a_step_that_needs_a_confirmation_names_the_command_for_it() {
+    let scene = Scene::start(2, 2, 1);
+    assert_eq!(scene.proxies[0].client().text(&["MSET", "a", "1", "b", "1", "c", "1"]), "+OK\r\n");
+    let slots: Value = (0..1024).map(|id| json!({"id": id, "group_id": 0})).collect();
+    let (mut client, addr) = (scene.dashboard.client(), scene.dashboard.addr());
+    let command = format!("`keyway admin --dashboard {addr} assign --slots 0-1023 --to 0 --yes`");
+    for query in ["?confirm=true", ""] {
+        let path = format!("/api/topom/slots/assign/{}{query}", xauth());
+        let cause = client.put_body(&path, slots.to_string().as_bytes()).cause();
+        assert!(cause.ends_with(&command), "{cause}");
+    }
+    assert_eq!(scene.proxies[0].client().text(&["EXISTS", "a"]), ":1\r\n");
 }
 
 #[test]

@@ -31,7 +31,8 @@ use crate::security::{guess, header, log_refusal};
 
 const OPEN_PATHS: [&str; 4] = ["/healthz", "/readyz", "/api/topom/model", LIVENESS_PATH];
 const REGISTRATION: [&str; 2] = ["/api/topom/proxy/online/", "/api/topom/proxy/offline/"];
-const CODIS_API: &str = "/api/topom/";
+const CODIS_API: [&str; 2] = ["/api/topom/", "/topom/"];
+const CODIS_OVERVIEW: &str = "/topom";
 
 /// The name of the user who has signed in.
 #[derive(Clone)]
@@ -67,7 +68,7 @@ fn permission(
     let is_open = admin.users.is_empty()
         || OPEN_PATHS.contains(&path)
         || is_registration(request, admin)
-        || (admin.has_codis_tools && path.starts_with(CODIS_API));
+        || (admin.has_codis_tools && is_codis_api(path));
     if is_open {
         return Ok(None);
     }
@@ -87,6 +88,11 @@ fn permission(
         return Err(Box::new(actix_web::ResponseError::error_response(&Refusal::new(text))));
     }
     Ok(Some(user.name.clone()))
+}
+
+/// Whether a path belongs to the API of Codis.
+fn is_codis_api(path: &str) -> bool {
+    path == CODIS_OVERVIEW || CODIS_API.iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// Whether a proxy with the password of the product registers or signs off.

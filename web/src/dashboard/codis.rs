@@ -3,12 +3,15 @@
 //! Requests without a body, as Codis' tools send them. The xauth contains only the name of the product: it
 //! protects against mistakes, not against attackers.
 
+mod confirmation;
+mod statistics;
+
 use actix_web::http::StatusCode;
 use actix_web::web::{self, Data, Payload, ServiceConfig};
 use actix_web::{HttpRequest, guard};
 use admin_api::auth::dashboard_xauth;
 use dashboard::product::Share;
-use dashboard::{Order, Reload};
+use dashboard::{Order, ProductOverview, Reload};
 use serde::Deserialize;
 use serde_json::Value;
 use slog::info;
@@ -42,17 +45,16 @@ pub(super) fn routes(app: &mut ServiceConfig) {
 
 /// `GET /topom`: everything.
 async fn overview(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
-    if let Some(response) = pass_on(&request, &admin, Vec::new()).await? {
-        return Ok(response);
-    }
-    let overview = admin.overview().await?;
-    Ok(reply::json(&serde_json::json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "compile": "",
-        "config": admin.config,
-        "model": admin.model,
-        "stats": stats::stats(&overview),
-    })))
+    let form = |overview: &ProductOverview| {
+        reply::json(&serde_json::json!({
+            "version": env!("CARGO_PKG_VERSION"),
+            "compile": "",
+            "config": admin.config,
+            "model": admin.model,
+            "stats": stats::stats(overview),
+        }))
+    };
+    statistics::respond(&request, &admin, form).await
 }
 
 /// The model of the leader: proxies and tools connect to its address from then on.
@@ -69,10 +71,7 @@ async fn ping(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
 }
 
 async fn open_stats(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
-    match pass_on(&request, &admin, Vec::new()).await? {
-        Some(response) => Ok(response),
-        None => Ok(reply::json(&stats::stats(&*admin.overview().await?))),
-    }
+    statistics::respond(&request, &admin, |overview| reply::json(&stats::stats(overview))).await
 }
 
 async fn stats_page(request: HttpRequest, admin: Data<DashboardAdmin>) -> Response {
@@ -152,7 +151,7 @@ async fn put(request: HttpRequest, admin: Data<DashboardAdmin>, body: Payload) -
         return Ok(response);
     }
     match order {
-        Request::Order(order) => return orders::run(&request, &admin, order).await,
+        Request::Order(order) => return execute(&request, &admin, order).await,
         Request::Reload => {
             info!(admin.log, "reading the product again"; "user" => user(&request));
             let begun = admin.dashboard.send(Reload).await;
@@ -166,6 +165,23 @@ async fn put(request: HttpRequest, admin: Data<DashboardAdmin>, body: Payload) -
         }
     }
     Ok(reply::ok())
+}
+
+/// Executes an order, without a confirmation.
+async fn execute(request: &HttpRequest, admin: &DashboardAdmin, mut order: Order) -> Response {
+    if let Order::MigrateSome { source, target, count, .. } = &mut order {
+        // For Codis, the number is an upper limit.
+        let movable = admin.overview().await?.product.movable_slots(*source, *target);
+        *count = movable.map_err(|refusal| Refusal::new(refusal.to_string()))?.min(*count);
+    }
+    let advice = confirmation::advice(&order, &admin.model.admin_addr);
+    if request.query_string().split('&').any(|pair| pair.starts_with("confirm=")) {
+        return Err(Refusal::new(advice));
+    }
+    orders::run(request, admin, order).await.map_err(|refusal| match refusal.needs_confirmation {
+        true => Refusal::new(format!("{refusal}. {advice}")),
+        false => refusal,
+    })
 }
 
 /// What a request changes.
@@ -264,7 +280,7 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
         }
         ["action", "create-some", xauth, source, target, count] => {
             let (source, target) = (number("src", source)?, number("dst", target)?);
-            let count = usize::from(number("num", count)?);
+            let count = count.parse().map_err(|_| Refusal::new("invalid num"))?;
             (*xauth, Order::MigrateSome { source, target, count, allow })
         }
         ["action", "create-range", xauth, first, last, group] => {

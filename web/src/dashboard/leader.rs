@@ -39,13 +39,13 @@ pub(super) async fn pass_on(
     let leader = match admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await {
         Ok(DashboardRole::Following(leader)) => leader,
         Ok(DashboardRole::Searching(Some(_), Some(LastTerm::Other(leader))))
-            if request.method() == Method::GET && !request.headers().contains_key(PASSED_ON) =>
+            if request.method() == Method::GET && !is_passed_on(request) =>
         {
             leader
         }
         _ => return Ok(None),
     };
-    if request.headers().contains_key(PASSED_ON) {
+    if is_passed_on(request) {
         return Err(Refusal::new("the leader is changing: try again in some seconds"));
     }
     debug!(admin.log, "passing a request on"; "leader" => &leader.admin_addr);
@@ -66,6 +66,11 @@ pub(super) async fn pass_on(
     let status = StatusCode::from_u16(response.status).unwrap_or(StatusCode::BAD_GATEWAY);
     let content_type = "application/json; charset=utf-8";
     Ok(Some(HttpResponse::build(status).content_type(content_type).body(response.body)))
+}
+
+/// Whether another dashboard has passed a request on.
+pub(super) fn is_passed_on(request: &HttpRequest) -> bool {
+    request.headers().contains_key(PASSED_ON)
 }
 
 /// Who sends a request, for the event log: the user, or the address if the dashboard has no users.

@@ -1,9 +1,10 @@
 //! The statistics of a product, in the JSON of Codis' dashboard.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use admin_api::stats::Stats;
-use dashboard::stored::{Group, Proxy, Sentinels, Slot};
+use dashboard::stored::{Group, GroupServer, PromotingState, Proxy, Sentinels, Slot, SyncState};
 use dashboard::{
     MonitoredGroup, Observed, ProductOverview, SentinelState, ServerInfo, Unanswered,
     agreed_primaries,
@@ -15,6 +16,11 @@ use serde_json::Value;
 pub(super) const KEYS_PER_COMMAND: u64 = 500;
 
 pub(super) const MICROS_PER_SECOND: u64 = 1_000_000;
+
+/// Before Redis 5, a server reports the time since 1970 as the downtime of its link after it has got another primary.
+const DOWN_SECONDS_MAX: i64 = 1_000_000_000;
+
+const DOWN_SECONDS: &str = "master_link_down_since_seconds";
 
 /// See the module.
 #[derive(Serialize)]
@@ -35,9 +41,9 @@ struct Models<M, S> {
 
 /// The last answer of a proxy or a server.
 #[derive(Serialize)]
-struct Answer<'o, T> {
+struct Answer<'o, T: Clone> {
     #[serde(skip_serializing_if = "Option::is_none")]
-    stats: Option<&'o T>,
+    stats: Option<Cow<'o, T>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<RemoteError<'o>>,
     unixtime: u64,
@@ -106,7 +112,7 @@ pub(super) fn stats(overview: &ProductOverview) -> ProductStats<'_> {
     ProductStats {
         closed: false,
         slots: product.slots(),
-        group: Models { models: product.groups().collect(), stats: answers(&observations.servers) },
+        group: Models { models: product.groups().collect(), stats: server_answers(overview) },
         proxy: Models { models: product.proxies(), stats: answers(&observations.proxies) },
         slot_action: SlotAction {
             interval: interval_micros(overview.keys_per_second),
@@ -127,14 +133,67 @@ fn interval_micros(keys_per_second: u64) -> u64 {
     (KEYS_PER_COMMAND * MICROS_PER_SECOND).checked_div(keys_per_second).unwrap_or(0)
 }
 
-fn answers<T>(observed: &BTreeMap<String, Observed<T>>) -> BTreeMap<&str, Answer<'_, T>> {
+/// The last answers of the servers. `codis-ha` shuts down every server that does not follow the primary of its group. So
+/// one whose role this dashboard is changing appears as its replica, with a link that is down.
+fn server_answers(overview: &ProductOverview) -> BTreeMap<&str, Answer<'_, ServerInfo>> {
+    let mut answers = answers(&overview.observations.servers);
+    for group in overview.product.groups() {
+        let Some((primary, replicas)) = group.servers.split_first() else { continue };
+        for replica in replicas {
+            let info = answers.get_mut(replica.addr.as_str()).and_then(|one| one.stats.as_mut());
+            if let Some(info) = info.filter(|info| is_changing(group, replica, info)) {
+                show_as_replica(info.to_mut(), &primary.addr);
+            }
+        }
+    }
+    answers
+}
+
+/// Whether this dashboard is about to let a server follow its primary, or has parked it.
+fn is_changing(group: &Group, server: &GroupServer, info: &ServerInfo) -> bool {
+    group.promoting.state != PromotingState::Nothing
+        || !matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
+        || is_parked(info)
+        // It has become a replica after its last answer.
+        || (info.get("role").is_some_and(|role| role == "slave") && !info.contains_key("master_link_status"))
+}
+
+fn is_parked(info: &ServerInfo) -> bool {
+    info.get("master_port").is_some_and(|port| port == "0")
+}
+
+fn show_as_replica(info: &mut ServerInfo, primary: &str) {
+    let is_following = info.get("master_addr").is_some_and(|addr| addr == primary);
+    if is_following && info.contains_key("master_link_status") {
+        return;
+    }
+    // `codis-ha` only promotes a replica with a downtime, and only a parked one has the data of its primary.
+    let down = info.remove(DOWN_SECONDS).and_then(|seconds| seconds.parse::<i64>().ok());
+    if let Some(down) = down.filter(|_| is_parked(info)) {
+        let down = if down < DOWN_SECONDS_MAX { down } else { 0 };
+        info.insert(DOWN_SECONDS.to_owned(), down.to_string());
+    }
+    let (host, port) = primary.rsplit_once(':').unwrap_or_default();
+    let fields = [
+        ("master_addr", primary),
+        ("master_host", host),
+        ("master_port", port),
+        ("master_link_status", "down"),
+    ];
+    info.extend(fields.map(|(name, value)| (name.to_owned(), value.to_owned())));
+}
+
+fn answers<T: Clone>(observed: &BTreeMap<String, Observed<T>>) -> BTreeMap<&str, Answer<'_, T>> {
     observed.iter().map(|(name, one)| (name.as_str(), answer(one, |all| all))).collect()
 }
 
 /// The last answer, or the part of it that the statistics contain.
-fn answer<'o, A, T>(observed: &'o Observed<A>, part: impl Fn(&'o A) -> &'o T) -> Answer<'o, T> {
+fn answer<'o, A, T: Clone>(
+    observed: &'o Observed<A>,
+    part: impl Fn(&'o A) -> &'o T,
+) -> Answer<'o, T> {
     let (stats, error, timeout) = match &observed.answer {
-        Ok(stats) => (Some(part(stats)), None, false),
+        Ok(stats) => (Some(Cow::Borrowed(part(stats))), None, false),
         Err(Unanswered::Late) => (None, None, true),
         Err(Unanswered::Error(cause)) => (None, Some(RemoteError { cause, stack: None }), false),
     };
