@@ -3,6 +3,7 @@
 use mover::{KeyTransfer, StrayAdvice, TransferError, TransferRequest};
 
 use crate::arrivals::primary_of;
+use crate::codis_proxies;
 use crate::control::Control;
 use crate::new_servers::key_count;
 use crate::product::{Batch, BatchMethod};
@@ -15,6 +16,8 @@ pub(super) async fn prepare(
     transfer: Option<KeyTransfer>,
 ) -> Result<BatchMethod, TransferError> {
     let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
+    let fit = codis_proxies::check_sources(control, [&transfer.request().source]).await;
+    fit.map_err(|refusal| TransferError::Unfit { text: refusal.to_string() })?;
     let is_new =
         control.read(|product| product.slots().iter().all(|slot| slot.group_id != batch.target));
     let for_copies = format!(

@@ -1,10 +1,9 @@
 //! A product that `codis-dashboard` has stored, built from captured samples.
 
-use integration::http_receiver::HttpReceiver;
-use integration::ports::free_port;
-use integration::{KeywayDashboard, RedisServer, ZooKeeper};
+mod proxies;
+
+use integration::{KeywayDashboard, ZooKeeper};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
 use crate::codis_api::xauth;
 use crate::scene::PATIENCE;
@@ -32,6 +31,8 @@ const GROUP: &str = r#"{
     "promoting": {},
     "out_of_sync": false
 }"#;
+
+const PROMOTING: &str = r#""promoting": {"index": 1, "state": "preparing"}"#;
 
 const EMPTY_GROUP: &str = r#"{
     "id": 2,
@@ -69,11 +70,18 @@ fn a_change_leaves_the_rest_of_the_product_as_codis_has_stored_it() {
     nodes.create_directory(&path("slots"));
     let unchanged =
         [("group/group-0002", EMPTY_GROUP), ("slots/slot-0000", SLOT), ("sentinel", SENTINELS)];
-    for (name, data) in unchanged.iter().chain(&[("group/group-0001", GROUP), ("topom", LOCK)]) {
+    let promoting = GROUP.replace(r#""promoting": {}"#, PROMOTING);
+    for (name, data) in
+        unchanged.iter().chain(&[("group/group-0001", &*promoting), ("topom", LOCK)])
+    {
         nodes.put(&path(name), data);
     }
     let dashboard = KeywayDashboard::on_zookeeper(&zookeeper.addr().to_string(), "4s");
     dashboard.wait_product("it leads", PATIENCE, |product| product["groups"][1]["id"] == 2);
+    dashboard.wait_product("the promotion is dropped", PATIENCE, |product| {
+        product["events"].to_string().contains("had only begun to promote 127.0.0.1:2")
+            && !nodes.data(&path("group/group-0001")).contains("preparing")
+    });
     let (mut client, x) = (dashboard.client(), xauth());
     let stats = client.get(&format!("/api/topom/stats/{x}")).json();
     assert_eq!(keys(&stats), "closed group proxy sentinels slot_action slots");
@@ -95,41 +103,4 @@ fn a_change_leaves_the_rest_of_the_product_as_codis_has_stored_it() {
         assert_eq!(nodes.data(&path(name)), data);
     }
     nodes.wait_gone(&path("topom"), PATIENCE);
-}
-
-/// Answers like a `codis-proxy`, which has none of the routes that Keyway has added.
-fn codis_proxy() -> HttpReceiver {
-    let port = free_port();
-    let model = json!({
-        "token": format!("{port:032}"), "start_time": "", "admin_addr": format!("127.0.0.1:{port}"),
-        "proto_type": "tcp4", "proxy_addr": "127.0.0.1:1", "product_name": "codis-demo", "pid": 1,
-        "pwd": "/srv/lab", "sys": "Linux", "hostname": "vm", "datacenter": ""
-    });
-    HttpReceiver::start(port, move |request| match request.path.split('/').nth(3) {
-        Some("model") => (200, model.to_string()),
-        Some("stats") => (200, json!({"online": true}).to_string()),
-        Some("slots") => (200, "[]".to_owned()),
-        Some("xping" | "fillslots" | "start" | "sentinels") => (200, "\"OK\"".to_owned()),
-        _ => (404, "404 page not found\n".to_owned()),
-    })
-}
-
-#[test]
-fn proxies_of_codis_do_not_count_as_observers() {
-    let dir = TempDir::new().expect("make a folder");
-    let mut primary = RedisServer::start();
-    let _replica = RedisServer::options().replica_of(&primary).start();
-    let proxy = codis_proxy();
-    let after = [("KEYWAY_DASHBOARD_FAILOVER_AFTER", "2s")];
-    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &after);
-    dashboard.add_servers(&[primary.addr()]);
-    dashboard
-        .client()
-        .put(&format!("/api/topom/proxy/create/{}/{}", xauth(), proxy.addr()))
-        .expect_ok();
-    primary.kill();
-    dashboard.wait_product("the only observer gives advice", PATIENCE, |product| {
-        let problems = product["problems"].to_string();
-        problems.contains("is dead for 1 of 1") && problems.contains("can confirm it")
-    });
 }
