@@ -3,8 +3,9 @@
 mod statistics;
 
 use integration::admin::dashboard_xauth;
-use integration::wait_until;
+use integration::{KeywayDashboard, RedisServer, wait_until};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::scene::{PATIENCE, Scene, sizes};
 
@@ -63,17 +64,24 @@ fn the_number_of_slots_to_migrate_is_an_upper_limit() {
 
 #[test]
 fn a_step_that_needs_a_confirmation_names_the_command_for_it() {
-    let scene = Scene::start(2, 2, 1);
-    assert_eq!(scene.proxies[0].client().text(&["MSET", "a", "1", "b", "1", "c", "1"]), "+OK\r\n");
-    let slots: Value = (0..1024).map(|id| json!({"id": id, "group_id": 0})).collect();
-    let (mut client, addr) = (scene.dashboard.client(), scene.dashboard.addr());
-    let command = format!("`keyway admin --dashboard {addr} assign --slots 0-1023 --to 0 --yes`");
-    for query in ["?confirm=true", ""] {
-        let path = format!("/api/topom/slots/assign/{}{query}", xauth());
-        let cause = client.put_body(&path, slots.to_string().as_bytes()).cause();
-        assert!(cause.ends_with(&command), "{cause}");
+    let dir = TempDir::new().expect("make a folder");
+    let (primary, other) = (RedisServer::start(), RedisServer::start());
+    let off = [("KEYWAY_DASHBOARD_FAILOVER", "off")];
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &off);
+    dashboard.add_servers(&[primary.addr()]);
+    let (mut client, x, addr) = (dashboard.client(), xauth(), other.addr());
+    client.put(&format!("/api/topom/group/add/{x}/1/{addr}")).expect_ok();
+    assert_eq!(other.client().text(&["SET", "only", "copy"]), "+OK\r\n");
+    let admin = format!("`keyway admin --dashboard {}", dashboard.addr());
+    for query in ["", "?confirm=true"] {
+        let cause =
+            client.put(&format!("/api/topom/group/action/create/{x}/{addr}{query}")).cause();
+        assert!(cause.ends_with(&format!("{admin} group synchronize {addr} --yes`")), "{cause}");
     }
-    assert_eq!(scene.proxies[0].client().text(&["EXISTS", "a"]), ":1\r\n");
+    assert_eq!(other.client().text(&["EXISTS", "only"]), ":1\r\n");
+    let path = format!("/api/topom/slots/assign/{x}/offline?confirm=true");
+    let cause = client.put_body(&path, br#"[{"id":8},{"id":9}]"#).cause();
+    assert!(cause.ends_with(&format!("{admin} assign --slots 8-9 --to 0 --yes`")), "{cause}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use admin_api::stats::Stats;
+use config::FailoverMode;
 use dashboard::stored::{Group, GroupServer, PromotingState, Proxy, Sentinels, Slot, SyncState};
 use dashboard::{
     MonitoredGroup, Observed, ProductOverview, SentinelState, ServerInfo, Unanswered,
@@ -139,23 +140,29 @@ fn server_answers(overview: &ProductOverview) -> BTreeMap<&str, Answer<'_, Serve
     let mut answers = answers(&overview.observations.servers);
     for group in overview.product.groups() {
         let Some((primary, replicas)) = group.servers.split_first() else { continue };
+        let silent = overview.silent_primaries.iter().find(|one| one.group == group.id);
+        let best = silent.and_then(|one| one.candidate.as_ref());
         for replica in replicas {
-            let info = answers.get_mut(replica.addr.as_str()).and_then(|one| one.stats.as_mut());
-            if let Some(info) = info.filter(|info| is_changing(group, replica, info)) {
+            let answer = answers.get_mut(replica.addr.as_str());
+            let Some(info) = answer.and_then(|one| one.stats.as_mut()) else { continue };
+            if is_changing(overview, group, replica) || is_parked(info) {
                 show_as_replica(info.to_mut(), &primary.addr);
+            }
+            // `codis-ha` promotes the replica with the shortest downtime, and one with older data would be refused.
+            if best.is_some_and(|best| best.addr != replica.addr) && info.contains_key(DOWN_SECONDS)
+            {
+                info.to_mut().insert(DOWN_SECONDS.to_owned(), "-1".to_owned());
             }
         }
     }
     answers
 }
 
-/// Whether this dashboard is about to let a server follow its primary, or has parked it.
-fn is_changing(group: &Group, server: &GroupServer, info: &ServerInfo) -> bool {
+/// Whether this dashboard is going to let a server follow its primary.
+fn is_changing(overview: &ProductOverview, group: &Group, server: &GroupServer) -> bool {
     group.promoting.state != PromotingState::Nothing
         || !matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
-        || is_parked(info)
-        // It has become a replica after its last answer.
-        || (info.get("role").is_some_and(|role| role == "slave") && !info.contains_key("master_link_status"))
+        || (overview.failover != FailoverMode::Off && overview.wrong_roles.contains(&server.addr))
 }
 
 fn is_parked(info: &ServerInfo) -> bool {
@@ -163,8 +170,7 @@ fn is_parked(info: &ServerInfo) -> bool {
 }
 
 fn show_as_replica(info: &mut ServerInfo, primary: &str) {
-    let is_following = info.get("master_addr").is_some_and(|addr| addr == primary);
-    if is_following && info.contains_key("master_link_status") {
+    if info.get("master_addr").is_some_and(|addr| addr == primary) {
         return;
     }
     // `codis-ha` only promotes a replica with a downtime, and only a parked one has the data of its primary.

@@ -81,6 +81,32 @@ fn the_statistics_are_complete_after_a_reload_and_consistent_after_a_promotion()
 }
 
 #[test]
+fn codis_ha_chooses_the_replica_that_the_dashboard_accepts() {
+    let dir = TempDir::new().expect("make a folder");
+    let options = || RedisServer::options().option("repl-diskless-sync-delay", "0");
+    let mut old = options().start();
+    let [worse, best] = ["100", "1"]
+        .map(|priority| options().option("replica-priority", priority).replica_of(&old).start());
+    let advise =
+        [("KEYWAY_DASHBOARD_FAILOVER", "advise"), ("KEYWAY_DASHBOARD_FAILOVER_AFTER", "2s")];
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &advise);
+    dashboard.add_servers(&[old.addr()]);
+    complete_stats(&dashboard);
+    old.kill();
+    wait_until("only the best replica has a downtime", PATIENCE, || {
+        let stats = complete_stats(&dashboard);
+        let down = [&worse, &best].map(|server| {
+            assert_eq!(link(&stats, server)[0], json!(old.addr()));
+            let info = &stats["group"]["stats"][server.addr().to_string()]["stats"];
+            info["master_link_down_since_seconds"].as_str()?.parse::<i32>().ok()
+        });
+        if matches!(down, [Some(-1), Some(0..)]) { Ok(()) } else { Err(down) }
+    });
+    let promote = format!("/api/topom/group/promote/{}/1/{}", xauth(), best.addr());
+    assert_eq!(dashboard.client().put(&promote).status, 200);
+}
+
+#[test]
 fn the_statistics_are_not_refused_without_a_leader_or_a_coordinator() {
     let (server, mut zookeeper) = (RedisServer::start(), ZooKeeper::start());
     let addr = zookeeper.addr().to_string();
