@@ -3,6 +3,7 @@
 //! A proxy completes an update when the requests of its slots have their replies. A primary that hangs would delay it until
 //! `backend_recv_timeout`, and with it all later updates, also that for its own failover. So with `failover = "on"`, these
 //! requests end with an error when the primary has not answered for `failover_after`, and for the time that it gets for a big key.
+//! A `codis-proxy` cannot end them.
 //!
 //! Bounds: the time limit of the update; one PING at a time for each of its primaries.
 
@@ -13,8 +14,9 @@ use admin_api::SlotForm;
 use config::FailoverMode;
 use coordinator::codis3::Proxy;
 use net::liveness::silent_servers;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::codis_proxies;
 use crate::migrations::Graces;
 use crate::product::Cause;
 use crate::proxies::{Patience, Proxies, late};
@@ -36,12 +38,20 @@ pub(crate) async fn fill(
     if failover.mode != FailoverMode::On || patience.cut_off_after.is_some() {
         return client.fill(proxy, forms, next_number, patience).await;
     }
+    let deadline = Instant::now() + patience.limit;
+    let can_cut_off = async {
+        let silent = silent_primaries(forms, failover.after, graces).await;
+        if codis_proxies::is_codis(client, proxy).await {
+            return std::future::pending().await;
+        }
+        silent
+    };
+    let silent = tokio::select! {
+        biased;
+        filled = client.fill(proxy, forms, &next_number, patience) => return filled,
+        silent = can_cut_off => silent,
+    };
     let filled = async {
-        let silent = tokio::select! {
-            biased;
-            filled = client.fill(proxy, forms, &next_number, patience) => return filled,
-            silent = silent_primaries(forms, failover.after, graces) => silent,
-        };
         // Separately, because the proxy closes its connections to all servers of an update.
         let is_blocked = |form: &SlotForm| primaries(form).any(|addr| silent.contains_key(addr));
         let (blocked, others): (Vec<_>, Vec<_>) = forms.iter().cloned().partition(is_blocked);
@@ -52,7 +62,7 @@ pub(crate) async fn fill(
         }
         client.fill(proxy, &others, &next_number, patience).await
     };
-    timeout(patience.limit, filled).await.unwrap_or_else(|_| Err(late(patience.limit)))
+    timeout_at(deadline, filled).await.unwrap_or_else(|_| Err(late(patience.limit)))
 }
 
 /// Returns when primaries of these slots have not answered for so long.

@@ -26,7 +26,7 @@ pub(super) fn advice(order: &Order, dashboard: &str) -> String {
     };
     let commands =
         commands.iter().map(|one| format!("`keyway admin --dashboard {dashboard} {one}`"));
-    format!("Codis' tools cannot confirm this: use {}", Vec::from_iter(commands).join(" and "))
+    format!("The API of Codis cannot confirm this: use {}", Vec::from_iter(commands).join(" and "))
 }
 
 fn for_each_group(command: &str, slots: &[(u16, u16)]) -> Vec<String> {
