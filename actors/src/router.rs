@@ -286,7 +286,7 @@ impl RouterActor {
                 Some(keys)
                     if self.worker.is_cluster
                         || !self.routes.are_same(keys.slots(), SlotRoute::Backends(route))
-                        || self.needs_exists_by_key(keys) =>
+                        || split::needs_exists_by_key(&self.worker, keys) =>
                 {
                     self.fan_out(batch, &request, keys);
                 }

@@ -1,36 +1,25 @@
-//! The proxies of Codis 3 in a product, and what they cannot do.
+//! Checks migrations for the proxies of Codis 3, and describes their effect on a failover.
 //!
-//! * A `codis-proxy` cannot cut off requests. It answers a slot update when the requests in flight have ended, which takes
-//!   up to its `backend_recv_timeout` if their server hangs. Until then, it does not answer requests for its statistics
-//!   either. It also ignores the numbers of updates, so none must be repeated while an earlier one waits.
-//! * It moves the keys of a migrating slot only with the commands of Codis servers.
+//! A `codis-proxy` moves the keys of a migrating slot only with the commands of Codis servers. With other servers, every
+//! request for such a slot fails.
 //!
-//! Such a proxy is recognized by a route that it does not have. It answers this request even while it is blocked.
-//!
-//! Bounds: [`BLOCKED_MAX`] for a response; one probe at a time for each request.
+//! Bounds: one question for each proxy and source, with a timeout.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::liveness::LivenessQuery;
 use coordinator::codis3::{ActionState, Proxy};
 use net::RedisClient;
 use net::client::within;
 use routing::BackendAddr;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::timeout;
 
 use crate::arrivals::primary_of;
 use crate::control::Control;
 use crate::product::Refusal;
-use crate::proxies::{Proxies, Vote};
-
-/// The longest wait for a blocked proxy, as in `codis-dashboard`.
-const BLOCKED_MAX: Duration = Duration::from_secs(60);
-
-/// The time without a response before the first probe, and between further ones.
-const PROBE_PAUSE: Duration = Duration::from_millis(500);
+use crate::proxies::blocked::is_codis;
 
 /// The timeout for the questions before a migration.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,36 +28,6 @@ const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// The command with which a `codis-proxy` moves a key. All Codis servers have it.
 const MOVE_COMMAND: &[u8] = b"slotsmgrttagone";
-
-/// Whether a `codis-proxy` runs at the address of this proxy.
-pub(crate) async fn is_codis(client: &Proxies, proxy: &Proxy) -> bool {
-    matches!(client.silent_to_proxy(proxy, &LivenessQuery::about(&[])).await, Vote::Unsupported)
-}
-
-/// Waits for the response of a proxy up to `limit`, and longer while it is a `codis-proxy` that still runs.
-pub(crate) async fn wait<T>(
-    client: &Proxies,
-    proxy: &Proxy,
-    limit: Duration,
-    response: impl Future<Output = T>,
-) -> Option<T> {
-    let start = Instant::now();
-    let is_blocked = async || {
-        sleep(PROBE_PAUSE).await;
-        is_codis(client, proxy).await
-    };
-    let expired = async {
-        if timeout_at(start + limit, is_blocked()).await == Ok(true) {
-            while start.elapsed() < BLOCKED_MAX && is_blocked().await {}
-        }
-        sleep_until(start + limit).await;
-    };
-    tokio::select! {
-        biased;
-        response = response => Some(response),
-        () = expired => None,
-    }
-}
 
 /// The admin addresses of the proxies of Codis that accept clients.
 async fn serving(control: &Control) -> Vec<String> {

@@ -16,10 +16,9 @@ use coordinator::codis3::Proxy;
 use net::liveness::silent_servers;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::codis_proxies;
 use crate::migrations::Graces;
 use crate::product::Cause;
-use crate::proxies::{Patience, Proxies, late};
+use crate::proxies::{Patience, Proxies, blocked, late};
 use crate::settings::FailoverSettings;
 
 /// The primaries are only checked if an update takes longer.
@@ -41,7 +40,7 @@ pub(crate) async fn fill(
     let deadline = Instant::now() + patience.limit;
     let can_cut_off = async {
         let silent = silent_primaries(forms, failover.after, graces).await;
-        if codis_proxies::is_codis(client, proxy).await {
+        if blocked::is_codis(client, proxy).await {
             return std::future::pending().await;
         }
         silent

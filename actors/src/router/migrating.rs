@@ -77,7 +77,7 @@ impl RouterActor {
             Some(keys)
                 if is_split_by_key
                     || keys.kind().is_none()
-                    || self.needs_exists_by_key(&keys)
+                    || super::split::needs_exists_by_key(&self.worker, &keys)
                     || !self.routes.are_same(keys.slots(), SlotRoute::Migrating(route)) =>
             {
                 self.fan_out(batch, &request, &keys);

@@ -9,6 +9,7 @@ use super::routes::{ROUTES_MAX, SlotRoute};
 use super::{RouteRequest, RouterActor};
 use crate::backend_conn::ForwardRequest;
 use crate::client_error::RequestFailure;
+use crate::worker::Worker;
 
 /// The maximum number of keys of a request that is split into one part per key. Parts are numbered
 /// with 16 bits.
@@ -48,7 +49,7 @@ impl RouterActor {
             batch.merges.reserve_exact(rest.min(RESERVED_BYTES_MAX) / request.len.max(1) as usize);
         }
         let frame = request.frame(&batch.data);
-        let made = if self.needs_exists_by_key(keys) {
+        let made = if needs_exists_by_key(&self.worker, keys) {
             keys.split(frame, |place, _| place, &mut batch.new_parts)
         } else {
             keys.split(frame, destination_of, &mut batch.new_parts)
@@ -68,14 +69,6 @@ impl RouterActor {
                 SlotRoute::Held | SlotRoute::Offline => {}
             }
         }
-    }
-
-    /// Whether EXISTS needs one part per key: the servers of Codis 1.9 to 3.0 are Redis 2.8, which accepts only one.
-    #[inline]
-    pub(super) fn needs_exists_by_key(&self, keys: &FanOutRequest) -> bool {
-        keys.kind() == Some(FanOutKind::Exists)
-            && keys.keys() <= KEYS_SPLIT_MAX
-            && self.worker.shared.redis_version().starts_with("2.")
     }
 
     /// Forwards a request that cannot be split, if all its slots have the same primary and none of
@@ -101,6 +94,14 @@ impl RouterActor {
             self.add_pending(primary, request.to_forward());
         }
     }
+}
+
+/// Whether EXISTS needs one part per key: the servers of Codis 1.9 to 3.0 are Redis 2.8, which accepts only one.
+#[inline]
+pub(super) fn needs_exists_by_key(worker: &Worker, keys: &FanOutRequest) -> bool {
+    keys.kind() == Some(FanOutKind::Exists)
+        && keys.keys() <= KEYS_SPLIT_MAX
+        && worker.shared.redis_version().starts_with("2.")
 }
 
 impl RouteRequest {
