@@ -19,6 +19,7 @@
 //! | `store.rs`       | the product in the coordinator                                  |
 //! | `control.rs`     | changes of the product, and updates of all proxies              |
 //! | `hanging.rs`     | slot updates that wait for a primary that hangs                 |
+//! | `codis_proxies.rs` | checks migrations for the proxies of Codis                    |
 //! | `orders.rs`      | the requests of operators                                       |
 //! | `proxy_orders.rs` | adds, starts, drains and removes proxies                       |
 //! | `guard.rs`       | steps that need a confirmation                                  |
@@ -53,6 +54,7 @@
 
 mod actor;
 mod arrivals;
+mod codis_proxies;
 mod control;
 mod detector;
 mod election;

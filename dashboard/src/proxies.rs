@@ -3,6 +3,8 @@
 //! Bounds: one request per proxy and purpose; [`STATS_TIMEOUT`], [`CHANGE_TIMEOUT`] and the timeouts of
 //! [`admin_api::client`].
 
+pub(crate) mod blocked;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, successful};
 use admin_api::generation::{Announcement, FROM_DASHBOARD, Joined};
-use admin_api::http::{HttpClient, Method, send};
+use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
 use admin_api::moves::MoverReport;
@@ -22,7 +24,7 @@ use config::Secret;
 use coordinator::codis3::{Proxy, Sentinels};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The timeout for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -162,17 +164,16 @@ impl Proxies {
         let body = serde_json::to_vec(slots).map_err(|error| error.to_string())?;
         let client = self.client(proxy);
         let announcement = self.announcement.borrow().clone();
-        let filled = async {
-            loop {
-                let sent =
-                    client.fill_in_order(body.clone(), next_number(), &announcement, cut_off_after);
-                if let Ok(answer) = timeout(REPEAT_PERIOD, sent).await {
-                    return answer;
-                }
+        let deadline = Instant::now() + limit;
+        while Instant::now() < deadline {
+            let patience = REPEAT_PERIOD.min(deadline - Instant::now());
+            let sent =
+                client.fill_in_order(body.clone(), next_number(), &announcement, cut_off_after);
+            if let Some(answer) = blocked::wait(self, proxy, patience, sent).await {
+                return answer.map(drop).map_err(|error| error.to_string());
             }
-        };
-        let answer = timeout(limit, filled).await;
-        answer.map_err(|_| late(limit))?.map(drop).map_err(|error| error.to_string())
+        }
+        Err(late(limit))
     }
 
     /// Lets a proxy accept clients.
@@ -216,8 +217,17 @@ impl Proxies {
     /// Reads the statistics.
     pub(crate) async fn stats(&self, proxy: &Proxy) -> Result<Stats, Unanswered> {
         let client = self.client(proxy);
-        let answer = timeout(STATS_TIMEOUT, client.ask("stats/{xauth}", &[FROM_DASHBOARD])).await;
-        let body = answer.map_err(|_| Unanswered::Late)?;
+        let asked = async {
+            loop {
+                match client.ask("stats/{xauth}", &[FROM_DASHBOARD]).await {
+                    // A blocked codis-proxy answers later.
+                    Err(ApiError::Http(HttpError::Timeout(_))) => {}
+                    answer => return answer,
+                }
+            }
+        };
+        let body =
+            blocked::wait(self, proxy, STATS_TIMEOUT, asked).await.ok_or(Unanswered::Late)?;
         body.and_then(|body| parse(&body)).map_err(|error| Unanswered::Error(error.to_string()))
     }
 

@@ -35,7 +35,7 @@ use crate::orders::{Order, OrderResult};
 use crate::problems::{Problem, Remedy};
 use crate::product::{ProductChange, Refusal};
 use crate::proxies::Unanswered;
-use crate::sentinels;
+use crate::{codis_proxies, sentinels};
 
 /// A drained proxy is removed after so many rounds without clients. Load balancers need some seconds to notice
 /// that it is not ready any more.
@@ -190,6 +190,7 @@ pub(crate) async fn bring_online(control: &Control, proxy: &Proxy) -> Result<(),
     control.fill_proxy(proxy).await.map_err(failed)?;
     control.enroll(proxy, true).await.map_err(failed)?;
     crate::expectations::send_first(control, proxy).await;
+    codis_proxies::check_joining(control, proxy).await.map_err(|refusal| refusal.to_string())?;
     control.proxies.start(proxy).await.map_err(failed)?;
     let sentinels = control.read(|product| product.sentinels().clone());
     control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)

@@ -179,7 +179,15 @@ fn continue_later(control: &Rc<Control>, group: u16) {
 async fn finish_promotion(control: &Control, group: u16, promoting: Promoting<'_>) {
     let done = match state_of(control, group) {
         PromotingState::Nothing => Ok(()),
-        PromotingState::Preparing => abort(control, group).await,
+        PromotingState::Preparing => {
+            let replica =
+                control.read(|product| promoted_replica(product, group)).unwrap_or_default();
+            let text = format!(
+                "group {group} keeps its primary: the previous dashboard had only begun to promote {replica}"
+            );
+            control.note(OWN_NAME, text, None).await;
+            abort(control, group).await
+        }
         PromotingState::Prepared => finish_prepared(control, group).await,
         PromotingState::Finished => finish(control, group).await,
     };

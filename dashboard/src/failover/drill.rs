@@ -7,10 +7,10 @@ use tokio::time::timeout;
 use super::{Failover, obstacle_if_dead};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::histories;
 use crate::orders::OrderResult;
 use crate::problems::Problem;
 use crate::product::{Mandate, Refusal};
+use crate::{codis_proxies, histories};
 
 /// The time from the last check until the new primary serves requests: that for a primary that hangs.
 const SWITCH_TIME: Duration = Duration::from_secs(4);
@@ -94,6 +94,7 @@ impl Failover {
         lines.extend(known.servers.iter().map(|server| &server.addr).filter(has_no_config).map(|addr| {
             format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")
         }));
+        lines.extend(codis_proxies::failover_delay(control).await);
         lines.push("nothing was changed".to_owned());
         Ok(OrderResult::Text(lines.join("\n")))
     }

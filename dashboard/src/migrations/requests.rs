@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::grace::Checked;
 use super::slot_set;
 use crate::arrivals::{context, primary_of};
+use crate::codis_proxies;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
@@ -78,6 +79,8 @@ pub(crate) async fn check(
     if transfers.is_empty() {
         return Ok(());
     }
+    codis_proxies::check_sources(control, transfers.iter().map(|one| &one.request().source))
+        .await?;
     let reports = ask_readiness(control).await;
     if let Ok(Err(TransferError::Unfit { text })) =
         timeout(CHECK_TIMEOUT, check_request(&transfers, &reports)).await

@@ -24,10 +24,10 @@ use crate::control::{Control, ProxyTable, all_slots, generation_of};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
-use crate::new_servers;
 use crate::orders::Order;
 use crate::problems::{Problem, Remedy};
 use crate::product::{KEY_SPACE, Refusal};
+use crate::{codis_proxies, new_servers};
 
 const REFUSED_MAX: usize = 64;
 
@@ -82,6 +82,7 @@ pub(crate) async fn add_proxy(
         control.accept(generation).await?;
     }
     control.meet(&proxy, &stats).await?;
+    codis_proxies::check_joining(control, &proxy).await?;
     let brought = brought_table(control, &proxy, &stats, consent).await;
     if let Err(DashboardError::Unconfirmed(risk)) = &brought {
         control.refused_proxies.note(&proxy.admin_addr, risk.clone());
