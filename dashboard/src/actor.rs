@@ -39,7 +39,7 @@ use crate::election::{Elected, elect, register};
 use crate::error::DashboardError;
 use crate::guard::Consent;
 use crate::leases::{Grants, LeaseSource};
-use crate::orders::{Order, OrderResult};
+use crate::order::{Order, OrderResult};
 use crate::overview::{DashboardRole, LastTerm};
 use crate::place::Place;
 use crate::product::Refusal;

@@ -14,6 +14,8 @@
 //! (`control/generations.rs`).
 
 mod generations;
+pub(crate) mod graces;
+pub(crate) mod notes;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,18 +33,16 @@ use tokio::time::timeout;
 
 use self::generations::Standing;
 pub(crate) use self::generations::{ProxyTable, generation_of};
+use self::graces::Graces;
+use self::notes::{Configuration, DepartedProxies, MaintainedServers, RefusedProxies};
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
 use crate::hanging;
 use crate::histories::Histories;
 use crate::leases::Leases;
 use crate::losses::Losses;
-use crate::maintenance::MaintainedServers;
-use crate::migrations::Graces;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 use crate::proxies::{Patience, Proxies, SlotRequests};
-use crate::proxy_orders::{DepartedProxies, RefusedProxies};
-use crate::sentinels::Configuration;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
 use crate::store::{Document, Store};

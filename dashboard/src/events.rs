@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::migrations::slot_set;
+use crate::product::slot_set;
 
 /// The user of changes that the dashboard makes by itself, in the event log.
 pub(crate) const OWN_NAME: &str = "dashboard";

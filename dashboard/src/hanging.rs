@@ -16,7 +16,7 @@ use coordinator::codis3::Proxy;
 use net::liveness::silent_servers;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::migrations::Graces;
+use crate::control::graces::Graces;
 use crate::product::Cause;
 use crate::proxies::{Patience, Proxies, blocked, late};
 use crate::settings::FailoverSettings;

@@ -20,7 +20,7 @@
 //! | `control.rs`     | changes of the product, and updates of all proxies              |
 //! | `hanging.rs`     | slot updates that wait for a primary that hangs                 |
 //! | `codis_proxies.rs` | checks migrations for the proxies of Codis                    |
-//! | `orders.rs`      | the requests of operators                                       |
+//! | `order.rs`       | the requests of operators; `orders.rs` executes them            |
 //! | `proxy_orders.rs` | adds, starts, drains and removes proxies                       |
 //! | `guard.rs`       | steps that need a confirmation                                  |
 //! | `new_servers.rs` | adds servers with their replicas, and gives slots to them       |
@@ -76,6 +76,7 @@ mod new_servers;
 mod observer;
 mod observers;
 mod old_product;
+mod order;
 mod orders;
 mod overview;
 mod place;
@@ -106,10 +107,9 @@ pub use failover::SilentPrimary;
 pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
 pub use losses::FailoverRecord;
 pub use migrations::BatchProgress;
-pub use migrations::requests::Allowed;
 pub use observer::{Observations, Observed};
 pub use old_product::{ImportError, OldProduct, read_old_product};
-pub use orders::{Order, OrderResult};
+pub use order::{Allowed, Order, OrderResult};
 pub use overview::{DashboardRole, LastTerm, ProductOverview};
 pub use place::Place;
 pub use problems::{Problem, Remedy};

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
-use crate::migrations::slot_set;
+use crate::product::slot_set;
 use crate::product::{Cause, Loss, ServerState, slots_at_risk};
 use crate::store::Document;
 

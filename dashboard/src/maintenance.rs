@@ -6,16 +6,15 @@
 //!
 //! A restart is recognized by the `run_id`. The next leader continues with the stored list.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::Group;
-use serde::{Deserialize, Serialize};
 use slog::info;
 use tokio::time::{Instant, sleep};
 
 use crate::control::Control;
+use crate::control::notes::Maintained;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::histories;
@@ -29,17 +28,6 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// How often the servers are looked at.
 const PERIOD: Duration = Duration::from_secs(1);
-
-/// A server in maintenance.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Maintained {
-    run_id: String,
-    /// Whether it has served reads.
-    serves_reads: bool,
-}
-
-/// By address.
-pub(crate) type MaintainedServers = BTreeMap<String, Maintained>;
 
 /// Takes a server out of use. Returns what the operator can do now.
 pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, DashboardError> {

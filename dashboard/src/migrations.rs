@@ -31,7 +31,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::SlotSet;
 use admin_api::moves::MoveOptions;
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
@@ -40,10 +39,10 @@ use tokio::time::{sleep, timeout};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::product::{Batch, KEY_SPACE, batch_with_source_user};
+use crate::product::{Batch, KEY_SPACE, batch_with_source_user, slot_set};
 use crate::source_users;
 use drain::Drain;
-pub(crate) use grace::Graces;
+use crate::control::graces::Graces;
 pub use running::BatchProgress;
 use running::Running;
 
@@ -255,7 +254,3 @@ fn of_server(error: impl std::fmt::Display) -> DashboardError {
     DashboardError::Server(error.to_string())
 }
 
-/// The slots with these numbers.
-pub(crate) fn slot_set(slots: &[u16]) -> SlotSet {
-    SlotSet::of(slots.iter().filter_map(|slot| KEY_SPACE.slot(*slot)).collect())
-}

@@ -1,19 +1,9 @@
 //! What needs the attention of an operator: the one source for `status`, the page and the metrics.
 
 mod groups;
+pub(crate) mod product;
 
-use std::collections::BTreeMap;
-
-use coordinator::codis3::Group;
-
-use self::groups::GroupFacts;
-use crate::control::Control;
-use crate::events::now;
-use crate::failover::{Failover, SilentPrimary};
-use crate::observer::Observations;
-use crate::orders::Order;
-use crate::product::{Comparison, PrimaryState, Product, Share, slots_at_risk};
-use crate::roles::Roles;
+use crate::order::Order;
 
 /// Something that is wrong, or a risk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,80 +49,3 @@ impl Problem {
     }
 }
 
-/// The problems of all groups, those of primaries first.
-pub(crate) fn of_groups(
-    control: &Control,
-    roles: &Roles,
-    failover: &Failover,
-    all: &BTreeMap<u16, Comparison>,
-    silent: &[SilentPrimary],
-) -> Vec<Problem> {
-    let (last, maintained) = (control.servers.last(), control.maintained.borrow());
-    control.read(|product| {
-        let (used, mut slots) = (product.used_groups(), BTreeMap::<u16, Vec<u16>>::new());
-        for slot in product.slots() {
-            slots.entry(slot.group_id).or_default().push(slot.id);
-        }
-        let spare =
-            all.iter().find(|(id, one)| one.primary == PrimaryState::Serving && used.contains(id));
-        let problems = |group: &Group| {
-            let compared = all.get(&group.id)?;
-            let facts = GroupFacts {
-                group,
-                compared,
-                last: &last,
-                roles,
-                slots: slots.get(&group.id).map_or(&[], Vec::as_slice),
-                is_used: used.contains(&group.id),
-                silent: silent.iter().find(|one| one.group == group.id),
-                hindrance: failover.hindrance(group.id, compared),
-                is_at_risk: compared.primary != PrimaryState::Serving
-                    && !slots_at_risk(product, group.id).is_empty(),
-                spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),
-                is_maintained: &|addr| maintained.contains_key(addr),
-                now: now(),
-            };
-            Some(facts.problems())
-        };
-        let (primaries, others): (Vec<_>, Vec<_>) = product.groups().filter_map(problems).unzip();
-        primaries.into_iter().flatten().chain(others.into_iter().flatten()).collect()
-    })
-}
-
-/// Slots without a group.
-pub(crate) fn of_slots(product: &Product) -> Option<Problem> {
-    let offline = product.slots().iter().filter(|slot| slot.group_id == 0).count();
-    (offline > 0 && product.groups().next().is_some()).then(|| {
-        Problem::new(
-            "offline_slots",
-            format!("{offline} slots are offline: assign them to a group"),
-        )
-        .with_remedy(Remedy {
-            label: "Spread the slots".to_owned(),
-            command: "rebalance --yes".to_owned(),
-            order: Order::Rebalance {
-                is_confirmed: true,
-                by: Share::Slots,
-                allow: crate::Allowed::default(),
-            },
-        })
-    })
-}
-
-/// Sentinels that do not answer.
-pub(crate) fn of_sentinels(last: &Observations) -> Vec<Problem> {
-    let silent =
-        last.sentinels.iter().filter_map(|(addr, one)| Some((addr, one.answer.as_ref().err()?)));
-    let problem = |(addr, error): (&String, &crate::Unanswered)| {
-        let text = format!(
-            "the Sentinel {addr} does not answer ({}): start it again, or remove it",
-            error.cause()
-        );
-        Problem::new("silent_sentinel", text).with_remedy(Remedy {
-            label: "Remove the Sentinel".to_owned(),
-            command: format!("sentinels remove {addr} --force"),
-            order: Order::RemoveSentinel { addr: addr.clone(), is_forced: true },
-        })
-    };
-    silent.map(problem).collect()
-}

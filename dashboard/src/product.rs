@@ -27,6 +27,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::SlotSet;
 use coordinator::codis3::{Group, GroupId, Proxy, Sentinels, Slot};
 use routing::KeySpace;
 use thiserror::Error;
@@ -69,6 +70,11 @@ pub use weighted::{Share, plan_by_weight, spread_weights};
 
 /// The key space of Codis.
 pub(crate) const KEY_SPACE: KeySpace = KeySpace::Codis;
+
+/// The slots with these numbers.
+pub(crate) fn slot_set(slots: &[u16]) -> SlotSet {
+    SlotSet::of(slots.iter().filter_map(|slot| KEY_SPACE.slot(*slot)).collect())
+}
 
 /// The reason why a request is impossible. It has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -24,14 +24,13 @@ use coordinator::codis3::Proxy;
 use slog::{info, warn};
 
 use self::backups::Backup;
-pub(crate) use self::departures::DepartedProxies;
-pub(crate) use self::joining::{RefusedProxies, add_proxy};
+pub(crate) use self::joining::add_proxy;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::guard::Consent;
 use crate::observer::Observations;
-use crate::orders::{Order, OrderResult};
+use crate::order::{Order, OrderResult};
 use crate::problems::{Problem, Remedy};
 use crate::product::{ProductChange, Refusal};
 use crate::proxies::Unanswered;

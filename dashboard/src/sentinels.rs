@@ -29,6 +29,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::control::Control;
+use crate::control::notes::Configured;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
 use crate::new_servers::known_as;
@@ -48,23 +49,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The last answers of the Sentinels, by address.
 type States = BTreeMap<String, Observed<SentinelState>>;
-
-/// What the leader has configured.
-#[derive(Default)]
-pub(crate) struct Configuration {
-    /// Held while Sentinels are configured.
-    turn: Mutex<Done>,
-    /// Why the last attempt has failed.
-    error: RefCell<Option<String>>,
-}
-
-#[derive(Default)]
-struct Done {
-    /// The Sentinels of the product at that time.
-    servers: Vec<String>,
-    /// The addresses of Sentinels and the tokens of proxies that need nothing more.
-    finished: BTreeSet<String>,
-}
 
 /// What prevents a failover by the Sentinels.
 pub(crate) fn problem(control: &Control) -> Option<String> {
@@ -275,7 +259,7 @@ async fn configure(control: &Control) -> Result<(), DashboardError> {
         (product.sentinels().servers.clone(), proxies)
     });
     if done.servers != sentinels {
-        *done = Done { servers: sentinels.clone(), finished: BTreeSet::new() };
+        *done = Configured { servers: sentinels.clone(), finished: BTreeSet::new() };
     }
     let states = read_states(control, &sentinels).await;
     // A resync must not restore a primary that they have just replaced.

@@ -49,7 +49,7 @@ use slog::Logger;
 use tokio::sync::Notify;
 
 pub use self::history::ProductHistoryActor;
-use crate::SetLogLevel;
+use crate::admin::SetLogLevel;
 use crate::foreign_pages::OwnSite;
 use crate::hosts::HostNames;
 use crate::reply::{self, Refusal};

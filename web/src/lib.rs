@@ -69,7 +69,13 @@ mod throttle;
 mod usage;
 mod view;
 
+use std::io;
+use std::net::TcpListener;
+
+use actix::Addr;
+use actix_server::Server;
 use actix_web::{guard, web};
+use admin_api::UpdateOrder;
 
 pub use actix_web::dev::ServerHandle;
 pub use admin::{Admin, SetLogLevel};
@@ -83,7 +89,27 @@ pub use registration::{FirstSlots, Registration, SaveJoined};
 pub use samaritan::{
     RunningService, RunningServices, ServicesAdmin, ServicesServer, serve_services,
 };
-pub use server::serve;
+
+/// Starts the server on a bound socket. Its handle stops it. `connections_max` can only lower the usual limit.
+///
+/// # Errors
+/// The socket cannot be used.
+pub fn serve(
+    listener: TcpListener,
+    admin: Admin,
+    history: Addr<HistoryActor>,
+    connections_max: usize,
+) -> io::Result<Server> {
+    let update_order = web::Data::new(UpdateOrder::default());
+    server::listen(listener, connections_max, move |app| {
+        let own_site = foreign_pages::OwnSite { hosts: admin.identity.hosts.clone(), log: admin.log.clone() };
+        app.app_data(web::Data::new(admin.clone()))
+            .app_data(web::Data::new(own_site))
+            .app_data(update_order.clone())
+            .app_data(web::Data::new(history.clone()));
+        routes(app);
+    })
+}
 
 /// All routes. Other paths and methods return 404.
 fn routes(app: &mut web::ServiceConfig) {

@@ -36,7 +36,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use self::metrics::{LastFlush, Metric, metrics};
-use crate::ServerHandle;
+use actix_web::dev::ServerHandle;
 use crate::hosts::HostNames;
 use crate::push::{Health, log_change, send_to_statsd};
 use crate::reply;

@@ -25,7 +25,6 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use actix::Addr;
 use actix_http::{HttpService, Protocol};
 use actix_server::Server;
 use actix_service::{
@@ -35,16 +34,13 @@ use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Extensions, ServiceRequest, ServiceResponse};
 use actix_web::middleware::{Compress, Next, NormalizePath, from_fn};
 use actix_web::{App, web};
-use admin_api::UpdateOrder;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::admin::Admin;
-use crate::foreign_pages::OwnSite;
 use crate::throttle::Throttle;
-use crate::{HistoryActor, foreign_pages, routes};
+use crate::foreign_pages;
 
 /// The maximum number of connections.
 const CONNECTIONS_MAX: usize = 512;
@@ -76,29 +72,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for running requests when the server stops, in seconds.
 const STOP_TIMEOUT_SECONDS: u64 = 1;
 
-/// Starts the server on a bound socket. Its handle stops it. `connections_max` can only lower
-/// [`CONNECTIONS_MAX`].
-///
-/// # Errors
-/// The socket cannot be used.
-pub fn serve(
-    listener: TcpListener,
-    admin: Admin,
-    history: Addr<HistoryActor>,
-    connections_max: usize,
-) -> io::Result<Server> {
-    let update_order = web::Data::new(UpdateOrder::default());
-    listen(listener, connections_max, move |app| {
-        let own_site = OwnSite { hosts: admin.identity.hosts.clone(), log: admin.log.clone() };
-        app.app_data(web::Data::new(admin.clone()))
-            .app_data(web::Data::new(own_site))
-            .app_data(update_order.clone())
-            .app_data(web::Data::new(history.clone()));
-        routes(app);
-    })
-}
 
-/// The same with other routes.
+/// Starts a server with these routes on a bound socket. `connections_max` can only lower [`CONNECTIONS_MAX`].
 pub(crate) fn listen(
     listener: TcpListener,
     connections_max: usize,

@@ -29,7 +29,7 @@ use tokio::time::timeout;
 
 use super::Control;
 use crate::error::DashboardError;
-use crate::orders::Order;
+use crate::order::Order;
 use crate::problems::{Problem, Remedy};
 use crate::product::{Product, ProductChange, Refusal};
 use crate::store::Document;

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::{Failover, obstacle_if_dead};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::orders::OrderResult;
+use crate::order::OrderResult;
 use crate::problems::Problem;
 use crate::product::{Mandate, Refusal};
 use crate::{codis_proxies, histories};

@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Migrations;
-use super::requests::{self, Allowed};
+use super::requests;
+use crate::order::Allowed;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, slots_text};

@@ -2,8 +2,6 @@
 //!
 //! A proxy may move a key at any time while its slot migrates. So both servers of a batch have a grace while the source
 //! has a blocking key (`mover::BlockingKeys`). These keys move first. A server that refuses connections has no grace.
-//!
-//! Bounds: [`GRACE_MAX`]; an entry of [`Graces`] expires unless a batch renews it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,53 +20,11 @@ use super::Migrations;
 use super::running::Running;
 use crate::arrivals::primary_of;
 use crate::control::Control;
+use crate::control::graces::{Graces, LINGER};
 use crate::store::Document;
-
-/// An idle machine needs 10 ms per megabyte, a busy one or a slow network ten times as much.
-const MS_PER_MEGABYTE: u64 = 200;
-
-const GRACE_MAX: Duration = Duration::from_secs(300);
-
-/// How long a grace stays after its key has moved. The observers have to ask the server again.
-const LINGER: Duration = Duration::from_secs(4);
 
 /// How often a batch renews its graces, and the time limit for a connection.
 const RENEWAL_PERIOD: Duration = Duration::from_millis(250);
-
-/// How much longer than `failover_after` servers may be silent.
-#[derive(Default)]
-pub(crate) struct Graces {
-    /// When each grace of a server expires.
-    expiries: RefCell<BTreeMap<(String, Duration), Instant>>,
-}
-
-impl Graces {
-    /// The grace of a server; zero for most.
-    pub(crate) fn of(&self, addr: &str) -> Duration {
-        let (expiries, now) = (self.expiries.borrow(), Instant::now());
-        let valid = expiries.iter().filter(|((known, _), expiry)| known == addr && now < **expiry);
-        valid.map(|((_, grace), _)| *grace).max().unwrap_or_default()
-    }
-
-    /// The source sends a key for a measurement, which blocks it like a migration.
-    pub(super) fn for_measurement(&self, addr: &BackendAddr, bytes: u64, is_over: bool) {
-        self.grant(addr, bytes, if is_over { LINGER } else { grace_for(bytes) });
-    }
-
-    fn grant(&self, addr: &BackendAddr, bytes: u64, validity: Duration) {
-        let (mut expiries, now) = (self.expiries.borrow_mut(), Instant::now());
-        expiries.retain(|_, expiry| now < *expiry);
-        expiries.insert((addr.to_string(), grace_for(bytes)), now + validity);
-    }
-
-    fn revoke(&self, addr: &BackendAddr) {
-        self.expiries.borrow_mut().retain(|(known, _), _| known != addr.as_str());
-    }
-}
-
-fn grace_for(bytes: u64) -> Duration {
-    Duration::from_millis(bytes.saturating_mul(MS_PER_MEGABYTE) >> 20).min(GRACE_MAX)
-}
 
 /// The observer of a transfer that is only checked.
 pub(super) struct Checked(pub(super) Rc<Graces>);

@@ -12,12 +12,12 @@ use std::time::Duration;
 use admin_api::moves::MoveOptions;
 use admin_api::readiness::ReadinessReport;
 use mover::{KeyTransfer, TransferError, TransferRequest, check_clients, check_request};
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::grace::Checked;
-use super::slot_set;
+use crate::order::Allowed;
+use crate::product::slot_set;
 use crate::arrivals::{context, primary_of};
 use crate::codis_proxies;
 use crate::control::Control;
@@ -27,24 +27,6 @@ use crate::product::{Product, ProductChange, Refusal, allow_eviction};
 
 /// The time limit for the checks of the servers.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The risks that an operator accepts for a migration.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Allowed {
-    /// Clients use scripts or functions.
-    pub scripts: bool,
-    /// A target evicts keys.
-    pub eviction: bool,
-}
-
-impl Allowed {
-    /// Such a value is omitted in JSON, because earlier versions refuse unknown fields.
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature is serde's")]
-    pub(crate) fn is_nothing(&self) -> bool {
-        *self == Self::default()
-    }
-}
 
 /// The changes that request migrations: slots with their new groups.
 pub(crate) fn changes(

@@ -7,8 +7,8 @@ use coordinator::codis3::{Group, PromotingState, SyncState};
 
 use super::{Problem, Remedy};
 use crate::failover::SilentPrimary;
-use crate::migrations::slot_set;
-use crate::orders::Order;
+use crate::product::slot_set;
+use crate::order::Order;
 use crate::product::{Comparison, PARKED, PrimaryState, ReplicaState, ServerState, Sight};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;

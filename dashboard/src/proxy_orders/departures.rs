@@ -28,13 +28,6 @@ use crate::store::Document;
 const DEPARTED_MAX: usize = 64;
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// The proxies that are added again when they answer, the oldest first.
-#[derive(Default)]
-pub(crate) struct DepartedProxies {
-    proxies: RefCell<Vec<Proxy>>,
-    /// Held while they are stored.
-    saving: Mutex<()>,
-}
 
 /// Reads the departed proxies, and adds them again when they return.
 pub(super) async fn begin(control: &Rc<Control>) -> Result<(), CoordinatorError> {

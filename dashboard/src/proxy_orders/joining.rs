@@ -20,11 +20,12 @@ use coordinator::codis3::Proxy;
 use tokio::time::Instant;
 
 use super::{bring_online, departures, tables};
+use crate::control::notes::RefusedProxies;
 use crate::control::{Control, ProxyTable, all_slots, generation_of};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
-use crate::orders::Order;
+use crate::order::Order;
 use crate::problems::{Problem, Remedy};
 use crate::product::{KEY_SPACE, Refusal};
 use crate::{codis_proxies, new_servers};
@@ -33,10 +34,6 @@ const REFUSED_MAX: usize = 64;
 
 /// Longer than the delay of a proxy between two attempts.
 const REFUSED_TIME: Duration = Duration::from_secs(30);
-
-/// The proxies that wait for a confirmation, by address, with the risk.
-#[derive(Default)]
-pub(crate) struct RefusedProxies(RefCell<BTreeMap<String, (String, Instant)>>);
 
 impl RefusedProxies {
     fn note(&self, addr: &str, risk: String) {

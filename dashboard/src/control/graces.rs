@@ -1,0 +1,54 @@
+//! The time that primaries get for big keys. `migrations/grace.rs` grants it.
+//!
+//! Bounds: [`GRACE_MAX`]; an entry expires unless a batch renews it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use routing::BackendAddr;
+use tokio::time::Instant;
+
+/// An idle machine needs 10 ms per megabyte, a busy one or a slow network ten times as much.
+const MS_PER_MEGABYTE: u64 = 200;
+
+const GRACE_MAX: Duration = Duration::from_secs(300);
+
+/// How long a grace stays after its key has moved. The observers have to ask the server again.
+pub(crate) const LINGER: Duration = Duration::from_secs(4);
+
+/// How much longer than `failover_after` servers may be silent.
+#[derive(Default)]
+pub(crate) struct Graces {
+    /// When each grace of a server expires.
+    expiries: RefCell<BTreeMap<(String, Duration), Instant>>,
+}
+
+impl Graces {
+    /// The grace of a server; zero for most.
+    pub(crate) fn of(&self, addr: &str) -> Duration {
+        let (expiries, now) = (self.expiries.borrow(), Instant::now());
+        let valid = expiries.iter().filter(|((known, _), expiry)| known == addr && now < **expiry);
+        valid.map(|((_, grace), _)| *grace).max().unwrap_or_default()
+    }
+
+    /// The source sends a key for a measurement, which blocks it like a migration.
+    pub(crate) fn for_measurement(&self, addr: &BackendAddr, bytes: u64, is_over: bool) {
+        self.grant(addr, bytes, if is_over { LINGER } else { grace_for(bytes) });
+    }
+
+    pub(crate) fn grant(&self, addr: &BackendAddr, bytes: u64, validity: Duration) {
+        let (mut expiries, now) = (self.expiries.borrow_mut(), Instant::now());
+        expiries.retain(|_, expiry| now < *expiry);
+        expiries.insert((addr.to_string(), grace_for(bytes)), now + validity);
+    }
+
+    pub(crate) fn revoke(&self, addr: &BackendAddr) {
+        self.expiries.borrow_mut().retain(|(known, _), _| known != addr.as_str());
+    }
+}
+
+pub(crate) fn grace_for(bytes: u64) -> Duration {
+    Duration::from_millis(bytes.saturating_mul(MS_PER_MEGABYTE) >> 20).min(GRACE_MAX)
+}
+

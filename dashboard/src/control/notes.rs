@@ -1,0 +1,50 @@
+//! What the tasks of a leader note for each other.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use coordinator::codis3::Proxy;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// The proxies that are added again when they answer, the oldest first.
+#[derive(Default)]
+pub(crate) struct DepartedProxies {
+    pub(crate) proxies: RefCell<Vec<Proxy>>,
+    /// Held while they are stored.
+    pub(crate) saving: Mutex<()>,
+}
+
+/// The proxies that wait for a confirmation, by address, with the risk.
+#[derive(Default)]
+pub(crate) struct RefusedProxies(pub(crate) RefCell<BTreeMap<String, (String, Instant)>>);
+
+/// What the leader has configured in the Sentinels.
+#[derive(Default)]
+pub(crate) struct Configuration {
+    /// Held while Sentinels are configured.
+    pub(crate) turn: Mutex<Configured>,
+    /// Why the last attempt has failed.
+    pub(crate) error: RefCell<Option<String>>,
+}
+
+#[derive(Default)]
+pub(crate) struct Configured {
+    /// The Sentinels of the product at that time.
+    pub(crate) servers: Vec<String>,
+    /// The addresses of Sentinels and the tokens of proxies that need nothing more.
+    pub(crate) finished: BTreeSet<String>,
+}
+
+/// A server in maintenance.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Maintained {
+    pub(crate) run_id: String,
+    /// Whether it has served reads.
+    pub(crate) serves_reads: bool,
+}
+
+/// By address.
+pub(crate) type MaintainedServers = BTreeMap<String, Maintained>;
+
