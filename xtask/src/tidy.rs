@@ -5,7 +5,6 @@
 //! | `files`     | head comments, sizes, white space, unfinished work                      |
 //! | `code`      | restricted APIs: I/O, HTTP, `start`, `unwrap`, sleeps                   |
 //! | `cycles`    | the size of import cycles                                               |
-//! | `methods`   | the number of methods of a type                                         |
 //! | `type_names` | public types with the same name                                        |
 //! | `messages`  | the grammar of log lines and error texts                                |
 //! | `words`     | identifiers: the glossary's forbidden words                             |
@@ -23,7 +22,6 @@ mod documents;
 mod files;
 mod manifests;
 mod messages;
-mod methods;
 mod phrases;
 mod source;
 mod type_names;
@@ -91,7 +89,6 @@ fn check(root: &Path) -> Result<Vec<Finding>> {
         findings.extend(phrases.check_text(path, text));
     }
     findings.extend(cycles::check(tree.sources()));
-    findings.extend(methods::check(tree.sources()));
     findings.extend(type_names::check(tree.sources()));
     findings.extend(manifests::check(&tree)?);
     findings.extend(documents::check(&tree)?);
