@@ -210,7 +210,7 @@ impl<'a> Registrar<'a> {
             Ok(()) => info!(self.log, "the proxy has signed off"),
             Err(_) => {
                 info!(self.log, "the proxy could not sign off: if it does not start again, remove it with \
-                `keyway admin proxies remove --force`"; "error" => format!("{last_error:#}"))
+                `keyway admin proxies remove --force`"; "error" => format!("{last_error:#}"));
             }
         }
     }

@@ -95,8 +95,7 @@ pub(crate) async fn serve(
     let (mut signals, progress) = (Signals::new()?, host.progress());
     let (dashboard, mut old, sockets, host) = host.parts();
     // Without slots, the proxy waits for a dashboard.
-    let source = slots.source();
-    let is_managed = source == SlotsSource::Dashboard;
+    let (source, is_managed) = (slots.source(), slots.source() == SlotsSource::Dashboard);
     let (mut settings, given) = slots.apply(config)?;
     let (mut start, backends) =
         choose_slots(&settings, source, given, old.as_mut(), host.as_ref(), &log).await?;

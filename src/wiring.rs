@@ -153,11 +153,7 @@ impl Proxy {
         let topology = topology.saving(state.as_ref().map(State::save_slots)).after(predecessor);
         let topology = topology.start();
         let (arbiters, supervisors) = start_workers(&workers, table, &topology, log).await?;
-        let server_info = ServerInfoActor::new(Arc::clone(&shared), topology.clone());
-        workers.set_server_info(server_info.start());
-        if table.assignments().all(|(_, assignment)| assignment.is_offline()) {
-            actix_rt::spawn(learn_version(Arc::clone(&shared), topology.clone()));
-        }
+        watch_servers(&shared, &workers, table, &topology);
         let cluster = watch_cluster(&shared, &topology, log);
         let sentinels = follow_sentinels(servers, &shared, &topology, log).await?;
         let journaled = state.as_ref().filter(|_| launch.has_mover);
@@ -319,6 +315,19 @@ impl Proxy {
         let stopped = self.admin_server.stop(true);
         let _ = tokio::time::timeout(ADMIN_STOP_TIMEOUT, stopped).await;
         end_workers(self.arbiters).await;
+    }
+}
+
+/// Starts what reads INFO of the servers.
+fn watch_servers(
+    shared: &Arc<Shared>,
+    workers: &Workers,
+    table: &SlotTable,
+    topology: &Addr<TopologyActor>,
+) {
+    workers.set_server_info(ServerInfoActor::new(Arc::clone(shared), topology.clone()).start());
+    if table.assignments().all(|(_, assignment)| assignment.is_offline()) {
+        actix_rt::spawn(learn_version(Arc::clone(shared), topology.clone()));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Replaces primaries that are dead, or have come back without their data.
+//! Replaces primaries that are dead, or have returned without their data.
 //!
 //! ```text
 //! detector.rs ──► dead: most observers had no answer for `failover_after` ─┐

@@ -133,7 +133,7 @@ pub(crate) async fn update(
     drop(saving);
     control.changed.notify_waiters();
     if let Some(event) = event(&before, &lineage) {
-        warn!(control.log, "a primary has come back changed"; "group" => id, "result" => &event);
+        warn!(control.log, "a primary has returned changed"; "group" => id, "result" => &event);
         control.note(OWN_NAME, format!("group {id}: {event}"), None).await;
     }
     Ok(())
@@ -146,7 +146,7 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
         return Some(loss.to_string());
     }
     if after.impostor.is_some() && after.impostor != before.impostor {
-        return Some(format!("the primary {addr} has come back without data that a replica has"));
+        return Some(format!("the primary {addr} has returned without data that a replica has"));
     }
     let has_restarted =
         before.primary == *addr && !before.run_id.is_empty() && before.run_id != after.run_id;

@@ -88,7 +88,7 @@ impl Binding {
     }
 
     /// A bound proxy with these panels.
-    fn with_panels(old: Option<Self>, panels: Vec<Panel>) -> Self {
+    fn with_panels(old: Option<&Self>, panels: Vec<Panel>) -> Self {
         let has_ended = matches!(old, Some(Self::Extended { has_ended: true, .. }));
         if panels == [Panel::default()] {
             Self::Bound
@@ -226,7 +226,8 @@ impl Leases {
         };
         match self.proxies.set_lease(proxy, Some(&form)).await {
             Ok(()) => {
-                self.bind(token, |old| Some(Binding::with_panels(old, vec![panel]))).await?;
+                self.bind(token, |old| Some(Binding::with_panels(old.as_ref(), vec![panel])))
+                    .await?;
                 self.missing.borrow_mut().remove(token);
                 self.informed.borrow_mut().insert(token.clone(), Instant::now());
             }
@@ -256,7 +257,7 @@ impl Leases {
         let current = self.panel.borrow().clone();
         if let Some(current) = current.filter(|one| panels.len() < 2 && !panels.contains(one)) {
             panels.push(current);
-            self.bind(token, |old| old.map(|old| Binding::with_panels(Some(old), panels.clone())))
+            self.bind(token, |old| old.map(|old| Binding::with_panels(Some(&old), panels.clone())))
                 .await?;
         }
         Ok(panels.pop().unwrap_or_default())

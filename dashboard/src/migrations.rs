@@ -37,12 +37,12 @@ use slog::{info, warn};
 use tokio::time::{sleep, timeout};
 
 use crate::control::Control;
+use crate::control::graces::Graces;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{Batch, KEY_SPACE, batch_with_source_user, slot_set};
 use crate::source_users;
 use drain::Drain;
-use crate::control::graces::Graces;
 pub use running::BatchProgress;
 use running::Running;
 
@@ -253,4 +253,3 @@ impl Migrations {
 fn of_server(error: impl std::fmt::Display) -> DashboardError {
     DashboardError::Server(error.to_string())
 }
-

@@ -188,4 +188,3 @@ impl Allowed {
         *self == Self::default()
     }
 }
-

@@ -19,7 +19,6 @@ use crate::replication::slots_of_group;
 use crate::{maintenance, new_servers, roles, sentinels};
 use record::Record;
 
-
 /// Executes an order, and adds it to the event log if it is a change.
 pub(crate) async fn execute_and_note(
     control: &Control,
@@ -58,7 +57,7 @@ async fn execute(
         Order::AddServers { addrs } => new_servers::add(control, &addrs, consent).await?,
         Order::Import { groups, slots } => import(control, &groups, &slots).await?,
         Order::RemoveServer { group, addr } => {
-            remove_server(control, group, &addr, consent).await?
+            remove_server(control, group, &addr, consent).await?;
         }
         Order::Promote { group, addr } => {
             return roles::promote(control, group, &addr, consent).await;

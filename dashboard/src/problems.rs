@@ -48,4 +48,3 @@ impl Problem {
         Self { remedy: Some(remedy), ..self }
     }
 }
-

@@ -30,7 +30,7 @@ use crate::servers::NewRole;
 use crate::{histories, losses};
 
 /// The answers of this time are compared together.
-const GATHER_TIME: Duration = Duration::from_millis(20);
+const MERGE_TIME: Duration = Duration::from_millis(20);
 
 /// How often the groups are compared without a new answer.
 const IDLE_PERIOD: Duration = Duration::from_secs(1);
@@ -82,7 +82,7 @@ impl Roles {
                 }
             };
             let _ = timeout(IDLE_PERIOD, woken).await;
-            sleep(GATHER_TIME).await;
+            sleep(MERGE_TIME).await;
         }
     }
 
@@ -173,7 +173,7 @@ impl Roles {
         match step {
             RoleStep::Park(addr) => self.change(control, id, addr, NewRole::Parked).await,
             RoleStep::Follow(addr) => {
-                self.change(control, id, addr, NewRole::Replica(&primary)).await
+                self.change(control, id, addr, NewRole::Replica(&primary)).await;
             }
             RoleStep::Lead => self.change(control, id, &primary, NewRole::Primary).await,
             RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
@@ -233,13 +233,13 @@ impl Roles {
             // The next step must not wait for the coordinator.
             let term = Rc::clone(control);
             control.spawn(async move {
-                term.note(OWN_NAME, format!("group {id}: {action}"), None).await
+                term.note(OWN_NAME, format!("group {id}: {action}"), None).await;
             });
         }
     }
 }
 
-/// Stores whether a server has the data of its primary, and tells the proxies if it serves reads.
+/// Stores whether a server has the data of its primary, and updates the proxies if it serves reads.
 async fn mark(
     control: &Rc<Control>,
     id: u16,

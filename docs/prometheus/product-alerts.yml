@@ -52,7 +52,7 @@ groups:
         expr: time() - keyway_product_restart_loss_timestamp_seconds < 3600
         labels: { severity: critical }
         annotations:
-          summary: "The primary of group {{ $labels.group }} has come back with less data, and no other server had it"
+          summary: "The primary of group {{ $labels.group }} has returned with less data, and no other server had it"
           description: "`keyway admin --dashboard ADDR events` has the numbers of keys. Only a backup has the others."
 
       - alert: KeywayReplicaDown

@@ -102,7 +102,8 @@ pub fn serve(
 ) -> io::Result<Server> {
     let update_order = web::Data::new(UpdateOrder::default());
     server::listen(listener, connections_max, move |app| {
-        let own_site = foreign_pages::OwnSite { hosts: admin.identity.hosts.clone(), log: admin.log.clone() };
+        let own_site =
+            foreign_pages::OwnSite { hosts: admin.identity.hosts.clone(), log: admin.log.clone() };
         app.app_data(web::Data::new(admin.clone()))
             .app_data(web::Data::new(own_site))
             .app_data(update_order.clone())

@@ -36,12 +36,12 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use self::metrics::{LastFlush, Metric, metrics};
-use actix_web::dev::ServerHandle;
 use crate::hosts::HostNames;
 use crate::push::{Health, log_change, send_to_statsd};
 use crate::reply;
 use crate::security::guess;
 use crate::server::listen;
+use actix_web::dev::ServerHandle;
 
 /// The interval of reports, and of the changes that `/stats` shows.
 const FLUSH_PERIOD: Duration = Duration::from_secs(5);

@@ -39,8 +39,8 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::throttle::Throttle;
 use crate::foreign_pages;
+use crate::throttle::Throttle;
 
 /// The maximum number of connections.
 const CONNECTIONS_MAX: usize = 512;
@@ -71,7 +71,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for running requests when the server stops, in seconds.
 const STOP_TIMEOUT_SECONDS: u64 = 1;
-
 
 /// Starts a server with these routes on a bound socket. `connections_max` can only lower [`CONNECTIONS_MAX`].
 pub(crate) fn listen(

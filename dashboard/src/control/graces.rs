@@ -51,4 +51,3 @@ impl Graces {
 pub(crate) fn grace_for(bytes: u64) -> Duration {
     Duration::from_millis(bytes.saturating_mul(MS_PER_MEGABYTE) >> 20).min(GRACE_MAX)
 }
-

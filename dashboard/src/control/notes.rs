@@ -47,4 +47,3 @@ pub(crate) struct Maintained {
 
 /// By address.
 pub(crate) type MaintainedServers = BTreeMap<String, Maintained>;
-

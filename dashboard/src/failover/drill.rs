@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use coordinator::codis3::Group;
 use tokio::time::timeout;
 
 use super::{Failover, obstacle_if_dead};
@@ -83,19 +84,19 @@ impl Failover {
                 .filter(|one| one.group == Some(group))
                 .map(|one| format!("- {}", one.text)),
         );
-        let has_no_config = |addr: &&String| {
-            control
-                .servers
-                .last()
-                .get(*addr)
-                .and_then(|last| last.state.as_ref())
-                .is_some_and(|state| state.sync_delay.is_none())
-        };
-        lines.extend(known.servers.iter().map(|server| &server.addr).filter(has_no_config).map(|addr| {
-            format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")
-        }));
+        lines.extend(unchecked_settings(control, &known));
         lines.extend(codis_proxies::failover_delay(control).await);
         lines.push("nothing was changed".to_owned());
         Ok(OrderResult::Text(lines.join("\n")))
     }
+}
+
+/// A line for each server whose settings the dashboard cannot read.
+fn unchecked_settings(control: &Control, group: &Group) -> Vec<String> {
+    let last = control.servers.last();
+    let state = |addr: &String| last.get(addr)?.state.as_ref();
+    let addrs = group.servers.iter().map(|server| &server.addr);
+    let unchecked =
+        addrs.filter(|addr| state(addr).is_some_and(|state| state.sync_delay.is_none()));
+    unchecked.map(|addr| format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")).collect()
 }

@@ -20,11 +20,11 @@ use tokio::time::Instant;
 
 use super::Migrations;
 use super::requests;
-use crate::order::Allowed;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, slots_text};
 use crate::guard::{self, Consent, copies};
+use crate::order::Allowed;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
 use crate::store::Document;
 

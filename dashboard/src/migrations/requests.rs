@@ -16,13 +16,13 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::grace::Checked;
-use crate::order::Allowed;
-use crate::product::slot_set;
 use crate::arrivals::{context, primary_of};
 use crate::codis_proxies;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
+use crate::order::Allowed;
+use crate::product::slot_set;
 use crate::product::{Product, ProductChange, Refusal, allow_eviction};
 
 /// The time limit for the checks of the servers.

@@ -7,8 +7,8 @@ use coordinator::codis3::{Group, PromotingState, SyncState};
 
 use super::{Problem, Remedy};
 use crate::failover::SilentPrimary;
-use crate::product::slot_set;
 use crate::order::Order;
+use crate::product::slot_set;
 use crate::product::{Comparison, PARKED, PrimaryState, ReplicaState, ServerState, Sight};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;
@@ -105,10 +105,6 @@ impl GroupFacts<'_> {
 
     fn primary(&self) -> Option<Problem> {
         let addr = self.addr();
-        let effect = |what: &str| match self.slots.len() {
-            0 => String::new(),
-            count => format!("; its {count} slots {what}"),
-        };
         let why = self.hindrance.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         if let Some(SilentPrimary { silent, observers, .. }) = self.silent.filter(|one| one.is_dead)
         {
@@ -120,38 +116,13 @@ impl GroupFacts<'_> {
             let text = format!(
                 "the primary {addr} is dead for {silent} of {observers} dashboards and proxies{}{why}{}",
                 advice.unwrap_or_default(),
-                effect("are not served")
+                self.effect("are not served")
             );
             return Some(self.with_successor(Problem::new("dead_primary", text)));
         }
         Some(match &self.compared.primary {
             PrimaryState::Unasked | PrimaryState::Serving => return None,
-            PrimaryState::Silent => {
-                let text = format!("the primary {addr} does not answer ({})", self.cause(addr));
-                match self
-                    .silent
-                    .filter(|one| one.observers > 0)
-                    .map(|one| (one.silent, one.observers))
-                {
-                    Some((silent, all)) if silent * 2 <= all => {
-                        let others = all - silent;
-                        Problem::new(
-                            "unreachable_primary",
-                            format!(
-                                "{text}, but {others} of {all} dashboards and proxies do not confirm this"
-                            ),
-                        )
-                    }
-                    Some(_) => self.with_successor(Problem::new(
-                        "silent_primary",
-                        text + &effect("are not served"),
-                    )),
-                    None => self.with_successor(Problem::new(
-                        "silent_primary",
-                        text + &effect("may not be served"),
-                    )),
-                }
-            }
+            PrimaryState::Silent => self.silent_primary(),
             PrimaryState::Demoted(other) => {
                 let followed = self.state(addr)?.link.as_ref().map(|link| &link.primary)?;
                 let text = format!(
@@ -163,7 +134,7 @@ impl GroupFacts<'_> {
             }
             PrimaryState::Undecided if self.state(addr)?.is_loading => Problem::new(
                 "restarted_primary",
-                format!("the primary {addr} loads its data{}", effect("are not served")),
+                format!("the primary {addr} loads its data{}", self.effect("are not served")),
             ),
             PrimaryState::Undecided if self.compared.lineage.run_id.is_empty() => return None,
             PrimaryState::Undecided => {
@@ -175,7 +146,7 @@ impl GroupFacts<'_> {
             PrimaryState::Lost => {
                 let best = self.successor()?;
                 let text = format!(
-                    "the primary {addr} has come back without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
+                    "the primary {addr} has returned without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
                      or synchronize it to continue with the data of the primary",
                     self.keys(addr),
                     self.keys(best)
@@ -183,6 +154,39 @@ impl GroupFacts<'_> {
                 self.with_successor(Problem::new("lost_primary", text))
             }
         })
+    }
+
+    /// A primary that does not answer this dashboard, and is not dead.
+    fn silent_primary(&self) -> Problem {
+        let addr = self.addr();
+        let text = format!("the primary {addr} does not answer ({})", self.cause(addr));
+        match self.silent.filter(|one| one.observers > 0).map(|one| (one.silent, one.observers)) {
+            Some((silent, all)) if silent * 2 <= all => {
+                let others = all - silent;
+                Problem::new(
+                    "unreachable_primary",
+                    format!(
+                        "{text}, but {others} of {all} dashboards and proxies do not confirm this"
+                    ),
+                )
+            }
+            Some(_) => self.with_successor(Problem::new(
+                "silent_primary",
+                text + &self.effect("are not served"),
+            )),
+            None => self.with_successor(Problem::new(
+                "silent_primary",
+                text + &self.effect("may not be served"),
+            )),
+        }
+    }
+
+    /// What a problem means for the slots, for the end of a text.
+    fn effect(&self, what: &str) -> String {
+        match self.slots.len() {
+            0 => String::new(),
+            count => format!("; its {count} slots {what}"),
+        }
     }
 
     /// The candidate, or else the server with the most data.
@@ -215,7 +219,7 @@ impl GroupFacts<'_> {
                 self.compared.candidate.is_ok() && !self.is_at_risk && self.keys(self.addr()) == 0;
             if self.compared.candidate.is_err() && self.state(self.addr()).is_none() {
                 problem.text = format!(
-                    "{}. Start it again with its data. If that is gone, {best} has {} keys",
+                    "{}. Start it again with its data. If that is lost, {best} has {} keys",
                     problem.text,
                     self.keys(best)
                 );
@@ -227,11 +231,11 @@ impl GroupFacts<'_> {
             return problem;
         }
         let Some(spare) = self.spare.filter(|_| !self.slots.is_empty()) else {
-            problem.text += ". Start it again. If its data is gone, add an empty replica and promote that with force";
+            problem.text += ". Start it again. If its data is lost, add an empty replica and promote that with force";
             return problem;
         };
         problem.text = format!(
-            "{}. Start it again. If its data is gone, group {spare} can serve the slots, without their keys",
+            "{}. Start it again. If its data is lost, group {spare} can serve the slots, without their keys",
             problem.text
         );
         problem.with_remedy(Remedy {
@@ -288,20 +292,18 @@ impl GroupFacts<'_> {
                     "the replica {addr} has no connection to {primary}{failure}: its log has the reason, such as a wrong masterauth. Correct that, or remove it"
                 ),
             ),
-            ReplicaState::Astray(None) => (
-                "wrong_role",
-                format!("{addr} should be a replica, but does not follow the primary{failure}"),
-            ),
-            ReplicaState::Astray(Some(other)) if other == PARKED => (
-                "wrong_role",
-                format!("the replica {addr} does not follow the primary again yet{failure}"),
-            ),
-            ReplicaState::Astray(Some(other)) => (
-                "wrong_role",
-                format!(
-                    "the replica {addr} follows {other} instead of the primary {primary}{failure}"
-                ),
-            ),
+            ReplicaState::Astray(followed) => {
+                let text = match followed.as_deref() {
+                    None => format!("{addr} should be a replica, but does not follow the primary"),
+                    Some(PARKED) => {
+                        format!("the replica {addr} does not follow the primary again yet")
+                    }
+                    Some(other) => {
+                        format!("the replica {addr} follows {other} instead of {primary}")
+                    }
+                };
+                ("wrong_role", text + &failure)
+            }
             ReplicaState::OnlyCopy => {
                 let text = format!(
                     "{addr} should be a replica, but does not follow the primary: its {keys} keys may have data that {primary} \
@@ -320,13 +322,15 @@ impl GroupFacts<'_> {
                 ("same_server", format!("{addr} is the same server as {other}"))
             }
         };
-        if matches!(verdict, ReplicaState::Silent | ReplicaState::Disconnected)
-            && !self.has_failed_long(addr)
-        {
-            return Some(Problem::new(kind, text));
-        }
+        Some(Problem { remedy: self.replica_remedy(addr, verdict), ..Problem::new(kind, text) })
+    }
+
+    fn replica_remedy(&self, addr: &str, verdict: &ReplicaState) -> Option<Remedy> {
         let (group, addr) = (self.group.id, addr.to_owned());
-        let remedy = match verdict {
+        Some(match verdict {
+            ReplicaState::Silent | ReplicaState::Disconnected if !self.has_failed_long(&addr) => {
+                return None;
+            }
             ReplicaState::Astray(_) | ReplicaState::OnlyCopy => Remedy {
                 label: format!("Synchronize {addr}"),
                 command: format!("group synchronize {addr}"),
@@ -337,8 +341,7 @@ impl GroupFacts<'_> {
                 command: format!("group remove-server {addr}"),
                 order: Order::RemoveServer { group, addr },
             },
-        };
-        Some(Problem::new(kind, text).with_remedy(remedy))
+        })
     }
 
     fn loss(&self) -> Option<Problem> {

@@ -11,8 +11,8 @@ use crate::events::now;
 use crate::failover::{Failover, SilentPrimary};
 use crate::observer::Observations;
 use crate::order::{Allowed, Order};
-use crate::proxies::Unanswered;
 use crate::product::{Comparison, PrimaryState, Product, Share, slots_at_risk};
+use crate::proxies::Unanswered;
 use crate::roles::Roles;
 
 /// The problems of all groups, those of primaries first.

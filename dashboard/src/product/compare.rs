@@ -14,7 +14,7 @@
 //! | `choice.rs`  | which replica takes over?                            |
 //!
 //! Invariants:
-//! F-12 a server is only told to follow a primary that answers and has the group's data.
+//! F-12 a server only gets the order to follow a primary that answers and has the group's data.
 //! F-13 a replica is parked while the process at its primary's address lacks data that the replica has.
 
 mod choice;
@@ -33,7 +33,7 @@ use super::lineage::{Extent, Lineage, Standing};
 use super::recent::{Recent, Recents};
 use super::server_state::{PARKED, ServerState};
 
-/// After this time, a primary that has come back without its data may have writes of clients. An operator decides then.
+/// After this time, a primary that has returned without its data may have writes of clients. An operator decides then.
 const IMPOSTOR_SECONDS_MAX: u64 = 60;
 
 /// The last answer of a server.
@@ -55,7 +55,7 @@ pub(crate) struct Mandate {
     pub(crate) dead_for: Option<Duration>,
     /// Why no replica replaces a dead primary.
     pub(crate) obstacle_if_dead: Option<String>,
-    /// The same for one that has come back without its data.
+    /// The same for one that has returned without its data.
     pub(crate) obstacle_if_lost: Option<String>,
 }
 

@@ -88,7 +88,7 @@ impl Heir {
     }
 }
 
-/// A primary that has come back with less data, while no other server had it.
+/// A primary that has returned with less data, while no other server had it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestartLoss {

@@ -28,7 +28,6 @@ use crate::store::Document;
 const DEPARTED_MAX: usize = 64;
 const PERIOD: Duration = Duration::from_secs(1);
 
-
 /// Reads the departed proxies, and adds them again when they return.
 pub(super) async fn begin(control: &Rc<Control>) -> Result<(), CoordinatorError> {
     let stored = control.store.load_document(Document::Departed).await?;
@@ -50,7 +49,7 @@ async fn add_returned(control: &Control) {
         match add_proxy(control, addr, false, Consent::Missing).await {
             Ok(()) => control.note(OWN_NAME, format!("add the proxy {addr} again"), None).await,
             Err(error) => {
-                debug!(control.log, "cannot add a proxy again"; "proxy" => addr, "error" => %error)
+                debug!(control.log, "cannot add a proxy again"; "proxy" => addr, "error" => %error);
             }
         }
     }

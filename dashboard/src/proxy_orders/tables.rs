@@ -10,8 +10,8 @@ use coordinator::codis3::Sentinels;
 use tokio::task::JoinSet;
 
 use crate::control::{Control, ProxyTable};
-use crate::product::slot_set;
 use crate::new_servers::key_count;
+use crate::product::slot_set;
 use crate::product::{Product, ProductChange, Refusal};
 use crate::servers::{ServerInfo, Servers};
 

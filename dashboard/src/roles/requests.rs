@@ -6,8 +6,8 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
 use crate::histories;
-use crate::product::slot_set;
 use crate::order::OrderResult;
+use crate::product::slot_set;
 use crate::product::{
     Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, ServerState,
     Standing, begin_promotion, slots_at_risk,

@@ -107,12 +107,10 @@ pub(super) async fn command(client: &mut RedisClient) -> Result<Result<(), Strin
     let mut refusal = String::new();
     for name in COMMANDS {
         let answer = client.request(&[name.as_bytes(), b"keyway", b"-"]).await?;
-        match answer.as_error().filter(|error| is_unavailable(error)) {
-            Some(error) => {
-                error.split(", with args").take(1).for_each(|error| error.clone_into(&mut refusal))
-            }
-            None => return Ok(Ok(())),
-        }
+        let Some(error) = answer.as_error().filter(|error| is_unavailable(error)) else {
+            return Ok(Ok(()));
+        };
+        error.split(", with args").next().unwrap_or(error).clone_into(&mut refusal);
     }
     Ok(Err(refusal))
 }

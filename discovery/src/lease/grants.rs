@@ -36,8 +36,8 @@ pub(super) async fn extend(tenure: &Tenure) {
 /// Whether a majority of the dashboards extends the lease.
 async fn is_granted(http: &HttpClient, grantors: &Grantors, limit: Duration) -> bool {
     let mut answers = JoinSet::new();
-    for dashboard in grantors.dashboards.iter().cloned() {
-        let http = http.clone();
+    for dashboard in &grantors.dashboards {
+        let (dashboard, http) = (dashboard.clone(), http.clone());
         answers.spawn_local(async move { dashboard.extend(&http, limit).await });
     }
     let mut missing = majority(grantors.dashboards.len());

@@ -75,11 +75,11 @@ fn a_server_is_used_without_info_and_after_the_expectation_has_ended() {
         (client.text(&["WATCH", "key"]), client)
     };
     assert_eq!(watch().0, NOT_SENT);
-    let permit = |rule| server.client().text(&["ACL", "SETUSER", "default", rule]);
-    assert_eq!(permit("-info"), "+OK\r\n");
+    let set_rule = |rule| server.client().text(&["ACL", "SETUSER", "default", rule]);
+    assert_eq!(set_rule("-info"), "+OK\r\n");
     let (reply, _watching) = watch();
     assert_eq!(reply, "+OK\r\n");
-    assert_eq!(permit("+info"), "+OK\r\n");
+    assert_eq!(set_rule("+info"), "+OK\r\n");
     assert_eq!(watch().0, NOT_SENT);
     expect(&proxy, &server, "another", 2, 200);
     wait_until("the expectation has ended", DEADLINE, || match watch().0 {

@@ -51,7 +51,7 @@ impl Comparing<'_> {
             {
                 continue;
             }
-            // Somebody has requested its synchronization before it was known here.
+            // Its synchronization was requested before it was known here.
             let is_released = !is_synced(server) || state.is_some_and(|one| one.follows(addr));
             let standing = match state.and_then(|one| self.lineage.extent(one)) {
                 Some(extent) if !extent.has_diverged && !extent.has_own_writes => Standing::Copy,
