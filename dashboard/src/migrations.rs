@@ -40,7 +40,7 @@ use crate::control::Control;
 use crate::control::graces::Graces;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::product::{Batch, KEY_SPACE, batch_with_source_user, slot_set};
+use crate::product::{Batch, batch_with_source_user, slot_set};
 use crate::source_users;
 use drain::Drain;
 pub use running::BatchProgress;

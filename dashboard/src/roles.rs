@@ -1,12 +1,13 @@
 //! The loop that keeps each group as the product describes it.
 //!
 //! ```text
-//! answers of servers ──► compare ──► park ──► ask again ──► compare ──► store the lineage ──► other steps
+//! answers of servers ──► compare ─┬─► park
+//!                                 └─► ask again ──► compare ──► store the lineage ──► other steps
 //! ```
 //!
 //! `product/compare.rs` decides; this file only executes. `roles/requests.rs` has the orders of operators.
 //!
-//! Bounds: one task for each group; a server gets at most one role per [`RETRY_DELAY`].
+//! Bounds: one task for each group, and one for each replica that is parked; a server gets at most one role per [`RETRY_DELAY`].
 
 mod requests;
 
@@ -56,6 +57,8 @@ pub(crate) struct RoleAttempt {
 pub(crate) struct Roles {
     /// The groups that have a task.
     busy: RefCell<BTreeSet<u16>>,
+    /// The replicas that are being parked.
+    parking: RefCell<BTreeSet<String>>,
     /// By address.
     attempts: RefCell<BTreeMap<String, RoleAttempt>>,
 }
@@ -71,9 +74,12 @@ impl Roles {
         loop {
             let (changed, answered) =
                 (control.changed.notified(), control.servers.answered.notified());
+            let begun = Instant::now();
             if control.may_act() {
                 self.start_tasks(&control, &failover);
             }
+            // With hundreds of groups, the other tasks still get most of the time.
+            let pause = (begun.elapsed() * 8).clamp(MERGE_TIME, IDLE_PERIOD / 2);
             let woken = async {
                 tokio::select! {
                     biased;
@@ -82,7 +88,7 @@ impl Roles {
                 }
             };
             let _ = timeout(IDLE_PERIOD, woken).await;
-            sleep(MERGE_TIME).await;
+            sleep(pause).await;
         }
     }
 
@@ -92,6 +98,7 @@ impl Roles {
         let removed = control.histories.groups().into_iter().filter(|id| !all.contains_key(id));
         let is_open = |(id, compared): &(&u16, &Comparison)| {
             failover.advise(control, **id, compared);
+            self.park(control, **id, compared);
             compared.lineage != control.histories.of(**id)
                 || compared.steps.iter().any(|step| self.is_due(failover, **id, compared, step))
         };
@@ -110,16 +117,37 @@ impl Roles {
         }
     }
 
+    /// Parks replicas at once, because a restarted primary sends its snapshot after some seconds. The task of the group may
+    /// wait for the coordinator meanwhile.
+    fn park(self: &Rc<Self>, control: &Rc<Control>, id: u16, compared: &Comparison) {
+        for step in &compared.steps {
+            let RoleStep::Park(addr) = step else { continue };
+            let has_failed = self
+                .attempt(addr)
+                .is_some_and(|last| last.error.is_some() && last.at.elapsed() < RETRY_DELAY);
+            if has_failed || !self.parking.borrow_mut().insert(addr.clone()) {
+                continue;
+            }
+            // The event of the failover is enough.
+            let is_noted = !compared.steps.iter().any(|step| matches!(step, RoleStep::TakeOver(_)));
+            let (roles, term, addr) = (Rc::clone(self), Rc::clone(control), addr.clone());
+            control.spawn(async move {
+                let action = roles.change(&term, id, &addr, NewRole::Parked).await;
+                roles.parking.borrow_mut().remove(&addr);
+                note(&term, id, action.filter(|_| is_noted));
+            });
+        }
+    }
+
     fn is_due(&self, failover: &Failover, id: u16, compared: &Comparison, step: &RoleStep) -> bool {
         let addr = match step {
-            RoleStep::Park(addr) | RoleStep::Follow(addr) => addr,
+            RoleStep::Park(_) => return false,
+            RoleStep::Follow(addr) => addr,
             RoleStep::Lead => &compared.lineage.primary,
             RoleStep::Mark(..) => return true,
             RoleStep::TakeOver(_) | RoleStep::Adopt(_) => return failover.is_due(id),
         };
-        let is_urgent =
-            |last: &RoleAttempt| matches!(step, RoleStep::Park(_)) && last.error.is_none();
-        self.attempt(addr).is_none_or(|last| is_urgent(&last) || last.at.elapsed() >= RETRY_DELAY)
+        self.attempt(addr).is_none_or(|last| last.at.elapsed() >= RETRY_DELAY)
     }
 
     /// Takes the steps of a group.
@@ -137,10 +165,6 @@ impl Roles {
             });
             steps.cloned().collect::<Vec<_>>()
         };
-        // ORDER: first, because a restarted primary sends its snapshot after some seconds.
-        for step in due().iter().filter(|step| matches!(step, RoleStep::Park(_))) {
-            self.take(control, failover, id, step).await?;
-        }
         histories::refresh(control, id).await;
         if !control.may_act() {
             return Ok(());
@@ -171,11 +195,14 @@ impl Roles {
         let primary =
             control.read(|product| product.primary(id).map(str::to_owned)).unwrap_or_default();
         match step {
-            RoleStep::Park(addr) => self.change(control, id, addr, NewRole::Parked).await,
+            // See `park`.
+            RoleStep::Park(_) => {}
             RoleStep::Follow(addr) => {
-                self.change(control, id, addr, NewRole::Replica(&primary)).await;
+                note(control, id, self.change(control, id, addr, NewRole::Replica(&primary)).await)
             }
-            RoleStep::Lead => self.change(control, id, &primary, NewRole::Primary).await,
+            RoleStep::Lead => {
+                note(control, id, self.change(control, id, &primary, NewRole::Primary).await)
+            }
             RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
             RoleStep::TakeOver(addr) => failover.replace(control, id, addr, Cause::Dead),
             RoleStep::Adopt(addr) => failover.replace(control, id, addr, Cause::Swapped),
@@ -183,12 +210,15 @@ impl Roles {
         Ok(())
     }
 
-    /// Gives a server a role, unless it or its group has changed since the comparison.
-    async fn change(&self, control: &Rc<Control>, id: u16, addr: &str, role: NewRole<'_>) {
-        let Some(seen) = control.servers.last().get(addr).and_then(|last| last.state.clone())
-        else {
-            return;
-        };
+    /// Gives a server a role, unless it or its group has changed since the comparison. Returns the text for the event log.
+    async fn change(
+        &self,
+        control: &Control,
+        id: u16,
+        addr: &str,
+        role: NewRole<'_>,
+    ) -> Option<String> {
+        let seen = control.servers.last().get(addr).and_then(|last| last.state.clone())?;
         let group = || control.read(|product| product.group(id).cloned()).unwrap_or_default();
         let before = group();
         let is_expected = |state: &ServerState| {
@@ -214,14 +244,14 @@ impl Roles {
             if last.is_none_or(|last| last.error.as_ref() != Some(&error)) {
                 warn!(control.log, "cannot set the role of a server, trying again"; "server" => addr, "error" => error);
             }
-            return;
+            return None;
         }
         let is_requested = before
             .servers
             .iter()
             .any(|one| one.addr == addr && one.action.state == SyncState::Pending);
         let action = match role {
-            NewRole::Replica(primary) if seen.follows(primary) => return,
+            NewRole::Replica(primary) if seen.follows(primary) => return None,
             NewRole::Replica(primary) => format!("{addr} follows the primary {primary}"),
             NewRole::Primary => format!("{addr} was a replica, and is the primary again"),
             NewRole::Parked => {
@@ -229,13 +259,16 @@ impl Roles {
             }
         };
         info!(control.log, "a server has its role"; "server" => addr, "result" => &action);
-        if role == NewRole::Parked || !is_requested {
-            // The next step must not wait for the coordinator.
-            let term = Rc::clone(control);
-            control.spawn(async move {
-                term.note(OWN_NAME, format!("group {id}: {action}"), None).await;
-            });
-        }
+        (role == NewRole::Parked || !is_requested).then_some(action)
+    }
+}
+
+/// Adds an event. The next step must not wait for the coordinator.
+fn note(control: &Rc<Control>, id: u16, action: Option<String>) {
+    if let Some(action) = action {
+        let term = Rc::clone(control);
+        control
+            .spawn(async move { term.note(OWN_NAME, format!("group {id}: {action}"), None).await });
     }
 }
 

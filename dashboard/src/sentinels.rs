@@ -16,7 +16,6 @@
 //!
 //! Bounds: one request per Sentinel at a time; one configuration at a time.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,7 +23,6 @@ use std::time::Duration;
 use admin_api::stats::Stats;
 use coordinator::codis3::{PromotingState, Proxy, Sentinels};
 use slog::{info, warn};
-use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// An idle machine needs 10 ms per megabyte, a busy one or a slow network ten times as much.
 const MS_PER_MEGABYTE: u64 = 200;
 
-const GRACE_MAX: Duration = Duration::from_secs(300);
+pub(crate) const GRACE_MAX: Duration = Duration::from_secs(300);
 
 /// How long a grace stays after its key has moved. The observers have to ask the server again.
 pub(crate) const LINGER: Duration = Duration::from_secs(4);

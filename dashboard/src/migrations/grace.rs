@@ -3,8 +3,6 @@
 //! A proxy may move a key at any time while its slot migrates. So both servers of a batch have a grace while the source
 //! has a blocking key (`mover::BlockingKeys`). These keys move first. A server that refuses connections has no grace.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,13 +12,13 @@ use net::client::within;
 use net::{ClientError, socket};
 use routing::{BackendAddr, SlotId};
 use slog::debug;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::Migrations;
 use super::running::Running;
 use crate::arrivals::primary_of;
 use crate::control::Control;
-use crate::control::graces::{Graces, LINGER};
+use crate::control::graces::{GRACE_MAX, Graces, LINGER};
 use crate::store::Document;
 
 /// How often a batch renews its graces, and the time limit for a connection.

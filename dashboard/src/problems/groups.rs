@@ -35,8 +35,6 @@ pub(super) struct GroupFacts<'a> {
     pub(super) silent: Option<&'a SilentPrimary>,
     /// Why its primary is not replaced.
     pub(super) hindrance: Option<String>,
-    /// A promotion endangers keys that migrate.
-    pub(super) is_at_risk: bool,
     /// Another group whose primary serves.
     pub(super) spare: Option<u16>,
     pub(super) is_maintained: &'a dyn Fn(&str) -> bool,
@@ -130,7 +128,7 @@ impl GroupFacts<'_> {
                     self.failure(addr)
                 );
                 Problem::new("wrong_role", text)
-                    .with_remedy(self.promotion(other.as_deref().unwrap_or(addr), self.is_at_risk))
+                    .with_remedy(self.promotion(other.as_deref().unwrap_or(addr)))
             }
             PrimaryState::Undecided if self.state(addr)?.is_loading => Problem::new(
                 "restarted_primary",
@@ -145,6 +143,9 @@ impl GroupFacts<'_> {
             }
             PrimaryState::Lost => {
                 let best = self.successor()?;
+                if self.state(addr)?.aof_bytes.is_some() && self.keys(addr) >= self.keys(best) {
+                    return Some(self.uncertain_primary(best));
+                }
                 let text = format!(
                     "the primary {addr} has returned without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
                      or synchronize it to continue with the data of the primary",
@@ -154,6 +155,17 @@ impl GroupFacts<'_> {
                 self.with_successor(Problem::new("lost_primary", text))
             }
         })
+    }
+
+    /// A primary with an append-only file that may be complete.
+    fn uncertain_primary(&self, best: &str) -> Problem {
+        let (addr, keys) = (self.addr(), self.keys(self.addr()));
+        let text = format!(
+            "the primary {addr} has restarted with {keys} keys from its append-only file, which may lack writes that {best} \
+             ({} keys) has. If it is the file that it had before, synchronize {best}. Otherwise promote it",
+            self.keys(best)
+        );
+        Problem::new("lost_primary", text).with_remedy(synchronization(best))
     }
 
     /// A primary that does not answer this dashboard, and is not dead.
@@ -215,8 +227,6 @@ impl GroupFacts<'_> {
             return problem;
         }
         if let Some(best) = self.successor() {
-            let is_safe =
-                self.compared.candidate.is_ok() && !self.is_at_risk && self.keys(self.addr()) == 0;
             if self.compared.candidate.is_err() && self.state(self.addr()).is_none() {
                 problem.text = format!(
                     "{}. Start it again with its data. If that is lost, {best} has {} keys",
@@ -224,7 +234,7 @@ impl GroupFacts<'_> {
                     self.keys(best)
                 );
             }
-            return problem.with_remedy(self.promotion(best, !is_safe));
+            return problem.with_remedy(self.promotion(best));
         }
         if !self.group.servers.iter().all(|one| self.has_failed_long(&one.addr)) {
             problem.text += ". Start it again";
@@ -240,15 +250,16 @@ impl GroupFacts<'_> {
         );
         problem.with_remedy(Remedy {
             label: "Give up its keys".to_owned(),
-            command: format!("assign --slots {} --to {spare} --force", slot_set(self.slots)),
+            command: format!("assign --slots {} --to {spare}", slot_set(self.slots)),
             order: Order::Assign { slots: self.slots.iter().map(|slot| (*slot, spare)).collect() },
         })
     }
 
-    fn promotion(&self, addr: &str, is_forced: bool) -> Remedy {
+    /// Without `--force`, so that the command first shows what it would lose.
+    fn promotion(&self, addr: &str) -> Remedy {
         Remedy {
             label: format!("Promote {addr}"),
-            command: format!("promote {addr}{}", if is_forced { " --force" } else { "" }),
+            command: format!("promote {addr}"),
             order: Order::Promote { group: self.group.id, addr: addr.to_owned() },
         }
     }
@@ -267,9 +278,7 @@ impl GroupFacts<'_> {
                 return None;
             }
             ReplicaState::Loading => {
-                let text = format!(
-                    "the replica {addr} receives or loads its data, and cannot take over yet"
-                );
+                let text = format!("the replica {addr} loads its data, and cannot take over yet");
                 return Some(Problem::new("loading_replica", text).warning());
             }
             ReplicaState::Astray(_) if is_requested && failure.is_empty() => return None,
@@ -331,11 +340,7 @@ impl GroupFacts<'_> {
             ReplicaState::Silent | ReplicaState::Disconnected if !self.has_failed_long(&addr) => {
                 return None;
             }
-            ReplicaState::Astray(_) | ReplicaState::OnlyCopy => Remedy {
-                label: format!("Synchronize {addr}"),
-                command: format!("group synchronize {addr}"),
-                order: Order::Synchronize { addr },
-            },
+            ReplicaState::Astray(_) | ReplicaState::OnlyCopy => synchronization(&addr),
             _ => Remedy {
                 label: format!("Remove {addr}"),
                 command: format!("group remove-server {addr}"),
@@ -397,5 +402,13 @@ impl GroupFacts<'_> {
             }
         }
         risks
+    }
+}
+
+fn synchronization(addr: &str) -> Remedy {
+    Remedy {
+        label: format!("Synchronize {addr}"),
+        command: format!("group synchronize {addr}"),
+        order: Order::Synchronize { addr: addr.to_owned() },
     }
 }

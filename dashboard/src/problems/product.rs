@@ -11,7 +11,7 @@ use crate::events::now;
 use crate::failover::{Failover, SilentPrimary};
 use crate::observer::Observations;
 use crate::order::{Allowed, Order};
-use crate::product::{Comparison, PrimaryState, Product, Share, slots_at_risk};
+use crate::product::{Comparison, PrimaryState, Product, Share};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;
 
@@ -42,8 +42,6 @@ pub(crate) fn of_groups(
                 is_used: used.contains(&group.id),
                 silent: silent.iter().find(|one| one.group == group.id),
                 hindrance: failover.hindrance(group.id, compared),
-                is_at_risk: compared.primary != PrimaryState::Serving
-                    && !slots_at_risk(product, group.id).is_empty(),
                 spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),
                 is_maintained: &|addr| maintained.contains_key(addr),
                 now: now(),

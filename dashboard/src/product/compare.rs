@@ -235,9 +235,8 @@ impl<'a> Comparing<'a> {
         let mandate = self.scene.mandate;
         let is_dead = mandate.dead_for.is_some();
         let successor = successor.filter(|_| is_dead || *primary == PrimaryState::Lost);
-        // A dead primary may restart at any time. A failover does not wait for that.
-        let is_unreplaced =
-            is_dead && mandate.repairs_roles && successor.is_none() && !self.is_promoting();
+        // A dead primary may restart at any time, also during its failover.
+        let may_restart = is_dead && mandate.repairs_roles;
         let mut steps = Vec::new();
         for (server, (addr, verdict)) in self.others.iter().zip(replicas) {
             let Some(state) = self.state(addr) else { continue };
@@ -247,7 +246,8 @@ impl<'a> Comparing<'a> {
                     matches!(verdict, ReplicaState::OnlyCopy | ReplicaState::TooOld)
                 }
                 PrimaryState::Lost | PrimaryState::Undecided => true,
-                PrimaryState::Silent => is_unreplaced,
+                // Before Redis 4.0, a parked replica forgets its offset.
+                PrimaryState::Silent => may_restart && state.history.is_some(),
                 PrimaryState::Unasked | PrimaryState::Demoted(_) => false,
             };
             let is_exposed =

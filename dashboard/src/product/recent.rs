@@ -41,12 +41,16 @@ pub(crate) struct Recent {
     /// Each offset with the last time at which it was seen.
     offsets: VecDeque<(Instant, u64)>,
     answers: u64,
+    history: Option<String>,
+    /// The highest offset that one of its replicas has reported.
+    pub(crate) replicated: u64,
 }
 
 impl Recent {
     fn note(&mut self, at: Instant, state: &ServerState) {
         (self.keys, self.aof_bytes) = (state.keys, state.aof_bytes);
         self.answers += 1;
+        self.history.clone_from(&state.history);
         while self.offsets.back().is_some_and(|(_, last)| *last >= state.offset) {
             self.offsets.pop_back();
         }
@@ -86,9 +90,16 @@ impl Recent {
 pub(crate) struct Recents(BTreeMap<String, Vec<Recent>>);
 
 impl Recents {
-    /// Notes the answer of a server, if it is a primary.
+    /// Notes the answer of a server.
     pub(crate) fn note(&mut self, addr: &str, at: Instant, state: &ServerState) {
-        if state.link.is_some() || state.is_loading {
+        if let Some(link) = &state.link {
+            let runs = self.0.get_mut(&link.primary).into_iter().flatten();
+            for run in runs.filter(|run| run.history == state.history) {
+                run.replicated = run.replicated.max(state.offset);
+            }
+            return;
+        }
+        if state.is_loading {
             return;
         }
         let runs = self.0.entry(addr.to_owned()).or_default();

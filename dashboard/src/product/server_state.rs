@@ -94,6 +94,8 @@ pub(crate) struct ServerState {
     pub(crate) run_id: String,
     pub(crate) uptime: Duration,
     pub(crate) keys: u64,
+    /// The keys that this process has deleted because they had expired, also while it loaded them.
+    pub(crate) expired_keys: u64,
     pub(crate) is_loading: bool,
     /// `None`: it is a primary.
     pub(crate) link: Option<ReplicaLink>,
@@ -141,6 +143,10 @@ impl ServerState {
         Self {
             uptime: seconds("uptime_in_seconds").unwrap_or_default(),
             keys: key_count(info),
+            expired_keys: ["rdb_last_load_keys_expired", "expired_keys"]
+                .into_iter()
+                .filter_map(number)
+                .fold(0, u64::saturating_add),
             is_loading: is("loading", "1") || is("async_loading", "1"),
             // Before Redis 4.0, the run id of a primary is its replication id.
             history: id.or_else(|| link.is_none().then(|| run_id.clone())),

@@ -6,7 +6,6 @@
 //!
 //! Bounds: the last [`DEPARTED_MAX`] such proxies, each with one query per [`PERIOD`].
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -14,7 +13,6 @@ use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
 use slog::{debug, info};
-use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use super::add_proxy;

@@ -10,7 +10,6 @@
 //!
 //! Bounds: [`REFUSED_MAX`] refused proxies are shown, each for [`REFUSED_TIME`].
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

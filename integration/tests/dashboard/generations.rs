@@ -1,5 +1,7 @@
 //! A dashboard with an old or a lost directory changes nothing, and recovers. Backups.
 
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
 use std::path::Path;
 use std::process::Command;
 

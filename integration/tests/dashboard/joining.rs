@@ -1,5 +1,7 @@
 //! Proxies join a dashboard, with or without slots of their own, and leave it.
 
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
 use std::path::{Path, PathBuf};
 
 use integration::counter::CountingClient;

@@ -144,15 +144,14 @@ fn a_replica_of_a_replica_gives_no_group_a_read_only_primary() {
     let middle = RedisServer::options().replica_of(&primary).start();
     let last = RedisServer::options().replica_of(&middle).start();
     let dashboard = KeywayDashboard::in_directory(dir.path());
-    let refusal =
-        dashboard.order(&json!({"order": "add_servers", "addrs": [last.addr().to_string()]}));
-    let refusal = refusal.expect_err("the server that it follows is a replica");
-    assert!(refusal.contains(&middle.addr().to_string()), "{refusal}");
+    dashboard.add_servers(&[last.addr()]);
+    let product = dashboard.product().expect("there is a leader");
+    assert_eq!(product["groups"][0]["servers"][0]["addr"], primary.addr().to_string());
 }
 
 #[test]
 fn the_primary_of_group_260_is_replaced() {
-    let dir = TempDir::new().expect("make a folder");
+    let dir = cases::folder_in_memory();
     let fakes: Vec<_> = (0..259).map(|_| FakeServer::start(|_| None)).collect();
     let mut primary = RedisServer::start();
     let replica = RedisServer::options().replica_of(&primary).start();

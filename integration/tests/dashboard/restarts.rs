@@ -80,7 +80,7 @@ fn no_key_is_lost_whenever_a_primary_restarts() {
         for delay in SECOND_DELAYS_MS {
             let name = format!("{disk:?} after {delay} ms, within the pause");
             all.push(Case::new(&name, move |group| {
-                loses_no_key_within_the_pause(group, disk, delay)
+                loses_no_key_within_the_pause(group, disk, delay);
             }));
         }
     }

@@ -333,7 +333,7 @@ fn the_replica_with_the_most_data_is_chosen() {
     let check = |of_r: ServerState, of_s: ServerState, datacenter_of_r: &str| {
         let mut world = World::new();
         world.group.servers[1].datacenter = datacenter_of_r.to_owned();
-        assert_eq!(world.die().set(R, of_r).set(S, of_s).steps(), [take_over(S)]);
+        assert_eq!(world.die().set(R, of_r).set(S, of_s).steps().last(), Some(&take_over(S)));
     };
     check(replica("r1", "a", 500, "slave_priority:1"), replica("s1", "a", 501, ""), "");
     check(replica("r1", "a", 500, ""), replica("s1", "a", 500, "slave_priority:1"), "");
@@ -396,7 +396,8 @@ fn a_primary_that_sends_data_is_not_replaced() {
 }
 
 #[test]
-fn the_replicas_of_a_dead_primary_that_stays_are_parked() {
+fn the_replicas_of_a_dead_primary_are_parked() {
+    assert_eq!(World::new().die().steps(), [park(R), park(S), take_over(R)]);
     assert_eq!(World::new().advise().kill().steps(), []);
     assert_eq!(World::new().advise().die().steps(), [park(R), park(S)]);
 }

@@ -65,7 +65,11 @@ fn the_statistics_are_complete_after_a_reload_and_consistent_after_a_promotion()
         let links = [&old, &other].map(|server| link(&stats, server));
         assert!(links.iter().all(|[primary, _]| *primary == json!(new.addr())), "{links:?}");
         assert!(links.iter().all(|[_, state]| state == "up" || state == "down"), "{links:?}");
-        if links.iter().all(|[_, state]| state == "up") { Ok(()) } else { Err(links) }
+        if links.iter().all(|[_, state]| state == "up") {
+            Ok(())
+        } else {
+            Err(format!("{links:?}"))
+        }
     });
 
     // A parked replica.

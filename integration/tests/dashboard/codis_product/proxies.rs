@@ -92,6 +92,10 @@ impl FakeCodisProxy {
         let filled: Vec<Value> = serde_json::from_slice(body).unwrap_or_default();
         let mut state = self.state();
         state.queued_updates += usize::from(!filled.is_empty() && state.blocked_since.is_some());
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the fake blocks for a real time, like a codis-proxy"
+        )]
         if state.is_hanging && filled.iter().any(|slot| slot["locked"] == true) {
             state.blocked_since.get_or_insert_with(Instant::now);
         }

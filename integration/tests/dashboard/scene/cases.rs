@@ -123,7 +123,7 @@ pub(crate) fn wait_connected(replica: &RedisServer) {
 
 /// Runs the cases with one proxy and one dashboard, which has `failover = "on"` unless the variables change it.
 pub(crate) fn run(variables: &[(&str, &str)], cases: Vec<Case>) {
-    let dir = TempDir::new().expect("make a folder");
+    let dir = folder_in_memory();
     let mut all: Vec<Members> = cases.iter().map(Case::start).collect();
     cases.iter().zip(&mut all).for_each(|(case, members)| case.finish_start(members));
     let other = RedisServer::start();
@@ -164,4 +164,9 @@ fn tag_of(group: &Value) -> String {
     let first: usize = first.expect("the group has slots");
     let mut tags = (0..u16::MAX).map(|number| number.to_string());
     tags.find(|tag| routing::slot_of(tag.as_bytes()).index() == first).expect("each slot has one")
+}
+
+/// A folder for a dashboard that stores many changes at once. Builds on the same disk would delay each of them.
+pub(crate) fn folder_in_memory() -> TempDir {
+    TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("make a folder")
 }
