@@ -198,10 +198,10 @@ impl Roles {
             // See `park`.
             RoleStep::Park(_) => {}
             RoleStep::Follow(addr) => {
-                note(control, id, self.change(control, id, addr, NewRole::Replica(&primary)).await)
+                note(control, id, self.change(control, id, addr, NewRole::Replica(&primary)).await);
             }
             RoleStep::Lead => {
-                note(control, id, self.change(control, id, &primary, NewRole::Primary).await)
+                note(control, id, self.change(control, id, &primary, NewRole::Primary).await);
             }
             RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
             RoleStep::TakeOver(addr) => failover.replace(control, id, addr, Cause::Dead),

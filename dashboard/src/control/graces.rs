@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// An idle machine needs 10 ms per megabyte, a busy one or a slow network ten times as much.
 const MS_PER_MEGABYTE: u64 = 200;
 
-pub(crate) const GRACE_MAX: Duration = Duration::from_secs(300);
+const GRACE_MAX: Duration = Duration::from_secs(300);
 
 /// How long a grace stays after its key has moved. The observers have to ask the server again.
 pub(crate) const LINGER: Duration = Duration::from_secs(4);
@@ -50,4 +50,23 @@ impl Graces {
 
 pub(crate) fn grace_for(bytes: u64) -> Duration {
     Duration::from_millis(bytes.saturating_mul(MS_PER_MEGABYTE) >> 20).min(GRACE_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grace_depends_on_the_size_and_is_bounded() {
+        let (graces, addr) = (Graces::default(), "host:1".parse().unwrap());
+        graces.grant(&addr, 100 << 20, LINGER);
+        graces.grant(&addr, 10 << 20, LINGER);
+        graces.grant(&addr, 200 << 20, Duration::ZERO);
+        assert_eq!(graces.of("host:1"), Duration::from_secs(20));
+        assert_eq!(graces.of("host:2"), Duration::ZERO);
+        graces.grant(&addr, u64::MAX, LINGER);
+        assert_eq!(graces.of("host:1"), GRACE_MAX);
+        graces.revoke(&addr);
+        assert_eq!(graces.of("host:1"), Duration::ZERO);
+    }
 }

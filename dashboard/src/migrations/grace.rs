@@ -18,7 +18,7 @@ use super::Migrations;
 use super::running::Running;
 use crate::arrivals::primary_of;
 use crate::control::Control;
-use crate::control::graces::{GRACE_MAX, Graces, LINGER};
+use crate::control::graces::{Graces, LINGER};
 use crate::store::Document;
 
 /// How often a batch renews its graces, and the time limit for a connection.
@@ -101,23 +101,4 @@ impl Migrations {
 async fn refuses_connections(addr: &BackendAddr) -> bool {
     let connected = async { Ok(socket::connect(addr, Duration::ZERO).await?) };
     matches!(within(RENEWAL_PERIOD, connected).await, Err(ClientError::Io(_)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_grace_depends_on_the_size_and_is_bounded() {
-        let (graces, addr) = (Graces::default(), "host:1".parse().unwrap());
-        graces.grant(&addr, 100 << 20, LINGER);
-        graces.grant(&addr, 10 << 20, LINGER);
-        graces.grant(&addr, 200 << 20, Duration::ZERO);
-        assert_eq!(graces.of("host:1"), Duration::from_secs(20));
-        assert_eq!(graces.of("host:2"), Duration::ZERO);
-        graces.grant(&addr, u64::MAX, LINGER);
-        assert_eq!(graces.of("host:1"), GRACE_MAX);
-        graces.revoke(&addr);
-        assert_eq!(graces.of("host:1"), Duration::ZERO);
-    }
 }
