@@ -63,6 +63,18 @@ pub struct Command {
     pub(crate) docs: &'static RawValue,
 }
 
+impl Clone for Command {
+    fn clone(&self) -> Self {
+        Self {
+            name: self.name.clone(),
+            is_unconfirmed: AtomicBool::new(self.is_unconfirmed.load(Ordering::Relaxed)),
+            key_specs: self.key_specs.clone(),
+            sub_commands: self.sub_commands.clone(),
+            ..*self
+        }
+    }
+}
+
 impl Command {
     /// The full name in lower case. Subcommands have the form `container|subcommand`.
     #[must_use]

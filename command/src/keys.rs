@@ -59,7 +59,7 @@ pub(crate) enum KeyRule {
 }
 
 /// A key spec: the positions of keys in a request.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct KeySpec {
     begin: Begin,
     find: Find,
@@ -67,7 +67,7 @@ pub(crate) struct KeySpec {
     flags: Vec<Box<str>>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Begin {
     Index(usize),
     /// After a keyword. The search starts at `start_from`.
@@ -79,7 +79,7 @@ enum Begin {
     Unknown,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Find {
     /// Keys up to `last_key`, relative to the first one. Negative numbers are relative to the end
     /// of the request, or to the end of its first part if `limit` divides it into several.

@@ -126,7 +126,7 @@ pub(crate) struct Learned {
 }
 
 /// What is known about a name.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Entry {
     Known(Arc<Learned>),
     /// No server knows it.
@@ -138,6 +138,12 @@ enum Entry {
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct LearnedCommands(RwLock<HashMap<Box<[u8]>, Entry>>);
+
+impl Clone for LearnedCommands {
+    fn clone(&self) -> Self {
+        Self(RwLock::new(self.0.read().unwrap_or_else(PoisonError::into_inner).clone()))
+    }
+}
 
 impl LearnedCommands {
     pub(crate) fn find(&self, args: &Args<'_>) -> Option<Arc<Learned>> {

@@ -81,7 +81,7 @@ pub struct CommandRules {
 }
 
 /// The table of all commands and subcommands.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct CommandTable {
     commands: Vec<Command>,
     places: Box<[Place]>,

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -316,8 +316,7 @@ async fn start_actors(config: Config, table: SlotTable, state: Option<StateParts
     let workers = config.workers;
     let fill_timeout = config.fill_timeout;
     let listen = SocketAddr::from(([10, 1, 1, 1], 19_000));
-    let commands = CommandTable::load().unwrap();
-    let shared = Arc::new(Shared::new(settings(config), commands, workers, listen));
+    let shared = Arc::new(Shared::new(settings(config), commands(), workers, listen));
     shared.lifecycle.go_online();
     let log = log();
     let all_workers = Workers::new(Arc::clone(&shared));
@@ -342,6 +341,12 @@ async fn start_actors(config: Config, table: SlotTable, state: Option<StateParts
         .then(|| Rc::new(ClusterWatch::start(Arc::clone(&shared), topology.clone(), log.clone())));
     let lease = ProxyLease::start(&shared, None, log);
     Doors { topology, supervisors, shared, mover, lease, _cluster: cluster, is_online: false }
+}
+
+/// The command table of a new proxy. Loading it takes longer than many runs.
+pub(crate) fn commands() -> CommandTable {
+    static LOADED: LazyLock<CommandTable> = LazyLock::new(|| CommandTable::load().unwrap());
+    LOADED.clone()
 }
 
 /// Short time limits with the same proportions as the defaults.

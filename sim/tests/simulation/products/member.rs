@@ -8,7 +8,6 @@ use std::time::Duration;
 use actix::{Actor, Addr};
 use actors::topology::{QuerySlots, TopologyActor};
 use actors::worker::Shared;
-use command::CommandTable;
 use config::{Config, Topology};
 use coordinator::{Coordinator, Memory, MemoryStore, NodePath, Timeouts};
 use discovery::coordination::{Connect, MembershipState};
@@ -18,7 +17,7 @@ use tokio::task::{JoinHandle, LocalSet, yield_now};
 
 use super::PRODUCT;
 use crate::log::log;
-use crate::proxy::{Process, settings};
+use crate::proxy::{Process, commands, settings};
 use crate::world::{World, pause};
 
 /// The default of ZooKeeper clients.
@@ -121,7 +120,7 @@ impl Member {
         };
         let fill_timeout = config.fill_timeout;
         let listen = format!("10.1.1.{}:19000", self.index + 1).parse().unwrap();
-        let shared = Shared::new(settings(config), CommandTable::load().unwrap(), 1, listen);
+        let shared = Shared::new(settings(config), commands(), 1, listen);
         let shared = Arc::new(shared);
         let topology = TopologyActor::new(SlotTable::offline(), fill_timeout, log()).start();
         let (starts, pid) = (Cell::new(0), self.pid.get());
