@@ -43,6 +43,8 @@ pub(crate) struct Stage {
     pub(crate) history: History,
     /// Set after the first fault, so that requests may fail.
     pub(crate) has_faults: Cell<bool>,
+    /// Servers restart or get other roles, so clients may get their errors.
+    pub(crate) has_restarts: Cell<bool>,
     /// The servers are a Redis Cluster, which has one database.
     pub(crate) is_cluster: bool,
     /// A node of the cluster can begin to serve a slot between two requests with the same key. The first one then fails.
@@ -358,7 +360,10 @@ impl Client {
                 format_args!("error without a fault: `{}`: {error}", expected.text),
             );
         }
-        let is_refused = error.starts_with("TRYAGAIN") || error.contains("was not sent");
+        let is_of_server = error.starts_with("LOADING") || error.starts_with("READONLY");
+        let is_refused = (is_of_server && self.stage.has_restarts.get())
+            || error.starts_with("TRYAGAIN")
+            || error.contains("was not sent");
         let is_known = is_refused || error.contains("the request may have been executed");
         if !is_known {
             self.violate("errors", format_args!("unexpected error: `{}`: {error}", expected.text));

@@ -111,6 +111,7 @@ impl Run {
             may_be_overtaken: course == Course::Overtaking,
             has_deletions: true,
             client_pause_ms: CLIENT_PAUSE_MS,
+            has_restarts: Cell::default(),
             is_over: Cell::default(),
             counts: Counts::default(),
             world,

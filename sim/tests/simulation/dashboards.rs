@@ -12,11 +12,13 @@
 mod admin;
 mod course;
 mod failovers;
+mod generations;
 mod link;
 mod operator;
 mod outages;
 mod partition;
 mod process;
+mod restarts;
 mod scenarios;
 
 use std::cell::{Cell, RefCell};
@@ -100,6 +102,7 @@ struct Site {
     server: Arc<Memory>,
     dashboards: Vec<Rc<Dashboard>>,
     fronts: Vec<Front>,
+    registrations: [generations::Registration; PROXIES],
     /// The slots that have keys.
     slots: Vec<SlotId>,
     course: Course,
@@ -117,6 +120,7 @@ struct Site {
     /// A server that only proxies reach.
     hidden: Cell<Option<usize>>,
     outage: outages::Cuts,
+    record: restarts::Record,
 }
 
 /// The machines of the dashboards.
@@ -144,7 +148,7 @@ impl Site {
         let network = Network::start(&world, SERVERS, Kind::Stock);
         network.defect.set(defect);
         let store = MemoryStore::new();
-        let failover = failovers::settings(course, defect);
+        let failover = failovers::settings(course, defect, &world.random);
         let dashboards =
             (0..DASHBOARDS).map(|index| Dashboard::new(index, &world, &store, failover));
         let dashboards: Vec<_> = dashboards.collect();
@@ -165,6 +169,7 @@ impl Site {
             store,
             dashboards,
             fronts: (0..PROXIES).map(|_| Front::default()).collect(),
+            registrations: std::array::from_fn(|_| generations::Registration::default()),
             slots,
             course,
             defect,
@@ -176,6 +181,7 @@ impl Site {
             partition: Cell::default(),
             hidden: Cell::default(),
             outage: outages::Cuts::default(),
+            record: restarts::Record::default(),
         });
         SITE.with(|current| current.replace(Rc::downgrade(&site)));
         let known = Rc::downgrade(&site);
@@ -204,6 +210,7 @@ impl Site {
         self.dashboards[dashboard].session.replace(Arc::downgrade(&memory));
         self.sessions.set(self.sessions.get() + 1);
         let id = self.sessions.get();
+        self.dashboards[dashboard].session_id.set(id);
         self.stage.world.event(format_args!("dashboard {dashboard} has session {id}"));
         Some(Link { memory, dashboard, id })
     }
@@ -213,6 +220,11 @@ impl Site {
         let world = Rc::clone(&self.stage.world);
         self.start_all();
         self.create_product().await;
+        let has_restarts = matches!(self.course, Course::Restarts(_));
+        if has_restarts {
+            self.prepare_restarts().await;
+            self.stage.has_restarts.set(true);
+        }
         let operator = world.spawn(operator::run(Rc::clone(&self)));
         let is_random = !matches!(self.course, Course::Fixed(_));
         let clients = (0..CLIENTS).filter(|_| is_random).map(|number| {
@@ -225,6 +237,7 @@ impl Site {
         match self.course {
             Course::Fixed(scenario) => self.play(scenario).await,
             Course::Disturbances(minutes) => self.disturb(minutes).await,
+            Course::Restarts(_) => self.restart_servers().await,
             course if course.has_failovers() => self.cause_faults(FAILOVER_STEPS).await,
             _ => self.cause_faults(STEPS).await,
         }
@@ -234,6 +247,13 @@ impl Site {
         wait_for(&world, "the clients", clients).await;
         wait_for(&world, "the operator", [operator]).await;
         operator::insist(&self, Order::PauseMigrations { is_paused: false }).await;
+        // Late requests arrive, and outdated proxies are updated.
+        pause(LATE_MS_MAX).await;
+        if has_restarts {
+            self.repair_groups().await;
+        } else if matches!(self.course, Course::Failovers | Course::MovingFailovers) {
+            self.release_replaced_servers().await;
+        }
         self.see_rest().await;
         self.compare_slots().await;
         self.stage.has_faults.set(false);
@@ -241,6 +261,11 @@ impl Site {
             if proxy.is_online() {
                 Client::new(number, Rc::clone(&self.stage)).read_all(proxy).await;
             }
+        }
+        // A server that has lost data answers with the rest, so the history is not linearizable.
+        if has_restarts {
+            self.write_to_all_groups().await;
+            return format!("{}; {}", self.stage.counts, self.check_copies());
         }
         if self.course.has_failovers() {
             self.check_reports().await;
@@ -406,8 +431,6 @@ impl Site {
 
     /// Waits until all migrations and promotions have ended, and all proxies of the product are online.
     async fn see_rest(&self) {
-        // Late requests arrive, and outdated proxies are updated.
-        pause(LATE_MS_MAX).await;
         let deadline = Instant::now() + REST_TIMEOUT;
         loop {
             // A late request may have stopped a proxy.

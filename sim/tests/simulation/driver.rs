@@ -126,6 +126,7 @@ pub(crate) fn stage_of(
         may_be_overtaken: false,
         has_deletions,
         client_pause_ms,
+        has_restarts: Cell::default(),
         is_over: Cell::default(),
         counts: Counts::default(),
         world,

@@ -42,6 +42,9 @@ const STEPS: u64 = 50;
 const STEP_MS: u64 = 160;
 const CLIENT_PAUSE_MS: u64 = 120;
 
+/// How long a server needs for the keys of a `MIGRATE` in [`Course::LargeKeys`].
+const SERIALIZE_MS: u64 = 30;
+
 /// Maximum duration of a migration after the faults have ended, including delays after failures.
 const MIGRATIONS_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -56,6 +59,8 @@ const AGREED_MS: u64 = 5000;
 pub(crate) enum Course {
     /// No faults: no request may fail.
     Quiet,
+    /// The same, but each `MIGRATE` takes so long that those of opposite migrations overlap.
+    LargeKeys,
     /// Servers, connections and proxies fail and recover; disks are temporarily slow or full.
     Faults,
     /// The proxy that runs a migration stops permanently, often while slots are locked.
@@ -69,8 +74,14 @@ pub(crate) enum Course {
 }
 
 impl Course {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Quiet, Self::Faults, Self::MoverGone, Self::MoverReturns, Self::DiskFull];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Quiet,
+        Self::LargeKeys,
+        Self::Faults,
+        Self::MoverGone,
+        Self::MoverReturns,
+        Self::DiskFull,
+    ];
 
     /// The longest pause between two steps of a run.
     fn step_ms(self) -> u64 {
@@ -146,6 +157,9 @@ impl Site {
     fn start(course: Course, defect: Option<Defect>, world: Rc<World>) -> Rc<Self> {
         world.event(format_args!("{course:?}"));
         let network = Network::start(&world, SERVERS, Kind::Stock);
+        if course == Course::LargeKeys {
+            network.servers.iter().for_each(|server| server.serialize_ms.set(SERIALIZE_MS));
+        }
         join(&network);
         let disks: Vec<_> = (0..PROXIES).map(|_| Arc::new(Disk::default())).collect();
         mover::sim::set_environment(Some(Rc::new(System {
@@ -153,8 +167,13 @@ impl Site {
             disks: disks.clone(),
             defect,
         })));
-        let (stage, slots) =
-            stage_of(world, PROXIES, course != Course::Quiet, true, CLIENT_PAUSE_MS);
+        let (stage, slots) = stage_of(
+            world,
+            PROXIES,
+            !matches!(course, Course::Quiet | Course::LargeKeys),
+            true,
+            CLIENT_PAUSE_MS,
+        );
         let addrs: Vec<_> = network.servers.iter().map(|server| server.addr.clone()).collect();
         let site = Rc::new(Self {
             stage,
@@ -214,7 +233,7 @@ impl Site {
             world.spawn(client.run())
         });
         let clients: Vec<_> = clients.collect();
-        if !matches!(self.course, Course::Quiet | Course::Faults) {
+        if !matches!(self.course, Course::Quiet | Course::LargeKeys | Course::Faults) {
             world.spawn(Rc::clone(&self).break_mover());
         }
         for _ in 0..STEPS {

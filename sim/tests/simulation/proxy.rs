@@ -123,12 +123,15 @@ pub(crate) fn join_if(
     network: &Rc<Network>,
     is_connected: impl Fn(usize, usize) -> bool + 'static,
 ) {
+    network.reach.replace(Some(Box::new(is_connected)));
     let network = Rc::downgrade(network);
     net::memory::set_connector(Some(Box::new(move |addr| {
         let (answer, answered) = oneshot::channel();
         let network = network.upgrade();
         let server = network.as_ref().and_then(|network| network.server(addr.as_str()));
-        if let Some(server) = server.filter(|server| is_connected(RUNNING.get(), server.index)) {
+        if let Some((network, server)) = network.as_ref().zip(server)
+            && network.reaches(RUNNING.get(), server.index)
+        {
             server.connect(format!("proxy {}", RUNNING.get()), answer);
         }
         answered

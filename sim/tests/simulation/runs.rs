@@ -1,6 +1,7 @@
 //! The tests: many seeds, one seed twice, and defects.
 
 mod outages;
+mod restarts;
 mod scenarios;
 
 use std::ops::Range;
@@ -235,13 +236,6 @@ fn lost_writes_before_the_reported_offset_are_detected() {
 }
 
 #[test]
-fn deleting_keys_before_a_replica_of_their_new_group_has_them_is_detected() {
-    expect_found("history", |seed, is_broken| {
-        lead(seed, Faults::MovingFailovers, is_broken, Rule::UnconfirmedKeys)
-    });
-}
-
-#[test]
 fn a_seed_always_has_the_same_events() {
     for seed in 0..4 {
         let hashes = [0; 2].map(|_| driver::run(seed, None).hash);
@@ -278,10 +272,13 @@ fn a_source_that_reports_unconfirmed_moves_is_detected() {
 #[test]
 fn servers_that_block_each_other_are_detected() {
     let run = |seed, is_broken: bool| {
-        movers::run(seed, Course::Quiet, is_broken.then_some(mover::sim::Defect::ServersInCycle))
+        movers::run(
+            seed,
+            Course::LargeKeys,
+            is_broken.then_some(mover::sim::Defect::ServersInCycle),
+        )
     };
-    // Few seeds have opposite migrations at the same moment. The first one is 49.
-    expect_found("errors", |seed, is_broken| run(seed + 48, is_broken));
+    expect_found("cycle", run);
 }
 
 #[test]
@@ -406,7 +403,9 @@ fn expect_found(rule: &str, run: impl Fn(u64, bool) -> Report) {
         let report = run(*seed, true);
         report.violations.iter().any(|violation| violation.starts_with(rule))
     };
-    let seed = (0..SEEDS_TO_FIND).find(is_found);
+    // With `KEYWAY_SEED`, the search begins there.
+    let first = seeds().start;
+    let seed = (first..first + SEEDS_TO_FIND).find(is_found);
     println!("the defect is detected with seed {seed:?}");
     let seed = seed.unwrap_or_else(|| panic!("the defect is not detected"));
     run(seed, false).expect_clean();

@@ -159,6 +159,8 @@ struct State {
     next_cut: Option<Cut>,
     /// How long the network delays the next `MIGRATE` for this server, in milliseconds.
     migrate_delay_ms: u64,
+    /// The target of the `MIGRATE` whose keys it serializes.
+    awaited: Option<usize>,
     /// ACL users, and whether they may send keys.
     users: BTreeMap<String, bool>,
     /// `min-replicas-to-write`.
@@ -183,20 +185,24 @@ pub(crate) struct Server {
     pub(crate) is_isolated: Cell<bool>,
     /// When the replica that has replaced this primary got its first request, in milliseconds.
     replaced_ms: Cell<Option<u64>>,
+    /// When it has last received data as a replica, in milliseconds, and its replication id then.
+    linked: Cell<(u64, u64)>,
     /// It freezes when it begins to move the next key.
     pub(crate) hangs_in_migrate: Cell<bool>,
+    /// How long it is blocked before it sends the keys of a `MIGRATE`, in milliseconds.
+    pub(crate) serialize_ms: Cell<u64>,
     /// It freezes before it executes the next change of its role.
     pub(crate) hangs_before_role: Cell<bool>,
     /// How long the network delays the reply to the next change of its role, in milliseconds.
     pub(crate) role_reply_delay_ms: Cell<u64>,
+    /// Copies of its writes only count on servers with the same number.
+    pub(crate) group: Cell<u16>,
     /// `appendonly`. Otherwise it saves snapshots.
     pub(crate) is_append_only: Cell<bool>,
     /// `repl-diskless-sync-delay`, in seconds.
     pub(crate) sync_delay: Cell<u64>,
     /// `repl-ping-replica-period`, in seconds.
     pub(crate) ping_period: Cell<u64>,
-    /// It has answered a `WAIT` without waiting, and no replica has been asked since.
-    has_skipped_wait: Cell<bool>,
     /// As a replica, it stays connected, but receives no changes.
     pub(crate) is_lagging: Cell<bool>,
     /// It has a better `replica-priority` than the default.
@@ -206,9 +212,14 @@ pub(crate) struct Server {
     woken: Notify,
 }
 
+/// Whether a process reaches a server.
+pub(crate) type Reach = dyn Fn(usize, usize) -> bool;
+
 /// All servers.
 pub(crate) struct Network {
     pub(crate) servers: Vec<Rc<Server>>,
+    /// `None`: all processes reach all servers.
+    pub(crate) reach: RefCell<Option<Box<Reach>>>,
     /// Replicas that have become primaries.
     pub(crate) takeovers: RefCell<Vec<Takeover>>,
     /// Keys that requests of clients have moved.
@@ -228,12 +239,17 @@ impl Network {
             servers: (0..servers)
                 .map(|index| Server::start(index, kind, world, network.clone()))
                 .collect(),
+            reach: RefCell::default(),
             takeovers: RefCell::default(),
             arrivals: RefCell::default(),
             copies: RefCell::default(),
             loses_targets: Cell::default(),
             defect: Cell::default(),
         })
+    }
+
+    pub(crate) fn reaches(&self, process: usize, server: usize) -> bool {
+        self.reach.borrow().as_ref().is_none_or(|reach| reach(process, server))
     }
 
     pub(crate) fn server(&self, addr: &str) -> Option<&Rc<Server>> {
@@ -256,17 +272,19 @@ impl Server {
             is_unreachable: Cell::default(),
             hides_lost_copies: Cell::default(),
             hangs_in_migrate: Cell::default(),
+            serialize_ms: Cell::default(),
             hangs_before_role: Cell::default(),
             role_reply_delay_ms: Cell::default(),
+            group: Cell::default(),
             is_append_only: Cell::default(),
             sync_delay: Cell::default(),
             ping_period: Cell::new(10),
-            has_skipped_wait: Cell::default(),
             is_lagging: Cell::default(),
             is_preferred: Cell::default(),
             hides_info: Cell::default(),
             is_isolated: Cell::default(),
             replaced_ms: Cell::default(),
+            linked: Cell::default(),
             woken: Notify::new(),
         });
         server.boot();
@@ -275,7 +293,7 @@ impl Server {
 
     /// Connects a client. The sender is dropped if the server is not reachable.
     pub(crate) fn connect(self: &Rc<Self>, peer: String, answer: oneshot::Sender<DuplexStream>) {
-        let server = self.substitute_for(&peer).unwrap_or_else(|| Rc::clone(self));
+        let server = Rc::clone(self);
         self.world.spawn(async move {
             server.world.delay().await;
             if server.listens() {
@@ -323,6 +341,9 @@ impl Server {
             let count = io.read(&mut buffer).await.unwrap_or(0);
             self.world.delay().await;
             self.delay_migrate(conn, &buffer[..count]).await;
+            if !self.is_reached_by(conn) {
+                return self.cut(conn, Cut::AfterExecution);
+            }
             let mut state = self.state.borrow_mut();
             let Some(entry) = state.conns.get_mut(&conn) else {
                 return;
@@ -444,8 +465,12 @@ impl Server {
     fn reply(&self, conn: u64, request: &[String], reply: &Reply) {
         let (index, line) = (self.index, request.join(" "));
         // The text of INFO is long, and follows from other events.
-        let shown = Some(reply).filter(|_| request[0] != "INFO");
-        self.world.event(format_args!("server {index} conn {conn}: {line} -> {shown:?}"));
+        if request[0] == "INFO" {
+            self.world.event(format_args!("server {index} conn {conn}: {line}"));
+            self.world.explain(format_args!("{reply:?}"));
+        } else {
+            self.world.event(format_args!("server {index} conn {conn}: {line} -> {reply:?}"));
+        }
         if let Some(entry) = self.state.borrow_mut().conns.get_mut(&conn) {
             reply.encode(&mut entry.replies);
             entry.has_replies.notify_one();

@@ -79,6 +79,13 @@ impl World {
         number
     }
 
+    /// Prints a detail with the trace. It is no event, so it may contain the real time.
+    pub(crate) fn explain(&self, what: Arguments<'_>) {
+        if self.is_printed {
+            println!("  {what}");
+        }
+    }
+
     /// A hash of all events.
     pub(crate) fn hash(&self) -> u64 {
         self.hash.get()

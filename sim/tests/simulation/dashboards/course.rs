@@ -1,5 +1,7 @@
 //! The faults of a run with dashboards, and the rules that it can switch off.
 
+use config::FailoverMode;
+
 use super::Scenario;
 
 /// The faults of a run.
@@ -19,6 +21,8 @@ pub(crate) enum Course {
     MovingFailovers,
     /// For so many minutes, faults that are too short for a failover, or that only some observers see.
     Disturbances(u64),
+    /// With this setting, servers restart with other data or roles, and operators change roles by hand.
+    Restarts(FailoverMode),
     /// Only the faults and requests of a scenario.
     Fixed(Scenario),
 }
@@ -33,7 +37,11 @@ impl Course {
     pub(super) fn has_failovers(self) -> bool {
         matches!(
             self,
-            Self::Failovers | Self::MovingFailovers | Self::Disturbances(_) | Self::Fixed(_)
+            Self::Failovers
+                | Self::MovingFailovers
+                | Self::Disturbances(_)
+                | Self::Restarts(FailoverMode::On)
+                | Self::Fixed(_)
         )
     }
 
@@ -66,16 +74,14 @@ pub(crate) enum Defect {
     SingleCheck,
     /// Replicas do not report their last contact with the primary.
     UnreportedContact,
-    /// Replicas report that they have lost their connection a second ago, even if they never had one.
-    UnreportedDisconnection,
+    /// Replicas report the replication id and the offset of their primary, even if they never had a connection.
+    FeignedHistory,
     /// There is no pause between two failovers of a group.
     NoPause,
     /// The coordinator confirms that a lease is revoked, although its proxy still has it.
     UnrevokedLease,
     /// The coordinator confirms the records of failovers without storing them.
     UnstoredLoss,
-    /// Another server answers the dashboards for a source that hangs, so no failover waits for it.
-    UnawaitedSource,
     /// Targets accept the keys of users without permissions.
     UncheckedSource,
     /// The coordinator lists no dashboards, so a leader has no reason to resign.
@@ -86,6 +92,12 @@ pub(crate) enum Defect {
     UnknownDatacenter,
     /// Primaries accept writes without replicas.
     NoMinReplicas,
+    /// Replicas confirm that they are parked, and still follow their primary.
+    IgnoredParking,
+    /// A replica that a fault has sent to another primary confirms each new role, and keeps its old one.
+    IgnoredRepair,
+    /// Proxies neither report the generation of their slots, nor check that of updates.
+    UnreportedGeneration,
     /// The code of the dashboards skips the rule.
     Skipped(dashboard::sim::Defect),
 }

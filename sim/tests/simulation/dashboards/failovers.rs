@@ -8,6 +8,7 @@ use dashboard::{FailoverRecord, FailoverSettings};
 
 use super::partition::Partition;
 use super::{Course, Defect, GROUPS, PROXIES, Scenario, Site, operator};
+use crate::random::Random;
 use crate::world::pause;
 
 const MINUTE_MS: u64 = 60_000;
@@ -25,15 +26,26 @@ const HIDDEN_MS_MAX: u64 = 20_000;
 const PAUSE: Duration = Duration::from_secs(3600);
 
 /// The settings of the dashboards.
-pub(super) fn settings(course: Course, defect: Option<Defect>) -> FailoverSettings {
-    let mode = if course.has_failovers() { FailoverMode::On } else { FailoverMode::Advise };
+pub(super) fn settings(
+    course: Course,
+    defect: Option<Defect>,
+    random: &Random,
+) -> FailoverSettings {
+    let mode = match course {
+        Course::Fixed(Scenario::EmptyPrimary(mode)) => mode,
+        _ if course.has_failovers() => FailoverMode::On,
+        _ => FailoverMode::Advise,
+    };
     let seconds = match (course, defect) {
         (_, Some(Defect::SingleCheck)) => 0,
         (Course::Disturbances(_), _) => 5,
         // Shorter than in production, so that runs are short.
         _ => 3,
     };
-    let has_pause = course == Course::Fixed(Scenario::TwoDeaths) && defect != Some(Defect::NoPause);
+    let has_pause = match course {
+        Course::Restarts(_) => random.percent(50),
+        _ => course == Course::Fixed(Scenario::TwoDeaths) && defect != Some(Defect::NoPause),
+    };
     let pause = if has_pause { PAUSE } else { Duration::ZERO };
     FailoverSettings { mode, after: Duration::from_secs(seconds), pause }
 }

@@ -117,6 +117,11 @@ impl Site {
             paths.len(),
             written.as_ref().err()
         ));
+        for change in changes.iter().filter(|one| one.path().name().starts_with("history")) {
+            if let Change::Create { data, .. } | Change::Set { data, .. } = change {
+                world.explain(format_args!("{}", String::from_utf8_lossy(data)));
+            }
+        }
         if written.is_err() || is_directory(changes) {
             return;
         }

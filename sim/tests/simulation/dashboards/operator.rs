@@ -7,7 +7,8 @@ use actix::Addr;
 use dashboard::product::{Product, Share};
 use dashboard::stored::{Group, PromotingState, SyncState};
 use dashboard::{
-    Allowed, DashboardActor, DashboardRole, Execute, Order, ProductOverview, QueryOverview,
+    Allowed, DashboardActor, DashboardError, DashboardRole, Execute, Order, ProductOverview,
+    QueryOverview,
 };
 use tokio::time::timeout;
 
@@ -26,7 +27,11 @@ pub(super) async fn run(site: Rc<Site>) {
     while !site.is_ending.get() {
         pause(random.below(900)).await;
         let Some((leader, overview)) = leader(&site).await else { continue };
-        if let Some(order) = random_order(&site, &overview) {
+        if matches!(site.course, Course::Restarts(_)) {
+            if let Some(order) = careless_order(&site, &overview) {
+                needs_confirmation(&site, &leader, order).await;
+            }
+        } else if let Some(order) = random_order(&site, &overview) {
             // Some orders are sent at the same time.
             let sent = site.stage.world.spawn(send(Rc::clone(&site), leader, order));
             if random.percent(60) {
@@ -59,12 +64,23 @@ pub(super) async fn send(site: Rc<Site>, leader: Addr<DashboardActor>, order: Or
     ask(&site, &leader, order).await;
 }
 
-/// Returns whether the order was executed.
-async fn ask(site: &Site, leader: &Addr<DashboardActor>, order: Order) -> bool {
+/// Returns whether the order was executed. The operator confirms all but a promotion that would lose data.
+pub(super) async fn ask(site: &Site, leader: &Addr<DashboardActor>, order: Order) -> bool {
+    let is_confirmed = !matches!(order, Order::Promote { .. });
+    execute(site, leader, order, is_confirmed).await
+}
+
+/// The same with or without a confirmation.
+pub(super) async fn execute(
+    site: &Site,
+    leader: &Addr<DashboardActor>,
+    order: Order,
+    is_confirmed: bool,
+) -> bool {
     let text = order.to_string();
     let is_counted = matches!(order, Order::Migrate { .. } | Order::Promote { .. });
     site.stage.world.event(format_args!("operator: {text}"));
-    let execute = Execute { order, user: "operator".to_owned(), is_confirmed: true };
+    let execute = Execute { order, user: "operator".to_owned(), is_confirmed };
     let answer = timeout(ORDER_TIMEOUT, leader.send(execute)).await;
     let answer = answer.map(|answer| answer.map(|done| done.map_err(|error| error.to_string())));
     site.stage.world.event(format_args!("operator: {text}: {answer:?}"));
@@ -74,6 +90,19 @@ async fn ask(site: &Site, leader: &Addr<DashboardActor>, order: Order) -> bool {
         count(if is_done { &counts.moves } else { &counts.moves_given_up });
     }
     is_done
+}
+
+/// Sends an order without a confirmation. Returns whether it was refused for that reason.
+pub(super) async fn needs_confirmation(
+    site: &Site,
+    leader: &Addr<DashboardActor>,
+    order: Order,
+) -> bool {
+    let text = order.to_string();
+    let execute = Execute { order, user: "operator".to_owned(), is_confirmed: false };
+    let answer = timeout(ORDER_TIMEOUT, leader.send(execute)).await;
+    site.stage.world.event(format_args!("operator, unconfirmed: {text}: {answer:?}"));
+    matches!(answer, Ok(Ok(Err(DashboardError::Unconfirmed(_)))))
 }
 
 /// The dashboard that leads, with the product.
@@ -96,7 +125,7 @@ fn random_order(site: &Site, overview: &ProductOverview) -> Option<Order> {
     let group = *groups.get(random.index(groups.len().max(1)))?;
     let slots = site.slots.iter().filter(|_| random.percent(40)).map(|slot| slot.number());
     let choice = match site.course {
-        Course::Disturbances(_) | Course::Fixed(_) => return None,
+        Course::Disturbances(_) | Course::Restarts(_) | Course::Fixed(_) => return None,
         Course::Failovers => return failover_order(site, group),
         Course::MovingFailovers if random.percent(50) => return failover_order(site, group),
         Course::MovingFailovers => random.below(52),
@@ -138,6 +167,18 @@ fn random_order(site: &Site, overview: &ProductOverview) -> Option<Order> {
         95..98 => Order::Resend { group: None },
         _ => Order::ReinitProxy { token: token(random.index(site.stage.proxies.len())) },
     })
+}
+
+/// A promotion or a synchronization of any replica. The guard must refuse it if it would destroy the only copy.
+fn careless_order(site: &Site, overview: &ProductOverview) -> Option<Order> {
+    let random = &site.stage.world.random;
+    let group = overview.product.group(*random.choose(&[1, 2]))?;
+    let addr = random.choose(&group.servers[1..]).addr.clone();
+    match random.below(100) {
+        0..2 => Some(Order::Promote { group: group.id, addr }),
+        2..6 => Some(Order::Synchronize { addr }),
+        _ => None,
+    }
 }
 
 /// Promotions while primaries fail.

@@ -46,6 +46,8 @@ pub(super) struct Dashboard {
     pub(super) lives: Cell<u64>,
     /// The latest session.
     pub(super) session: RefCell<Weak<Memory>>,
+    /// Its number; 0 after a crash.
+    pub(super) session_id: Cell<u64>,
     /// The coordinator is not reachable.
     pub(super) has_lost_coordinator: Cell<bool>,
     /// What else is not reachable.
@@ -107,6 +109,7 @@ impl Dashboard {
             life: RefCell::default(),
             lives: Cell::default(),
             session: RefCell::default(),
+            session_id: Cell::default(),
             has_lost_coordinator: Cell::default(),
             lost: Cell::default(),
         })
@@ -164,6 +167,7 @@ impl Dashboard {
             if let Some(session) = self.session.borrow().upgrade() {
                 self.store.disconnect(&session);
             }
+            self.session_id.set(0);
             life.tasks.abort();
         }
     }

@@ -4,10 +4,12 @@
 
 mod observers;
 mod promotions;
+mod restarts;
+mod stores;
 
 use std::rc::Rc;
 
-use config::Config;
+use config::{Config, FailoverMode};
 use dashboard::stored::ActionState;
 use dashboard::{Order, ProductOverview};
 
@@ -36,7 +38,7 @@ const FAILOVER_MS: u64 = 8000;
 /// Longer than replicas need for a write or for their first synchronization.
 const SYNC_MS: u64 = 1000;
 
-/// Longer than a replica may have had no connection when its primary dies.
+/// Longer than a replica may have been behind when its primary dies.
 const DISCONNECTED_MS: u64 = 13_000;
 
 const POLL_MS: u64 = 50;
@@ -46,7 +48,7 @@ const POLL_MS: u64 = 50;
 pub(crate) enum Scenario {
     /// Only its replica reaches the primary (F-2).
     HiddenPrimary,
-    /// The primary dies long after its replica has lost the connection (F-3).
+    /// The primary dies long after a write that its replica has not received (F-3).
     OutdatedReplica,
     /// The primary dies while the first of its two replicas lacks a write.
     UnequalReplicas,
@@ -90,6 +92,8 @@ pub(crate) enum Scenario {
     ResumedMigration,
     /// A source dies just after its last key has moved. Then the slot migrates back (D-8).
     DeadSourceAfterMigration,
+    /// A target dies after it has received a key that its replica lacks.
+    DeadTargetAfterMigration,
     /// No proxy responds, and no dashboard reaches the primary (F-1).
     HalfOfObservers,
     /// The primary answers while the leader is suspended, and hangs before and afterwards (F-1).
@@ -102,6 +106,14 @@ pub(crate) enum Scenario {
     Sentinel,
     /// The coordinator executes a revocation long after the leader has given it up.
     LateRevocation,
+    /// All dashboards restart from a backup of the coordinator (G-1, G-2).
+    OlderStore,
+    /// With this setting, a primary restarts at once without its data (F-13).
+    EmptyPrimary(FailoverMode),
+    /// A replica misses a failover, and returns with a write that the new primary lacks (D-9).
+    LastCopy,
+    /// An operator lets a replica follow the primary of another group.
+    StrayReplica,
     /// Proxies lose the coordinator, and dashboards extend their leases (F-20 to F-22).
     Outage(super::Outage),
 }
@@ -135,6 +147,7 @@ impl Site {
             Scenario::HangingSource => self.replace_hanging_source().await,
             Scenario::BlockedUpdate => self.block_update().await,
             Scenario::DeadSourceAfterMigration => self.migrate_back_after_failover().await,
+            Scenario::DeadTargetAfterMigration => self.lose_target_before_replication().await,
             Scenario::EmptyReplica => self.leave_empty_replica().await,
             Scenario::PreferredReplica => self.prefer_by_priority().await,
             Scenario::NearReplica => self.prefer_by_datacenter().await,
@@ -149,6 +162,10 @@ impl Site {
             Scenario::DirectClient => self.write_without_proxy().await,
             Scenario::Sentinel => self.leave_primary_to_sentinel().await,
             Scenario::LateRevocation => self.revoke_late().await,
+            Scenario::EmptyPrimary(_) => self.restart_empty_primary().await,
+            Scenario::LastCopy => self.return_replica_with_last_copy().await,
+            Scenario::StrayReplica => self.follow_other_group().await,
+            Scenario::OlderStore => self.restart_from_older_store().await,
             Scenario::Outage(outage) => self.play_outage(outage).await,
         }
     }
@@ -163,9 +180,11 @@ impl Site {
 
     async fn outdate_replica(&self) {
         self.server(REPLICA).is_isolated.set(true);
+        pause(POLL_MS).await;
+        self.request(0, "SET", Action::Write("second".to_owned())).await;
         pause(DISCONNECTED_MS).await;
         self.server(PRIMARY).become_frozen(true);
-        self.forbid_takeover("the replica has had no connection for too long").await;
+        self.forbid_takeover("the replica has been behind for too long").await;
         self.server(REPLICA).is_isolated.set(false);
     }
 
@@ -232,7 +251,7 @@ impl Site {
         };
         tokio::join!(self.request(0, "GET", Action::Read), lose_target);
         assert!(!self.server(PRIMARY).answers(), "the key has moved before");
-        pause(2500).await;
+        pause(3200).await;
     }
 
     async fn delay_migrate_of_source(self: &Rc<Self>) {

@@ -12,7 +12,7 @@ fn replacing_a_primary_that_its_replica_reaches_is_detected() {
 
 #[test]
 fn promoting_an_outdated_replica_is_detected() {
-    expect_needed(Rule::UnreportedDisconnection, Scenario::OutdatedReplica, "choice");
+    expect_needed(Rule::UnawaitedReplica, Scenario::OutdatedReplica, "choice");
 }
 
 #[test]
@@ -37,7 +37,11 @@ fn a_loss_that_the_next_leader_does_not_report_is_detected() {
 
 #[test]
 fn replacing_a_target_before_its_source_has_finished_is_detected() {
-    expect_needed(Rule::UnawaitedSource, Scenario::LateMigrateToOldTarget, "history");
+    expect_needed(
+        Rule::Skipped(Defect::UnawaitedSource),
+        Scenario::LateMigrateToOldTarget,
+        "history",
+    );
 }
 
 #[test]
@@ -77,7 +81,7 @@ fn a_migration_continues_as_soon_as_its_hanging_source_is_replaced() {
 
 #[test]
 fn promoting_a_replica_that_never_had_the_data_is_detected() {
-    expect_needed(Rule::UnreportedDisconnection, Scenario::EmptyReplica, "choice");
+    expect_needed(Rule::FeignedHistory, Scenario::EmptyReplica, "choice");
 }
 
 #[test]
@@ -122,6 +126,11 @@ fn finishing_a_migration_before_a_replica_has_deleted_its_keys_is_detected() {
 }
 
 #[test]
+fn deleting_keys_before_a_replica_of_their_new_group_has_them_is_detected() {
+    expect_needed(Rule::UnconfirmedKeys, Scenario::DeadTargetAfterMigration, "history");
+}
+
+#[test]
 fn counting_only_observers_that_respond_is_detected() {
     expect_needed(Rule::Skipped(Defect::MajorityOfResponses), Scenario::HalfOfObservers, "choice");
 }
@@ -151,7 +160,12 @@ fn a_proxy_that_stays_without_a_lease_after_a_late_revocation_is_detected() {
     expect_needed(Rule::Skipped(Defect::UnnoticedRevocation), Scenario::LateRevocation, "errors");
 }
 
+#[test]
+fn changes_of_a_dashboard_with_an_older_store_are_detected() {
+    expect_needed(Rule::UnreportedGeneration, Scenario::OlderStore, "store");
+}
+
 /// Checks that a scenario breaks this rule with the defect, and no rule without it.
-fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
+pub(super) fn expect_needed(defect: Rule, scenario: Scenario, rule: &str) {
     expect_found(rule, |seed, is_broken| lead(seed, Faults::Fixed(scenario), is_broken, defect));
 }

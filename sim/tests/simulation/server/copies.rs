@@ -1,6 +1,9 @@
 //! Records when the last copy of a replicated write is destroyed.
+//!
+//! A server of another group is no copy: no dashboard looks for the data there.
 
-use super::{Sender, Server};
+use super::Server;
+use super::restarts::origin_of;
 use crate::store::Writes;
 
 /// See the module.
@@ -8,6 +11,8 @@ use crate::store::Writes;
 pub(crate) struct Copies {
     /// The writes that a replica has received, and that a server still has.
     replicated: Writes,
+    /// When servers have stopped, in milliseconds, and the writes in their memory.
+    stops: Vec<(u64, Writes)>,
     pub(crate) destructions: Vec<Destruction>,
 }
 
@@ -18,6 +23,8 @@ pub(crate) struct Destruction {
     pub(crate) cause: Cause,
     pub(crate) writes: u64,
     pub(crate) at_ms: u64,
+    /// When a restart has last destroyed another copy of all these writes; 0: none has.
+    pub(crate) alone_ms: u64,
 }
 
 /// How a server has lost data.
@@ -25,8 +32,18 @@ pub(crate) struct Destruction {
 pub(crate) enum Cause {
     /// It has stopped, and its disk has less than its memory had.
     Restart,
-    /// It has received the data of another server, for which it has waited since this time.
-    Synchronization { sender: Sender, since_ms: u64 },
+    /// It has received the data of another server.
+    Synchronization {
+        primary: usize,
+        /// When a dashboard has ordered it to follow this process of the primary. `None`: a fault has done that, or
+        /// the primary has changed since.
+        ordered_ms: Option<u64>,
+        /// Since when it has waited for the data.
+        since_ms: u64,
+        /// When it has last had a link, if neither replication ids nor key counts show that it has more data: both
+        /// servers have restarted since, and its own file did not have the id of that link.
+        anonymous_since_ms: Option<u64>,
+    },
 }
 
 impl Server {
@@ -34,29 +51,49 @@ impl Server {
     pub(super) fn note_copy(&self) {
         let network = self.network();
         let replicated = &mut network.copies.borrow_mut().replicated;
-        for (branch, count) in self.state.borrow().store.writes() {
-            let known = replicated.entry(*branch).or_default();
-            *known = (*known).max(*count);
+        for (branch, count) in self.of_own_group(self.writes()) {
+            let known = replicated.entry(branch).or_default();
+            *known = (*known).max(count);
         }
+    }
+
+    fn of_own_group(&self, mut writes: Writes) -> Writes {
+        let servers = &self.network().servers;
+        writes.retain(|branch, _| servers[origin_of(*branch)].group == self.group);
+        writes
+    }
+
+    /// Notes that this server has stopped with these writes in its memory.
+    pub(super) fn note_stop(&self, writes: Writes) {
+        self.note_destruction(Cause::Restart);
+        let writes = self.of_own_group(writes);
+        self.network().copies.borrow_mut().stops.push((self.world.elapsed_ms(), writes));
     }
 
     /// Notes the replicated writes that no server has after this one has lost its data.
     pub(super) fn note_destruction(&self, cause: Cause) {
         let network = self.network();
-        let kept: Vec<Writes> = network.servers.iter().map(|server| server.writes()).collect();
+        let kept: Vec<Writes> =
+            network.servers.iter().map(|server| server.of_own_group(server.writes())).collect();
         let mut copies = network.copies.borrow_mut();
-        let mut writes = 0;
-        for (branch, count) in &mut copies.replicated {
+        let Copies { replicated, stops, destructions } = &mut *copies;
+        let (mut writes, mut alone_ms) = (0, u64::MAX);
+        for (branch, count) in replicated {
             let longest = kept.iter().filter_map(|writes| writes.get(branch).copied()).max();
             let lost = count.saturating_sub(longest.unwrap_or(0));
+            if lost > 0 {
+                let had_all =
+                    |(_, had): &&(u64, Writes)| had.get(branch).is_some_and(|had| had >= count);
+                alone_ms = alone_ms.min(stops.iter().rfind(had_all).map_or(0, |(ms, _)| *ms));
+            }
             *count -= lost;
             writes += lost;
         }
         if writes > 0 {
             let at_ms = self.world.elapsed_ms();
-            let destruction = Destruction { server: self.index, cause, writes, at_ms };
+            let destruction = Destruction { server: self.index, cause, writes, at_ms, alone_ms };
             self.world.event(format_args!("{destruction:?}"));
-            copies.destructions.push(destruction);
+            destructions.push(destruction);
         }
     }
 }

@@ -54,6 +54,12 @@ impl Server {
         conns.into_iter().for_each(|conn| self.cut(conn, Cut::AfterExecution));
     }
 
+    /// Whether the process at the other end of a connection still reaches the server.
+    pub(super) fn is_reached_by(&self, conn: u64) -> bool {
+        let process = self.state.borrow().conns.get(&conn).and_then(|conn| number_of(&conn.peer));
+        process.is_none_or(|process| self.network().reaches(process, self.index))
+    }
+
     /// Cuts the next copy of a key that this server sends to another.
     pub(crate) fn cut_next_copy(&self, cut: Cut) {
         self.state.borrow_mut().next_cut = Some(cut);

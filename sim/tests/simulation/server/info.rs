@@ -27,11 +27,10 @@ impl Server {
     fn replica_info(&self, host: &str, port: u16) -> (String, u64) {
         let (network, state) = (self.network(), self.state.borrow());
         let replication = &state.replication;
-        let is_feigned = |followed: &&Rc<Self>| {
-            self.has_defect(Defect::UnawaitedReplica) || followed.has_skipped_wait.take()
-        };
-        let followed = replication.source.map(|index| &network.servers[index]);
-        let offset = followed.filter(is_feigned).map_or_else(|| self.offset(), |one| one.offset());
+        let defects = [Defect::UnawaitedReplica, Defect::UnconfirmedKeys, Defect::FeignedHistory];
+        let feigned =
+            replication.source.filter(|_| defects.iter().any(|one| self.has_defect(*one)));
+        let offset = network.servers[feigned.unwrap_or(self.index)].offset();
         let seconds = |ms: u64| ((self.world.elapsed_ms() - ms) / 1000).to_string();
         let down = |seconds: &str| {
             format!(
@@ -43,7 +42,6 @@ impl Server {
             Link::Up => {
                 format!("up\r\nmaster_last_io_seconds_ago:{}", seconds(replication.received_ms))
             }
-            _ if self.has_defect(Defect::UnreportedDisconnection) => down("1"),
             _ => down(&replication.lost_ms.map_or_else(|| "-1".to_owned(), seconds)),
         };
         let text = format!(
@@ -70,7 +68,9 @@ impl Server {
     }
 
     fn lineage_info(&self, offset: u64) -> String {
-        let lineage = &self.state.borrow().lineage;
+        let (network, source) = (self.network(), self.state.borrow().replication.source);
+        let feigned = source.filter(|_| self.has_defect(Defect::FeignedHistory));
+        let lineage = &network.servers[feigned.unwrap_or(self.index)].state.borrow().lineage;
         let (previous, second) = match lineage.previous {
             Some((id, last)) => (id, (last + 1).to_string()),
             None => (0, "-1".to_owned()),

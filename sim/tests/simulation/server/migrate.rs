@@ -112,6 +112,9 @@ impl Server {
             self.hangs_in_migrate.set(false);
         }
         let target = format!("{host}:{port}");
+        if self.serialize_ms.get() > 0 && !is_trial_key(&places[0].1) {
+            self.serialize_for(&target).await;
+        }
         let moved = match is_copied {
             true => self.copy_all(&target, &places, timeout, options, true).await,
             false => self.move_all(&target, &places, timeout, options).await,
@@ -123,6 +126,20 @@ impl Server {
             Ok(()) => Reply::ok(),
             Err(not_moved) => not_moved.to_reply(),
         }
+    }
+
+    /// Blocks the server before it sends keys, and checks that its target does not wait for it in turn.
+    async fn serialize_for(&self, target: &str) {
+        let network = self.network();
+        let target = network.server(target).map(|server| server.index);
+        self.state.borrow_mut().awaited = target;
+        let next = |index: &usize| network.servers[*index].state.borrow().awaited;
+        let mut chain = std::iter::successors(target, next).take(network.servers.len());
+        if chain.any(|index| index == self.index) {
+            self.world.violate("cycle", format_args!("server {} waits for itself", self.index));
+        }
+        pause(self.serialize_ms.get()).await;
+        self.state.borrow_mut().awaited = None;
     }
 
     /// `SLOTSMGRTTAGONE host port timeout key`: moves the key and all others with the same hash

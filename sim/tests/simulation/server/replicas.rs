@@ -50,6 +50,8 @@ pub(super) struct Replication {
     pub(super) link: Link,
     /// The last existing server that it has followed. A parked replica keeps it.
     pub(super) source: Option<usize>,
+    /// A fault has chosen that server.
+    is_astray: bool,
     /// The primary that it has replaced.
     pub(super) replaces: Option<usize>,
     /// The event until which it has all changes of its primary.
@@ -79,7 +81,8 @@ struct Connection<'s> {
     primary: &'s Server,
     role: u64,
     stream: u64,
-    sender: Sender,
+    /// See [`Cause::Synchronization`].
+    ordered_ms: Option<u64>,
 }
 
 impl Server {
@@ -95,6 +98,15 @@ impl Server {
 
     /// `SLAVEOF host port` and `SLAVEOF NO ONE`.
     pub(super) fn change_role(self: &Rc<Self>, host: &str, port: &str, sender: Sender) -> Reply {
+        let is_ignored = match port {
+            "0" => self.has_defect(Defect::IgnoredParking),
+            _ => {
+                self.has_defect(Defect::IgnoredRepair) && self.state.borrow().replication.is_astray
+            }
+        };
+        if is_ignored {
+            return Reply::ok();
+        }
         if host.eq_ignore_ascii_case("NO") && port.eq_ignore_ascii_case("ONE") {
             self.lead(sender);
             return Reply::ok();
@@ -121,6 +133,9 @@ impl Server {
             self.replaced_ms.set(None);
         }
         if !self.is_replica() {
+            if sender == Sender::Dashboard {
+                self.note_return();
+            }
             return;
         }
         let (id, mut state) = (self.new_id(), self.state.borrow_mut());
@@ -128,8 +143,8 @@ impl Server {
         let changes = state.store.changes();
         state.lineage.shift(id, changes);
         state.store.begin_branch(id);
-        let Replication { source, complete_at, .. } = state.replication;
-        let replaces = source.filter(|_| sender == Sender::Dashboard);
+        let Replication { source, is_astray, complete_at, .. } = state.replication;
+        let replaces = source.filter(|_| sender == Sender::Dashboard && !is_astray);
         state.replication =
             Replication { role: id, stream: id, replaces, complete_at, ..Replication::default() };
         drop(state);
@@ -154,6 +169,7 @@ impl Server {
         replication.replaces = None;
         if let Some(primary) = network.server(&format!("{host}:{port}")) {
             replication.source = Some(primary.index);
+            replication.is_astray = sender == Sender::Fault;
             self.world.spawn(Rc::clone(self).replicate(Rc::clone(primary), role, sender));
         }
     }
@@ -173,10 +189,14 @@ impl Server {
     /// Connects to the primary until the role changes.
     async fn replicate(self: Rc<Self>, primary: Rc<Self>, role: u64, sender: Sender) {
         let has_role = || self.state.borrow().replication.role == role;
+        let (begun_ms, first) =
+            (self.world.elapsed_ms(), primary.state.borrow().replication.stream);
         while has_role() {
             pause(1 + self.world.random.below(CONNECT_MS_MAX)).await;
             let stream = primary.state.borrow().replication.stream;
-            let connection = Connection { replica: &self, primary: &primary, role, stream, sender };
+            let ordered_ms = (sender == Sender::Dashboard && stream == first).then_some(begun_ms);
+            let connection =
+                Connection { replica: &self, primary: &primary, role, stream, ordered_ms };
             if connection.is_open() && connection.is_flowing() && primary.has_stream() {
                 connection.run().await;
             }
@@ -225,7 +245,6 @@ impl Server {
                 }
                 pause(POLL_MS).await;
             };
-            server.has_skipped_wait.set(server.has_defect(Defect::UnconfirmedKeys));
             server.reply(conn, &request, &Reply::count(count));
             server.hang_sometimes(count).await;
         });
@@ -340,6 +359,11 @@ impl Connection<'_> {
         if !self.is_open() || replica.is_frozen.get() {
             return false;
         }
+        let (linked_ms, linked_id) = replica.linked.get();
+        let is_anonymous = !replica.state.borrow().lineage.has(linked_id)
+            && [replica, primary].iter().all(|one| one.has_started_after(linked_ms))
+            && replica.look(|own| own.keys()) <= store.keys();
+        let anonymous_since_ms = is_anonymous.then_some(linked_ms);
         let mut state = replica.state.borrow_mut();
         (state.store, state.lineage, state.replication.complete_at) = (store, lineage, now);
         drop(state);
@@ -348,7 +372,13 @@ impl Connection<'_> {
         world.event(format_args!("server {} has all data of {}", replica.index, primary.index));
         self.note_data();
         replica.note_copy();
-        replica.note_destruction(Cause::Synchronization { sender: self.sender, since_ms });
+        let (primary, ordered_ms) = (primary.index, self.ordered_ms);
+        replica.note_destruction(Cause::Synchronization {
+            primary,
+            ordered_ms,
+            since_ms,
+            anonymous_since_ms,
+        });
         true
     }
 
@@ -393,8 +423,9 @@ impl Connection<'_> {
     }
 
     fn note_data(&self) {
-        let replication = &mut self.replica.state.borrow_mut().replication;
-        replication.link = Link::Up;
-        replication.received_ms = self.replica.world.elapsed_ms();
+        let (now, mut state) = (self.replica.world.elapsed_ms(), self.replica.state.borrow_mut());
+        state.replication.link = Link::Up;
+        state.replication.received_ms = now;
+        self.replica.linked.set((now, state.lineage.id));
     }
 }

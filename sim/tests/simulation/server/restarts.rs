@@ -5,7 +5,7 @@ use std::rc::Rc;
 use tokio::task::JoinHandle;
 
 use super::lineage::{Lineage, WRITE_BYTES};
-use super::{Cause, Sender, Server, State};
+use super::{Sender, Server, State};
 use crate::store::{Store, Writes};
 use crate::world::pause;
 
@@ -70,6 +70,11 @@ pub(super) struct Machine {
     executor: Option<JoinHandle<()>>,
 }
 
+/// The server that has generated an id.
+pub(super) fn origin_of(id: u64) -> usize {
+    usize::try_from(id >> 32).unwrap() - 1
+}
+
 impl Server {
     /// A number that is unique in the run.
     pub(super) fn new_id(&self) -> u64 {
@@ -132,10 +137,11 @@ impl Server {
         let (executor, old) = (machine.executor.take(), self.state.take());
         drop(machine);
         self.state.borrow_mut().last_conn = old.last_conn;
+        let writes = old.store.writes().clone();
         let tasks = old.conns.into_values().flat_map(|conn| conn.tasks);
         tasks.chain(executor).for_each(|task| task.abort());
         self.is_frozen.set(false);
-        self.note_destruction(Cause::Restart);
+        self.note_stop(writes);
     }
 
     /// Starts a stopped server, and returns when it has loaded its data.
@@ -178,6 +184,10 @@ impl Server {
             }
             state.lineage = lineage;
         }
+    }
+
+    pub(super) fn has_started_after(&self, ms: u64) -> bool {
+        self.machine.borrow().started_ms.is_some_and(|started| started > ms)
     }
 
     pub(crate) fn is_stopped(&self) -> bool {

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use super::Server;
-use crate::dashboards::Defect;
 use crate::store::{Place, is_read, is_write};
 
 /// How long a request may be on its way to a server, in milliseconds.
@@ -61,11 +60,24 @@ impl Server {
         network.takeovers.borrow_mut().push(takeover);
     }
 
-    /// The server that answers a dashboard instead of this one, with [`Defect::UnawaitedSource`].
-    pub(super) fn substitute_for(&self, peer: &str) -> Option<Rc<Self>> {
-        let is_dashboard = number_of(peer).is_some_and(|process| process >= PROXIES_MAX);
-        let is_replaced = self.hangs_in_migrate.get() && self.has_defect(Defect::UnawaitedSource);
-        self.network.upgrade()?.servers.last().filter(|_| is_dashboard && is_replaced).cloned()
+    /// A replaced primary is promoted again before it has become a replica. It lacks all writes of its successor.
+    pub(super) fn note_return(&self) {
+        let network = self.network();
+        let last =
+            network.takeovers.borrow().iter().rfind(|one| one.old == Some(self.index)).cloned();
+        let Some(Takeover { new, at, .. }) = last.filter(|one| one.is_used) else { return };
+        let successor = &network.servers[new];
+        if successor
+            .state
+            .borrow_mut()
+            .replication
+            .replaces
+            .take_if(|old| *old == self.index)
+            .is_some()
+        {
+            self.state.borrow_mut().replication.replaces = Some(new);
+            self.note_takeover(Some(new), at);
+        }
     }
 
     pub(super) fn is_of_proxy(&self, conn: u64) -> bool {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use dashboard::stored::PromotingState;
 use dashboard::{Order, ProductOverview};
 
-use super::{FAILOVER_MS, PRIMARY, REPLICA, SPARE, SYNC_MS, TARGET_REPLICA};
+use super::{FAILOVER_MS, PRIMARY, REPLICA, SPARE, SYNC_MS, TARGET, TARGET_REPLICA};
 use crate::dashboards::partition::Partition;
 use crate::dashboards::{Defect, Site, operator};
 use crate::history::Action;
@@ -139,6 +139,17 @@ impl Site {
         })
         .await;
         operator::insist(self, operator::migration(vec![(slot.number(), 1)])).await;
+    }
+
+    pub(super) async fn lose_target_before_replication(self: &Rc<Self>) {
+        self.server(TARGET_REPLICA).is_lagging.set(true);
+        operator::insist(self, operator::migration(vec![(self.slots[0].number(), 2)])).await;
+        pause(SYNC_MS).await;
+        self.server(TARGET).become_frozen(true);
+        let new = self.server(TARGET_REPLICA).addr.as_str();
+        self.wait_for_product("the target is replaced", |one| one.product.primary(2) == Some(new))
+            .await;
+        self.server(TARGET_REPLICA).is_lagging.set(false);
     }
 
     /// Lets the primary continue when its failover has begun. Returns when the offsets are equal, and the replica hangs
