@@ -45,6 +45,10 @@ pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferCo
 ///
 /// INVARIANT D-6.
 pub(crate) async fn end_arrivals(control: &Control, target: u16) -> Result<(), DashboardError> {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::UnawaitedSource) {
+        return Ok(());
+    }
     let sources = control.read(|product| sources_of(product, target));
     for source in sources {
         fence_source(control, source, target).await?;

@@ -37,6 +37,8 @@ pub enum Defect {
     MovesDuringPromotion,
     /// The transfers of a source continue while its offset is compared (D-6).
     ContinuedDepartures,
+    /// A target is replaced without waiting for the commands of its sources (D-6).
+    UnawaitedSource,
     /// A migration finishes before a replica of its source has deleted the keys (D-8).
     UnconfirmedDeletions,
     /// Slot updates wait for a primary that hangs.

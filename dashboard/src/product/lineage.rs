@@ -235,6 +235,9 @@ impl Lineage {
             self.keep_all();
             self.keys = 0;
         }
+        // A replica that could not be compared may have writes that the heir lacks.
+        let copies = self.servers.values_mut().filter(|server| server.standing == Standing::Copy);
+        copies.for_each(|server| server.standing = Standing::Kept);
         for addr in &heir.superseded {
             self.set_standing(addr, Standing::Superseded);
         }

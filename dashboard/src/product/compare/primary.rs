@@ -133,9 +133,11 @@ impl Comparing<'_> {
         if state.is_loading {
             return PrimaryState::Undecided;
         }
-        let has_file = !is_impostor && self.has_whole_file(state);
+        // Another restart does not bring the data back, unless a replication id shows it.
+        let was_lost = self.lineage.impostor.is_some();
+        let has_file = !was_lost && self.has_whole_file(state);
         if !has_file
-            && self.answering().any(|(addr, other)| self.has_more(addr, other, state, is_impostor))
+            && self.answering().any(|(addr, other)| self.has_more(addr, other, state, was_lost))
         {
             if !is_impostor {
                 let impostor = Impostor { run_id: state.run_id.clone(), time: self.scene.now };
@@ -145,8 +147,10 @@ impl Comparing<'_> {
         }
         let own = self.lineage.extent(state).map(|extent| extent.offset);
         let is_whole = has_file
-            || own.is_some_and(|own| self.recent().is_none_or(|last| own >= last.offset()));
-        if self.waits_for_replica(state, is_whole, is_impostor) {
+            || own.is_some_and(|own| {
+                self.recent().map_or(!was_lost, |last| own >= last.offset() && !is_impostor)
+            });
+        if self.waits_for_replica(state, is_whole && self.recent().is_some(), is_impostor) {
             return PrimaryState::Undecided;
         }
         if state.link.is_some() {
@@ -159,7 +163,8 @@ impl Comparing<'_> {
         }
         if !is_whole {
             let is_same = state.run_id == self.lineage.run_id;
-            self.note_loss(state, own.is_some() || is_impostor || is_same);
+            self.note_loss(state, own.is_some() || was_lost || is_same);
+            self.lineage.keep_all();
         }
         self.serve(state)
     }
@@ -182,7 +187,7 @@ impl Comparing<'_> {
         addr: &str,
         other: &ServerState,
         primary: &ServerState,
-        is_impostor: bool,
+        was_lost: bool,
     ) -> bool {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::TrustedAddress) {
@@ -200,7 +205,7 @@ impl Comparing<'_> {
             // It has restarted, too, or the primary has copied it.
             None => {
                 let is_own = other.history == primary.history || other.is_linked();
-                standing == Standing::Copy && !is_own && (is_impostor || other.keys > primary.keys)
+                standing == Standing::Copy && !is_own && (was_lost || other.keys > primary.keys)
             }
         }
     }
@@ -216,7 +221,10 @@ impl Comparing<'_> {
                 .filter_map(|(addr, other)| Some((self.extent(addr)?.offset, other.keys)))
         };
         let Some(last) = self.recent() else {
-            return state.keys > 0 && holders().all(|(_, keys)| state.keys >= keys);
+            // The number of keys does not show whether their values are old.
+            return state.keys > 0
+                && holders().all(|(_, keys)| keys == 0)
+                && self.answering().all(|(_, other)| other.keys <= state.keys);
         };
         let sent = holders().map(|(offset, _)| offset.saturating_sub(last.offset())).max();
         let growth = sent.unwrap_or_default().saturating_sub(STREAM_SURPLUS_BYTES);
@@ -251,7 +259,6 @@ impl Comparing<'_> {
                 keys_before,
                 keys_after: state.keys,
             });
-            self.lineage.keep_all();
             self.lineage.keys = 0;
         }
     }

@@ -220,6 +220,28 @@ fn new_writes_do_not_make_a_primary_without_its_data_right() {
 }
 
 #[test]
+fn neither_a_new_leader_nor_another_restart_makes_old_data_right() {
+    let file = primary("p3", "y", 0, "aof_enabled:1 aof_current_size:9000");
+    let mut world = World::new();
+    world.recents = Recents::default();
+    assert_eq!(world.kill().set(P, file.clone()).look().primary, PrimaryState::Lost);
+    let mut world = World::new();
+    world.kill().set(P, primary("p2", "x", 0, EMPTY)).look();
+    assert_eq!(world.set(P, file).look().primary, PrimaryState::Lost);
+    world.recents = Recents::default();
+    world.states.clear();
+    world.set(P, primary("p4", "z", 400, &left_at(400)));
+    assert_eq!(world.look().primary, PrimaryState::Undecided);
+}
+
+#[test]
+fn a_replica_that_a_failover_could_not_compare_keeps_its_data() {
+    let mut world = World::new();
+    world.die().promote(450, &[P]).set(S, replica("s2", "y", 0, ""));
+    assert_eq!(world.verdict(S), ReplicaState::OnlyCopy);
+}
+
+#[test]
 fn a_lost_race_is_reported() {
     let mut world = World::new();
     world.set(P, primary("p2", "x", 0, EMPTY));

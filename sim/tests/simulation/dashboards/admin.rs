@@ -225,7 +225,11 @@ impl Site {
                 });
                 json(&"OK")
             }
-            "stats" => json(&Stats { online: proxy.is_online(), ..Stats::default() }),
+            "stats" => json(&Stats {
+                online: proxy.is_online(),
+                registration: self.registration(index),
+                ..Stats::default()
+            }),
             "slots" => match proxy.slots().await {
                 Some(table) => {
                     let slots = table.assignments();
@@ -233,10 +237,12 @@ impl Site {
                 }
                 None => refused("closed"),
             },
-            "fillslots" => match self.fill(index, request).await {
-                Ok(()) => json(&"OK"),
-                Err(error) => refused(&error),
-            },
+            "fillslots" => {
+                match self.fill_if_current(index, request, self.fill(index, request)).await {
+                    Ok(()) => json(&"OK"),
+                    Err(error) => refused(&error),
+                }
+            }
             _ => panic!("unexpected request: {request:?}"),
         }
     }
