@@ -148,7 +148,10 @@ impl Comparing<'_> {
         let own = self.lineage.extent(state).map(|extent| extent.offset);
         let is_whole = has_file
             || own.is_some_and(|own| {
-                self.recent().map_or(!was_lost, |last| own >= last.offset() && !is_impostor)
+                let Some(last) = self.recent() else {
+                    return !was_lost && !self.has_rolled_back(state);
+                };
+                own >= last.offset().max(last.replicated) && !is_impostor
             });
         if self.waits_for_replica(state, is_whole && self.recent().is_some(), is_impostor) {
             return PrimaryState::Undecided;
@@ -232,6 +235,18 @@ impl Comparing<'_> {
             && state.keys >= last.keys / 2
     }
 
+    /// Whether a replica that was up to date could not continue from the snapshot of the primary, and has copied it.
+    fn has_rolled_back(&self, primary: &ServerState) -> bool {
+        self.answering().any(|(addr, other)| {
+            let known = self.lineage.server(addr);
+            let was_current = known.run_id == other.run_id && !known.is_behind;
+            was_current
+                && primary.branch.is_some()
+                && other.branch.is_none()
+                && other.replicates(self.addr, primary)
+        })
+    }
+
     /// Whether a replica that does not answer may have more data.
     fn waits_for_replica(&self, state: &ServerState, is_whole: bool, is_impostor: bool) -> bool {
         self.others.iter().any(|one| match (self.scene.sight)(&one.addr) {
@@ -251,7 +266,9 @@ impl Comparing<'_> {
         let keys_before = exact.unwrap_or(self.lineage.keys);
         // Some keys have expired in the meantime, and the stored number is rough.
         let expected = keys_before - keys_before / if exact.is_some() { 10 } else { 2 };
-        if (is_certain && keys_before > 0) || state.keys < expected {
+        if (is_certain && keys_before > 0)
+            || state.keys.saturating_add(state.expired_keys) < expected
+        {
             let addr = self.addr.to_owned();
             self.lineage.loss = Some(RestartLoss {
                 time: self.scene.now,

@@ -253,6 +253,32 @@ fn a_lost_race_is_reported() {
 }
 
 #[test]
+fn a_replica_that_was_rolled_back_shows_the_loss() {
+    for has_same_leader in [true, false] {
+        let mut world = World::new();
+        world.set(R, replica("r1", "a", 600, UP));
+        if !has_same_leader {
+            world.recents = Recents::default();
+        }
+        world.set(P, primary("p2", "x", 500, &left_at(500))).set(R, replica("r1", "x", 500, UP));
+        assert!(world.look().lineage.loss.is_some(), "{has_same_leader}");
+    }
+}
+
+#[test]
+fn keys_that_expire_during_a_restart_are_no_loss() {
+    for (expired, is_lost) in [(70, false), (0, true)] {
+        let mut world = World::new();
+        world.group.servers.truncate(1);
+        world.set(
+            P,
+            primary("p2", "x", 0, &format!("db0:keys=30 rdb_last_load_keys_expired:{expired}")),
+        );
+        assert_eq!(world.look().lineage.loss.is_some(), is_lost);
+    }
+}
+
+#[test]
 fn a_replica_that_returns_after_a_loss_keeps_its_data() {
     let mut world = World::new();
     world.states.clear();
