@@ -20,6 +20,11 @@ pub(super) struct Registration {
 pub(super) type Backup = BTreeMap<String, Vec<u8>>;
 
 impl Site {
+    /// With generations, a dashboard would also notice steps that were not stored.
+    fn has_generations(&self) -> bool {
+        !matches!(self.defect, Some(Defect::UnreportedGeneration | Defect::UnstoredSteps))
+    }
+
     fn joined(&self, proxy: usize) -> &RefCell<Joined> {
         let (registration, lives) = (&self.registrations[proxy], self.stage.proxies[proxy].lives());
         if registration.lives.replace(lives) != lives {
@@ -32,7 +37,7 @@ impl Site {
     pub(super) fn registration(&self, proxy: usize) -> Option<RegistrationStats> {
         let joined = self.joined(proxy).borrow().clone();
         let stats = RegistrationStats { joined, ..RegistrationStats::default() };
-        (self.defect != Some(Defect::UnreportedGeneration)).then_some(stats)
+        self.has_generations().then_some(stats)
     }
 
     /// Executes a slot update unless its store is outdated, like the real admin server.
@@ -47,7 +52,7 @@ impl Site {
         let announcement: Announcement = serde_json::from_str(header).unwrap();
         let is_current =
             || announcement.generations.includes(self.joined(proxy).borrow().generation);
-        if !is_current() && self.defect != Some(Defect::UnreportedGeneration) {
+        if !is_current() && self.has_generations() {
             return Err("the slots of this proxy are newer than those of the dashboard".to_owned());
         }
         if request.body != b"[]" {
