@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
-use crate::product::{Comparison, Lineage, Mandate, Product, Scene, Sight, compare};
+use crate::product::{Comparison, Lineage, Mandate, PrimaryState, Product, Scene, Sight, compare};
 use crate::servers::LastAnswer;
 use crate::store::Document;
 
@@ -178,4 +178,24 @@ fn migrating_groups(product: &Product) -> BTreeSet<u16> {
     let moving = slots
         .filter(|slot| !matches!(slot.action.state, ActionState::Nothing | ActionState::Pending));
     moving.flat_map(|slot| [slot.group_id, slot.action.target_id]).collect()
+}
+
+/// Fails while the primary of a group may not have the group's data. Keys must neither leave it nor arrive there.
+pub(crate) async fn check_primary(control: &Control, id: u16) -> Result<(), DashboardError> {
+    let servers = control.read(|product| product.group(id).map(|group| group.servers.clone()));
+    let addrs: Vec<String> = servers.into_iter().flatten().map(|server| server.addr).collect();
+    let Some(addr) = addrs.first().cloned() else { return Ok(()) };
+    let state = || compare_group(control, id, &Mandate::default()).map(|one| one.primary);
+    if state() != Some(PrimaryState::Serving) {
+        // It may just have returned. If it has not, the caller finds that out.
+        control.servers.refresh(addrs).await;
+    }
+    match state() {
+        Some(PrimaryState::Lost | PrimaryState::Undecided | PrimaryState::Demoted(_)) => {
+            Err(DashboardError::Server(format!(
+                "the primary {addr} may not have the data of group {id}: solve the problem of this group first"
+            )))
+        }
+        _ => Ok(()),
+    }
 }

@@ -113,15 +113,13 @@ pub(crate) async fn begin(
     discard(control, group).await?;
     let lineage = control.histories.of(group);
     let extent = lineage.extent(replica).map(|extent| extent.offset);
-    let offset =
-        extent.or_else(|| replica.history.is_none().then_some(replica.offset)).unwrap_or_default();
-    let loss = control
-        .servers
-        .recents()
-        .of(&lineage.primary, &lineage.run_id)
-        .map(|last| last.loss(offset));
+    // Otherwise, its offset says nothing about the group's data.
+    let known = extent.or_else(|| replica.history.is_none().then_some(replica.offset));
+    let loss = known.and_then(|offset| {
+        Some(control.servers.recents().of(&lineage.primary, &lineage.run_id)?.loss(offset))
+    });
     if cause == Cause::Planned
-        || (cause == Cause::Swapped && loss.is_some_and(|loss| loss.bytes == 0))
+        || (cause == Cause::Swapped && loss.is_none_or(|loss| loss.bytes == 0))
     {
         return Ok(());
     }
@@ -138,14 +136,14 @@ pub(crate) async fn begin(
         group,
         old,
         new: addr.to_owned(),
-        offset,
+        offset: known.unwrap_or_default(),
         lost_bytes: loss.unwrap_or_default().bytes,
         lost_ms: loss.unwrap_or_default().ms,
         is_exact: false,
         slots: if slots.is_empty() { String::new() } else { slot_set(&slots).to_string() },
         is_manual: cause != Cause::Dead,
-        run_id: Some(lineage.run_id).filter(|id| !id.is_empty()),
-        history: replica.history.clone(),
+        run_id: Some(lineage.run_id).filter(|id| !id.is_empty() && known.is_some()),
+        history: known.and(replica.history.clone()),
         stage: Stage::Pending,
     };
     change(control, |records| records.push(record)).await
@@ -187,7 +185,10 @@ pub(crate) async fn report(control: &Control, group: u16) -> Result<(), Dashboar
 /// The text for the loss in a failover to a replica with this offset.
 pub(crate) fn describe(offset: u64, least: Loss) -> String {
     let least = if least.bytes > 0 { format!(", at least {least}") } else { String::new() };
-    format!("writes after offset {offset} are lost (amount unknown{least})")
+    match offset {
+        0 => format!("writes that the new primary lacks are lost (amount unknown{least})"),
+        _ => format!("writes after offset {offset} are lost (amount unknown{least})"),
+    }
 }
 
 /// Reads the exact loss from the last answers of a group's old primaries, before they become replicas. After a restart,

@@ -5,9 +5,10 @@ use mover::{KeyTransfer, StrayAdvice, TransferError, TransferRequest};
 use crate::arrivals::primary_of;
 use crate::codis_proxies;
 use crate::control::Control;
+use crate::error::DashboardError;
 use crate::new_servers::key_count;
 use crate::product::{Batch, BatchMethod};
-use crate::source_users;
+use crate::{histories, source_users};
 
 /// Checks the servers of a pending batch, and chooses how its keys move.
 pub(super) async fn prepare(
@@ -33,6 +34,13 @@ pub(super) async fn prepare(
     let has_source_user =
         keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
     Ok(BatchMethod { forward_method, keeps_target, has_source_user })
+}
+
+/// Fails while the source or the target has returned without its data. Its replica has keys that would not move, or could
+/// not take over without losing those that have.
+pub(super) async fn check_data(control: &Control, batch: &Batch) -> Result<(), DashboardError> {
+    histories::check_primary(control, batch.source).await?;
+    histories::check_primary(control, batch.target).await
 }
 
 /// Whether a transfer still connects the primaries of its batch.

@@ -20,7 +20,7 @@ use routing::BackendAddr;
 use slog::{info, warn};
 use tokio::time::timeout;
 
-use super::checks::{estimate_keys, is_current, prepare, replaced};
+use super::checks::{check_data, estimate_keys, is_current, prepare, replaced};
 use super::running::Running;
 use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, turns};
 use crate::arrivals::context;
@@ -55,6 +55,7 @@ impl Migrations {
                 Ok(None)
             }
             ActionState::Pending => {
+                check_data(control, batch).await?;
                 if let Some(transfer) = &transfer {
                     self.handle_stray_keys(control, transfer, running).await?;
                     self.find_blocking_keys(control, transfer, running).await;
@@ -173,6 +174,7 @@ impl Migrations {
                 let mut is_cancelled = running.is_cancelled.get();
                 if is_cancelled {
                     self.check_servers(control, &[batch.source, batch.target]).await?;
+                    check_data(control, batch).await?;
                     turns::check_cancellation(control, batch, &transfer, running).await;
                     is_cancelled = running.is_cancelled.get();
                 }
@@ -193,6 +195,7 @@ impl Migrations {
                     let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
                     continue;
                 }
+                check_data(control, batch).await?;
                 if let Err(TransferError::Unfit { text }) = admitted {
                     warn!(control.log, "keys migrate without a user for their source"; "error" => text);
                     transfer = transfer.with_source_user(false);

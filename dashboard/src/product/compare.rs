@@ -266,7 +266,8 @@ impl<'a> Comparing<'a> {
         match (successor, primary) {
             (Some(candidate), _) => steps.push(RoleStep::TakeOver(candidate.addr.clone())),
             (None, PrimaryState::Demoted(other))
-                if mandate.repairs_roles && !self.lineage.run_id.is_empty() =>
+                if mandate.repairs_roles
+                    && (other.is_some() || !self.lineage.run_id.is_empty()) =>
             {
                 steps.push(other.clone().map_or(RoleStep::Lead, RoleStep::Adopt));
             }

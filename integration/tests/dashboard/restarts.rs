@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
-use integration::RedisServer;
 use integration::wait::let_pass;
+use integration::{KeywayDashboard, RedisServer};
 use serde_json::json;
 
+use crate::joining::has_problem;
 use crate::scene::cases::{self, ADVISE, Case, OFF, SYNC_DELAY};
 use crate::scene::group::{Group, OLD_KEYS, expect_keys};
 use crate::scene::writer::Writer;
@@ -165,4 +166,38 @@ fn without_failovers_a_replica_keeps_the_keys_and_losses_are_reported() {
         scope.spawn(|| cases::run(&[OFF], vec![unwatched]));
         cases::run(&[ADVISE], all);
     });
+}
+
+#[test]
+fn no_slot_migrates_from_a_primary_that_has_lost_its_keys() {
+    let (dir, patience) = (cases::folder_in_memory(), Duration::from_secs(40));
+    let mut source = RedisServer::options().option("repl-diskless-sync-delay", "5").start();
+    let (replica, target) =
+        (RedisServer::options().replica_of(&source).start(), RedisServer::start());
+    for key in 0..100 {
+        assert_eq!(source.client().text(&["SET", &format!("key{key}"), "value"]), "+OK\r\n");
+    }
+    replica.wait_for_writes_of(&source);
+    let dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.add_servers(&[source.addr()]);
+    dashboard.add_servers(&[target.addr()]);
+    dashboard.wait_product("the replica follows", patience, |product| {
+        product["groups"][0]["servers"][1]["lag"].is_u64()
+    });
+    source.kill();
+    source.delete_snapshot();
+    source.restart();
+    dashboard.wait_product("the restart is found", patience, |product| {
+        has_problem(product, "lost_primary")
+    });
+    dashboard.expect(&json!({"order": "drain_group", "group": 1}));
+    dashboard.wait_product("the migration waits", patience, |product| {
+        product["migrations"][0]["error"]
+            .as_str()
+            .is_some_and(|error| error.contains("may not have the data of group 1"))
+    });
+    dashboard.expect(&json!({"order": "promote", "group": 1, "addr": replica.addr().to_string()}));
+    dashboard
+        .wait_product("the group is drained", patience, |product| product["groups"][0]["id"] == 2);
+    assert_eq!(target.client().text(&["DBSIZE"]), ":100\r\n");
 }

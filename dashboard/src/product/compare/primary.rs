@@ -225,9 +225,10 @@ impl Comparing<'_> {
         };
         let Some(last) = self.recent() else {
             // The number of keys does not show whether their values are old.
-            return state.keys > 0
+            let loaded = state.keys.saturating_add(state.expired_keys);
+            return loaded > 0
                 && holders().all(|(_, keys)| keys == 0)
-                && self.answering().all(|(_, other)| other.keys <= state.keys);
+                && self.answering().all(|(_, other)| other.keys <= loaded);
         };
         let sent = holders().map(|(offset, _)| offset.saturating_sub(last.offset())).max();
         let growth = sent.unwrap_or_default().saturating_sub(STREAM_SURPLUS_BYTES);

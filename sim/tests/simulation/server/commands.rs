@@ -34,14 +34,13 @@ impl Server {
         }
         Some(match name.as_str() {
             "PING" => Reply::Status("PONG".to_owned()),
-            "AUTH" | "READONLY" | "ASKING" => Reply::ok(),
             "CLUSTER" => self.cluster(request),
             "CLIENT" => self.client(conn, request),
             "ACL" => self.acl(request),
             "CONFIG" => self.configure(request),
             // A Sentinel that never monitors anything.
             "SENTINEL" if request[1] == "MASTERS" => Reply::Array(Some(Vec::new())),
-            "SENTINEL" => Reply::ok(),
+            "AUTH" | "READONLY" | "ASKING" | "SENTINEL" => Reply::ok(),
             "EXEC" => self.execute_queued(conn),
             "SLAVEOF" | "REPLICAOF" => {
                 self.change_role(&request[1], &request[2], Sender::Dashboard)
