@@ -19,7 +19,9 @@ use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::histories;
 use crate::orders;
-use crate::product::{Cause, Mandate, Product, Refusal, ReplicaState, followers};
+use crate::product::{
+    Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, followers,
+};
 use crate::replication;
 use crate::store::Document;
 
@@ -43,6 +45,18 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     }
     let info = control.servers.info(addr).await;
     let info = info.map_err(|error| DashboardError::Server(format!("{addr}: {error}")))?;
+    let compared = histories::compare_group(control, group.id, &Mandate::default());
+    let is_only_copy = |one: Comparison| {
+        one.primary == PrimaryState::Lost
+            || one.replicas.contains(&(addr.to_owned(), ReplicaState::OnlyCopy))
+    };
+    if compared.is_some_and(is_only_copy) {
+        let text = format!(
+            "{addr} may have the only copy of some keys: solve the problem of group {} first",
+            group.id
+        );
+        return Err(Refusal::new(text).into());
+    }
     let is_primary = group.servers.first().is_some_and(|first| first.addr == addr);
     if is_primary {
         histories::refresh(control, group.id).await;

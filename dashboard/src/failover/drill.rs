@@ -10,7 +10,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::order::OrderResult;
 use crate::problems::Problem;
-use crate::product::{Mandate, Refusal};
+use crate::product::{Comparison, Mandate, PrimaryState, Refusal};
 use crate::{codis_proxies, histories};
 
 /// The time from the last check until the new primary serves requests: that for a primary that hangs.
@@ -54,12 +54,7 @@ impl Failover {
             compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
         match &compared.candidate {
             Ok(candidate) => {
-                let loss = control
-                    .servers
-                    .recents()
-                    .of(&primary, &compared.lineage.run_id)
-                    .map(|last| last.loss(candidate.offset));
-                let loss = loss.map_or_else(|| "unknown".to_owned(), |loss| loss.to_string());
+                let loss = loss(control, &compared, candidate.offset);
                 lines.push(format!(
                     "- {} would be the new primary; writes that would be lost: {loss}",
                     candidate.addr
@@ -99,4 +94,13 @@ fn unchecked_settings(control: &Control, group: &Group) -> Vec<String> {
     let unchecked =
         addrs.filter(|addr| state(addr).is_some_and(|state| state.sync_delay.is_none()));
     unchecked.map(|addr| format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")).collect()
+}
+
+/// What a replica with this offset lacks.
+fn loss(control: &Control, compared: &Comparison, offset: u64) -> String {
+    let (lineage, recents) = (&compared.lineage, control.servers.recents());
+    // Another process has writes that the offsets do not show.
+    let is_same = matches!(compared.primary, PrimaryState::Serving | PrimaryState::Silent);
+    let last = recents.of(&lineage.primary, &lineage.run_id).filter(|_| is_same);
+    last.map_or_else(|| "unknown".to_owned(), |last| last.loss(offset).to_string())
 }

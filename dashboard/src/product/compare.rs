@@ -258,6 +258,14 @@ impl<'a> Comparing<'a> {
             }
             if !self.is_promoting() {
                 steps.extend(self.replica_steps(server, state, verdict));
+                // Clients use the primary meanwhile, which has other data.
+                if *primary == PrimaryState::Lost
+                    && successor.is_none()
+                    && server.replica_group
+                    && is_synced(server)
+                {
+                    steps.push(RoleStep::Mark(addr.clone(), SyncState::Syncing));
+                }
             }
         }
         if self.is_promoting() {

@@ -160,9 +160,12 @@ impl Comparing<'_> {
             let leads = |(addr, other): &(&str, &ServerState)| {
                 other.link.is_none() && state.replicates(addr, other)
             };
-            return PrimaryState::Demoted(
-                self.answering().find(leads).map(|(addr, _)| addr.to_owned()),
-            );
+            let other = self.answering().find(leads).map(|(addr, _)| addr.to_owned());
+            // It has copied that server, which will replace it.
+            if other.is_some() && own.is_none() && self.lineage.keys > 0 {
+                self.note_loss(state, false);
+            }
+            return PrimaryState::Demoted(other);
         }
         if !is_whole {
             let is_same = state.run_id == self.lineage.run_id;

@@ -266,6 +266,25 @@ fn a_replica_that_was_rolled_back_shows_the_loss() {
 }
 
 #[test]
+fn a_primary_that_has_copied_an_empty_replica_has_lost_its_data() {
+    let mut world = World::new();
+    world.group.servers.truncate(2);
+    world
+        .set(R, primary("r2", "y", 0, EMPTY))
+        .set(P, replica("p2", "y", 0, &format!("{UP} {EMPTY} master_host:r")));
+    assert_eq!(world.steps(), [RoleStep::Adopt(R.to_owned())]);
+    assert_eq!(world.lineage.loss.map(|loss| loss.keys_before), Some(100));
+}
+
+#[test]
+fn no_reads_go_to_a_parked_replica_while_clients_use_its_primary() {
+    let mut world = World::new();
+    world.group.servers[1].replica_group = true;
+    let steps = world.advise().kill().set(P, primary("p2", "x", 0, EMPTY)).look().steps;
+    assert_eq!(steps, [park(R), RoleStep::Mark(R.to_owned(), SyncState::Syncing), park(S)]);
+}
+
+#[test]
 fn keys_that_expire_during_a_restart_are_no_loss() {
     for (expired, is_lost) in [(70, false), (0, true)] {
         let mut world = World::new();
