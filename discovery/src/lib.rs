@@ -16,6 +16,7 @@
 pub mod cluster;
 pub mod coordination;
 pub mod jodis;
+#[cfg(feature = "lease")]
 pub mod lease;
 pub mod membership;
 mod retry_delay;
