@@ -104,21 +104,21 @@ fn a_chain_of_replicas_is_added_with_its_primary_and_keeps_its_last_copy() {
 fn slots_only_leave_their_keys_behind_with_a_confirmation() {
     let scene = Scene::start(3, 0, 0);
     let [first, second, third] = &scene.servers[..] else { panic!("three servers") };
-    write_in(first, 7, &["a", "b", "c"]);
+    write_in(first, 607, &["a", "b", "c"]);
     run(&scene, &format!("group create 1 {}", first.addr()), 0, "done");
     run(&scene, &format!("group create 2 {}", second.addr()), 0, "done");
-    let risk = "group 1 has 3 keys of slots 7, which clients would not find";
+    let risk = "group 1 has 3 keys of slots 607, which clients would not find";
     refused(&scene, &format!("group add {}", third.addr()), risk, "--yes");
-    refused(&scene, "assign --slots 0-9 --to 2", risk, "--yes");
-    refused(&scene, "migrate --slots 0-9 --to 2", risk, "--yes");
+    refused(&scene, "assign --slots 600-609 --to 2", risk, "--yes");
+    refused(&scene, "migrate --slots 600-609 --to 2", risk, "--yes");
     run(&scene, "rebalance", 0, &format!("warning: {risk}"));
     refused(&scene, "rebalance --yes", risk, "--force");
-    run(&scene, "assign --slots 0-9 --to 1", 0, "done");
-    run(&scene, "assign --slots 8-9 --to 2", 0, "done");
-    refused(&scene, "assign --slots 7 --to 0", risk, "--yes");
-    refused(&scene, "assign --slots 7 --to 2", risk, "--yes");
-    run(&scene, "assign --slots 7 --to 2 --force", 0, "done");
-    let event = format!("assign slots 7 from group 1 to group 2, confirmed although {risk}  ");
+    run(&scene, "assign --slots 600-609 --to 1", 0, "done");
+    run(&scene, "assign --slots 608-609 --to 2", 0, "done");
+    refused(&scene, "assign --slots 607 --to 0", risk, "--yes");
+    refused(&scene, "assign --slots 607 --to 2", risk, "--yes");
+    run(&scene, "assign --slots 607 --to 2 --force", 0, "done");
+    let event = format!("assign slots 607 from group 1 to group 2, confirmed although {risk}  ");
     run(&scene, "events --limit 1", 0, &event);
 }
 
