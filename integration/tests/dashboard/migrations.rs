@@ -100,7 +100,8 @@ fn a_proxy_with_another_password_than_the_dashboard_moves_large_keys() {
     client.command(&["SET", "{t}first", &"x".repeat(100)]);
     client.command(&["SELECT", "1"]);
     // Without a login, a server closes the connection at an argument above 16 KB.
-    let keys = [10, 20_000, 200_000, 5_000_000].map(|len| (format!("{{t}}{len}"), len));
+    // The dashboard itself would move a key of 5 MB first.
+    let keys = [10, 20_000, 200_000, 3_000_000].map(|len| (format!("{{t}}{len}"), len));
     for (key, len) in &keys {
         client.command(&["SET", key, &"x".repeat(*len)]);
     }
