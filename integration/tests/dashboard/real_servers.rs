@@ -157,9 +157,9 @@ fn the_primary_of_group_260_is_replaced() {
     let replica = RedisServer::options().replica_of(&primary).start();
     let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[HASTY]);
     let mut proxy = proxy_of(&dashboard);
-    let addrs: Vec<_> = fakes.iter().map(FakeServer::addr).collect();
+    // In one order, so that the last group gets slots, too.
+    let addrs: Vec<_> = fakes.iter().map(FakeServer::addr).chain([primary.addr()]).collect();
     dashboard.add_servers(&addrs);
-    dashboard.add_servers(&[primary.addr()]);
     dashboard.wait_product("the replica follows", PATIENCE, |product| {
         product["groups"][259]["servers"][1]["lag"].is_u64()
     });
