@@ -264,8 +264,10 @@ impl Site {
         // Addresses need no escapes except for the separators.
         let servers = request.query.replace("%3A", ":").replace("%2C", ",");
         let servers = servers.strip_prefix("servers=").expect("the query has one field");
+        // A question without servers only shows that the route exists.
+        let servers = servers.split(',').filter(|addr| !addr.is_empty());
         let mut silent: BTreeMap<String, String> =
-            servers.split(',').map(|addr| (addr.to_owned(), "silent".to_owned())).collect();
+            servers.map(|addr| (addr.to_owned(), "silent".to_owned())).collect();
         if self.defect == Some(Defect::SingleObserver) {
             return LivenessReport { silent };
         }
