@@ -42,6 +42,8 @@ pub(crate) struct Recent {
     offsets: VecDeque<(Instant, u64)>,
     answers: u64,
     history: Option<String>,
+    /// It has never had a replica. The first one changes its replication id.
+    pub(crate) is_unreplicated: bool,
     /// The highest offset that one of its replicas has reported.
     pub(crate) replicated: u64,
 }
@@ -50,6 +52,7 @@ impl Recent {
     fn note(&mut self, at: Instant, state: &ServerState) {
         (self.keys, self.aof_bytes) = (state.keys, state.aof_bytes);
         self.answers += 1;
+        self.is_unreplicated = state.backlog_from.is_none();
         self.history.clone_from(&state.history);
         while self.offsets.back().is_some_and(|(_, last)| *last >= state.offset) {
             self.offsets.pop_back();

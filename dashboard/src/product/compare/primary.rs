@@ -64,6 +64,7 @@ impl Comparing<'_> {
             Some(state) if is_new && state.keys > 0 => self.lineage.accept(addr, state),
             Some(state) if !is_new && old != addr => self.follow_other_program(&old, state),
             _ if is_new => self.learn_from_replicas(),
+            None if self.recent().is_some_and(|last| last.is_unreplicated) => self.learn_first_id(),
             _ => {}
         }
     }
@@ -109,6 +110,16 @@ impl Comparing<'_> {
                 };
                 self.lineage.servers.insert(addr.clone(), known);
             }
+        }
+    }
+
+    /// The primary hangs, and was not seen since its first replica has connected. That one has its new id.
+    fn learn_first_id(&mut self) {
+        let is_first =
+            |(_, state): &(&str, &ServerState)| state.follows(self.addr) && state.is_linked();
+        let first = self.answering().find(is_first).map(|(_, state)| state.history.clone());
+        if let (Sight::Silent(_), Some(id @ Some(_))) = ((self.scene.sight)(self.addr), first) {
+            self.lineage.begin_with(id);
         }
     }
 

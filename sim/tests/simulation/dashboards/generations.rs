@@ -22,7 +22,11 @@ pub(super) type Backup = BTreeMap<String, Vec<u8>>;
 impl Site {
     /// With generations, a dashboard would also notice steps that were not stored.
     fn has_generations(&self) -> bool {
-        !matches!(self.defect, Some(Defect::UnreportedGeneration | Defect::UnstoredSteps))
+        // They would also refuse the late update of an earlier leader.
+        !matches!(
+            self.defect,
+            Some(Defect::UnreportedGeneration | Defect::UnstoredSteps | Defect::UnnumberedUpdates)
+        )
     }
 
     fn joined(&self, proxy: usize) -> &RefCell<Joined> {
