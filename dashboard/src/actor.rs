@@ -390,7 +390,7 @@ impl State {
                     let led = self.lead(store, proxies, standby, coordinator.session()).await;
                     // So that another dashboard can lead at once.
                     let _ = coordinator.close().await;
-                    return led;
+                    return led.inspect(|()| backoff.reset());
                 }
             }
         }

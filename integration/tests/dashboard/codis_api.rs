@@ -113,7 +113,10 @@ fn codis_tools_reload_and_stop_the_dashboard() {
     let (mut client, x) = (scene.dashboard.client(), xauth());
     for group in 1..=3 {
         client.put(&format!("/api/topom/group/create/{x}/{group}")).expect_ok();
-        client.put(&format!("/api/topom/reload/{x}")).expect_ok();
+        // The pause before the next term must not grow with each one.
+        for _ in 0..3 {
+            client.put(&format!("/api/topom/reload/{x}")).expect_ok();
+        }
     }
     let groups = client.get(&format!("/api/topom/stats/{x}")).json()["group"]["models"].clone();
     assert_eq!(groups.as_array().map(Vec::len), Some(3));
