@@ -15,8 +15,9 @@ use crate::ports::free_port;
 use crate::process::Process;
 use crate::wait::{DEADLINE, wait_until};
 
-/// Options of the browser. They disable connections to other hosts and the screen.
-const ARGUMENTS: [&str; 10] = [
+/// Options of the browser. They disable connections to other hosts and the screen, and the parts of its own user
+/// interface that take half of its CPU time.
+const ARGUMENTS: [&str; 14] = [
     "--headless=new",
     "--no-sandbox",
     "--disable-gpu",
@@ -25,6 +26,11 @@ const ARGUMENTS: [&str; 10] = [
     "--disable-background-networking",
     "--disable-component-update",
     "--disable-sync",
+    "--disable-crash-reporter",
+    "--disable-extensions",
+    "--disable-component-extensions-with-background-pages",
+    "--disable-features=InitialWebUI,MediaRouter,OptimizationHints,PreloadTopChromeWebUI,\
+     SpareRendererForSitePerProcess,Translate,WebUIOmniboxAimPopup,WebUIOmniboxPopup",
     "--hide-scrollbars",
     "--window-size=1280,1000",
 ];

@@ -31,9 +31,27 @@ use crate::ports::free_port;
 use crate::process::Process;
 use crate::wait::wait_until;
 
-/// The class path for several distributions. The first entry selects the logging library.
+/// The class path for several distributions. The first entry selects the logging library. Debian's archive names
+/// the other libraries itself.
 const CLASS_PATH: &str =
-    "/usr/share/java/slf4j-simple.jar:/usr/share/java/*:/usr/share/zookeeper/lib/*";
+    "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar:/usr/share/zookeeper/lib/*";
+
+/// Tests need little memory, no optimized code, few threads, and no durable data. This halves the CPU time of a start.
+const JAVA_OPTIONS: [&str; 13] = [
+    "-Xmx128m",
+    "-XX:+UseSerialGC",
+    "-XX:-UsePerfData",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:Tier3InvocationThreshold=2000",
+    "-XX:Tier3MinInvocationThreshold=1000",
+    "-XX:Tier3CompileThreshold=20000",
+    "-Dzookeeper.forceSync=no",
+    "-Dzookeeper.jmx.log4j.disable=true",
+    "-Dzookeeper.nio.numWorkerThreads=0",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+];
 
 /// Timeout for starting. On a busy machine, starting Java takes seconds, and an election even
 /// longer.
@@ -210,10 +228,7 @@ fn launch(dir: &Path) -> Process {
     let log_too = log.try_clone().unwrap_or_else(|error| panic!("share a log: {error}"));
     let mut command = Command::new("java");
     command
-        // Tests need little memory, no optimized code, and no durable data.
-        .args(["-Xmx128m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"])
-        .arg("-Dzookeeper.forceSync=no")
-        .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
+        .args(JAVA_OPTIONS)
         .args(["-cp", class_path.as_deref().unwrap_or(CLASS_PATH)])
         .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
         .arg(dir.join("zoo.cfg"))

@@ -76,6 +76,8 @@ fn clients_do_not_notice_a_restart_of_zookeeper() {
             workload.wait_requests(REQUESTS_DURING_OUTAGE_MIN);
             zookeeper.restart();
             workload.wait_requests(REQUESTS_DURING_OUTAGE_MIN);
+            // Otherwise both outages can be one for the proxy, which is longer than its session.
+            dashboard.check_confirms();
         }
     });
     product.check_routes(&proxy);

@@ -134,7 +134,8 @@ impl Scene {
     /// Waits until a client can write, and returns the time since `begun`.
     fn wait_served(&self, begun: Deadline) -> Duration {
         wait_until("a client can write", PATIENCE, || {
-            match self.proxies[0].client().text(&["SET", "served", "1"]) {
+            // The request waits for a primary that hangs, and Sentinels may need several elections.
+            match self.proxies[0].client().with_deadline(PATIENCE).text(&["SET", "served", "1"]) {
                 reply if reply == "+OK\r\n" => Ok(()),
                 reply => Err(reply),
             }
