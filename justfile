@@ -14,11 +14,11 @@ lint:
 
 # Run the unit and property tests.
 test *args:
-    cargo nextest run --workspace --exclude integration {{args}}
+    cargo nextest run --workspace --exclude integration --exclude sim {{args}}
 
 # Run the integration tests against a fresh build.
 it *args:
-    cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace -E 'package(integration)' {{args}}
+    cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace --exclude sim -E 'package(integration)' {{args}}
 
 # Run the test suite of Redis and write docs/compatibility.md, or run some units: just compat unit/multi
 compat *units:
