@@ -84,6 +84,7 @@ pub(crate) fn compare_groups(
                 twin: &twin,
                 maintained: &maintained,
                 is_migrating: migrating.contains(&group.id),
+                is_guarded: is_guarded(control, product),
                 mandate: &mandate(group)?,
                 now: now(),
             };
@@ -166,10 +167,14 @@ pub(crate) fn expected_primaries(control: &Control) -> BTreeMap<String, String> 
         (!run_id.is_empty()).then(|| (primary.addr.clone(), run_id.clone()))
     };
     control.read(|product| {
-        let is_on = control.settings.failover.mode == FailoverMode::On
-            && product.sentinels().servers.is_empty();
-        product.groups().filter(|_| is_on && control.may_act()).filter_map(expected).collect()
+        let is_on = is_guarded(control, product) && control.may_act();
+        product.groups().filter(|_| is_on).filter_map(expected).collect()
     })
+}
+
+/// Whether proxies check the run ids of primaries.
+fn is_guarded(control: &Control, product: &Product) -> bool {
+    control.settings.failover.mode == FailoverMode::On && product.sentinels().servers.is_empty()
 }
 
 /// The groups from or to which keys move.

@@ -26,7 +26,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{
-    Cause, Heir, Mandate, PrimaryState, Product, ProductChange, Refusal, ServerState, Standing,
+    Cause, Heir, Mandate, PrimaryState, Product, ProductChange, Refusal, ServerState,
     abort_promotion, begin_promotion, continue_promotion, undo_promotion,
 };
 use crate::servers::NewRole;
@@ -276,16 +276,23 @@ fn heir(
     };
     let others = compared.replicas.iter().map(|(other, _)| other).filter(|other| *other != addr);
     let others = others.filter(|other| {
-        is_covered(other) || (is_planned && lineage.server(other).standing == Standing::Copy)
+        is_covered(other) || (is_planned && lineage.server(other).standing.is_covered())
     });
     // If the primary may have run on for long without its replica, it keeps its data when it returns.
-    let is_seen = control.servers.recents().of(&lineage.primary, &lineage.run_id).is_some();
-    let is_recent = is_seen
+    let recents = control.servers.recents();
+    let last = recents.of(&lineage.primary, &lineage.run_id);
+    let is_recent = last.is_some()
         || state.link.as_ref().and_then(|link| link.down_for).is_some_and(|time| time < UNSEEN_MAX);
+    // The same if it may have writes that only another replica has received: in its memory, or in a file of unknown age.
+    let has_unknown_file =
+        compared.primary == PrimaryState::Lost && !compared.extents.contains_key(&lineage.primary);
+    let may_have_more = last.map_or(has_unknown_file, |last| {
+        own < Some(last.replicated) || (has_unknown_file && own < Some(last.offset()))
+    });
     let is_serving = compared.primary == PrimaryState::Serving;
     let is_forced = cause == Cause::Forced && is_serving;
-    let replaces_primary =
-        is_planned || (is_recent && !is_forced && compared.current.contains(addr));
+    let replaces_primary = is_planned
+        || (is_recent && !may_have_more && !is_forced && compared.current.contains(addr));
     Ok(Heir {
         addr: addr.to_owned(),
         run_id: state.run_id.clone(),

@@ -68,6 +68,7 @@ impl Choice {
             twin: &|_| None,
             maintained: &BTreeSet::new(),
             is_migrating: false,
+            is_guarded: false,
             mandate: &Mandate { dead_for, ..Mandate::default() },
             now: now(),
         };

@@ -7,16 +7,18 @@
 //! Pure. Nothing depends on what was done before: a step that has failed is part of the next comparison again. `roles.rs`
 //! executes the steps. `status`, the page, the metrics and `drill` show the same comparison.
 //!
-//! | file         | question                                             |
-//! |--------------|------------------------------------------------------|
-//! | `primary.rs` | is the process at the primary's address the primary? |
-//! | `members.rs` | does each other server follow it, and may it?        |
-//! | `choice.rs`  | which replica takes over?                            |
+//! | file          | question                                             |
+//! |---------------|------------------------------------------------------|
+//! | `catch_up.rs` | what has changed since the lineage was stored?       |
+//! | `primary.rs`  | is the process at the primary's address the primary? |
+//! | `members.rs`  | does each other server follow it, and may it?        |
+//! | `choice.rs`   | which replica takes over?                            |
 //!
 //! Invariants:
 //! F-12 a server only gets the order to follow a primary that answers and has the group's data.
 //! F-13 a replica is parked while the process at its primary's address lacks data that the replica has.
 
+mod catch_up;
 mod choice;
 mod members;
 mod primary;
@@ -69,6 +71,8 @@ pub(crate) struct Scene<'a> {
     pub(crate) maintained: &'a BTreeSet<String>,
     /// Slots migrate from or to the group.
     pub(crate) is_migrating: bool,
+    /// Proxies send no requests to a new process of the primary before it is accepted.
+    pub(crate) is_guarded: bool,
     pub(crate) mandate: &'a Mandate,
     /// Seconds since 1970.
     pub(crate) now: u64,
@@ -169,6 +173,12 @@ fn is_synced(server: &GroupServer) -> bool {
     matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
 }
 
+/// Whether a server would replace its keys with whatever the server that it follows has next.
+fn is_exposed(state: &ServerState) -> bool {
+    let waits = state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
+    waits && state.keys > 0 && !state.is_loading
+}
+
 impl<'a> Comparing<'a> {
     fn state(&self, addr: &str) -> Option<&'a ServerState> {
         match (self.scene.sight)(addr) {
@@ -247,13 +257,15 @@ impl<'a> Comparing<'a> {
                 }
                 PrimaryState::Lost | PrimaryState::Undecided => true,
                 // Before Redis 4.0, a parked replica forgets its offset.
-                PrimaryState::Silent => may_restart && state.history.is_some(),
-                PrimaryState::Unasked | PrimaryState::Demoted(_) => false,
+                PrimaryState::Silent if may_restart => state.history.is_some(),
+                // Nothing shows that another server has its data.
+                PrimaryState::Silent | PrimaryState::Unasked | PrimaryState::Demoted(_) => {
+                    let mut servers = self.scene.group.servers.iter();
+                    mandate.repairs_roles && !servers.any(|one| state.follows(&one.addr))
+                }
             };
-            let is_exposed =
-                state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
             let is_released = self.lineage.server(addr).standing == Standing::Released;
-            if is_at_risk && is_exposed && state.keys > 0 && !state.is_loading && !is_released {
+            if is_at_risk && is_exposed(state) && !is_released {
                 steps.push(RoleStep::Park(addr.clone()));
             }
             if !self.is_promoting() {
@@ -270,6 +282,10 @@ impl<'a> Comparing<'a> {
         }
         if self.is_promoting() {
             return steps;
+        }
+        // It follows another server, and may have writes of that one.
+        if *primary == PrimaryState::Lost && self.state(self.addr).is_some_and(is_exposed) {
+            steps.push(RoleStep::Park(self.addr.to_owned()));
         }
         match (successor, primary) {
             (Some(candidate), _) => steps.push(RoleStep::TakeOver(candidate.addr.clone())),

@@ -40,6 +40,13 @@ pub(crate) enum Standing {
     Released,
 }
 
+impl Standing {
+    /// Whether the primary has all its writes that count, so that it may follow without a confirmation.
+    pub(crate) fn is_covered(self) -> bool {
+        matches!(self, Self::Copy | Self::Superseded)
+    }
+}
+
 /// A server other than the primary.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -49,6 +56,13 @@ pub(crate) struct KnownServer {
     pub(crate) run_id: String,
     /// It was behind, or did not answer, while the primary answered.
     pub(crate) is_behind: bool,
+}
+
+impl KnownServer {
+    /// This process is a replica of the primary, and up to date.
+    pub(crate) fn copy(state: &ServerState) -> Self {
+        Self { standing: Standing::Copy, run_id: state.run_id.clone(), is_behind: false }
+    }
 }
 
 /// A process of the primary that lacks data which another server has.
@@ -194,7 +208,7 @@ impl Lineage {
     }
 
     /// Continues the chain with an id, from the place at which it has left the chain.
-    fn continue_with(&mut self, id: Option<&String>, branch: Option<&Position>) {
+    pub(crate) fn continue_with(&mut self, id: Option<&String>, branch: Option<&Position>) {
         let Some(id) = id else { return };
         if self.spans.last().is_some_and(|last| last.id == *id) {
             return;
@@ -211,7 +225,7 @@ impl Lineage {
         self.spans.drain(..surplus);
     }
 
-    /// The primary lacks data that the group had. So each other server may have the only copy.
+    /// The primary may lack data that the group had. So each other server may have the only copy.
     pub(crate) fn keep_all(&mut self) {
         let others =
             self.servers.values_mut().filter(|server| server.standing != Standing::Released);
@@ -232,12 +246,10 @@ impl Lineage {
             }
         } else {
             self.begin_with(heir.history);
-            self.keep_all();
             self.keys = 0;
         }
         // A replica that could not be compared may have writes that the heir lacks.
-        let copies = self.servers.values_mut().filter(|server| server.standing == Standing::Copy);
-        copies.for_each(|server| server.standing = Standing::Kept);
+        self.keep_all();
         for addr in &heir.superseded {
             self.set_standing(addr, Standing::Superseded);
         }

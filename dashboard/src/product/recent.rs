@@ -1,6 +1,6 @@
 //! What primaries have reported lately, to judge their replicas and their next process.
 //!
-//! Bounds: [`RUNS_MAX`] processes for each address, [`OFFSETS_MAX`] offsets for each process.
+//! Bounds: [`RUNS_MAX`] processes for each address, [`OFFSETS_MAX`] offsets for each process; one [`Source`] for each address.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -35,13 +35,17 @@ impl fmt::Display for Loss {
 /// The last answers of one process as a primary.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recent {
-    run_id: String,
+    pub(crate) run_id: String,
     pub(crate) keys: u64,
     pub(crate) aof_bytes: Option<u64>,
     /// Each offset with the last time at which it was seen.
     offsets: VecDeque<(Instant, u64)>,
     answers: u64,
-    history: Option<String>,
+    pub(crate) history: Option<String>,
+    /// Its history has left an earlier one.
+    pub(crate) has_branch: bool,
+    /// It has been a replica since.
+    pub(crate) has_followed: bool,
     /// It has never had a replica. The first one changes its replication id.
     pub(crate) is_unreplicated: bool,
     /// The highest offset that one of its replicas has reported.
@@ -54,6 +58,7 @@ impl Recent {
         self.answers += 1;
         self.is_unreplicated = state.backlog_from.is_none();
         self.history.clone_from(&state.history);
+        (self.has_branch, self.has_followed) = (state.branch.is_some(), false);
         while self.offsets.back().is_some_and(|(_, last)| *last >= state.offset) {
             self.offsets.pop_back();
         }
@@ -88,15 +93,48 @@ impl Recent {
     }
 }
 
-/// See the module.
+/// Where the process at an address has its data from.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Recents(BTreeMap<String, Vec<Recent>>);
+struct Source {
+    run_id: String,
+    /// The size of its files, if it was seen while it loaded them at its start. 0: it has replicated a server since.
+    loaded_bytes: Option<u64>,
+    history: Option<String>,
+    /// The address from which this process has received the id with a snapshot.
+    primary: Option<String>,
+}
+
+impl Source {
+    fn note(&mut self, state: &ServerState) {
+        if self.run_id != state.run_id {
+            let (run_id, history) = (state.run_id.clone(), state.history.clone());
+            *self = Self { run_id, loaded_bytes: state.loading_bytes, history, primary: None };
+        } else if self.history != state.history {
+            self.history.clone_from(&state.history);
+            let link = state.link.as_ref().filter(|_| state.branch.is_none());
+            self.primary = link.map(|link| link.primary.clone());
+        }
+        if state.link.as_ref().is_some_and(|link| link.down_for.is_some()) {
+            self.loaded_bytes = Some(0);
+        }
+    }
+}
+
+/// See the module. Both maps are by address.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recents {
+    runs: BTreeMap<String, Vec<Recent>>,
+    sources: BTreeMap<String, Source>,
+}
 
 impl Recents {
     /// Notes the answer of a server.
     pub(crate) fn note(&mut self, addr: &str, at: Instant, state: &ServerState) {
+        self.sources.entry(addr.to_owned()).or_default().note(state);
         if let Some(link) = &state.link {
-            let runs = self.0.get_mut(&link.primary).into_iter().flatten();
+            let own = self.runs.get_mut(addr).into_iter().flatten();
+            own.filter(|run| run.run_id == state.run_id).for_each(|run| run.has_followed = true);
+            let runs = self.runs.get_mut(&link.primary).into_iter().flatten();
             for run in runs.filter(|run| run.history == state.history) {
                 run.replicated = run.replicated.max(state.offset);
             }
@@ -105,7 +143,7 @@ impl Recents {
         if state.is_loading {
             return;
         }
-        let runs = self.0.entry(addr.to_owned()).or_default();
+        let runs = self.runs.entry(addr.to_owned()).or_default();
         if let Some(run) = runs.iter_mut().find(|run| run.run_id == state.run_id) {
             return run.note(at, state);
         }
@@ -119,12 +157,28 @@ impl Recents {
 
     /// The answers of a process.
     pub(crate) fn of(&self, addr: &str, run_id: &str) -> Option<&Recent> {
-        self.0.get(addr)?.iter().find(|run| run.run_id == run_id)
+        self.all(addr).find(|run| run.run_id == run_id)
+    }
+
+    /// The answers of all processes at an address.
+    pub(crate) fn all(&self, addr: &str) -> impl Iterator<Item = &Recent> + use<'_> {
+        self.runs.get(addr).into_iter().flatten()
+    }
+
+    /// Whether the data of a replica is a snapshot of this address, with the writes after it.
+    pub(crate) fn has_copied(&self, replica: &str, primary: &str) -> bool {
+        self.sources.get(replica).is_some_and(|source| source.primary.as_deref() == Some(primary))
+    }
+
+    /// The size of the files with which the last process at an address has started.
+    pub(crate) fn loaded_bytes(&self, addr: &str) -> Option<u64> {
+        self.sources.get(addr)?.loaded_bytes
     }
 
     /// Forgets all other servers.
     pub(crate) fn retain(&mut self, is_known: impl Fn(&String) -> bool) {
-        self.0.retain(|addr, _| is_known(addr));
+        self.runs.retain(|addr, _| is_known(addr));
+        self.sources.retain(|addr, _| is_known(addr));
     }
 }
 

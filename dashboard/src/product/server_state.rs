@@ -109,6 +109,8 @@ pub(crate) struct ServerState {
     pub(crate) priority: u64,
     /// The size of its append-only file.
     pub(crate) aof_bytes: Option<u64>,
+    /// The size of the files that it is loading.
+    pub(crate) loading_bytes: Option<u64>,
     pub(crate) format: SnapshotFormat,
     /// The addresses of its replicas, and whether they have the data.
     pub(crate) replicas: Vec<(String, bool)>,
@@ -157,6 +159,7 @@ impl ServerState {
                 .and_then(|first| first.checked_sub(1)),
             priority: number("slave_priority").unwrap_or(100),
             aof_bytes: number("aof_current_size").filter(|_| is("aof_enabled", "1")),
+            loading_bytes: number("loading_total_bytes").filter(|_| is("loading", "1")),
             format: SnapshotFormat::of(info),
             replicas: replicas(info),
             sync_delay: seconds(SYNC_DELAY_FIELD),

@@ -133,6 +133,24 @@ fn operator_drops_the_old_keys(group: &mut Group<'_>) {
     });
 }
 
+/// Both restart from their append-only files, with the same number of keys. That of the replica has one more write.
+fn replica_keeps_its_newer_file(group: &mut Group<'_>) {
+    let key = &group.old_keys()[0];
+    group.servers[0].kill();
+    group.servers[1].configure("replica-read-only", "no");
+    assert_eq!(group.servers[1].client().text(&["SET", key, "newer"]), "+OK\r\n");
+    group.restart_following(1, group.addrs[0]);
+    group.servers[0].restart();
+    group.wait("the replica is kept", |report| report.has("only_copy") && group.is_served());
+    let_pass(WIPE_TIME);
+    assert_eq!(group.servers[1].client().text(&["GET", key]), "$5\r\nnewer\r\n");
+    let remedy = group.wait_remedy();
+    group.expect_question(&remedy);
+    group.servers[0].configure("repl-diskless-sync-delay", "0");
+    group.confirm(&remedy);
+    group.expect_recovery();
+}
+
 fn loss_is_reported(group: &mut Group<'_>) {
     group.servers.iter_mut().for_each(RedisServer::kill);
     (0..group.servers.len()).for_each(|server| group.restart_empty(server));
@@ -156,6 +174,9 @@ fn without_failovers_a_replica_keeps_the_keys_and_losses_are_reported() {
         Case::new("snapshot", |group| operator_keeps_the_old_keys(group, Disk::OldSnapshot, 0)),
         Case::new("after its death", |group| operator_keeps_the_old_keys(group, Disk::Empty, 6500)),
         Case::new("the loss is accepted", operator_drops_the_old_keys),
+        Case::new("both have files", replica_keeps_its_newer_file)
+            .option("appendonly", "yes")
+            .option("appendfsync", "no"),
         Case::new("all servers restart", loss_is_reported),
         Case::new("no replica", loss_is_reported).servers(vec![RedisServer::options()]),
         Case::new("not diskless", |group| risk_is_reported(group, "repl-diskless-sync", "no")),

@@ -251,8 +251,8 @@ impl Site {
         pause(LATE_MS_MAX).await;
         if has_restarts {
             self.repair_groups().await;
-        } else if matches!(self.course, Course::Failovers | Course::MovingFailovers) {
-            self.release_replaced_servers().await;
+        } else {
+            self.release_kept_servers().await;
         }
         self.see_rest().await;
         self.compare_slots().await;

@@ -185,8 +185,6 @@ pub(crate) struct Server {
     pub(crate) is_isolated: Cell<bool>,
     /// When the replica that has replaced this primary got its first request, in milliseconds.
     replaced_ms: Cell<Option<u64>>,
-    /// When it has last received data as a replica, in milliseconds, and its replication id then.
-    linked: Cell<(u64, u64)>,
     /// It freezes when it begins to move the next key.
     pub(crate) hangs_in_migrate: Cell<bool>,
     /// How long it is blocked before it sends the keys of a `MIGRATE`, in milliseconds.
@@ -284,7 +282,6 @@ impl Server {
             hides_info: Cell::default(),
             is_isolated: Cell::default(),
             replaced_ms: Cell::default(),
-            linked: Cell::default(),
             woken: Notify::new(),
         });
         server.boot();

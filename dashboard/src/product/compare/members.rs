@@ -5,6 +5,7 @@
 //! * It has no keys.
 //! * Its replication ids show that the primary has all its writes.
 //! * It was a replica of the group, has restarted or followed another server, and the group has lost nothing since.
+//!   If the primary has restarted, too, the replica's data may be the newer one.
 //! * A promotion has superseded it, or an operator has released it.
 
 use coordinator::codis3::{GroupServer, SyncState};
@@ -68,8 +69,7 @@ impl Comparing<'_> {
         let is_chained = self.others.iter().any(|one| Some(&one.addr) == followed);
         if state.replicates(self.addr, primary) && !is_chained {
             let is_behind = is_behind(state.offset) == Some(true);
-            let known =
-                KnownServer { standing: Standing::Copy, run_id: state.run_id.clone(), is_behind };
+            let known = KnownServer { is_behind, ..KnownServer::copy(state) };
             self.lineage.servers.insert(addr.clone(), known);
             return if is_behind { ReplicaState::Behind } else { ReplicaState::Following };
         }

@@ -8,15 +8,26 @@
 
 use std::time::Duration;
 
-use super::{Comparing, Sight, is_synced};
-use crate::product::lineage::{Impostor, KnownServer, RestartLoss, Standing};
+use super::{Comparing, Sight};
+use crate::product::lineage::{Impostor, RestartLoss, Standing};
 use crate::product::server_state::ServerState;
 
 /// How long a new process of the primary waits for a replica that does not answer.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(10);
 
-/// What a replication stream has more than an append-only file at its end: a PING, and the REPLCONF GETACK of a shutdown.
-const STREAM_SURPLUS_BYTES: u64 = 14 + 37;
+/// What a replication stream can have more than an append-only file at its end: a PING, the REPLCONF GETACK of a shutdown, or both.
+const STREAM_SURPLUS_BYTES: [u64; 4] = [0, 14, 37, 14 + 37];
+
+/// What the append-only file of a new process contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FileContent {
+    /// Less than a replica, or there is no such file.
+    Short,
+    /// All writes that replicas have received.
+    Whole,
+    /// Enough bytes, but some of them may be writes since the restart.
+    Unclear,
+}
 
 /// The state of a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,94 +46,6 @@ pub(crate) enum PrimaryState {
 }
 
 impl Comparing<'_> {
-    /// Adapts the lineage to changes of the group.
-    pub(super) fn follow_product(&mut self) {
-        let (addr, others) = (self.addr, self.others);
-        if let Some(heir) = self.lineage.heir.take_if(|heir| heir.addr == addr) {
-            self.lineage.inherit(heir);
-        }
-        let is_new = self.lineage.primary.is_empty();
-        let old = self.lineage.primary.clone();
-        self.lineage.servers.retain(|known, _| others.iter().any(|one| one.addr == *known));
-        for server in others.iter().filter(|one| one.addr != old) {
-            let state = self.state(&server.addr);
-            if self.lineage.servers.contains_key(&server.addr)
-                || (state.is_none() && is_synced(server))
-            {
-                continue;
-            }
-            // Its synchronization was requested before it was known here.
-            let is_released = !is_synced(server) || state.is_some_and(|one| one.follows(addr));
-            let standing = match state.and_then(|one| self.lineage.extent(one)) {
-                Some(extent) if !extent.has_diverged && !extent.has_own_writes => Standing::Copy,
-                _ if is_released => Standing::Released,
-                _ => Standing::Kept,
-            };
-            self.lineage.set_standing(&server.addr, standing);
-        }
-        match self.state(addr).filter(|state| state.link.is_none() && !state.is_loading) {
-            Some(state) if is_new && state.keys > 0 => self.lineage.accept(addr, state),
-            Some(state) if !is_new && old != addr => self.follow_other_program(&old, state),
-            _ if is_new => self.learn_from_replicas(),
-            None if self.recent().is_some_and(|last| last.is_unreplicated) => self.learn_first_id(),
-            _ => {}
-        }
-    }
-
-    /// Sentinels or another dashboard have changed the primary.
-    fn follow_other_program(&mut self, old: &str, state: &ServerState) {
-        let was_copy = self.lineage.server(self.addr).standing == Standing::Copy && state.keys > 0;
-        let has_history = was_copy || self.lineage.extent(state).is_some();
-        for server in self.others {
-            let is_copy = self.lineage.server(&server.addr).standing == Standing::Copy;
-            if is_copy || server.addr == old {
-                let standing = if has_history { Standing::Superseded } else { Standing::Kept };
-                self.lineage.set_standing(&server.addr, standing);
-            }
-        }
-        self.lineage.keys = 0;
-        self.lineage.accept(self.addr, state);
-    }
-
-    /// The primary was never seen with data. Its replicas show the history if they agree.
-    fn learn_from_replicas(&mut self) {
-        let is_unasked = |addr: &str| matches!((self.scene.sight)(addr), Sight::Unasked);
-        if self.scene.group.servers.iter().any(|one| is_unasked(&one.addr)) {
-            return;
-        }
-        let synced = self.others.iter().filter(|one| is_synced(one));
-        let copies: Vec<_> = synced
-            .filter_map(|one| Some((&one.addr, self.state(&one.addr)?)))
-            .filter(|(_, state)| {
-                let link = state.link.as_ref().filter(|link| link.primary == self.addr);
-                link.is_some_and(|link| link.down_for.is_some() && !link.is_syncing)
-            })
-            .collect();
-        let history = copies.first().and_then(|(_, state)| state.history.clone());
-        self.addr.clone_into(&mut self.lineage.primary);
-        if copies.iter().all(|(_, state)| state.history == history) {
-            self.lineage.begin_with(history);
-            for (addr, state) in copies {
-                let known = KnownServer {
-                    standing: Standing::Copy,
-                    run_id: state.run_id.clone(),
-                    is_behind: false,
-                };
-                self.lineage.servers.insert(addr.clone(), known);
-            }
-        }
-    }
-
-    /// The primary hangs, and was not seen since its first replica has connected. That one has its new id.
-    fn learn_first_id(&mut self) {
-        let is_first =
-            |(_, state): &(&str, &ServerState)| state.follows(self.addr) && state.is_linked();
-        let first = self.answering().find(is_first).map(|(_, state)| state.history.clone());
-        if let (Sight::Silent(_), Some(id @ Some(_))) = ((self.scene.sight)(self.addr), first) {
-            self.lineage.begin_with(id);
-        }
-    }
-
     /// Judges the primary, and accepts a new process if nothing speaks against it.
     pub(super) fn judge_primary(&mut self) -> PrimaryState {
         let state = match (self.scene.sight)(self.addr) {
@@ -146,7 +69,8 @@ impl Comparing<'_> {
         }
         // Another restart does not bring the data back, unless a replication id shows it.
         let was_lost = self.lineage.impostor.is_some();
-        let has_file = !was_lost && self.has_whole_file(state);
+        let file = if was_lost { FileContent::Short } else { self.judge_file(state) };
+        let has_file = file != FileContent::Short;
         if !has_file
             && self.answering().any(|(addr, other)| self.has_more(addr, other, state, was_lost))
         {
@@ -176,22 +100,46 @@ impl Comparing<'_> {
             if other.is_some() && own.is_none() && self.lineage.keys > 0 {
                 self.note_loss(state, false);
             }
+            // The roles were swapped by hand. They may be swapped again.
+            if other.is_some() && own.is_some() && state.run_id == self.lineage.run_id {
+                self.lineage.continue_with(state.history.as_ref(), state.branch.as_ref());
+            }
             return PrimaryState::Demoted(other);
         }
         if !is_whole {
             let is_same = state.run_id == self.lineage.run_id;
             self.note_loss(state, own.is_some() || was_lost || is_same);
             self.lineage.keep_all();
+        } else if file == FileContent::Unclear {
+            self.lineage.keep_all();
+        } else if state.run_id != self.lineage.run_id {
+            self.keep_uncompared();
         }
         self.serve(state)
     }
 
+    /// A replica that does not answer, or has restarted without a replication id, may have later writes than the new process.
+    fn keep_uncompared(&mut self) {
+        // The new process has all that was seen, and a replica that was behind has less.
+        let was_seen = self.recent().is_some();
+        for server in self.others {
+            let known = self.lineage.server(&server.addr);
+            if known.standing.is_covered()
+                && self.extent(&server.addr).is_none()
+                && !(was_seen && known.is_behind)
+            {
+                self.lineage.set_standing(&server.addr, Standing::Kept);
+            }
+        }
+    }
+
     fn serve(&mut self, state: &ServerState) -> PrimaryState {
         self.lineage.accept(self.addr, state);
-        // A promotion that was given up may have detached its replica.
+        // A promotion that was given up may have detached its replica. After a loss, that is no copy any more.
         let is_promoting = self.is_promoting();
         if let Some(heir) =
             self.lineage.heir.take_if(|_| !is_promoting).filter(|heir| heir.has_history)
+            && self.lineage.server(&heir.addr).standing == Standing::Copy
         {
             self.lineage.set_standing(&heir.addr, Standing::Superseded);
         }
@@ -222,32 +170,47 @@ impl Comparing<'_> {
             // It has restarted, too, or the primary has copied it.
             None => {
                 let is_own = other.history == primary.history || other.is_linked();
-                standing == Standing::Copy && !is_own && (was_lost || other.keys > primary.keys)
+                let has_kept_data =
+                    primary.run_id == self.lineage.run_id && self.lineage.extent(primary).is_some();
+                let has_more_keys = other.keys > primary.keys && !has_kept_data;
+                standing == Standing::Copy && !is_own && (was_lost || has_more_keys)
             }
         }
     }
 
-    /// Whether a new process has loaded an append-only file with all writes. Such a file has no replication id, but it grows
-    /// with the replication stream.
-    fn has_whole_file(&self, state: &ServerState) -> bool {
+    /// An append-only file has no replication id, but it grows with the replication stream.
+    fn judge_file(&self, state: &ServerState) -> FileContent {
         let Some(bytes) = state.aof_bytes.filter(|_| state.run_id != self.lineage.run_id) else {
-            return false;
+            return FileContent::Short;
         };
+        let loaded = self.scene.recents.loaded_bytes(self.addr);
         let holders = || {
             self.answering()
                 .filter_map(|(addr, other)| Some((self.extent(addr)?.offset, other.keys)))
         };
         let Some(last) = self.recent() else {
             // The number of keys does not show whether their values are old.
-            let loaded = state.keys.saturating_add(state.expired_keys);
-            return loaded > 0
+            let keys = state.keys.saturating_add(state.expired_keys);
+            let is_plausible = keys > 0
+                && loaded != Some(0)
                 && holders().all(|(_, keys)| keys == 0)
-                && self.answering().all(|(_, other)| other.keys <= loaded);
+                && self.answering().all(|(_, other)| other.keys <= keys);
+            return if is_plausible { FileContent::Unclear } else { FileContent::Short };
+        };
+        let Some(before) = last.aof_bytes.filter(|_| state.keys >= last.keys / 2) else {
+            return FileContent::Short;
         };
         let sent = holders().map(|(offset, _)| offset.saturating_sub(last.offset())).max();
-        let growth = sent.unwrap_or_default().saturating_sub(STREAM_SURPLUS_BYTES);
-        last.aof_bytes.is_some_and(|before| bytes >= before.saturating_add(growth))
-            && state.keys >= last.keys / 2
+        let expected = before.saturating_add(sent.unwrap_or_default());
+        let size = loaded.unwrap_or(bytes);
+        match expected.checked_sub(size) {
+            Some(lack) if size >= before && STREAM_SURPLUS_BYTES.contains(&lack) => {
+                FileContent::Whole
+            }
+            Some(_) => FileContent::Short,
+            None if loaded.is_some() || self.scene.is_guarded => FileContent::Whole,
+            None => FileContent::Unclear,
+        }
     }
 
     /// Whether a replica that was up to date could not continue from the snapshot of the primary, and has copied it.

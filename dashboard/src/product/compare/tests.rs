@@ -1,5 +1,7 @@
 //! Tests for `compare.rs`: a group whose servers are described by their INFO.
 
+mod restarts;
+
 use coordinator::codis3::GroupServer;
 use tokio::time::Instant;
 
@@ -128,6 +130,7 @@ impl World {
             twin: &|_| None,
             maintained: &BTreeSet::new(),
             is_migrating: false,
+            is_guarded: self.mandate.obstacle_if_lost.is_none(),
             mandate: &self.mandate,
             now: self.now,
         };
@@ -165,150 +168,6 @@ fn take_over(addr: &str) -> RoleStep {
 }
 
 #[test]
-fn a_primary_that_restarts_with_less_data_is_replaced() {
-    for restarted in [
-        primary("p2", "x", 0, EMPTY),
-        primary("p2", "x", 400, &left_at(400)),
-        primary("p2", "x", 0, "aof_enabled:1 aof_current_size:8000"),
-        replica("p2", "a", 400, "master_host:r"),
-    ] {
-        let mut world = World::new();
-        world.kill().set(P, restarted.clone());
-        assert_eq!(world.steps(), [park(R), park(S), take_over(R)], "{restarted:?}");
-        assert_eq!(world.advise().steps(), [park(R), park(S)], "{restarted:?}");
-    }
-}
-
-#[test]
-fn a_primary_that_restarts_with_all_data_stays() {
-    for restarted in [
-        primary("p2", "x", 500, &left_at(500)),
-        primary("p2", "x", 0, "aof_enabled:1 aof_current_size:9000"),
-    ] {
-        let mut world = World::new();
-        let compared = world.kill().set(P, restarted).look();
-        assert_eq!(compared.primary, PrimaryState::Serving);
-        assert_eq!((compared.lineage.run_id.as_str(), compared.lineage.loss), ("p2", None));
-        assert_eq!(world.steps(), [follow(R), follow(S)]);
-    }
-}
-
-#[test]
-fn an_append_only_file_has_to_contain_what_replicas_have_received_since() {
-    for (size, expected) in [(9000, PrimaryState::Lost), (9300, PrimaryState::Serving)] {
-        let mut world = World::new();
-        world.kill().set(R, replica("r1", "a", 800, ""));
-        world.set(P, primary("p2", "x", 0, &format!("aof_enabled:1 aof_current_size:{size}")));
-        assert_eq!(world.look().primary, expected);
-    }
-}
-
-#[test]
-fn new_writes_do_not_make_a_primary_without_its_data_right() {
-    let mut world = World::new();
-    world.kill().set(P, primary("p2", "x", 0, EMPTY)).look();
-    world.set(R, replica("r1", "a", 500, IS_PARKED)).set(S, replica("s1", "a", 500, IS_PARKED));
-    world
-        .wait(61)
-        .set(P, primary("p2", "x", 900, "db0:keys=500 aof_enabled:1 aof_current_size:99000"));
-    assert_eq!((world.look().primary, world.steps()), (PrimaryState::Lost, vec![]));
-    for addr in [R, S] {
-        world.lineage.set_standing(addr, Standing::Released);
-    }
-    assert_eq!(world.steps(), [follow(R), follow(S)]);
-    assert!(world.lineage.loss.is_some());
-}
-
-#[test]
-fn neither_a_new_leader_nor_another_restart_makes_old_data_right() {
-    let file = primary("p3", "y", 0, "aof_enabled:1 aof_current_size:9000");
-    let mut world = World::new();
-    world.recents = Recents::default();
-    assert_eq!(world.kill().set(P, file.clone()).look().primary, PrimaryState::Lost);
-    let mut world = World::new();
-    world.kill().set(P, primary("p2", "x", 0, EMPTY)).look();
-    assert_eq!(world.set(P, file).look().primary, PrimaryState::Lost);
-    world.recents = Recents::default();
-    world.states.clear();
-    world.set(P, primary("p4", "z", 400, &left_at(400)));
-    assert_eq!(world.look().primary, PrimaryState::Undecided);
-}
-
-#[test]
-fn a_replica_that_a_failover_could_not_compare_keeps_its_data() {
-    let mut world = World::new();
-    world.die().promote(450, &[P]).set(S, replica("s2", "y", 0, ""));
-    assert_eq!(world.verdict(S), ReplicaState::OnlyCopy);
-}
-
-#[test]
-fn a_lost_race_is_reported() {
-    let mut world = World::new();
-    world.set(P, primary("p2", "x", 0, EMPTY));
-    world
-        .set(R, replica("r1", "x", 0, &format!("{UP} {EMPTY}")))
-        .set(S, replica("s1", "x", 0, &format!("{UP} {EMPTY}")));
-    let loss = world.look().lineage.loss.unwrap();
-    assert_eq!((loss.keys_before, loss.keys_after), (100, 0));
-}
-
-#[test]
-fn a_replica_that_was_rolled_back_shows_the_loss() {
-    for has_same_leader in [true, false] {
-        let mut world = World::new();
-        world.set(R, replica("r1", "a", 600, UP));
-        if !has_same_leader {
-            world.recents = Recents::default();
-        }
-        world.set(P, primary("p2", "x", 500, &left_at(500))).set(R, replica("r1", "x", 500, UP));
-        assert!(world.look().lineage.loss.is_some(), "{has_same_leader}");
-    }
-}
-
-#[test]
-fn a_primary_that_has_copied_an_empty_replica_has_lost_its_data() {
-    let mut world = World::new();
-    world.group.servers.truncate(2);
-    world
-        .set(R, primary("r2", "y", 0, EMPTY))
-        .set(P, replica("p2", "y", 0, &format!("{UP} {EMPTY} master_host:r")));
-    assert_eq!(world.steps(), [RoleStep::Adopt(R.to_owned())]);
-    assert_eq!(world.lineage.loss.map(|loss| loss.keys_before), Some(100));
-}
-
-#[test]
-fn no_reads_go_to_a_parked_replica_while_clients_use_its_primary() {
-    let mut world = World::new();
-    world.group.servers[1].replica_group = true;
-    let steps = world.advise().kill().set(P, primary("p2", "x", 0, EMPTY)).look().steps;
-    assert_eq!(steps, [park(R), RoleStep::Mark(R.to_owned(), SyncState::Syncing), park(S)]);
-}
-
-#[test]
-fn keys_that_expire_during_a_restart_are_no_loss() {
-    for (expired, is_lost) in [(70, false), (0, true)] {
-        let mut world = World::new();
-        world.group.servers.truncate(1);
-        world.set(
-            P,
-            primary("p2", "x", 0, &format!("db0:keys=30 rdb_last_load_keys_expired:{expired}")),
-        );
-        assert_eq!(world.look().lineage.loss.is_some(), is_lost);
-    }
-}
-
-#[test]
-fn a_replica_that_returns_after_a_loss_keeps_its_data() {
-    let mut world = World::new();
-    world.states.clear();
-    assert_eq!(world.set(P, primary("p2", "x", 0, EMPTY)).look().primary, PrimaryState::Undecided);
-    let later = primary("p2", "x", 0, &format!("{EMPTY} uptime_in_seconds:10"));
-    assert_eq!(world.set(P, later).look().primary, PrimaryState::Serving);
-    world.set(R, replica("r2", "y", 0, ""));
-    assert_eq!((world.verdict(R), world.steps()), (ReplicaState::OnlyCopy, vec![park(R)]));
-}
-
-#[test]
 fn wrong_roles_of_replicas_are_repaired() {
     for wrong in [
         primary("r2", "y", 0, EMPTY),
@@ -321,7 +180,9 @@ fn wrong_roles_of_replicas_are_repaired() {
     ] {
         assert_eq!(World::new().set(R, wrong.clone()).steps(), [follow(R)], "{wrong:?}");
         // INVARIANT F-12.
-        assert_eq!(World::new().set(R, wrong.clone()).kill().steps(), [], "{wrong:?}");
+        let parked = wrong.follows("other:1").then(|| park(R));
+        let expected = Vec::from_iter(parked);
+        assert_eq!(World::new().set(R, wrong.clone()).kill().steps(), expected, "{wrong:?}");
     }
     let alias = replica("r1", "a", 500, &format!("{UP} master_host:alias"));
     assert_eq!(World::new().set(R, alias).verdict(R), ReplicaState::Following);

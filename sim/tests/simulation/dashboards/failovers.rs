@@ -33,6 +33,7 @@ pub(super) fn settings(
 ) -> FailoverSettings {
     let mode = match course {
         Course::Fixed(Scenario::EmptyPrimary(mode)) => mode,
+        Course::Fixed(Scenario::WrongRoles) => FailoverMode::Off,
         _ if course.has_failovers() => FailoverMode::On,
         _ => FailoverMode::Advise,
     };

@@ -29,7 +29,7 @@ pub(super) async fn run(site: Rc<Site>) {
         let Some((leader, overview)) = leader(&site).await else { continue };
         if matches!(site.course, Course::Restarts(_)) {
             if let Some(order) = careless_order(&site, &overview) {
-                needs_confirmation(&site, &leader, order).await;
+                risk_of(&site, &leader, order).await;
             }
         } else if let Some(order) = random_order(&site, &overview) {
             // Some orders are sent at the same time.
@@ -80,11 +80,13 @@ pub(super) async fn execute(
     let text = order.to_string();
     let is_counted = matches!(order, Order::Migrate { .. } | Order::Promote { .. });
     site.stage.world.event(format_args!("operator: {text}"));
+    let added = if let Order::AddReplica { addr, .. } = &order { Some(addr.clone()) } else { None };
     let execute = Execute { order, user: "operator".to_owned(), is_confirmed };
     let answer = timeout(ORDER_TIMEOUT, leader.send(execute)).await;
     let answer = answer.map(|answer| answer.map(|done| done.map_err(|error| error.to_string())));
     site.stage.world.event(format_args!("operator: {text}: {answer:?}"));
     let is_done = matches!(answer, Ok(Ok(Ok(_))));
+    site.record.interrupted.borrow_mut().extend(added.filter(|_| !is_done));
     if is_counted {
         let counts = &site.stage.counts;
         count(if is_done { &counts.moves } else { &counts.moves_given_up });
@@ -92,17 +94,18 @@ pub(super) async fn execute(
     is_done
 }
 
-/// Sends an order without a confirmation. Returns whether it was refused for that reason.
-pub(super) async fn needs_confirmation(
+/// Sends an order without a confirmation. If it was refused for that reason, returns the risk.
+pub(super) async fn risk_of(
     site: &Site,
     leader: &Addr<DashboardActor>,
     order: Order,
-) -> bool {
+) -> Option<String> {
     let text = order.to_string();
     let execute = Execute { order, user: "operator".to_owned(), is_confirmed: false };
     let answer = timeout(ORDER_TIMEOUT, leader.send(execute)).await;
     site.stage.world.event(format_args!("operator, unconfirmed: {text}: {answer:?}"));
-    matches!(answer, Ok(Ok(Err(DashboardError::Unconfirmed(_)))))
+    let Ok(Ok(Err(risk @ DashboardError::Unconfirmed(_)))) = answer else { return None };
+    Some(risk.to_string())
 }
 
 /// The dashboard that leads, with the product.

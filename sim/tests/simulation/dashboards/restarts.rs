@@ -12,7 +12,7 @@ use dashboard::stored::{PromotingState, SyncState};
 use dashboard::{Order, ProductOverview};
 
 use super::process::Lost;
-use super::{GROUPS, SERVERS, Site, operator};
+use super::{Course, GROUPS, SERVERS, Site, operator};
 use crate::client::Client;
 use crate::history::Action;
 use crate::server::{Cause, Destruction, Disk, Sender, Server, Start};
@@ -46,6 +46,8 @@ pub(super) struct Record {
     samples: RefCell<Vec<Sample>>,
     /// The servers whose data an operator has given up, and when, in milliseconds.
     released: RefCell<Vec<(usize, u64)>>,
+    /// The new replicas whose order has failed. The server may be stored without its confirmation.
+    pub(super) interrupted: RefCell<Vec<String>>,
     /// The number of faults that have not ended.
     pending: Cell<usize>,
 }
@@ -219,32 +221,39 @@ impl Site {
         }
     }
 
-    /// After failovers: gives up the writes that the dashboard keeps on a replaced server.
-    pub(super) async fn release_replaced_servers(&self) {
+    /// Gives up the writes that the dashboard keeps on a server after a failover, or after an interrupted order.
+    pub(super) async fn release_kept_servers(&self) {
+        let has_failovers = matches!(self.course, Course::Failovers | Course::MovingFailovers);
+        let interrupted = self.record.interrupted.take();
+        let is_expected = |order: &&Order| {
+            has_failovers
+                || matches!(order, Order::Synchronize { addr } if interrupted.contains(addr))
+        };
         let Some((_, overview)) = operator::leader(self).await else { return };
         let problems = overview.problems.iter().filter(|problem| problem.kind == "only_copy");
-        for remedy in problems.filter_map(|problem| problem.remedy.as_ref()) {
-            self.execute_remedy(&remedy.order).await;
+        let orders = problems.filter_map(|problem| Some(&problem.remedy.as_ref()?.order));
+        for order in orders.filter(is_expected) {
+            self.execute_remedy(order).await;
         }
     }
 
     /// Confirms the order only if the dashboard requires it.
     async fn execute_remedy(&self, order: &Order) {
         let Some((leader, overview)) = operator::leader(self).await else { return };
-        if !operator::needs_confirmation(self, &leader, order.clone()).await {
-            return;
-        }
-        let addrs: Vec<&String> = match order {
-            Order::Synchronize { addr } => vec![addr],
-            Order::Promote { group, addr } => {
-                let servers =
-                    overview.product.group(*group).into_iter().flat_map(|one| &one.servers);
-                servers.map(|server| &server.addr).filter(|other| *other != addr).collect()
+        let Some(risk) = operator::risk_of(self, &leader, order.clone()).await else { return };
+        let servers = overview.product.groups().flat_map(|group| &group.servers);
+        let addrs = servers.map(|server| &server.addr).filter(|other| match order {
+            Order::Synchronize { addr } => {
+                *other == addr || risk.contains(&format!("{other} would delete"))
             }
-            _ => Vec::new(),
-        };
+            Order::Promote { group, addr } => {
+                let own = overview.product.group_of_server(other);
+                *other != addr && own.is_some_and(|own| own.id == *group)
+            }
+            _ => false,
+        });
         let now = self.stage.world.elapsed_ms();
-        let released = addrs.into_iter().filter_map(|addr| self.network.server(addr));
+        let released = addrs.filter_map(|addr| self.network.server(addr));
         self.record.released.borrow_mut().extend(released.map(|server| (server.index, now)));
         operator::execute(self, &leader, order.clone(), true).await;
     }
@@ -313,21 +322,13 @@ impl Site {
     /// Why the dashboards are not to blame.
     fn excuse(&self, destruction: &Destruction) -> Option<&'static str> {
         let Destruction { server, cause, at_ms, alone_ms, .. } = *destruction;
-        let Cause::Synchronization { primary, ordered_ms, since_ms, anonymous_since_ms } = cause
-        else {
+        let Cause::Synchronization { primary, ordered_ms, since_ms } = cause else {
             return Some("by a restart");
         };
         if self.record.released.borrow().iter().any(|(one, ms)| *one == server && *ms <= at_ms) {
             return Some("confirmed");
         }
         let samples = self.record.samples.borrow();
-        let is_unwatched = |since_ms: u64| {
-            let mut later = samples.iter().filter(|one| (since_ms..at_ms).contains(&one.ms));
-            later.next().is_some_and(|first| later.any(|one| one.leader != first.leader))
-        };
-        if anonymous_since_ms.is_some_and(is_unwatched) {
-            return Some("no replication id");
-        }
         // A dashboard has sent the server to a primary that lacked these writes, while no other server had them.
         if ordered_ms.is_some_and(|ms| ms >= alone_ms) {
             return None;

@@ -114,6 +114,8 @@ pub(crate) enum Scenario {
     LastCopy,
     /// An operator lets a replica follow the primary of another group.
     StrayReplica,
+    /// With `failover = "off"`, an operator changes roles by hand, and the dashboard has to show it in time.
+    WrongRoles,
     /// Proxies lose the coordinator, and dashboards extend their leases (F-20 to F-22).
     Outage(super::Outage),
 }
@@ -165,6 +167,7 @@ impl Site {
             Scenario::EmptyPrimary(_) => self.restart_empty_primary().await,
             Scenario::LastCopy => self.return_replica_with_last_copy().await,
             Scenario::StrayReplica => self.follow_other_group().await,
+            Scenario::WrongRoles => self.show_wrong_roles().await,
             Scenario::OlderStore => self.restart_from_older_store().await,
             Scenario::Outage(outage) => self.play_outage(outage).await,
         }

@@ -47,3 +47,8 @@ fn synchronizing_a_server_with_the_only_copy_is_detected() {
 fn a_role_that_is_not_repaired_is_detected() {
     expect_needed(Rule::IgnoredRepair, Scenario::StrayReplica, "repair");
 }
+
+#[test]
+fn wrong_roles_are_shown_within_two_seconds() {
+    dashboards::run(0, Faults::Fixed(Scenario::WrongRoles), None).expect_clean();
+}

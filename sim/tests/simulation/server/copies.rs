@@ -40,9 +40,6 @@ pub(crate) enum Cause {
         ordered_ms: Option<u64>,
         /// Since when it has waited for the data.
         since_ms: u64,
-        /// When it has last had a link, if neither replication ids nor key counts show that it has more data: both
-        /// servers have restarted since, and its own file did not have the id of that link.
-        anonymous_since_ms: Option<u64>,
     },
 }
 

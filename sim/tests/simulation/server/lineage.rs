@@ -33,11 +33,6 @@ impl Lineage {
         offset + self.backlog.map_or(0, |_| WRITE_BYTES * (changes - before))
     }
 
-    /// Whether INFO shows this id.
-    pub(super) fn has(&self, id: u64) -> bool {
-        self.id == id || self.previous.is_some_and(|(previous, _)| previous == id)
-    }
-
     pub(super) fn advance(&mut self, offset: u64, changes: u64) {
         self.base = (offset, changes);
     }

@@ -359,11 +359,6 @@ impl Connection<'_> {
         if !self.is_open() || replica.is_frozen.get() {
             return false;
         }
-        let (linked_ms, linked_id) = replica.linked.get();
-        let is_anonymous = !replica.state.borrow().lineage.has(linked_id)
-            && [replica, primary].iter().all(|one| one.has_started_after(linked_ms))
-            && replica.look(|own| own.keys()) <= store.keys();
-        let anonymous_since_ms = is_anonymous.then_some(linked_ms);
         let mut state = replica.state.borrow_mut();
         (state.store, state.lineage, state.replication.complete_at) = (store, lineage, now);
         drop(state);
@@ -373,12 +368,7 @@ impl Connection<'_> {
         self.note_data();
         replica.note_copy();
         let (primary, ordered_ms) = (primary.index, self.ordered_ms);
-        replica.note_destruction(Cause::Synchronization {
-            primary,
-            ordered_ms,
-            since_ms,
-            anonymous_since_ms,
-        });
+        replica.note_destruction(Cause::Synchronization { primary, ordered_ms, since_ms });
         true
     }
 
@@ -426,6 +416,5 @@ impl Connection<'_> {
         let (now, mut state) = (self.replica.world.elapsed_ms(), self.replica.state.borrow_mut());
         state.replication.link = Link::Up;
         state.replication.received_ms = now;
-        self.replica.linked.set((now, state.lineage.id));
     }
 }

@@ -186,10 +186,6 @@ impl Server {
         }
     }
 
-    pub(super) fn has_started_after(&self, ms: u64) -> bool {
-        self.machine.borrow().started_ms.is_some_and(|started| started > ms)
-    }
-
     pub(crate) fn is_stopped(&self) -> bool {
         self.machine.borrow().life == Life::Stopped
     }
@@ -212,10 +208,15 @@ impl Server {
         let (machine, now) = (self.machine.borrow(), self.world.elapsed_ms());
         let uptime_ms = machine.started_ms.map_or(UPTIME_MS + now, |started| now - started);
         let (size, before) = machine.rewritten;
-        let file = match self.look(|store| store.changes()).checked_sub(before) {
+        let bytes = |store: &Store| {
+            store.changes().checked_sub(before).map_or(0, |writes| size + WRITE_BYTES * writes)
+        };
+        let file = match &machine.file {
             _ if !self.is_append_only.get() => "0".to_owned(),
-            Some(writes) => format!("1\r\naof_current_size:{}", size + WRITE_BYTES * writes),
-            None => "1\r\naof_current_size:0".to_owned(),
+            Some(file) if machine.life == Life::Loading => {
+                format!("0\r\nloading_total_bytes:{}", bytes(&file.store))
+            }
+            _ => format!("1\r\naof_current_size:{}", self.look(|store| bytes(store))),
         };
         format!(
             "run_id:{:040x}\r\nuptime_in_seconds:{}\r\n# Persistence\r\nloading:{}\r\naof_enabled:{file}\r\n",

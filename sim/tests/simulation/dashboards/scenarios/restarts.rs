@@ -3,10 +3,13 @@
 use std::rc::Rc;
 
 use super::{POLL_MS, PRIMARY, REPLICA, SPARE, SYNC_MS, TARGET};
-use crate::dashboards::Site;
+use crate::dashboards::{Site, operator};
 use crate::history::Action;
 use crate::server::{Disk, Sender, Start};
 use crate::world::pause;
+
+/// The time after which a wrong role is a problem.
+const SHOWN_MS: u64 = 2000;
 
 impl Site {
     pub(super) async fn restart_empty_primary(self: &Rc<Self>) {
@@ -32,6 +35,34 @@ impl Site {
         self.network.servers[PRIMARY].start_again(Start::Primary).await;
         self.repair_groups().await;
         self.check_copies();
+    }
+
+    pub(super) async fn show_wrong_roles(self: &Rc<Self>) {
+        let servers = &self.network.servers;
+        let (world, primary, replica) = (&self.stage.world, &servers[PRIMARY], &servers[REPLICA]);
+        for fault in ["detached", "follows another group", "swapped"].into_iter().cycle().take(9) {
+            pause(SYNC_MS + world.random.below(1000)).await;
+            self.expect_wrong_role(false, "no fault").await;
+            match fault {
+                "follows another group" => replica.follow(self.server(TARGET), Sender::Fault),
+                _ => replica.lead(Sender::Fault),
+            }
+            if fault == "swapped" {
+                primary.follow(replica, Sender::Fault);
+            }
+            pause(SHOWN_MS).await;
+            self.expect_wrong_role(true, fault).await;
+            primary.lead(Sender::Fault);
+            replica.follow(primary, Sender::Fault);
+        }
+        self.repair_groups().await;
+    }
+
+    async fn expect_wrong_role(&self, is_expected: bool, fault: &str) {
+        let (_, overview) = operator::leader(self).await.expect("a dashboard leads");
+        if overview.problems.iter().any(|problem| problem.kind == "wrong_role") != is_expected {
+            self.stage.world.violate("shown", format_args!("{fault}: {:?}", overview.problems));
+        }
     }
 
     pub(super) async fn follow_other_group(self: &Rc<Self>) {

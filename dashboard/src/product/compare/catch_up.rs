@@ -1,0 +1,133 @@
+//! Brings a stored lineage up to date, before any server is judged by it.
+//!
+//! The group may have other servers or another primary now. And the primary may have stopped before its replication id was
+//! stored: that happens up to a second after the id has changed.
+
+use super::{Comparing, Sight, is_synced};
+use crate::product::lineage::{KnownServer, Standing};
+use crate::product::recent::Recent;
+use crate::product::server_state::ServerState;
+
+impl Comparing<'_> {
+    /// Adapts the lineage to changes of the group.
+    pub(super) fn follow_product(&mut self) {
+        let (addr, others) = (self.addr, self.others);
+        if let Some(heir) = self.lineage.heir.take_if(|heir| heir.addr == addr) {
+            self.lineage.inherit(heir);
+        }
+        self.learn_unstored_id();
+        let is_new = self.lineage.primary.is_empty();
+        let old = self.lineage.primary.clone();
+        self.lineage.servers.retain(|known, _| others.iter().any(|one| one.addr == *known));
+        for server in others.iter().filter(|one| one.addr != old) {
+            let state = self.state(&server.addr);
+            if self.lineage.servers.contains_key(&server.addr)
+                || (state.is_none() && is_synced(server))
+            {
+                continue;
+            }
+            // Its synchronization was requested before it was known here.
+            let is_released = !is_synced(server) || state.is_some_and(|one| one.follows(addr));
+            let standing = match state.and_then(|one| self.lineage.extent(one)) {
+                Some(extent) if !extent.has_diverged && !extent.has_own_writes => Standing::Copy,
+                _ if is_released => Standing::Released,
+                _ => Standing::Kept,
+            };
+            self.lineage.set_standing(&server.addr, standing);
+        }
+        match self.state(addr).filter(|state| state.link.is_none() && !state.is_loading) {
+            Some(state) if is_new && state.keys > 0 => self.lineage.accept(addr, state),
+            Some(state) if !is_new && old != addr => self.follow_other_program(&old, state),
+            _ if is_new => self.learn_from_replicas(),
+            _ => {}
+        }
+    }
+
+    /// Sentinels or another dashboard have changed the primary.
+    fn follow_other_program(&mut self, old: &str, state: &ServerState) {
+        let was_copy = self.lineage.server(self.addr).standing == Standing::Copy && state.keys > 0;
+        let has_history = was_copy || self.lineage.extent(state).is_some();
+        for server in self.others {
+            let is_copy = self.lineage.server(&server.addr).standing == Standing::Copy;
+            if is_copy || server.addr == old {
+                let standing = if has_history { Standing::Superseded } else { Standing::Kept };
+                self.lineage.set_standing(&server.addr, standing);
+            }
+        }
+        self.lineage.keys = 0;
+        self.lineage.accept(self.addr, state);
+    }
+
+    /// The primary was never seen with data. Its replicas show the history if they agree.
+    fn learn_from_replicas(&mut self) {
+        let is_unasked = |addr: &str| matches!((self.scene.sight)(addr), Sight::Unasked);
+        if self.scene.group.servers.iter().any(|one| is_unasked(&one.addr)) {
+            return;
+        }
+        let synced = self.others.iter().filter(|one| is_synced(one));
+        let copies: Vec<_> = synced
+            .filter_map(|one| Some((&one.addr, self.state(&one.addr)?)))
+            .filter(|(_, state)| {
+                let link = state.link.as_ref().filter(|link| link.primary == self.addr);
+                link.is_some_and(|link| link.down_for.is_some() && !link.is_syncing)
+            })
+            .collect();
+        let history = copies.first().and_then(|(_, state)| state.history.clone());
+        self.addr.clone_into(&mut self.lineage.primary);
+        if copies.iter().all(|(_, state)| state.history == history) {
+            self.lineage.begin_with(history);
+            for (addr, state) in copies {
+                self.lineage.servers.insert(addr.clone(), KnownServer::copy(state));
+            }
+        }
+    }
+
+    /// Takes the last replication id of a primary that has stopped from a replica, if only that one still shows it.
+    fn learn_unstored_id(&mut self) {
+        let (lineage, present) = (&self.lineage, self.state(self.addr));
+        let is_new = lineage.primary.is_empty();
+        let is_settled =
+            lineage.primary == self.addr && lineage.heir.is_none() && lineage.impostor.is_none();
+        if matches!((self.scene.sight)(self.addr), Sight::Unasked) || !(is_new || is_settled) {
+            return;
+        }
+        let has_unknown_id = |(_, state): &(&str, &ServerState)| {
+            state.history.is_some()
+                && state.link.is_some()
+                && !state.is_loading
+                && lineage.extent(state).is_none()
+                && present.is_none_or(|one| one.history != state.history)
+        };
+        let mut stopped = self.scene.recents.all(self.addr).filter(|run| {
+            (is_new || run.run_id == lineage.run_id)
+                && !run.has_followed
+                && present.is_none_or(|one| one.run_id != run.run_id)
+        });
+        let found = stopped.find_map(|run| {
+            let mut replicas = self.answering().filter(has_unknown_id);
+            Some((run, replicas.find(|(addr, state)| self.is_from(run, addr, state))?.1))
+        });
+        let Some((run, first)) = found else { return };
+        self.addr.clone_into(&mut self.lineage.primary);
+        self.lineage.run_id.clone_from(&run.run_id);
+        self.lineage.keys = run.keys;
+        self.lineage.begin_with(first.history.clone());
+        let copies: Vec<_> =
+            self.answering().filter(|(_, one)| one.history == first.history).collect();
+        for (addr, state) in copies {
+            self.lineage.servers.insert(addr.to_owned(), KnownServer::copy(state));
+        }
+    }
+
+    /// Whether a replica has its replication id from this process of the primary.
+    fn is_from(&self, run: &Recent, addr: &str, replica: &ServerState) -> bool {
+        if run.history == replica.history {
+            return !run.has_branch || self.lineage.primary.is_empty();
+        }
+        // The first replica changes the id.
+        let is_linked = replica.follows(self.addr) && replica.is_linked();
+        run.is_unreplicated
+            && run.replicated == 0
+            && (is_linked || self.scene.recents.has_copied(addr, self.addr))
+    }
+}
