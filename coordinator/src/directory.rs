@@ -414,7 +414,15 @@ impl Store for DirectorySession {
     }
 
     fn heartbeat(&self) -> PendingAnswer<'_, ()> {
-        Box::pin(self.with(LockMode::Shared, |_| Ok(())))
+        let mut revisions = self.revisions();
+        Box::pin(async move {
+            tokio::select! {
+                biased;
+                locked = self.with(LockMode::Shared, |_| Ok(())) => locked,
+                // On a slow disk, one change after the other can hold the lock for longer than a session.
+                Ok(()) = revisions.changed() => Ok(()),
+            }
+        })
     }
 
     fn end(&self) -> PendingAnswer<'_, ()> {

@@ -86,3 +86,15 @@ async fn a_path_that_is_not_a_directory_is_reported() {
     let error = Directory::open(file.path(), Timeouts::default()).await.unwrap_err();
     assert!(error.to_string().contains(&file.path().display().to_string()), "{error}");
 }
+
+#[tokio::test]
+async fn a_session_lasts_while_changes_hold_the_lock() {
+    let root = tempfile::tempdir().unwrap();
+    let directory = open(&root).await.unwrap();
+    let session = directory.local.store();
+    let locked = || try_lock(&root.path().join(LOCK), LockMode::Exclusive).unwrap();
+    let _lock = std::iter::repeat_with(locked).flatten().next();
+    let heartbeat = session.heartbeat();
+    session.files.store(Tree::clone(&session.seen())).unwrap();
+    timeout(Duration::from_secs(20), heartbeat).await.unwrap().unwrap();
+}
