@@ -133,6 +133,7 @@ pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> Infall
         last_error: RefCell::default(),
     };
     tokio::select! {
+        biased;
         never = ha.follow_product() => never,
         never = ha.watch() => never,
         never = ha.replace_dead() => never,

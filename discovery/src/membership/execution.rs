@@ -68,6 +68,7 @@ impl MembershipTask {
             self.slots.compare(session).await;
             let next_update = self.next_update(delay);
             tokio::select! {
+                biased;
                 () = &mut listing.changed => *listing = session.list(&actions).await,
                 _ = state.changed() => {}
                 () = next_update => {}

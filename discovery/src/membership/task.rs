@@ -295,6 +295,7 @@ impl MembershipTask {
         let lifecycle = &Arc::clone(&self.deps.shared).lifecycle;
         let (node_path, log) = (self.node_path.clone(), self.deps.log.clone());
         tokio::select! {
+            biased;
             end = follow_own_node(session, &node_path, state, lifecycle, &log) => end,
             end = async {
                 if !self.has_taken_over {
@@ -367,6 +368,7 @@ impl MembershipTask {
             let is_urgent = self.actions.waiting_count() > 0;
             let delay = if is_urgent { RETRY_DELAY } else { POLL_PERIOD };
             tokio::select! {
+                biased;
                 () = &mut listing.changed => *listing = session.list(&actions).await,
                 _ = state.changed() => {}
                 () = sleep(delay) => {}
