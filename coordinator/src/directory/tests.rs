@@ -92,8 +92,8 @@ async fn a_session_lasts_while_changes_hold_the_lock() {
     let root = tempfile::tempdir().unwrap();
     let directory = open(&root).await.unwrap();
     let session = directory.local.store();
-    let locked = || try_lock(&root.path().join(LOCK), LockMode::Exclusive).unwrap();
-    let _lock = std::iter::repeat_with(locked).flatten().next();
+    let lock = File::open(root.path().join(LOCK)).unwrap();
+    lock.lock().unwrap();
     let heartbeat = session.heartbeat();
     session.files.store(Tree::clone(&session.seen())).unwrap();
     timeout(Duration::from_secs(20), heartbeat).await.unwrap().unwrap();

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{
-    AdminClient, Deadline, KeywayDashboard, KeywayProxy, RedisServer, Sentinel, ZooKeeper,
-    wait_until,
+    AdminClient, DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RedisServer, Sentinel,
+    ZooKeeper, wait_until,
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -81,7 +81,7 @@ impl Scene {
                 false => self.server(&old).freeze(),
             }
         });
-        let time = self.wait_served(clock());
+        let time = self.wait_served(clock(), DEADLINE);
         assert_ne!(self.primary(), old);
         workload.wait_requests(300);
         match is_killed {
@@ -132,10 +132,10 @@ impl Scene {
     }
 
     /// Waits until a client can write, and returns the time since `begun`.
-    fn wait_served(&self, begun: Deadline) -> Duration {
+    fn wait_served(&self, begun: Deadline, reply_limit: Duration) -> Duration {
         wait_until("a client can write", PATIENCE, || {
-            // The request waits for a primary that hangs, and Sentinels may need several elections.
-            match self.proxies[0].client().with_deadline(PATIENCE).text(&["SET", "served", "1"]) {
+            match self.proxies[0].client().with_deadline(reply_limit).text(&["SET", "served", "1"])
+            {
                 reply if reply == "+OK\r\n" => Ok(()),
                 reply => Err(reply),
             }
@@ -352,7 +352,8 @@ fn the_dashboard_follows_redis_sentinels() {
             _ => scene.server(&old).freeze(),
         }
         let begun = clock();
-        times[round % 2].push(scene.wait_served(begun));
+        // The request waits for a primary that hangs, and Sentinels may need several elections.
+        times[round % 2].push(scene.wait_served(begun, PATIENCE));
         scene.wait_replaced(&old, begun);
         match round % 2 {
             0 => scene.server(&old).restart(),
