@@ -150,7 +150,10 @@ fn connecting_causes_queue_time() {
     let mut server = RedisServer::options().password("inner").start();
     let options = KeywayProxy::options().config("product_auth = \"inner\"");
     let proxy = options.workers(1).over([&server]).start();
-    ask_frozen(&mut server, &mut proxy.client(), &encode(&["GET", "key"]), 1);
+    let mut client = proxy.client();
+    // The proxy connects to database 0 on its own.
+    client.command(&["SELECT", "1"]);
+    ask_frozen(&mut server, &mut client, &encode(&["GET", "key"]), 1);
     let parts = slow_about(&proxy, "key");
     assert!(parts.queue_us >= DELAY_MIN_US && parts.backend_us < DELAY_MIN_US / 2, "{parts:?}");
 }

@@ -146,14 +146,17 @@ fn the_sentinels_are_managed_like_in_codis() {
         json!({"1": scene.servers[0].addr().to_string(), "2": scene.servers[2].addr().to_string()});
     let stats = wait_until("all Sentinels have answered", PATIENCE, || {
         let stats = client.get(&format!("/api/topom/stats/{x}")).json()["sentinels"].clone();
-        if stats["masters"] == primaries { Ok(stats) } else { Err(stats) }
+        // The answers of the others are enough for the list of primaries.
+        let first = &stats["stats"][&addrs[0]];
+        let is_complete = stats["masters"] == primaries
+            && first["stats"]["sentinel_masters"] == "2"
+            && first["sentinel"][NAMES[1]]["master"]["name"] == NAMES[1];
+        if is_complete { Ok(stats) } else { Err(stats) }
     });
     assert_eq!(stats["model"], json!({"servers": addrs, "out_of_sync": false}));
-    let answer = &stats["stats"][&addrs[0]];
-    assert_eq!(answer["stats"]["sentinel_masters"], "2");
-    assert_eq!(answer["sentinel"][NAMES[1]]["master"]["name"], NAMES[1]);
     let info = client.get(&format!("/api/topom/sentinels/info/{}", addrs[0])).json();
     assert_eq!(info["redis_mode"], "sentinel");
+    scene.sentinels[0].wait_knows(NAMES[0], 1, 2);
     let monitored = client.get(&format!("/api/topom/sentinels/info/{}/monitored", addrs[0]));
     assert_eq!(monitored.json()[NAMES[0]]["slaves"].as_array().map(Vec::len), Some(1));
     let proxy = scene.proxy.admin().stats()["sentinels"]["servers"].clone();
