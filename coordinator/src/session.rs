@@ -179,6 +179,13 @@ impl Session {
         self.change(if is_closing { SessionState::Closed } else { state });
     }
 
+    /// The store has answered that the session is over. During a close, that must not interrupt the close call.
+    fn note_end(&self) {
+        if !self.is_closing.load(Ordering::Relaxed) {
+            self.change(SessionState::Expired);
+        }
+    }
+
     /// Notes that this process closes the session. A heartbeat may report the end before the close
     /// call returns.
     pub(crate) fn begin_close(&self) {
@@ -229,7 +236,7 @@ impl Session {
         });
         match &answer {
             Ok(_) => self.change(SessionState::Connected),
-            Err(CoordinatorError::SessionOver) => self.end(SessionState::Expired),
+            Err(CoordinatorError::SessionOver) => self.note_end(),
             Err(CoordinatorError::Refused { .. }) => self.end(SessionState::Refused),
             Err(error) if error.is_answer() => self.change(SessionState::Connected),
             Err(_) => {}
@@ -251,7 +258,7 @@ impl Session {
             let limit = (sent + period).min(self.expiry());
             match timeout_at(limit, heartbeat()).await {
                 Ok(Ok(())) => self.contact(sent),
-                Ok(Err(CoordinatorError::SessionOver)) => self.end(SessionState::Expired),
+                Ok(Err(CoordinatorError::SessionOver)) => self.note_end(),
                 Ok(Err(CoordinatorError::Refused { .. })) => self.end(SessionState::Refused),
                 Ok(Err(_)) | Err(_) => self.lose_contact(),
             }

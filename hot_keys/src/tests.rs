@@ -20,6 +20,8 @@ const HIT: Hit = Hit { access: KeyUse::Read, slot: 7 };
 /// Zipf-distributed ranks.
 struct Zipf {
     sums: Vec<f64>,
+    /// The first rank of each of [`KEYS`] equal parts of the total weight. A search of all sums is much slower.
+    starts: Vec<u32>,
     rng: fastrand::Rng,
 }
 
@@ -30,12 +32,23 @@ impl Zipf {
             *sum += weight;
             Some(*sum)
         });
-        Self { sums: sums.collect(), rng: fastrand::Rng::with_seed(1) }
+        let sums: Vec<f64> = sums.collect();
+        let mut starts = Vec::with_capacity(KEYS + 1);
+        for (rank, sum) in (0..).zip(&sums) {
+            while starts.len() as f64 / KEYS as f64 * sums[KEYS - 1] <= *sum {
+                starts.push(rank);
+            }
+        }
+        Self { sums, starts, rng: fastrand::Rng::with_seed(1) }
     }
 
     fn next(&mut self) -> usize {
-        let point = self.rng.f64() * self.sums.last().unwrap();
-        self.sums.partition_point(|sum| *sum < point)
+        let share = self.rng.f64();
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "below KEYS")]
+        let part = (share * KEYS as f64) as usize;
+        let point = share * self.sums[KEYS - 1];
+        let (first, last) = (self.starts[part] as usize, self.starts[part + 1] as usize);
+        first + self.sums[first..last].partition_point(|sum| *sum < point)
     }
 }
 

@@ -106,3 +106,20 @@ async fn an_error_from_the_coordinator_proves_contact() {
     session.call("read", &path, async { Err::<(), _>(connection_lost()) }).await.unwrap_err();
     assert_eq!(session.events().state(), SessionState::Disconnected);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_that_notices_a_close_does_not_interrupt_it() {
+    let session = Session::new(TIMEOUTS, Instant::now());
+    session.begin_close();
+    let close = async {
+        let slow = async {
+            tokio::time::sleep(TIMEOUTS.call / 2).await;
+            Ok(())
+        };
+        let closed = session.call("close", &NodePath::root(), slow).await;
+        session.end(SessionState::Closed);
+        closed
+    };
+    let heartbeats = session.keep(|| async { Err(CoordinatorError::SessionOver) });
+    assert_eq!(tokio::join!(close, heartbeats).0, Ok(()));
+}
