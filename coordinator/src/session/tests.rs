@@ -113,7 +113,8 @@ async fn a_heartbeat_that_notices_a_close_does_not_interrupt_it() {
     session.begin_close();
     let close = async {
         let slow = async {
-            tokio::time::sleep(TIMEOUTS.call / 2).await;
+            tokio::task::yield_now().await;
+            tokio::task::yield_now().await;
             Ok(())
         };
         let closed = session.call("close", &NodePath::root(), slow).await;
