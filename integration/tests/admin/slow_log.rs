@@ -210,10 +210,12 @@ fn timeouts_are_in_the_slow_log() {
 
 #[test]
 fn arguments_are_truncated_as_in_redis() {
-    let server = RedisServer::options().option("slowlog-log-slower-than", "0").start();
+    let server = RedisServer::start();
     let proxy =
         KeywayProxy::options().config("slowlog_log_slower_than = 0").over([&server]).start();
-    let mut direct = server.client();
+    // The log of the proxy's server also has the requests of the proxy itself.
+    let other = RedisServer::options().option("slowlog-log-slower-than", "0").start();
+    let mut direct = other.client();
     let mut client = proxy.client();
     let (fits, long, longer) = ("v".repeat(128), "v".repeat(129), "v".repeat(70_000));
     let keys: Vec<_> = (0..40).map(|number| format!("{{tag}}{number}")).collect();

@@ -87,7 +87,11 @@ fn arity_errors_have_the_text_of_the_dialect() {
 
 #[test]
 fn slotsscan_is_sent_to_the_primary_of_the_slot() {
-    let (primary, replica) = (codis_server(), codis_server());
+    let is_info = |request: &[String]| request.first().is_some_and(|name| name == "INFO");
+    let replica = FakeServer::start(move |request| {
+        is_info(request).then(|| "$10\r\nrole:slave\r\n".to_owned())
+    });
+    let primary = codis_server();
     let slots = (0..1024).map(|id| {
         let mut slot = json!({"id": id, "backend_addr": primary.addr().to_string()});
         slot["replica_groups"] = json!([[replica.addr().to_string()]]);
