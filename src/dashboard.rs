@@ -155,6 +155,7 @@ fn settings(config: &DashboardConfig, model: Dashboard) -> DashboardSettings {
             user: config.product_user.clone(),
             password: config.product_auth.clone(),
         },
+        copies_slots: config.migration_method != config::MigrationMethod::Migrate,
         slots_at_once: config.migration_parallel_slots,
         batches_max: config.migration_parallel_groups,
         promotion_timeout: config.promotion_timeout,

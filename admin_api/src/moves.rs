@@ -1,6 +1,7 @@
 //! Slot migrations: requests, reports, and the locks of the proxies that take part.
 
 use std::borrow::Cow;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -21,15 +22,68 @@ pub const KEY_LOSS_ADVICE: &str =
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum MethodChoice {
-    /// The first one that the source supports: `codis-async`, `codis-sync`, `migrate`.
+    /// `codis-async` or `codis-sync` between Codis servers, otherwise `copy`. If that is not possible, `migrate`.
     #[default]
     Auto,
+    /// A snapshot and the changes since, then one switch: Redis 3.2 or later, Valkey.
+    Copy,
     /// SCAN and MIGRATE: Redis 3.0.6 or later, Valkey.
     Migrate,
     /// SLOTSMGRTTAGSLOT: codis-server.
     CodisSync,
     /// SLOTSMGRTTAGSLOT-ASYNC: codis-server.
     CodisAsync,
+}
+
+/// What a copy of slots is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum CopyPhase {
+    /// It waits for the snapshot of the source.
+    #[default]
+    Starting,
+    /// It writes the snapshot to the target.
+    Copying,
+    /// It writes the changes since the snapshot.
+    Following,
+    /// The slots are locked for the switch.
+    Holding,
+    /// The slots have switched, and their keys are deleted on the source.
+    Cleaning,
+    /// It has failed or is cancelled, and is deleted on the target.
+    Discarding,
+}
+
+/// The state of a copy of slots.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyReport {
+    /// The phase.
+    pub phase: CopyPhase,
+    /// How far the target is behind the source.
+    pub lag_ms: u64,
+    /// What the source has sent and the targets have not taken yet.
+    pub spool_bytes: u64,
+}
+
+impl From<CopyPhase> for CopyReport {
+    fn from(phase: CopyPhase) -> Self {
+        Self { phase, ..Self::default() }
+    }
+}
+
+impl fmt::Display for CopyReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (seconds, tenths) = (self.lag_ms / 1000, self.lag_ms % 1000 / 100);
+        match self.phase {
+            CopyPhase::Starting => f.write_str("waiting for the snapshot"),
+            CopyPhase::Copying => write!(f, "copying, lag {seconds}.{tenths} s"),
+            CopyPhase::Following => write!(f, "following, lag {seconds}.{tenths} s"),
+            CopyPhase::Holding => f.write_str("switching"),
+            CopyPhase::Cleaning => f.write_str("cleaning the source"),
+            CopyPhase::Discarding => f.write_str("deleting the copy"),
+        }
+    }
 }
 
 /// Which keys are compared on both servers after they were moved.
@@ -165,6 +219,9 @@ pub struct LockForm {
     pub sequence: u64,
     /// The slots with their assignments during the migration.
     pub slots: Vec<SlotForm>,
+    /// The source of slots that were copied. Their new assignments do not name it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_from: Option<String>,
 }
 
 /// The answer of a proxy to one that has restarted.
@@ -279,6 +336,8 @@ pub struct BatchReport {
     pub error: Option<String>,
     /// The reason why it waits, or why it cannot be rolled back.
     pub waits_for: Option<String>,
+    /// The state of its copy; null if there is none.
+    pub copy: Option<CopyReport>,
 }
 
 /// A key that is larger than `big_key_bytes`.

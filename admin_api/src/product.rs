@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::moves::CopyReport;
 use crate::slot_set::SlotSet;
 
 /// A product.
@@ -211,6 +212,9 @@ pub struct MigrationReport {
     pub seconds_left: Option<u64>,
     /// Why it makes no progress.
     pub error: Option<String>,
+    /// The state of its copy; null if keys move one by one.
+    #[serde(default)]
+    pub copy: Option<CopyReport>,
 }
 
 /// A change that was requested.

@@ -23,6 +23,8 @@ pub struct ReadinessReport {
     /// The number of databases that clients may select. `None` from earlier versions, which do not support
     /// `migrate_allows_eviction` either.
     pub databases: Option<u32>,
+    /// It can take part in the switch of slots that another proxy has copied. False from earlier versions.
+    pub supports_copy: bool,
 }
 
 impl ReadinessReport {

@@ -23,6 +23,7 @@ use smallvec::SmallVec;
 
 use crate::Args;
 use crate::Command;
+use crate::CommandTable;
 use crate::data;
 use crate::sort;
 use crate::sort::SortOption;
@@ -405,4 +406,32 @@ pub(crate) fn bitfield_only_reads(args: &Args<'_>) -> bool {
         }
     }
     true
+}
+
+/// A key of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UsedKey {
+    /// The index of its argument.
+    pub index: usize,
+    /// False if the request only reads it.
+    pub is_written: bool,
+}
+
+impl CommandTable {
+    /// The command of a request that a server has executed, and its keys. `None` if the table does not describe them.
+    #[must_use]
+    pub fn replicated(&self, args: &Args<'_>) -> Option<(&Command, SmallVec<[UsedKey; 4]>)> {
+        let mut command = self.lookup(args.get(0)?)?;
+        if !command.sub_commands.is_empty() {
+            command = self.sub_command(command, args.get(1)?)?;
+        }
+        let mut positions: SmallVec<[KeyPosition; 16]> = SmallVec::new();
+        find(command, args, &mut positions).ok()?;
+        let used = positions.iter().map(|position| {
+            let spec = command.key_specs.get(position.spec);
+            let is_read = spec.is_some_and(|spec| spec.flags().any(|flag| flag == "RO"));
+            UsedKey { index: position.index, is_written: !is_read }
+        });
+        Some((command, used.collect()))
+    }
 }

@@ -54,6 +54,7 @@ pub use error::TableError;
 pub use fan_out::FanOutRequest;
 pub use fan_out::Part;
 pub use glob::glob_matches;
+pub use keys::UsedKey;
 pub use learned::Description;
 pub use merge::Merge;
 pub use named_slot::SlotFault;

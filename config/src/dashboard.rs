@@ -72,7 +72,11 @@ settings! {
 
     ["Slot migrations"]
 
-    /// Maximum number of slots that migrate together.
+    /// `migrate`: keys always move one by one. With `auto`, and with `sync` and `semi-async` of
+    /// Codis, slots are copied unless both servers are Codis servers.
+    migration_method: MigrationMethod = MigrationMethod::Auto;
+    /// Maximum number of slots whose keys move one by one at the same time. A copy takes all
+    /// slots of its source.
     migration_parallel_slots: Count = 100;
     /// Maximum number of pairs of groups between which slots migrate at the same time.
     migration_parallel_groups: Count = 4;
@@ -124,8 +128,6 @@ settings! {
 
     ["Codis settings without effect (the servers and proxies determine the method)"]
 
-    /// Codis only: method that moves keys.
-    migration_method: MigrationMethod = MigrationMethod::SemiAsync;
     /// Codis only: elements of a key to send at once.
     migration_async_maxbulks: Count = 200;
     /// Codis only: bytes to send at once.

@@ -7,9 +7,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use mover::TransferContext;
 use routing::BackendAddr;
 use tokio::time::{Instant, sleep};
+use transfer::TransferContext;
 
 use crate::control::Control;
 use crate::error::DashboardError;
@@ -87,7 +87,7 @@ async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(),
         tokio::select! {
             biased;
             () = replaced => {}
-            fenced = mover::fence(&primary, &context) => match fenced {
+            fenced = transfer::fence(&primary, &context) => match fenced {
                 Err(_) if Instant::now() < deadline => sleep(SOURCE_PAUSE).await,
                 Err(error) => {
                     let text = format!("group {source} may still send keys to group {target}: {error}");

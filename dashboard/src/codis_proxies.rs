@@ -86,7 +86,12 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
     // Whether a batch of each source is known to use MIGRATE.
     let mut sources: BTreeMap<u16, bool> = BTreeMap::new();
     control.read(|product| {
-        let open = product.slots().iter().filter(|slot| slot.action.state != ActionState::Nothing);
+        // A copy only needs locks. A pending batch that cannot be copied checks the proxies before it begins.
+        let open = product.slots().iter().filter(|slot| match slot.action.state {
+            ActionState::Nothing => false,
+            ActionState::Pending => !control.settings.copies_slots,
+            _ => true,
+        });
         for slot in open.filter(|slot| slot.group_id != 0) {
             *sources.entry(slot.group_id).or_default() |= slot.action.keeps_target;
         }

@@ -15,6 +15,7 @@
 
 mod generations;
 pub(crate) mod graces;
+mod holds;
 pub(crate) mod notes;
 
 use std::cell::{Cell, RefCell};
@@ -25,11 +26,11 @@ use std::time::Duration;
 
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
-use mover::Replicas;
 use slog::{Logger, error, warn};
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+use transfer::Replicas;
 
 use self::generations::Standing;
 pub(crate) use self::generations::{ProxyTable, generation_of};
@@ -41,6 +42,7 @@ use crate::hanging;
 use crate::histories::Histories;
 use crate::leases::Leases;
 use crate::losses::Losses;
+use crate::product::copies::without_lost_leftovers;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 use crate::proxies::{Patience, Proxies, SlotRequests};
 use crate::servers::Servers;
@@ -160,6 +162,7 @@ impl Control {
     ) -> Result<Vec<ProductChange>, DashboardError> {
         let _turn = self.turn.lock().await;
         let changes = self.read(plan)?;
+        let changes = self.read(|product| without_lost_leftovers(product, changes));
         self.store(&changes).await?;
         self.apply(&changes);
         Ok(changes)

@@ -16,7 +16,7 @@ pub(crate) mod slots;
 use std::cell::RefCell;
 use std::time::Duration;
 
-use mover::{KeyCensus, TransferContext};
+use transfer::{KeyCensus, TransferContext};
 
 use crate::error::DashboardError;
 

@@ -7,6 +7,7 @@
 //! |-----------------|---------------------------------------------------------|
 //! | `requests.rs`   | checks a request for migrations                         |
 //! | `steps.rs`      | the steps of a batch; `checks.rs` checks its servers    |
+//! | `copy.rs`       | copies pending slots; `leftovers.rs` cleans up          |
 //! | `running.rs`    | the progress of a batch                                 |
 //! | `turns.rs`      | changes the direction of a batch                        |
 //! | `stray_keys.rs` | deletes keys that a target has already                  |
@@ -16,9 +17,11 @@
 //! | `problems.rs`   | what makes no progress, with remedies                   |
 
 mod checks;
+mod copy;
 mod drain;
 mod grace;
 mod history;
+mod leftovers;
 mod problems;
 pub(crate) mod requests;
 mod running;
@@ -66,6 +69,10 @@ pub(crate) struct Migrations {
     /// The size of the largest blocking key of each batch that has one, by [`Running::groups`].
     largest_keys: RefCell<BTreeMap<(u16, u16), u64>>,
     graces: Rc<Graces>,
+    /// The group whose leftovers are being deleted outside of a batch.
+    cleaned_group: Cell<Option<u16>>,
+    /// Why the leftovers of a group cannot be deleted.
+    leftover_errors: RefCell<BTreeMap<u16, String>>,
 }
 
 /// What every leader needs.
@@ -84,7 +91,10 @@ impl Migrations {
     /// Pauses or resumes all migrations. Requests still move their keys.
     pub(crate) fn set_paused(&self, is_paused: bool) {
         self.is_paused.set(is_paused);
-        self.running.borrow().values().for_each(|running| running.is_paused.set(is_paused));
+        for running in self.running.borrow().values() {
+            running.is_paused.set(is_paused);
+            running.retried.notify_waiters();
+        }
     }
 
     /// Migrations with the settings of an earlier leader. Damaged ones are ignored.
@@ -123,7 +133,10 @@ impl Migrations {
         let mut options = self.options.borrow_mut();
         options.keys_per_second = keys_per_second;
         options.bytes_per_second = bytes_per_second;
-        self.running.borrow().values().for_each(|running| running.has_new_rates.set(true));
+        for running in self.running.borrow().values() {
+            running.has_new_rates.set(true);
+            running.limits.set_rates(keys_per_second, bytes_per_second);
+        }
     }
 
     /// The limits for keys and bytes per second.
@@ -143,7 +156,11 @@ impl Migrations {
         let has_one = |running: &&Rc<Running>| {
             running.progress.borrow().slots.iter().any(|slot| slots.contains(slot))
         };
-        let found = running.values().filter(has_one).filter(|found| !found.is_final.get());
+        // A copy ends when one of its slots is no longer pending.
+        let found = running
+            .values()
+            .filter(has_one)
+            .filter(|found| !found.is_final.get() && !found.is_copy());
         found.inspect(|found| found.is_cancelled.set(true)).count() > 0
     }
 
@@ -160,6 +177,7 @@ impl Migrations {
     /// Starts batches until it is aborted.
     pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
         control.spawn(Rc::clone(&self).follow_up(Rc::clone(&control)));
+        control.spawn(Rc::clone(&self).clean_up(Rc::clone(&control)));
         loop {
             let changed = control.changed.notified();
             while let Some(batch) = self.next(&control) {
@@ -188,27 +206,34 @@ impl Migrations {
         }
     }
 
+    /// The groups that take part in a batch or in a deletion (INVARIANT D-4).
+    fn busy_groups(&self) -> BTreeSet<u16> {
+        let groups = self.progress().into_iter().flat_map(|batch| [batch.source, batch.target]);
+        groups.chain(self.cleaned_group.get()).filter(|group| *group != 0).collect()
+    }
+
     fn next(&self, control: &Control) -> Option<Batch> {
-        let running = self.running.borrow();
-        if running.len() >= control.settings.batches_max {
+        // The targets of a copy count as one batch.
+        let sources = self
+            .progress()
+            .into_iter()
+            .map(|batch| (batch.source, batch.target * u16::from(batch.source == 0)));
+        if sources.collect::<BTreeSet<_>>().len() >= control.settings.batches_max {
             return None;
         }
-        let groups = running.values().flat_map(|running| {
-            let progress = running.progress.borrow();
-            [progress.source, progress.target]
-        });
-        let busy: BTreeSet<u16> = groups.filter(|group| *group != 0).collect();
+        let busy = self.busy_groups();
         let slots_max = if self.is_paused.get() { 0 } else { control.settings.slots_at_once };
         control.read(|product| product.next_batch(&busy, slots_max))
     }
 
     fn begin(&self, batch: &Batch, control: &Rc<Control>) -> Rc<Running> {
-        let running = Rc::new(Running::new(batch, self.is_paused.get(), control));
+        let running =
+            Rc::new(Running::new(batch, self.is_paused.get(), &self.options.borrow(), control));
         self.running.borrow_mut().insert(batch.target, Rc::clone(&running));
         running
     }
 
-    async fn migrate(&self, control: &Control, mut batch: Batch, running: &Rc<Running>) {
+    async fn migrate(&self, control: &Rc<Control>, mut batch: Batch, running: &Rc<Running>) {
         let (slots, key) = (slot_set(&batch.slots), batch.target);
         info!(control.log, "slots migrate"; "slots" => %slots, "source" => batch.source,
             "target" => batch.target, "state" => ?batch.state);

@@ -8,6 +8,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use net::probe::ListedReplica;
 use slog::warn;
 use tokio::time::sleep;
 
@@ -51,7 +52,8 @@ pub(crate) async fn run(control: Rc<Control>) {
 /// The value for a primary with this INFO.
 fn limit(info: &ServerInfo, wanted: usize) -> usize {
     let replicas = (0..).map_while(|index| info.get(&format!("slave{index}")));
-    let online = replicas.filter(|replica| replica.contains("state=online")).count();
+    let online =
+        replicas.filter_map(|line| ListedReplica::parse(line)).filter(|one| one.is_online).count();
     wanted.min(online.saturating_sub(1))
 }
 

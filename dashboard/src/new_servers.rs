@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use coordinator::codis3::Slot;
-use mover::KeyCount;
 use tokio::task::JoinSet;
+use transfer::KeyCount;
 
 use crate::control::{Control, slots_of};
 use crate::error::DashboardError;

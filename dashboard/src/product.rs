@@ -34,6 +34,7 @@ use thiserror::Error;
 
 mod batches;
 mod compare;
+pub(crate) mod copies;
 mod forms;
 mod groups;
 mod import;
@@ -114,6 +115,8 @@ pub struct Product {
     /// By token.
     proxies: BTreeMap<String, Proxy>,
     sentinels: Sentinels,
+    /// Slots that are locked for the switch of a copy. Not stored.
+    held: BTreeSet<u16>,
 }
 
 impl Default for Product {
@@ -124,6 +127,7 @@ impl Default for Product {
             groups: BTreeMap::new(),
             proxies: BTreeMap::new(),
             sentinels: Sentinels::default(),
+            held: BTreeSet::new(),
         }
     }
 }

@@ -16,7 +16,9 @@ pub struct DashboardSettings {
     pub proxy_password: Secret,
     /// The credentials for the Redis servers.
     pub credentials: Credentials,
-    /// The maximum number of slots that migrate together.
+    /// Whether slots are copied if that is possible.
+    pub copies_slots: bool,
+    /// The maximum number of slots whose keys move one by one at the same time.
     pub slots_at_once: usize,
     /// The maximum number of pairs of groups between which slots migrate at the same time.
     pub batches_max: usize,

@@ -9,9 +9,9 @@
 
 use std::time::Duration;
 
-use mover::{SourceUser, TransferError};
 use slog::warn;
 use tokio::time::timeout;
+use transfer::{SourceUser, TransferError};
 
 use crate::arrivals::{context, primary_of};
 use crate::control::Control;

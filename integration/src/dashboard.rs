@@ -17,6 +17,8 @@ use crate::process::Process;
 use crate::proxy::{command, program};
 use crate::wait::{DEADLINE, wait_until};
 
+const METHOD_VARIABLE: &str = "KEYWAY_DASHBOARD_MIGRATION_METHOD";
+
 /// A running dashboard.
 #[derive(Debug)]
 pub struct KeywayDashboard {
@@ -43,6 +45,17 @@ impl KeywayDashboard {
     #[must_use]
     pub fn on_port(dir: &Path, port: u16) -> Self {
         Self::launch(command(dir), &["--listen", &format!("127.0.0.1:{port}")])
+    }
+
+    /// The same with the default method for migrations. All other dashboards move keys one by one.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn copying(dir: &Path, port: u16) -> Self {
+        let mut command = command(dir);
+        command.env(METHOD_VARIABLE, "auto");
+        Self::launch(command, &["--listen", &format!("127.0.0.1:{port}")])
     }
 
     /// Starts a dashboard for the product in a ZooKeeper. Another one takes over after the session timeout.
@@ -91,6 +104,9 @@ impl KeywayDashboard {
 
     fn launch(mut command: Command, arguments: &[&str]) -> Self {
         command.args(["dashboard", "--log-format", "json"]);
+        if command.get_envs().all(|(name, _)| name != METHOD_VARIABLE) {
+            command.env(METHOD_VARIABLE, "migrate");
+        }
         if !arguments.contains(&"--listen") {
             command.args(["--listen", "127.0.0.1:0"]);
         }

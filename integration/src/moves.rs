@@ -106,7 +106,8 @@ impl KeptProxy {
     }
 }
 
-/// Runs `keyway admin slots` with these arguments and the admin addresses of these proxies.
+/// Runs `keyway admin slots` with these arguments and the admin addresses of these proxies. Without `--method`, keys
+/// move one by one.
 ///
 /// # Panics
 /// When the program does not exist.
@@ -118,7 +119,11 @@ pub fn run_slots(proxies: &[String], arguments: &[&str]) -> Output {
     for proxy in proxies {
         command.args(["--proxy", proxy]);
     }
-    let output = command.arg("slots").args(arguments).output();
+    command.arg("slots").args(arguments);
+    if arguments.contains(&"--to") && !arguments.contains(&"--method") {
+        command.args(["--method", "migrate"]);
+    }
+    let output = command.output();
     output.unwrap_or_else(|error| panic!("run {}: {error}", program.display()))
 }
 
@@ -186,10 +191,10 @@ pub fn order(admin: &mut AdminClient, order: &Value) -> u64 {
     id.unwrap_or_else(|| panic!("no number: {}", reply.text()))
 }
 
-/// Returns the parameters of a migration to a server.
+/// Returns the parameters of a migration to a server. Without a method, keys move one by one.
 #[must_use]
-#[expect(clippy::needless_pass_by_value, reason = "it reads better where it is called")]
-pub fn to(server: &RedisServer, slots: &str, proxies: &[String], options: Value) -> Value {
+pub fn to(server: &RedisServer, slots: &str, proxies: &[String], mut options: Value) -> Value {
+    options.as_object_mut().map(|options| options.entry("method").or_insert(json!("migrate")));
     let to = server.addr().to_string();
     json!({"slots": slots, "to": to, "proxies": proxies, "options": options})
 }

@@ -4,10 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::SlotSet;
-use admin_api::moves::MoveRequest;
+use admin_api::moves::{MoveOptions, MoveRequest};
 use admin_api::readiness::ReadinessReport;
 use routing::{BackendAddr, Direction, SlotId};
+use transfer::{
+    KeyTransfer, TransferError, TransferRequest, check_clients, check_migrate, check_request,
+    check_servers, check_stray_keys, one_way_reason,
+};
 
+use crate::copying::{PARTLY_MOVED, fallback_warning};
 use crate::direction::conflict;
 use crate::engine;
 use crate::error::MoverError;
@@ -15,10 +20,6 @@ use crate::forms::{Origin, by_source, origin};
 use crate::moves::{Moves, Reserved, Run};
 use crate::record::{Batch, Counts, MoveRecord};
 use crate::steps::{Named, ask_tables, proxies, seen, unmoved};
-use crate::transfer::{
-    KeyTransfer, TransferError, TransferRequest, check_clients, check_request, checks, prepare,
-    stray,
-};
 use crate::work::context;
 use crate::{adoption, options};
 
@@ -75,17 +76,19 @@ pub(crate) async fn accept(
         let new = Direction { source: source.clone(), target: target.clone() };
         let is_own = |slot| request.slots.contains(slot);
         let found = conflict(moves.key_space, &tables, &moving, is_own, &new);
+        let unmoved = unmoved(slots, &target, tables.iter().flatten());
+        let transfer = plan(moves, new, slots, &request.options);
+        let transfer = choose_method(transfer, &unmoved, &reports)
+            .await
+            .map_err(|error| unfit(error.to_string()))?;
         // The new move can wait for slots of other moves. Slots without a move would block it forever.
-        if let Some(left) = found.as_ref().filter(|found| found.has_no_move) {
+        if let Some(left) = found.as_ref().filter(|found| found.has_no_move && !transfer.is_copy())
+        {
             return Err(unfit(left.to_string()));
         }
-        let (Direction { source, target }, options) = (new, request.options.clone());
-        let unmoved = unmoved(slots, &target, tables.iter().flatten());
-        let keys =
-            TransferRequest { source, target, slots: slots.clone(), options, keeps_target: false };
-        let transfer = KeyTransfer::planned(keys, context(moves, "check"));
         planned.push(Planned { transfer, unmoved, is_free: found.is_none() });
     }
+    let batches = batches(&sources, &planned, request.options.slots_at_once);
     let warning =
         check_transfers(planned, &reports).await.map_err(|error| unfit(error.to_string()))?;
     request.options.allow_scripts = false;
@@ -94,7 +97,6 @@ pub(crate) async fn accept(
         u32::try_from(form.backend_addr_group_id).ok().filter(|group| is_there && *group > 0)
     });
     let target_group = request.group.or(group_there).unwrap_or(0);
-    let batches = batches(sources, request.options.slots_at_once);
     let record = new_record(moves.next_id(), request, target, target_group, batches);
     let run = moves.add(record);
     run.warning.replace(warning);
@@ -107,6 +109,33 @@ pub(crate) async fn accept(
     Ok(run)
 }
 
+fn plan(
+    moves: &Moves,
+    Direction { source, target }: Direction,
+    slots: &SlotSet,
+    options: &MoveOptions,
+) -> KeyTransfer {
+    let (slots, options) = (slots.clone(), options.clone());
+    let request = TransferRequest { source, target, slots, options, keeps_target: false };
+    KeyTransfer::planned(request, context(moves, "check"))
+}
+
+async fn choose_method(
+    transfer: KeyTransfer,
+    unmoved: &SlotSet,
+    reports: &[ReadinessReport],
+) -> Result<KeyTransfer, TransferError> {
+    if unmoved.is_empty() {
+        return Ok(transfer);
+    }
+    if *unmoved != transfer.request().slots {
+        transfer.exclude_copy(PARTLY_MOVED.to_owned());
+    } else if reports.iter().any(|report| !report.supports_copy) {
+        transfer.exclude_copy("a proxy has an earlier version".to_owned());
+    }
+    transfer.with_chosen_method().await
+}
+
 /// Checks the servers of a move. Returns a warning for the operator.
 async fn check_transfers(
     mut planned: Vec<Planned>,
@@ -114,27 +143,31 @@ async fn check_transfers(
 ) -> Result<Option<String>, TransferError> {
     // Slots that migrate already have keys on both servers. A refusal would not protect them.
     for begun in planned.extract_if(.., |one| one.unmoved.is_empty()).collect::<Vec<_>>() {
-        prepare::check_servers(&begun.transfer).await?;
+        check_servers(&begun.transfer).await?;
     }
     let transfers: Vec<KeyTransfer> = planned.iter().map(|one| one.transfer.clone()).collect();
     check_request(&transfers, reports).await?;
     let time = STRAY_SEARCH_TIME / u32::try_from(planned.len().max(1)).unwrap_or(u32::MAX);
     let mut warning = None;
     for Planned { transfer, unmoved, is_free } in &planned {
-        if *is_free {
-            checks::check_migrate(transfer, transfer.method().await?).await?;
+        if *is_free && !transfer.is_copy() {
+            check_migrate(transfer, transfer.method().await?).await?;
         }
-        stray::check(transfer, unmoved, time).await?;
-        warning = warning.or(checks::one_way_reason(transfer).await);
+        check_stray_keys(transfer, unmoved, time).await?;
+        if !transfer.is_copy() {
+            warning = warning.or(one_way_reason(transfer).await);
+        }
     }
     check_clients(&transfers, reports).await?;
-    Ok(warning.map(|reason| {
+    let warning = warning.map(|reason| {
         format!("keys cannot move back, and a cancel finishes the open batch on the target. For the way back: {reason}")
-    }))
+    });
+    let fallback = transfers.iter().find_map(KeyTransfer::copy_refusal).map(fallback_warning);
+    Ok(fallback.into_iter().chain(warning).reduce(|first, second| format!("{first}; {second}")))
 }
 
 /// What the clients of all proxies use. Fails for a proxy whose version cannot take part.
-async fn ask_readiness(
+pub(crate) async fn ask_readiness(
     proxies: &[Named],
     request: &MoveRequest,
 ) -> Result<Vec<ReadinessReport>, MoverError> {
@@ -151,12 +184,22 @@ async fn ask_readiness(
     Ok(reports)
 }
 
-fn batches(sources: Vec<(BackendAddr, u32, SlotSet)>, slots_at_once: usize) -> Vec<Batch> {
-    let of_source = |(source, group, slots): (BackendAddr, u32, SlotSet)| {
-        let batch = |slots| Batch::new(slots, source.clone(), group);
-        slots.chunks(slots_at_once).map(batch).collect::<Vec<_>>()
-    };
-    sources.into_iter().flat_map(of_source).collect()
+/// One snapshot serves all slots of a source.
+fn batches(
+    sources: &[(BackendAddr, u32, SlotSet)],
+    planned: &[Planned],
+    slots_at_once: usize,
+) -> Vec<Batch> {
+    let of_source =
+        |((source, group, slots), planned): (&(BackendAddr, u32, SlotSet), &Planned)| {
+            let is_copy = planned.transfer.is_copy();
+            let batch = |slots| Batch { is_copy, ..Batch::new(slots, source.clone(), *group) };
+            slots
+                .chunks(if is_copy { slots.len() } else { slots_at_once })
+                .map(batch)
+                .collect::<Vec<_>>()
+        };
+    sources.iter().zip(planned).flat_map(of_source).collect()
 }
 
 fn new_record(

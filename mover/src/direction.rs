@@ -9,7 +9,7 @@
 //! | belong to a move that has not ended          | accepted          | waits          | is finished on the target     |
 //! | were left migrating, no move works on them   | refused           | waits          | is finished on the target     |
 //!
-//! A batch is also finished on the target if its keys cannot return (`transfer/checks.rs`).
+//! A batch is also finished on the target if its keys cannot return (`transfer/src/checks.rs`).
 //!
 //! A waiting batch has no direction yet, and a batch with a direction never waits for another one,
 //! so no deadlock is possible. While a move waits, other moves of the same proxy may run, such as
@@ -28,12 +28,12 @@ use routing::directions::CYCLE_REFUSAL;
 use routing::slot_move::{BatchMove, MovePhase};
 use routing::{Direction, Directions, KeySpace, SlotId};
 use slog::{info, warn};
+use transfer::{reason_to_turn, rollback_refusal};
 
 use crate::engine::save;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, MoveRecord};
 use crate::steps::{Named, ask_tables, proxies, with_batch};
-use crate::transfer::checks;
 use crate::work::Work;
 
 /// The pause before a waiting batch checks again.
@@ -179,6 +179,8 @@ async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>]) {
 pub(crate) async fn is_free(work: &Work) -> Result<bool, String> {
     let reason = match overtaking(work) {
         Some(id) => Some(format!("move {id} of this proxy, which runs first")),
+        // A copy blocks no server.
+        None if with_batch(work, |batch| batch.is_copy) == Some(true) => None,
         None => {
             let new = Direction { source: work.source.clone(), target: work.target.clone() };
             conflict_of(work, &work.slots, &new).await?.map(|conflict| conflict.to_string())
@@ -247,7 +249,7 @@ pub(crate) async fn can_roll_back(moves: &Rc<Moves>, run: &Rc<Run>, index: usize
     // If a proxy does not answer, the decision is made when it locks the slots.
     let reason = match conflict_of(&work, &own, &back).await {
         Ok(Some(conflict)) => Some(conflict.to_string()),
-        _ => checks::rollback_refusal(&work.transfer()).await,
+        _ => rollback_refusal(&work.transfer()).await,
     };
     let Some(reason) = reason else {
         if with_batch(&work, |batch| batch.waits_for.take()).flatten().is_some() {
@@ -268,7 +270,7 @@ pub(crate) async fn must_turn_again(work: &Work) -> bool {
     if with_batch(work, |batch| batch.is_rolling_back) != Some(true) {
         return false;
     }
-    let Some(reason) = checks::reason_to_turn(&work.transfer()).await else { return false };
+    let Some(reason) = reason_to_turn(&work.transfer()).await else { return false };
     let again = Direction { source: work.target.clone(), target: work.source.clone() };
     let is_free = matches!(conflict_of(work, &work.slots, &again).await, Ok(None));
     if is_free {

@@ -15,7 +15,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use admin_api::SlotSet;
 use net::Backoff;
 use routing::slot_move::{BatchMove, MoveEvent, MovePhase, MoveStep};
 use routing::{BackendAddr, SlotId};
@@ -23,15 +22,14 @@ use slog::{info, warn};
 use tokio::time::timeout;
 
 use crate::adoption::check_adopted;
+use crate::copying::CopyState;
 use crate::direction;
 use crate::forms::by_source;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, MoveRecord};
 use crate::rejoin;
 use crate::steps;
-use crate::transfer::look;
-use crate::transfer::server::ServerConn;
-use crate::work::Work;
+use crate::work::{Work, context};
 
 /// How long an idle lane waits before it looks for work again, unless it is notified.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,6 +42,13 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 
 /// The longest delay before a failed step is retried.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// The delays before a failed copy starts again. Each attempt needs a snapshot.
+const COPY_DELAY_MIN: Duration = Duration::from_millis(500);
+const COPY_DELAY_MAX: Duration = Duration::from_secs(300);
+
+/// How long the keys of a source are counted before a copy. The rest is estimated.
+const ESTIMATE_TIME: Duration = Duration::from_millis(100);
 
 /// Time limit for a save while slots are locked.
 const LOCKED_SAVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -137,6 +142,8 @@ fn next(record: &MoveRecord, busy: &[(usize, BackendAddr)]) -> Next {
 
 async fn run_batch(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) {
     let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+    let mut copy_backoff = Backoff::new(COPY_DELAY_MIN, COPY_DELAY_MAX);
+    let mut copy = CopyState::default();
     loop {
         if moves.is_halted.get() {
             // The phase is saved. The move continues after the next start of the proxy.
@@ -150,8 +157,10 @@ async fn run_batch(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) {
             cancel(moves, run, index).await;
         }
         let Some(position) = position(run, index) else { return };
-        if position.step() == MoveStep::Nothing {
-            return;
+        match position.step() {
+            MoveStep::Nothing => return,
+            MoveStep::Wait | MoveStep::Delete => copy = CopyState::Ended,
+            _ => {}
         }
         if run.record.borrow().is_paused && position.may_pause() {
             run.wait(IDLE_TIMEOUT).await;
@@ -164,7 +173,7 @@ async fn run_batch(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) {
                 return;
             }
         }
-        let taken = steps::take(moves, run, index, position.step()).await;
+        let taken = steps::take(moves, run, index, position.step(), &mut copy).await;
         if self::position(run, index) != Some(position) {
             // Slots have migrated without this proxy: see `recheck.rs`.
             continue;
@@ -181,6 +190,9 @@ async fn run_batch(moves: &Rc<Moves>, run: &Rc<Run>, index: usize) {
                         run.wait(backoff.next_delay()).await;
                     }
                     (_, MoveEvent::KeysFound) => run.wait(backoff.next_delay()).await,
+                    (MovePhase::Discarding, _) if !position.is_cancelled => {
+                        run.wait(copy_backoff.next_delay()).await;
+                    }
                     (MovePhase::Pending, _) => {}
                     _ => backoff.reset(),
                 }
@@ -276,13 +288,17 @@ fn note_event(moves: &Moves, run: &Run, index: usize, event: MoveEvent) -> Optio
         return None;
     }
     let has_failed = matches!(event, MoveEvent::NotAllAgreed | MoveEvent::LockReverted);
-    if !has_failed && batch.phase != MovePhase::Releasing {
+    let is_retried = batch.phase == MovePhase::Releasing
+        || event == MoveEvent::CopyFailed
+        || event == MoveEvent::KeysDeleted;
+    if !has_failed && !is_retried {
         batch.error = None;
     }
     info!(moves.deps.log, "slots have a new phase"; "move" => id,
         "slots" => %batch.slots, "phase" => position.phase.name(),
         "before" => batch.phase.name(), "rolls_back" => position.is_rolling_back);
     batch.set_position(position);
+    record.count_copy(index);
     Some(position.phase)
 }
 
@@ -309,31 +325,20 @@ async fn count_keys(moves: &Rc<Moves>, run: &Rc<Run>) {
         };
         by_source(record.batches.iter().flat_map(of_batch))
     };
-    let mut total = 0;
+    let (mut total, context) = (0, context(moves, "count"));
+    let time =
+        run.record.borrow().batches.iter().any(|batch| batch.is_copy).then_some(ESTIMATE_TIME);
+    let must_stop = || run.record.borrow().is_cancelled;
     for (source, _, slots) in sources {
-        match count_on(moves, run, &source, &slots).await {
+        match transfer::count_keys(&source, &context, &slots, time, must_stop).await {
             Ok(Some(keys)) => total += keys,
             Ok(None) => return,
             Err(error) => {
                 info!(moves.deps.log, "cannot count the keys of a move"; "source" => %source,
-                    "error" => error);
+                    "error" => %error);
                 return;
             }
         }
     }
     run.record.borrow_mut().counts.keys_total = Some(total);
-}
-
-async fn count_on(
-    moves: &Moves,
-    run: &Run,
-    source: &BackendAddr,
-    slots: &SlotSet,
-) -> Result<Option<u64>, String> {
-    let credentials = (moves.deps.credentials_of)(source);
-    let conn = ServerConn::connect(source, &credentials, None).await;
-    let mut conn = conn.map_err(|error| error.to_string())?;
-    let must_stop = || run.record.borrow().is_cancelled;
-    let counted = look::count(&mut conn, moves.key_space, slots, must_stop).await;
-    counted.map_err(|error| error.to_string())
 }

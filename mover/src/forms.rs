@@ -130,9 +130,12 @@ fn changed(name: &str, form: &SlotForm) -> String {
     )
 }
 
-/// The slots of a batch while they migrate.
+/// The slots of a batch while they migrate; after their switch if they are copied.
 pub(crate) fn migrating_forms(record: &MoveRecord, batch: &Batch) -> Vec<SlotForm> {
     let (to, from) = ends(record, batch);
+    if batch.is_copy {
+        return batch.slots.iter().map(|slot| settled(slot, to, 0)).collect();
+    }
     let form = |slot: SlotId| SlotForm {
         migrate_from: from.0.to_string(),
         migrate_from_group_id: from.1.into(),

@@ -182,7 +182,12 @@ pub(crate) fn open_locks(table: &SlotTable) -> Vec<LockForm> {
             locked: false,
             ..SlotForm::new(*slot, table.assignment(*slot))
         };
+        let copied =
+            lock.before.first().filter(|(slot, _)| !table.assignment(*slot).is_migrating());
         LockForm {
+            copied_from: copied
+                .and_then(|(_, before)| before.primary.as_ref())
+                .map(ToString::to_string),
             id: lock.id.clone(),
             participants: lock.participants.clone(),
             own_index: lock.own_index,

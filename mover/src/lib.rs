@@ -11,11 +11,11 @@
 //! | `state_file.rs`      | atomic writes of state files                                         |
 //! | `engine.rs`          | runs a move: batches in parallel                                     |
 //! | `steps.rs`           | the steps of a batch; `forms.rs` the slot forms that they use        |
+//! | `copying.rs`         | the steps of a batch whose slots are copied                          |
 //! | `direction.rs`       | delays batches whose servers would block each other                  |
 //! | `lock.rs`            | the owner of a shared lock; `lease.rs` a participant                 |
 //! | `silence.rs`         | detects proxies that hang while slots are locked                     |
 //! | `work.rs`            | a batch with its two servers                                         |
-//! | `transfer.rs`        | moves keys between two servers; a control plane can use it alone     |
 //! | `adoption.rs`        | continues the moves of a lost proxy                                  |
 //! | `peers.rs`           | the proxies of the last lock, and its sequence                       |
 //! | `rejoin.rs`          | updates the slots of a proxy after a restart                         |
@@ -30,6 +30,7 @@ mod accept;
 mod actor;
 mod adoption;
 mod control;
+mod copying;
 mod direction;
 mod engine;
 mod error;
@@ -49,7 +50,6 @@ mod silence;
 pub mod sim;
 pub mod state_file;
 mod steps;
-mod transfer;
 mod work;
 
 pub use accept::WAITING_MAX;
@@ -64,10 +64,3 @@ pub use moves::MoverDependencies;
 pub use options::{CONCURRENCY_MAX, PROXIES_MAX};
 pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};
-pub use transfer::server::CredentialsOf;
-pub use transfer::{
-    BlockingKeys, ComparedKey, KeyCensus, KeyCount, KeyTransfer, Obstacle, ObstacleKind, Prepared,
-    Remaining, Replicas, SourceUser, StrayAdvice, StrayDeletion, TransferContext, TransferError,
-    TransferLimits, TransferNotes, TransferObserver, TransferRequest, Transferred, check_clients,
-    check_request, fence, reason_to_turn, rollback_refusal,
-};

@@ -138,7 +138,8 @@ impl SharedLock {
         let participants = participants.chain(record.request.proxies.iter().cloned()).collect();
         let sequence = work.moves.peers.borrow().sequence() + 1;
         let slots = migrating_forms(&record, batch);
-        let lock = LockForm { id, participants, own_index: 0, sequence, slots };
+        let copied_from = batch.is_copy.then(|| batch.source.to_string());
+        let lock = LockForm { id, participants, own_index: 0, sequence, slots, copied_from };
         Ok(Self { proxies: proxies(&work.moves, &record.request.proxies), lock })
     }
 

@@ -16,6 +16,7 @@ use routing::{KeySpace, SlotId};
 use slog::{Logger, info, warn};
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout};
+use transfer::{CredentialsOf, TransferLimits, TransferNotes};
 
 use crate::control::Fleet;
 use crate::error::MoverError;
@@ -23,8 +24,6 @@ use crate::journal::{self, ENDED_MAX, Saved};
 use crate::peers::Peers;
 use crate::record::{Batch, MoveControl, MoveRecord};
 use crate::state_file::{self, StateError};
-use crate::transfer::server::CredentialsOf;
-use crate::transfer::{TransferLimits, TransferNotes};
 
 /// Time limit for writing the journal.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -173,6 +172,11 @@ impl Moves {
             is_ready: Cell::new(false),
             became_ready: Notify::new(),
         })
+    }
+
+    /// The directory of the journal.
+    pub(crate) fn directory(&self) -> PathBuf {
+        self.path.parent().map(Path::to_owned).unwrap_or_default()
     }
 
     /// True when the slot table is up to date.

@@ -6,6 +6,8 @@
 //! |----------------------|--------------------------------------------|---------------------------------|
 //! | Migrating or later   | migrate between the servers of the batch   | Moving                          |
 //! | Finishing            | on the target                              | unchanged: the step is repeated |
+//! | Migrating, of a copy | on the target                              | Cleaning                        |
+//! | others of a copy     |                                            | Discarding; Cleaning remains    |
 //! | any other case       |                                            | Pending, or Dropped if the batch was released after a cancellation |
 //!
 //! A Pending batch compares the slots of all proxies before it starts. It ends if a newer move has migrated
@@ -74,6 +76,10 @@ fn phases(
         let Some(form) = slots.get(&slot.number()) else { return again };
         let is_on_target = form.backend_addr == target.as_str();
         match batch.phase {
+            // Both deletions keep the slots that a proxy serves from their server.
+            MovePhase::Migrating if batch.is_copy && is_on_target => MovePhase::Cleaning,
+            MovePhase::Cleaning => MovePhase::Cleaning,
+            _ if batch.is_copy => MovePhase::Discarding,
             MovePhase::Preparing | MovePhase::Releasing => again,
             _ if is_on_target && form.migrate_from == source.as_str() => MovePhase::Moving,
             MovePhase::Finishing if is_on_target && form.migrate_from.is_empty() => {
@@ -155,8 +161,12 @@ mod tests {
 
     #[test]
     fn a_cancelled_batch_does_not_start_again() {
-        let position =
-            |phase, is_rolling_back| BatchMove { phase, is_rolling_back, is_cancelled: true };
+        let position = |phase, is_rolling_back| BatchMove {
+            phase,
+            is_rolling_back,
+            is_cancelled: true,
+            is_copy: false,
+        };
         check_position(position(MovePhase::Releasing, false), "", "u:1", MovePhase::Dropped);
         // The keys move back: from `t:1` to `s:1`.
         check_position(position(MovePhase::Moving, true), "t:1", "s:1", MovePhase::Moving);

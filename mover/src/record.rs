@@ -8,7 +8,7 @@ use std::fmt;
 
 use admin_api::SlotForm;
 use admin_api::SlotSet;
-use admin_api::moves::MoveRequest;
+use admin_api::moves::{CopyReport, MoveRequest};
 use routing::BackendAddr;
 use routing::slot_move::{BatchMove, MovePhase};
 use serde::{Deserialize, Serialize};
@@ -82,6 +82,15 @@ pub(crate) struct Batch {
     /// Its rollback was impossible, so it migrates to the target again.
     #[serde(default)]
     pub(crate) is_turned_again: bool,
+    /// Its slots are copied.
+    #[serde(default)]
+    pub(crate) is_copy: bool,
+    /// The keys and bytes of its copy. They no longer count when the copy is deleted.
+    #[serde(default)]
+    pub(crate) copied: (u64, u64),
+    /// The state of its copy. Not saved.
+    #[serde(skip)]
+    pub(crate) copy: Option<CopyReport>,
     /// How requests move their keys, as a number of the slot forms.
     pub(crate) forward_method: u8,
     /// Where both servers have a key, the target's copy is the current one: the target had no key
@@ -157,7 +166,7 @@ pub(crate) struct Difference {
 
 impl Batch {
     pub(crate) fn new(slots: SlotSet, source: BackendAddr, source_group: u32) -> Self {
-        let BatchMove { phase, is_rolling_back, is_cancelled } = BatchMove::default();
+        let BatchMove { phase, is_rolling_back, is_cancelled, is_copy } = BatchMove::default();
         let (forward_method, keeps_target) = (0, false);
         let (before, error) = (BTreeMap::new(), None);
         let (waits_for, must_finish) = (None, false);
@@ -169,6 +178,9 @@ impl Batch {
             is_rolling_back,
             is_cancelled,
             is_turned_again: false,
+            is_copy,
+            copied: (0, 0),
+            copy: None,
             forward_method,
             keeps_target,
             before,
@@ -182,8 +194,8 @@ impl Batch {
 
     /// Its position in the state machine.
     pub(crate) fn position(&self) -> BatchMove {
-        let Self { phase, is_rolling_back, is_cancelled, .. } = *self;
-        BatchMove { phase, is_rolling_back, is_cancelled }
+        let Self { phase, is_rolling_back, is_cancelled, is_copy, .. } = *self;
+        BatchMove { phase, is_rolling_back, is_cancelled, is_copy }
     }
 
     /// Whether a cancelled move can roll it back. With `codis-async` it cannot: a failed move
@@ -205,14 +217,20 @@ impl Batch {
     }
 
     pub(crate) fn set_position(&mut self, position: BatchMove) {
-        let BatchMove { phase, is_rolling_back, is_cancelled } = position;
+        let BatchMove { phase, is_rolling_back, is_cancelled, is_copy } = position;
         if self.is_rolling_back && !is_rolling_back {
             (self.is_turned_again, self.keeps_target) = (true, false);
         }
         self.attempt += u64::from(phase == MovePhase::Preparing);
         self.is_lock_owner = matches!(phase, MovePhase::Preparing | MovePhase::Migrating);
-        (self.phase, self.is_rolling_back, self.is_cancelled) =
-            (phase, is_rolling_back, is_cancelled);
+        (self.phase, self.is_rolling_back, self.is_cancelled, self.is_copy) =
+            (phase, is_rolling_back, is_cancelled, is_copy);
+        if phase.is_final() || matches!(phase, MovePhase::Pending | MovePhase::Discarding) {
+            self.copy = None;
+        }
+        if phase == MovePhase::Discarding {
+            self.waits_for = None;
+        }
         if phase.is_final() {
             // No longer needed.
             self.before.clear();
@@ -306,6 +324,25 @@ impl MoveRecord {
     pub(crate) fn servers(&self, batch: &Batch) -> (BackendAddr, BackendAddr) {
         let (source, target) = (batch.source.clone(), self.target.clone());
         if batch.is_rolling_back { (target, source) } else { (source, target) }
+    }
+
+    /// Counts the keys of a copy that has switched, or takes back those of one that is deleted.
+    pub(crate) fn count_copy(&mut self, index: usize) {
+        let Some(batch) = self.batches.get_mut(index) else { return };
+        let counts = &mut self.counts;
+        match batch.phase {
+            MovePhase::Discarding => {
+                let (keys, bytes) = std::mem::take(&mut batch.copied);
+                counts.keys_moved = counts.keys_moved.saturating_sub(keys);
+                counts.bytes_moved = counts.bytes_moved.saturating_sub(bytes);
+            }
+            MovePhase::Cleaning => counts.keys_on_target += std::mem::take(&mut batch.copied).0,
+            _ => {}
+        }
+        // The total was an estimate.
+        if self.batches.iter().all(|batch| batch.is_copy && batch.phase == MovePhase::Done) {
+            self.counts.keys_total = Some(self.counts.keys_moved);
+        }
     }
 
     /// Records a big key. Returns true if it is new.

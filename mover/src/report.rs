@@ -84,7 +84,9 @@ fn progress(record: &MoveRecord, run: &Run, now: Instant) -> Progress {
     let eta_seconds = left.filter(|_| is_on_its_way).map(|left| (left as f64 / keys).ceil() as u64);
     Progress {
         // A batch that was rolled back is also `Done`, but its slots are back on the source.
-        slots_done: slots(|batch| batch.phase == MovePhase::Done && !batch.is_rolling_back),
+        slots_done: slots(|batch| {
+            matches!(batch.phase, MovePhase::Cleaning | MovePhase::Done) && !batch.is_rolling_back
+        }),
         slots_total: slots(|_| true),
         // Clients create keys after the count, and a scan can return a key twice.
         keys_total: counts.keys_total.map(|total| total.max(counts.keys_moved)),
@@ -104,6 +106,7 @@ fn batch(batch: &Batch) -> BatchReport {
         is_turned: batch.is_rolling_back,
         error: batch.error.clone(),
         waits_for: batch.waits_for.clone(),
+        copy: batch.copy,
     }
 }
 

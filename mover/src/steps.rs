@@ -4,8 +4,9 @@
 //! |----------------|--------------------------------------------------------------------------|
 //! | `Wait`         | checks the slots of all proxies, and the commands of the source          |
 //! | `Fill`         | fills the slots on all proxies at the same time; with a lock: `lock.rs`  |
-//! | `MoveKeys`     | moves keys: `transfer.rs`                                                |
-//! | `CheckSource`  | searches the source for remaining keys: `transfer.rs`                    |
+//! | `MoveKeys`     | moves keys one by one                                                    |
+//! | `CheckSource`  | searches the source for remaining keys                                   |
+//! | `Copy`, `Delete` | see `copying.rs`                                                       |
 //!
 //! Every step can be repeated.
 
@@ -18,16 +19,16 @@ use admin_api::moves::Comparison;
 use routing::slot_move::{BatchMove, MoveEvent, MoveForm, MovePhase, MoveStep};
 use routing::{BackendAddr, SlotId};
 use slog::{info, warn};
+use transfer::{Method, Remaining, TransferError, Transferred, check_batch, is_clean};
 
 use crate::control::ProxyControl;
+use crate::copying::{self, CopyState};
 use crate::direction;
 use crate::engine::{note_error, save};
 use crate::forms::{Agreed, Origin, agreed, final_forms, origin};
 use crate::lock;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, OWN};
-use crate::transfer::prepare::Method;
-use crate::transfer::{Remaining, TransferError, Transferred, checks, stray};
 use crate::work::Work;
 
 /// A proxy with its name in the journal.
@@ -46,14 +47,23 @@ pub(crate) async fn take(
     run: &Rc<Run>,
     index: usize,
     step: MoveStep,
+    copy: &mut CopyState,
 ) -> Result<Option<MoveEvent>, String> {
     let Some(work) = Work::of(moves, run, index) else { return Ok(None) };
     match step {
         MoveStep::Wait if !direction::is_free(&work).await? => Ok(None),
         MoveStep::Wait => {
             let Some(event) = begin(&work).await? else { return Ok(None) };
+            if event == MoveEvent::CopyBegun {
+                *copy = CopyState::Prepared;
+            }
             // That took time. A second check avoids a lock that would be refused.
             Ok(direction::is_free(&work).await?.then_some(event))
+        }
+        MoveStep::Copy => Ok(copying::catch_up(&work, copy).await),
+        MoveStep::Delete => copying::delete(&work).await,
+        MoveStep::Fill(MoveForm::Locked) if is_copy(&work) => {
+            copying::hold(&work, copy).await.map(Some)
         }
         MoveStep::Fill(MoveForm::Locked) => lock::lock(&work).await.map(Some),
         MoveStep::Fill(MoveForm::Migrating) => lock::unlock(&work).await.map(Some),
@@ -80,6 +90,9 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
     let others = work.run.record.borrow().request.proxies.clone();
     let proxies = proxies(&work.moves, &others);
     let tables = ask_tables(&proxies).await?;
+    if is_copy(work) && copying::follow_failovers(work, &tables).await {
+        return Ok(None);
+    }
     let group = with_batch(work, |batch| batch.source_group).unwrap_or_default();
     let (mut on_target, mut elsewhere) = (Vec::new(), Vec::new());
     for slot in work.slots.iter() {
@@ -96,17 +109,21 @@ async fn begin(work: &Work) -> Result<Option<MoveEvent>, String> {
     if let Some(ended) = end_changed_slots(work, &on_target, elsewhere) {
         return Ok(ended);
     }
-    // Slots that migrate already have keys on both servers. A refusal would not protect them.
-    let method = match unmoved(&work.slots, &work.target, tables.iter().flatten()).is_empty() {
-        true => work.transfer().method().await,
-        false => checks::check_batch(&work.transfer()).await,
-    };
-    let method = method.map_err(|error| error.to_string())?;
     let target = work.target.as_str();
     let is_new = tables
         .iter()
         .flatten()
         .all(|form| form.backend_addr != target && form.migrate_from != target);
+    let unmoved = unmoved(&work.slots, &work.target, tables.iter().flatten());
+    if is_copy(work) && copying::begin(work, unmoved == work.slots, is_new).await? {
+        return Ok(Some(MoveEvent::CopyBegun));
+    }
+    // Slots that migrate already have keys on both servers. A refusal would not protect them.
+    let method = match unmoved.is_empty() {
+        true => work.transfer().method().await,
+        false => check_batch(&work.transfer()).await,
+    };
+    let method = method.map_err(|error| error.to_string())?;
     let is_wanted = |form: &SlotForm| work.slot_of_batch(form).is_some();
     let before = proxies
         .iter()
@@ -161,12 +178,12 @@ async fn target_counts(
     before: &BTreeMap<String, Vec<SlotForm>>,
 ) -> Result<bool, String> {
     let unmoved = unmoved(&work.slots, &work.target, before.values().flatten());
-    let is_clean = unmoved.is_empty() || {
-        let found = stray::is_clean(&work.transfer(), &unmoved).await;
+    let has_no_keys = unmoved.is_empty() || {
+        let found = is_clean(&work.transfer(), &unmoved).await;
         found.map_err(|error| error.to_string())?
     };
     let mut migrating = before.values().flatten().filter(|form| !form.migrate_from.is_empty());
-    Ok(is_clean && migrating.all(|form| form.migrate_keeps_target))
+    Ok(has_no_keys && migrating.all(|form| form.migrate_keeps_target))
 }
 
 /// The slots that no proxy serves from the target. The target may have keys of the others.
@@ -324,6 +341,10 @@ async fn finish(work: &Work) -> Result<MoveEvent, String> {
     }
     note_error(&work.moves, &work.run, work.index, &errors.join("; "));
     Ok(MoveEvent::NotAllAgreed)
+}
+
+fn is_copy(work: &Work) -> bool {
+    with_batch(work, |batch| batch.is_copy).unwrap_or_default()
 }
 
 /// Whether the slots of the batch have migrated in the opposite direction before.

@@ -2,18 +2,16 @@
 
 use std::rc::Rc;
 
-use admin_api::moves::MoveOptions;
+use admin_api::moves::{CopyReport, MoveOptions};
 use admin_api::{SlotForm, SlotSet};
 use routing::slot_move::MovePhase;
 use routing::{BackendAddr, SlotId};
 use slog::{Logger, info};
+use transfer::{ComparedKey, KeyTransfer, TransferContext, TransferObserver, TransferRequest};
 
 use crate::moves::{Moves, Run};
-use crate::record::{BigKey, BigKeyState, DIFFERENCES_MAX, Difference};
+use crate::record::{Batch, BigKey, BigKeyState, DIFFERENCES_MAX, Difference};
 use crate::steps::has_turned;
-use crate::transfer::{
-    ComparedKey, KeyTransfer, TransferContext, TransferObserver, TransferRequest,
-};
 
 /// See the module.
 pub(crate) struct Work {
@@ -106,6 +104,13 @@ struct BatchObserver {
     source: BackendAddr,
 }
 
+impl BatchObserver {
+    fn change_copy(&self, change: impl FnOnce(&mut Batch)) {
+        let mut record = self.run.record.borrow_mut();
+        record.batches.get_mut(self.index).filter(|batch| batch.is_copy).map(change);
+    }
+}
+
 impl TransferObserver for BatchObserver {
     fn must_stop(&self) -> bool {
         self.moves.is_halted.get() || self.run.must_stop(self.index)
@@ -113,9 +118,18 @@ impl TransferObserver for BatchObserver {
 
     fn moved(&self, keys: u64, bytes: u64) {
         self.run.moved(keys, bytes);
+        self.change_copy(|batch| batch.copied = (batch.copied.0 + keys, batch.copied.1 + bytes));
         let totals = &self.moves.totals;
         totals.keys.set(totals.keys.get() + keys);
         totals.bytes.set(totals.bytes.get() + bytes);
+    }
+
+    fn copies(&self, report: CopyReport) {
+        self.change_copy(|batch| batch.copy = Some(report));
+    }
+
+    fn waits(&self, reason: Option<String>) {
+        self.change_copy(|batch| batch.waits_for = reason);
     }
 
     fn evicted(&self, keys: u64) {

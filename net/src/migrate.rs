@@ -67,7 +67,7 @@ const RESERVE_BYTES_MIN: u64 = 256 << 10;
 const RESERVE_BYTES_MAX: u64 = 256 << 20;
 
 /// The memory of a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServerMemory {
     /// The bytes that count towards the limit.
     pub used: u64,

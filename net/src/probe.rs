@@ -66,10 +66,39 @@ fn parse(info: &str) -> ProbeReport {
         version: if is_valkey { valkey_version } else { redis_version.clone() },
         redis_version,
         role: field("role"),
-        replicas: field("connected_slaves").parse().unwrap_or(0),
+        replicas: u32::try_from(listed_replicas(info).count()).unwrap_or(u32::MAX),
         is_cluster: field("cluster_enabled") == "1",
         databases: databases(info),
     }
+}
+
+/// A replica as its primary lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedReplica {
+    /// The address that it has announced.
+    pub addr: String,
+    /// It has received its snapshot.
+    pub is_online: bool,
+}
+
+impl ListedReplica {
+    /// Parses the value of a field such as `slave0`. `None` for a reader without a port, such as a copy of slots: it is no
+    /// server, and can never take over.
+    #[must_use]
+    pub fn parse(value: &str) -> Option<Self> {
+        let field = |name: &str| value.split(',').find_map(|field| field.strip_prefix(name));
+        let (host, port) = (field("ip=")?, field("port=").filter(|port| *port != "0")?);
+        // INFO has IPv6 addresses without brackets.
+        let addr =
+            if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        Some(Self { addr, is_online: field("state=") == Some("online") })
+    }
+}
+
+/// The replicas of a server, from the text of `INFO`.
+pub fn listed_replicas(info: &str) -> impl Iterator<Item = ListedReplica> {
+    info.lines()
+        .filter_map(|line| ListedReplica::parse(line.strip_prefix("slave")?.split_once(':')?.1))
 }
 
 /// The databases that have keys, from the text of `INFO`.
@@ -92,7 +121,8 @@ mod tests {
     #[test]
     fn info_is_parsed_for_redis_and_valkey() {
         let redis = parse(
-            "# Server\r\nredis_version:7.0.15\r\n# Replication\r\nrole:master\r\nconnected_slaves:2\r\n",
+            "# Server\r\nredis_version:7.0.15\r\n# Replication\r\nrole:master\r\nconnected_slaves:3\r\n\
+             slave0:ip=::1,port=1,state=online\r\nslave1:ip=::1,port=0,state=online\r\nslave2:ip=a,port=2\r\n",
         );
         assert_eq!((redis.server.as_str(), redis.version.as_str()), ("redis", "7.0.15"));
         assert_eq!((redis.role.as_str(), redis.replicas, redis.is_cluster), ("master", 2, false));

@@ -53,6 +53,8 @@ pub struct LockChange {
     pub sequence: u64,
     /// The slots with their assignments during the migration.
     pub migrating: Assignments,
+    /// The source of slots that were copied. Their new assignments do not name it.
+    pub copied_from: Option<BackendAddr>,
 }
 
 /// The changes that a request causes.
@@ -182,7 +184,12 @@ impl LockChange {
         if self.migrating.iter().all(|(slot, to)| now(*slot) == to.primary.as_ref()) {
             return Place::Target;
         }
-        let source = |to: &'_ SlotAssignment| to.source.as_ref().map(|source| source.addr.clone());
+        let source = |to: &'_ SlotAssignment| {
+            to.source
+                .as_ref()
+                .map(|source| source.addr.clone())
+                .or_else(|| self.copied_from.clone())
+        };
         let is_elsewhere = |(slot, to): &&(SlotId, SlotAssignment)| {
             let now = now(*slot);
             now != source(to).as_ref() && now != to.primary.as_ref()

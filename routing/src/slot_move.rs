@@ -24,6 +24,16 @@
 //! batch returns to the assignment before the rollback. If the keys turn out to be unable to return,
 //! the batch changes its direction once more in the same way, and ends on the target (V-14).
 //!
+//! Slots that are copied stay on their source until the proxies unlock them. So the locked assignment has no source, and
+//! nothing has to roll back (`transfer/src/copy.rs`):
+//!
+//! ```text
+//! Pending ──► Copying ──► Preparing ──► Migrating ──► Cleaning ──► Done
+//!    ▲         │   ▲          │             │
+//!    │         ▼   └──── Releasing ◄────────┘
+//!    └─── Discarding ──► Dropped, if it was cancelled
+//! ```
+//!
 //! The locked assignment is a lock that the proxies share (`slot_lock`). If the driver has not
 //! renewed its lease and the proxies have ended the lock, the batch starts again (V-12). If another
 //! move has changed the slots, the batch ends (V-13).
@@ -48,6 +58,10 @@ use thiserror::Error;
 pub enum MovePhase {
     /// Not started.
     Pending,
+    /// The driver copies the slots, which the source serves.
+    Copying,
+    /// The driver deletes a copy that has failed or was cancelled.
+    Discarding,
     /// Proxies lock the slots.
     Preparing,
     /// Some proxies could not lock the slots: all restore the previous assignment.
@@ -60,6 +74,8 @@ pub enum MovePhase {
     Verifying,
     /// Proxies remove the source from the assignment.
     Finishing,
+    /// The target serves slots that were copied. The driver deletes their keys on the source.
+    Cleaning,
     /// The slots are on the target.
     Done,
     /// The slots remain in migration, because some keys were intentionally not moved.
@@ -70,8 +86,11 @@ pub enum MovePhase {
 
 impl MovePhase {
     /// All phases.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 13] = [
         Self::Pending,
+        Self::Copying,
+        Self::Discarding,
+        Self::Cleaning,
         Self::Preparing,
         Self::Releasing,
         Self::Migrating,
@@ -88,6 +107,9 @@ impl MovePhase {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Pending => "pending",
+            Self::Copying => "copying",
+            Self::Discarding => "discarding",
+            Self::Cleaning => "cleaning",
             Self::Preparing => "preparing",
             Self::Releasing => "releasing",
             Self::Migrating => "migrating",
@@ -145,6 +167,10 @@ pub enum MoveStep {
     MoveKeys,
     /// Check whether the source has keys of the slots.
     CheckSource,
+    /// Copy the slots until a switch would be quick.
+    Copy,
+    /// Delete the keys of the slots on the server that does not serve them.
+    Delete,
     /// Nothing: the batch has ended.
     Nothing,
 }
@@ -154,6 +180,14 @@ pub enum MoveStep {
 pub enum MoveEvent {
     /// The batch can start.
     Begun,
+    /// The batch can start as a copy.
+    CopyBegun,
+    /// The copy has nearly all changes.
+    CaughtUp,
+    /// The copy cannot continue.
+    CopyFailed,
+    /// The server that does not serve the slots has no keys of them.
+    KeysDeleted,
     /// The slots are on the target, because another move has finished them.
     FoundOnTarget,
     /// The slots no longer migrate between source and target, because another move has changed them.
@@ -197,11 +231,18 @@ pub struct BatchMove {
     pub is_rolling_back: bool,
     /// The move was cancelled, so the slots must return to their original assignment.
     pub is_cancelled: bool,
+    /// The slots are copied. A pending batch may still move its keys one by one instead.
+    pub is_copy: bool,
 }
 
 impl Default for BatchMove {
     fn default() -> Self {
-        Self { phase: MovePhase::Pending, is_rolling_back: false, is_cancelled: false }
+        Self {
+            phase: MovePhase::Pending,
+            is_rolling_back: false,
+            is_cancelled: false,
+            is_copy: false,
+        }
     }
 }
 
@@ -211,6 +252,9 @@ impl BatchMove {
     pub const fn step(&self) -> MoveStep {
         match self.phase {
             MovePhase::Pending => MoveStep::Wait,
+            MovePhase::Copying => MoveStep::Copy,
+            // INVARIANT M-3: these phases follow the answers of all proxies, or no lock at all.
+            MovePhase::Discarding | MovePhase::Cleaning => MoveStep::Delete,
             MovePhase::Preparing => MoveStep::Fill(MoveForm::Locked),
             MovePhase::Releasing if self.is_rolling_back => {
                 MoveStep::Fill(MoveForm::BeforeRollback)
@@ -232,8 +276,10 @@ impl BatchMove {
     /// Whether the driver can pause in this phase, because no requests wait.
     #[must_use]
     pub const fn may_pause(&self) -> bool {
-        matches!(self.phase, MovePhase::Pending | MovePhase::Moving | MovePhase::Verifying)
-            || self.phase.is_final()
+        matches!(
+            self.phase,
+            MovePhase::Pending | MovePhase::Copying | MovePhase::Moving | MovePhase::Verifying
+        ) || self.phase.is_final()
     }
 
     /// Applies an event.
@@ -248,7 +294,19 @@ impl BatchMove {
             return Ok(());
         }
         self.phase = match (self.phase, event) {
-            (P::Pending, E::Begun) => P::Preparing,
+            (P::Pending, E::Begun) => {
+                self.is_copy = false;
+                P::Preparing
+            }
+            (P::Pending, E::CopyBegun) if self.is_copy => P::Copying,
+            (P::Copying, E::CaughtUp) => P::Preparing,
+            (P::Copying, E::CopyFailed) => P::Discarding,
+            (P::Releasing, E::AllAgreed) if self.is_copy && self.is_cancelled => P::Discarding,
+            (P::Releasing, E::AllAgreed) if self.is_copy => P::Copying,
+            (P::Migrating, E::AllAgreed) if self.is_copy => P::Cleaning,
+            (P::Discarding, E::KeysDeleted) if self.is_cancelled => P::Dropped,
+            (P::Discarding, E::KeysDeleted) => P::Pending,
+            (P::Cleaning, E::KeysDeleted) => P::Done,
             (P::Moving, E::RollbackImpossible) if self.is_rolling_back => {
                 (self.is_rolling_back, self.is_cancelled) = (false, false);
                 P::Preparing
@@ -279,13 +337,15 @@ impl BatchMove {
     fn cancel(&mut self) {
         // While proxies unlock the slots, some may still be locked, and a new lock requires that
         // all are unlocked. The driver cancels again later.
-        let must_end = matches!(self.phase, MovePhase::Migrating | MovePhase::Finishing);
+        let must_end =
+            matches!(self.phase, MovePhase::Migrating | MovePhase::Finishing | MovePhase::Cleaning);
         if self.is_cancelled || self.phase.is_final() || must_end {
             return;
         }
         self.is_cancelled = true;
         match self.phase {
             MovePhase::Pending => self.phase = MovePhase::Dropped,
+            MovePhase::Copying => self.phase = MovePhase::Discarding,
             // No proxy has unlocked the slots, so no key has been moved.
             MovePhase::Preparing => self.phase = MovePhase::Releasing,
             MovePhase::Moving | MovePhase::Verifying => {
@@ -293,6 +353,8 @@ impl BatchMove {
                 self.phase = MovePhase::Preparing;
             }
             MovePhase::Releasing
+            | MovePhase::Discarding
+            | MovePhase::Cleaning
             | MovePhase::Migrating
             | MovePhase::Finishing
             | MovePhase::Done

@@ -20,6 +20,14 @@ fn reason(report: &MoveReport) -> Option<&str> {
     report.error.as_deref().or(report.waits_for.as_deref())
 }
 
+/// The reason why a move makes no progress, or what its copies are doing.
+fn activity(report: &MoveReport) -> Option<String> {
+    let copies = report.batches.iter().filter_map(|batch| Some(batch.copy?.to_string()));
+    reason(report)
+        .map(str::to_owned)
+        .or_else(|| copies.reduce(|all, next| format!("{all}; {next}")))
+}
+
 fn state(report: &MoveReport) -> Cell {
     let is_paused_rollback = report.is_cancelled && report.state == "paused";
     let suffix = if is_paused_rollback { ", cancelled" } else { "" };
@@ -49,7 +57,7 @@ pub(crate) fn table(moves: &[MoveReport], has_colours: bool) -> String {
             Cell::text(&report.target),
             Cell::text(&format!("{slots_done} of {slots_total}")),
             Cell::text(&keys(&report.progress)),
-            Cell::text(reason(report).unwrap_or(NOTHING)),
+            Cell::text(activity(report).as_deref().unwrap_or(NOTHING)),
         ]
     }));
     lay_out(&rows, has_colours)
@@ -125,7 +133,11 @@ fn batches(batches: &[BatchReport], has_colours: bool) -> String {
         vec![
             Cell::text(&batch.slots.to_string()),
             Cell::text(&batch.source),
-            Cell::text(&format!("{}{suffix}", batch.phase)),
+            Cell::text(
+                &batch
+                    .copy
+                    .map_or_else(|| format!("{}{suffix}", batch.phase), |copy| copy.to_string()),
+            ),
             Cell::text(batch.error.as_deref().unwrap_or(NOTHING)),
         ]
     }));
@@ -167,8 +179,8 @@ pub(crate) fn line(report: &MoveReport) -> String {
         progress.keys_per_second,
         bytes_per_second(progress),
     );
-    if let Some(reason) = reason(report) {
-        let _ = write!(text, "; {}", printable(reason));
+    if let Some(activity) = activity(report) {
+        let _ = write!(text, "; {}", printable(&activity));
     }
     text
 }
@@ -194,7 +206,7 @@ pub(crate) fn bar(report: &MoveReport) -> String {
         keys(progress),
         progress.keys_per_second,
         bytes_per_second(progress),
-        printable(reason(report).unwrap_or_default()).chars().take(60).collect::<String>(),
+        printable(&activity(report).unwrap_or_default()).chars().take(60).collect::<String>(),
     )
     .trim_end()
     .to_owned()

@@ -177,7 +177,8 @@ fn migration(migration: &MigrationReport, is_paused: bool) -> Vec<Cell> {
     let state = match &migration.error {
         Some(error) => failure("stalled", error),
         None if is_paused => Cell::text("paused"),
-        None => Cell::text("running").mark(Mark::Good),
+        None => Cell::text(&migration.copy.map_or("running".to_owned(), |copy| copy.to_string()))
+            .mark(Mark::Good),
     };
     let left = migration.seconds_left.map_or_else(|| "-".to_owned(), |left| format!("{left} s"));
     vec![

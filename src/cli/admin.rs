@@ -233,7 +233,7 @@ pub(crate) struct MoveArgs {
     /// Keys to compare on both servers: none, sample (one in 64) or all
     #[arg(long, default_value = "sample", value_parser = word::<Comparison>)]
     pub(crate) verify: Comparison,
-    /// Method: auto, migrate, codis-sync or codis-async
+    /// Method: auto, copy, migrate, codis-sync or codis-async
     #[arg(long, default_value = "auto", value_parser = word::<MethodChoice>)]
     pub(crate) method: MethodChoice,
     /// Keys that the target already has in these slots: refuse the move, keep the keys, or delete them

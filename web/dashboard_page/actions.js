@@ -10,7 +10,7 @@ let productOf = () => null;
 let send = async () => {};
 
 const NO_DOWNTIME = "Clients can use all keys during the migration.";
-const WAY_BACK = "Keys that have already moved return. If they cannot, their slots finish the migration, and the log shows why.";
+const WAY_BACK = "A copy is deleted at once. Keys that have moved one by one return. If they cannot, their slots finish the migration, and the log shows why.";
 
 const isFirst = (addr) => productOf().groups.some((group) => group.servers[0]?.addr === addr);
 const slotCount = (count) => (count === 1 ? "1 slot" : `${count} slots`);
@@ -175,7 +175,7 @@ const dialogs = {
   pause: () => ask({
     title: "Pause all migrations",
     confirm: "Pause",
-    effect: () => "Clients can still use all keys. Keys that they use still move, all others wait.",
+    effect: () => "Clients can still use all keys. A copy stores the changes meanwhile. Without one, keys that clients use still move.",
     order: () => ({ order: "pause_migrations", is_paused: true }),
   }),
   resume: () => ask({ title: "Resume all migrations", confirm: "Resume", effect: () => NO_DOWNTIME, order: () => ({ order: "pause_migrations", is_paused: false }) }),

@@ -172,8 +172,13 @@ function showMigrations({ migrations, waiting, is_paused: isPaused }) {
 /** A table cell with a text and its failure, if any. */
 const failing = (text, error) => address(text, error && element("span", ...withCode(error)));
 
+const COPY_PHASES = { starting: "waiting for the snapshot", holding: "switching", cleaning: "cleaning the source", discarding: "deleting the copy" };
+
+/** @param {{ phase: string, lag_ms: number }} copy */
+const copyText = ({ phase, lag_ms: lag }) => COPY_PHASES[phase] ?? `${phase}, lag ${(lag / 1000).toFixed(1)} s`;
+
 function migrationRow(migration) {
-  const { source, target, slots, keys, keys_total: total, seconds_left: left, error } = migration;
+  const { source, target, slots, keys, keys_total: total, seconds_left: left, error, copy } = migration;
   const bar = document.createElement("progress");
   bar.className = "progress";
   bar.max = Math.max(total, keys, 1);
@@ -182,7 +187,7 @@ function migrationRow(migration) {
   const cancel = button("Cancel", "cancel-migration", { slots, source, target });
   return element("tr",
     failing(`Group ${source} → group ${target}`, error), labelled("Slots", slots), cell("Keys", numbers.count(keys)),
-    labelled("Progress", bar), cell("Time left", left == null ? "–" : numbers.span(left * 1000)), element("td", cancel));
+    labelled("Progress", bar, copy ? element("div", copyText(copy)) : ""), cell("Time left", left == null ? "–" : numbers.span(left * 1000)), element("td", cancel));
 }
 
 function showProxies({ proxies, leader }) {

@@ -243,7 +243,7 @@ function moveRow(move) {
   const rate = isMoving
     ? `${numbers.rate(move.keys_per_second)}, ${numbers.bytes(move.bytes_per_second)}/s` : "–";
   return element("tr",
-    element("td", badge(`${move.id}: ${move.state}`, kind)), labelled("Slots", move.slots),
+    element("td", badge(`${move.id}: ${move.state}`, kind), ...move.copies.map((copy) => element("div", copy))), labelled("Slots", move.slots),
     address(move.target, move.error),
     cell("Slots done", `${move.slots_done} of ${move.slots_total}`),
     cell("Keys", `${numbers.count(move.keys_moved)}${total}`), cell("Rate", rate),

@@ -79,6 +79,8 @@ struct MoveLine {
     keys_per_second: f64,
     bytes_per_second: f64,
     eta_seconds: Option<u64>,
+    /// What its copies are doing.
+    copies: Vec<String>,
     error: Option<String>,
 }
 
@@ -167,6 +169,7 @@ fn move_line(report: MoveReport) -> MoveLine {
         keys_per_second: progress.keys_per_second,
         bytes_per_second: progress.bytes_per_second,
         eta_seconds: progress.eta_seconds,
+        copies: report.batches.iter().filter_map(|batch| Some(batch.copy?.to_string())).collect(),
         error: report.error,
     }
 }

@@ -72,6 +72,8 @@ fn checked(order: LockOrder, lock: &LockForm, key_space: KeySpace) -> Result<Loc
             "body: the lock has no slots, an invalid id or invalid participants",
         ));
     }
+    let copied_from =
+        lock.copied_from.as_deref().map(str::parse::<routing::BackendAddr>).transpose();
     Ok(LockChange {
         order,
         id: lock.id.clone(),
@@ -79,5 +81,6 @@ fn checked(order: LockOrder, lock: &LockForm, key_space: KeySpace) -> Result<Loc
         own_index: lock.own_index,
         sequence: lock.sequence,
         migrating,
+        copied_from: copied_from.map_err(|error| Refusal::new(format!("body: {error}")))?,
     })
 }

@@ -1,5 +1,7 @@
 //! The JSON of Codis 3. The fields are in the order of the files.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -52,6 +54,9 @@ pub struct SlotAction {
     /// Whether keys move even if the target evicts others for them. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub allows_eviction: bool,
+    /// Whether keys may move one by one although clients use scripts. Ignored by Codis.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub allows_scripts: bool,
 }
 
 /// A slot. A slot without a node is offline.
@@ -64,6 +69,9 @@ pub struct Slot {
     pub group_id: u16,
     /// The pending operation.
     pub action: SlotAction,
+    /// Other groups in which a copy has left keys of the slot, or is writing them. Ignored by Codis.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub leftovers: BTreeSet<u16>,
 }
 
 /// The state of the synchronization of a replica.

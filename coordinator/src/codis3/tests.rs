@@ -17,7 +17,7 @@ fn unindent(text: &str) -> String {
 
 #[test]
 fn a_slot_has_the_format_of_codis() {
-    let idle = Slot { id: 812, group_id: 3, action: SlotAction::default() };
+    let idle = Slot { id: 812, group_id: 3, ..Slot::default() };
     check("{\n    \"id\": 812,\n    \"group_id\": 3,\n    \"action\": {}\n}", &idle);
     let moving = unindent(
         r#"
@@ -33,7 +33,7 @@ fn a_slot_has_the_format_of_codis() {
     );
     let action =
         SlotAction { index: 1, state: ActionState::Pending, target_id: 2, ..SlotAction::default() };
-    check(&moving, &Slot { id: 0, group_id: 1, action });
+    check(&moving, &Slot { id: 0, group_id: 1, action, ..Slot::default() });
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use mover::KeyCount;
 use tokio::task::JoinSet;
+use transfer::KeyCount;
 
 use super::census;
 use crate::arrivals::context;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use mover::{KeyCensus, KeyCount};
 use tokio::task::JoinSet;
+use transfer::{KeyCensus, KeyCount};
 
 use super::census;
 use crate::arrivals::context;

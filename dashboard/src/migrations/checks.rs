@@ -1,11 +1,15 @@
 //! Checks the servers of a batch, before and while its keys move.
 
-use mover::{KeyTransfer, StrayAdvice, TransferError, TransferRequest};
+use std::slice;
 
+use transfer::{KeyTransfer, StrayAdvice, TransferError, TransferRequest, check_clients};
+
+use super::requests::ask_readiness;
 use crate::arrivals::primary_of;
 use crate::codis_proxies;
 use crate::control::Control;
 use crate::error::DashboardError;
+use crate::events::OWN_NAME;
 use crate::new_servers::key_count;
 use crate::product::{Batch, BatchMethod};
 use crate::{histories, source_users};
@@ -19,6 +23,16 @@ pub(super) async fn prepare(
     let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
     let fit = codis_proxies::check_sources(control, [&transfer.request().source]).await;
     fit.map_err(|refusal| TransferError::Unfit { text: refusal.to_string() })?;
+    let transfer::Prepared { forward_method, keeps_target } =
+        with_target(control, batch, transfer).prepare().await?;
+    // Other sources are not replaced during a migration.
+    let has_source_user =
+        keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
+    Ok(BatchMethod { forward_method, keeps_target, has_source_user })
+}
+
+/// Adds what the checks of the target need.
+pub(super) fn with_target(control: &Control, batch: &Batch, transfer: KeyTransfer) -> KeyTransfer {
     let is_new =
         control.read(|product| product.slots().iter().all(|slot| slot.group_id != batch.target));
     let for_copies = format!(
@@ -27,13 +41,32 @@ pub(super) async fn prepare(
         transfer.request().slots
     );
     let for_others = "docs/dashboard.md describes how to continue".to_owned();
-    let advice = StrayAdvice { for_copies, for_others };
-    let mover::Prepared { forward_method, keeps_target } =
-        transfer.with_new_target(is_new).with_stray_advice(advice).prepare().await?;
-    // Other sources are not replaced during a migration.
-    let has_source_user =
-        keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
-    Ok(BatchMethod { forward_method, keeps_target, has_source_user })
+    transfer.with_new_target(is_new).with_stray_advice(StrayAdvice { for_copies, for_others })
+}
+
+/// Checks that the keys of a batch may move one by one although it was requested as a copy, and reports that they do.
+pub(super) async fn check_fallback(
+    control: &Control,
+    batch: &Batch,
+    transfer: &KeyTransfer,
+) -> Result<(), DashboardError> {
+    let Some(refusal) = transfer.copy_refusal() else { return Ok(()) };
+    let allows_scripts = |slot: &u16| {
+        control.read(|product| product.slot(*slot).is_ok_and(|slot| slot.action.allows_scripts))
+    };
+    if !batch.slots.iter().all(allows_scripts)
+        && check_clients(slice::from_ref(transfer), &ask_readiness(control).await).await.is_err()
+    {
+        return Err(DashboardError::Server(format!(
+            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause, or cancel \
+             the migration, set `migration_method = \"migrate\"` and request it again"
+        )));
+    }
+    let text = format!("move the keys of group {} one by one, because {refusal}", batch.source);
+    if control.events().iter().all(|event| event.action != text) {
+        control.note(OWN_NAME, text, None).await;
+    }
+    Ok(())
 }
 
 /// Fails while the source or the target has returned without its data. Its replica has keys that would not move, or could

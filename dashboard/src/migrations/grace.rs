@@ -1,18 +1,18 @@
 //! Gives primaries time for a big key: `MIGRATE` blocks the source and the target, so that they answer no observer.
 //!
 //! A proxy may move a key at any time while its slot migrates. So both servers of a batch have a grace while the source
-//! has a blocking key (`mover::BlockingKeys`). These keys move first. A server that refuses connections has no grace.
+//! has a blocking key (`transfer::BlockingKeys`). These keys move first. A server that refuses connections has no grace.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use config::FailoverMode;
-use mover::{KeyTransfer, TransferObserver};
 use net::client::within;
 use net::{ClientError, socket};
 use routing::{BackendAddr, SlotId};
 use slog::debug;
 use tokio::time::sleep;
+use transfer::{KeyTransfer, TransferObserver};
 
 use super::Migrations;
 use super::running::Running;

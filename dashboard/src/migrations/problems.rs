@@ -1,7 +1,7 @@
 //! The problems of migrations and drains, with their remedies. No remedy of a problem deletes the only copy of a key.
 
 use coordinator::codis3::ActionState;
-use mover::{Obstacle, ObstacleKind};
+use transfer::{Obstacle, ObstacleKind};
 
 use super::drain::{Drain, slots_where};
 use super::running::Running;
@@ -21,6 +21,10 @@ impl Migrations {
         }
         let drains = self.drains.borrow();
         problems.extend(drains.iter().filter_map(|(group, drain)| drain_problem(*group, drain)));
+        problems.extend(self.leftover_errors.borrow().iter().map(|(group, error)| {
+            let text = format!("group {group} has keys of slots that it does not serve, and cannot delete them: {}", plain(error));
+            Problem::new("leftovers", text).warning().of_group(*group)
+        }));
         let open = control
             .read(|product| slots_where(product, |slot| slot.action.state != ActionState::Nothing));
         if self.is_paused() && !open.is_empty() {

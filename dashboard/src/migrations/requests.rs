@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use admin_api::moves::MoveOptions;
 use admin_api::readiness::ReadinessReport;
-use mover::{KeyTransfer, TransferError, TransferRequest, check_clients, check_request};
+use coordinator::codis3::Slot;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
+use transfer::{KeyTransfer, TransferError, TransferRequest, check_clients, check_request};
 
 use super::grace::Checked;
 use crate::arrivals::{context, primary_of};
@@ -23,10 +24,13 @@ use crate::error::DashboardError;
 use crate::guard::{self, Consent};
 use crate::order::Allowed;
 use crate::product::slot_set;
-use crate::product::{Product, ProductChange, Refusal, allow_eviction};
+use crate::product::{Product, ProductChange, Refusal};
 
 /// The time limit for the checks of the servers.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The same for choosing their methods.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The changes that request migrations: slots with their new groups.
 pub(crate) fn changes(
@@ -34,13 +38,13 @@ pub(crate) fn changes(
     slots: &[(u16, u16)],
     allow: Allowed,
 ) -> Result<Vec<ProductChange>, Refusal> {
-    let changes = product.request_migrations(slots)?;
-    if !allow.eviction {
-        return Ok(changes);
+    let mut changes = product.request_migrations(slots)?;
+    for change in &mut changes {
+        if let ProductChange::Slot(Slot { action, .. }) = change {
+            (action.allows_eviction, action.allows_scripts) = (allow.eviction, allow.scripts);
+        }
     }
-    let mut copy = product.clone();
-    copy.apply(&changes);
-    Ok(allow_eviction(&copy, slots.iter().map(|(slot, _)| *slot)))
+    Ok(changes)
 }
 
 /// Refuses migrations that would fail or lose keys.
@@ -57,12 +61,15 @@ pub(crate) async fn check(
         |(slot, _): &(u16, u16)| product.slot(*slot).is_ok_and(|slot| slot.group_id == 0);
     let offline: Vec<_> = slots.iter().copied().filter(is_offline).collect();
     guard::check(consent, guard::slots::risk(control, &product, &offline).await)?;
-    let transfers = transfers(control, slots, allow);
+    let mut transfers = transfers(control, slots, allow);
+    if control.settings.copies_slots {
+        transfers = with_methods(transfers).await?;
+    }
     if transfers.is_empty() {
         return Ok(());
     }
-    codis_proxies::check_sources(control, transfers.iter().map(|one| &one.request().source))
-        .await?;
+    let moved = transfers.iter().filter(|one| !one.is_copy());
+    codis_proxies::check_sources(control, moved.map(|one| &one.request().source)).await?;
     let reports = ask_readiness(control).await;
     if let Ok(Err(TransferError::Unfit { text })) =
         timeout(CHECK_TIMEOUT, check_request(&transfers, &reports)).await
@@ -72,6 +79,19 @@ pub(crate) async fn check(
     check_clients(&transfers, &reports)
         .await
         .map_err(|error| Refusal::new(error.to_string()).into())
+}
+
+/// Chooses the methods of transfers. Without those whose servers do not answer: their batches choose later.
+async fn with_methods(transfers: Vec<KeyTransfer>) -> Result<Vec<KeyTransfer>, Refusal> {
+    let (deadline, mut chosen) = (Instant::now() + CHOICE_TIMEOUT, Vec::new());
+    for transfer in transfers {
+        match timeout_at(deadline, transfer.with_chosen_method()).await {
+            Ok(Ok(transfer)) => chosen.push(transfer),
+            Ok(Err(TransferError::Unfit { text })) => return Err(Refusal::new(text)),
+            Ok(Err(TransferError::Failed { .. })) | Err(_) => {}
+        }
+    }
+    Ok(chosen)
 }
 
 /// One transfer for each pair of groups. Offline slots have none.
@@ -98,7 +118,7 @@ fn transfers(control: &Control, slots: &[(u16, u16)], allow: Allowed) -> Vec<Key
 }
 
 /// What the clients of the proxies use, as far as these answer.
-async fn ask_readiness(control: &Control) -> Vec<ReadinessReport> {
+pub(super) async fn ask_readiness(control: &Control) -> Vec<ReadinessReport> {
     let mut questions = JoinSet::new();
     for proxy in control.read(|product| product.proxies().into_iter().cloned().collect::<Vec<_>>())
     {

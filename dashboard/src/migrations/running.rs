@@ -3,12 +3,16 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
+use admin_api::moves::{CopyReport, MoveOptions};
 use config::FailoverMode;
 use coordinator::codis3::ActionState;
-use mover::{Obstacle, Replicas, TransferNotes, TransferObserver};
+use net::Backoff;
 use routing::{BackendAddr, SlotId};
+use tokio::sync::Notify;
 use tokio::time::Instant;
+use transfer::{Obstacle, Replicas, TransferLimits, TransferNotes, TransferObserver};
 
 use crate::control::Control;
 use crate::events::OWN_NAME;
@@ -18,6 +22,10 @@ use crate::product::{Batch, followers, is_promoting};
 /// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
 const LARGE_KEY_BYTES: u64 = 10 << 20;
 const LARGE_KEYS_MAX: usize = 10;
+
+/// The delays before a failed copy starts again.
+const COPY_DELAY_MIN: Duration = Duration::from_millis(500);
+const COPY_DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// The progress of a batch.
 #[derive(Clone, Debug)]
@@ -38,6 +46,8 @@ pub struct BatchProgress {
     pub begun: Instant,
     /// Why it makes no progress.
     pub error: Option<String>,
+    /// The state of its copy. `None`: keys move one by one.
+    pub copy: Option<CopyReport>,
 }
 
 /// A batch that is being migrated.
@@ -66,12 +76,20 @@ pub(super) struct Running {
     pub(super) do_servers_answer: Cell<bool>,
     /// The first large keys that have moved, with their size.
     large_keys: RefCell<BTreeMap<String, u64>>,
+    /// The rate limits of a copy.
+    pub(super) limits: Rc<TransferLimits>,
+    pub(super) has_failed_copy: Cell<bool>,
+    pub(super) copy_delays: RefCell<Backoff>,
+    /// Notified when an operator resumes migrations: a copy that has failed starts at once.
+    pub(super) retried: Notify,
+    /// Why the proxies have not locked the slots for the last switch.
+    pub(super) hold_error: RefCell<Option<String>>,
     control: Rc<Control>,
 }
 
-impl Running {
-    pub(super) fn new(batch: &Batch, is_paused: bool, control: &Rc<Control>) -> Self {
-        let progress = BatchProgress {
+impl BatchProgress {
+    fn new(batch: &Batch) -> Self {
+        Self {
             source: batch.source,
             target: batch.target,
             slots: batch.slots.clone(),
@@ -80,9 +98,20 @@ impl Running {
             keys_total: 0,
             begun: Instant::now(),
             error: None,
-        };
+            copy: None,
+        }
+    }
+}
+
+impl Running {
+    pub(super) fn new(
+        batch: &Batch,
+        is_paused: bool,
+        options: &MoveOptions,
+        control: &Rc<Control>,
+    ) -> Self {
         Self {
-            progress: RefCell::new(progress),
+            progress: RefCell::new(BatchProgress::new(batch)),
             is_paused: Cell::new(is_paused),
             is_cancelled: Cell::new(false),
             is_final: Cell::new(batch.state == ActionState::Finished),
@@ -95,6 +124,11 @@ impl Running {
             obstacle: RefCell::default(),
             do_servers_answer: Cell::new(true),
             large_keys: RefCell::default(),
+            limits: Rc::new(TransferLimits::new(options)),
+            has_failed_copy: Cell::new(false),
+            copy_delays: RefCell::new(Backoff::new(COPY_DELAY_MIN, COPY_DELAY_MAX)),
+            retried: Notify::new(),
+            hold_error: RefCell::default(),
             control: Rc::clone(control),
         }
     }
@@ -155,25 +189,49 @@ impl Running {
         })
     }
 
-    /// The replicas of a group, if one may take over by itself.
-    fn replicas_of(&self, group: u16) -> Option<Rc<Replicas>> {
-        if self.control.settings.failover.mode != FailoverMode::On {
-            return None;
-        }
-        let candidates: Vec<_> = self.control.read(|product| {
-            followers(product, group).filter_map(|addr| addr.parse().ok()).collect()
-        });
-        if candidates.is_empty() {
-            return None;
-        }
-        let replicas = Rc::clone(self.control.replicas.borrow_mut().entry(group).or_default());
-        replicas.set_candidates(candidates);
-        Some(replicas)
+    pub(super) fn is_copy(&self) -> bool {
+        self.progress.borrow().copy.is_some()
     }
+
+    /// Starts the progress of a copy, which may have more slots than the batch had.
+    pub(super) fn begin_copy(&self, batch: &Batch, keys_total: u64) {
+        self.progress.replace_with(|old| BatchProgress {
+            keys_total,
+            error: old.error.take(),
+            copy: Some(CopyReport::default()),
+            ..BatchProgress::new(batch)
+        });
+    }
+
+    /// The keys of a batch move one by one.
+    pub(super) fn end_copy(&self, batch: &Batch) {
+        self.progress.replace_with(|old| BatchProgress {
+            error: old.error.take(),
+            ..BatchProgress::new(batch)
+        });
+    }
+}
+
+/// The replicas of a group, if one may take over by itself. `is_manual`: also if only an operator would promote one.
+pub(super) fn replicas_of(control: &Control, group: u16, is_manual: bool) -> Option<Rc<Replicas>> {
+    if control.settings.failover.mode != FailoverMode::On && !is_manual {
+        return None;
+    }
+    let candidates: Vec<_> = control
+        .read(|product| followers(product, group).filter_map(|addr| addr.parse().ok()).collect());
+    if candidates.is_empty() {
+        return None;
+    }
+    let replicas = Rc::clone(control.replicas.borrow_mut().entry(group).or_default());
+    replicas.set_candidates(candidates);
+    Some(replicas)
 }
 
 impl TransferObserver for Running {
     fn must_stop(&self) -> bool {
+        if self.is_copy() {
+            return self.is_paused.get();
+        }
         self.is_paused.get()
             || self.is_cancelled.get()
             || self.has_new_rates.get()
@@ -181,7 +239,8 @@ impl TransferObserver for Running {
     }
 
     fn replicas(&self) -> Option<Rc<Replicas>> {
-        self.replicas_of(self.progress.borrow().target)
+        // The source deletes all keys of a copy at once (INVARIANT M-2).
+        replicas_of(&self.control, self.progress.borrow().target, self.is_copy())
     }
 
     fn source_replicas(&self) -> Option<Rc<Replicas>> {
@@ -189,11 +248,15 @@ impl TransferObserver for Running {
         if crate::sim::has_defect(crate::sim::Defect::UnconfirmedDeletions) {
             return None;
         }
-        self.replicas_of(self.progress.borrow().source)
+        replicas_of(&self.control, self.progress.borrow().source, false)
     }
 
     fn waits(&self, reason: Option<String>) {
-        self.set_error(reason);
+        self.set_error(reason.or_else(|| self.hold_error.borrow().clone()));
+    }
+
+    fn copies(&self, report: CopyReport) {
+        self.progress.borrow_mut().copy = Some(report);
     }
 
     fn moved(&self, keys: u64, bytes: u64) {

@@ -2,7 +2,7 @@
 //!
 //! | state     | step                                                        |
 //! |-----------|-------------------------------------------------------------|
-//! | pending   | both servers are checked, nothing is locked                 |
+//! | pending   | the slots are copied (`copy.rs`), or both servers are checked |
 //! | preparing | all proxies lock the slots                                  |
 //! | prepared  | all proxies unlock them: requests move their keys first     |
 //! | migrating | all other keys move; then the source is searched again      |
@@ -13,19 +13,21 @@ use std::time::Duration;
 
 use admin_api::moves::{MoveOptions, StrayKeys};
 use coordinator::codis3::ActionState;
-use mover::{
-    KeyTransfer, Remaining, TransferError, TransferObserver, TransferRequest, Transferred,
-};
 use routing::BackendAddr;
 use slog::{info, warn};
 use tokio::time::timeout;
+use transfer::{
+    KeyTransfer, Remaining, TransferError, TransferObserver, TransferRequest, Transferred,
+};
 
 use super::checks::{check_data, estimate_keys, is_current, prepare, replaced};
+use super::copy::Copied;
 use super::running::Running;
 use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, turns};
 use crate::arrivals::context;
 use crate::control::Control;
 use crate::error::DashboardError;
+use crate::product::copies::can_begin;
 use crate::product::{Batch, batch_with_source_user};
 use crate::source_users;
 
@@ -36,7 +38,7 @@ impl Migrations {
     /// Returns the batch in its next state; `None`: it has ended.
     pub(super) async fn step(
         &self,
-        control: &Control,
+        control: &Rc<Control>,
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Option<Batch>, DashboardError> {
@@ -54,20 +56,7 @@ impl Migrations {
                 update_proxies(control, batch).await;
                 Ok(None)
             }
-            ActionState::Pending => {
-                check_data(control, batch).await?;
-                if let Some(transfer) = &transfer {
-                    self.handle_stray_keys(control, transfer, running).await?;
-                    self.find_blocking_keys(control, transfer, running).await;
-                }
-                let method = prepare(control, batch, transfer).await.map_err(of_server)?;
-                let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
-                if begun.is_empty() && method.has_source_user {
-                    source_users::delete(control, (batch.source, batch.target)).await;
-                }
-                // If it has not begun, the slots that still wait are chosen again.
-                Ok(next(ActionState::Preparing).filter(|_| !begun.is_empty()))
-            }
+            ActionState::Pending => self.start(control, batch, transfer, running).await,
             ActionState::Preparing => {
                 self.check_servers(control, &[batch.source, batch.target]).await?;
                 // INVARIANT D-3.
@@ -102,6 +91,40 @@ impl Migrations {
                 Ok(None)
             }
         }
+    }
+
+    /// Copies a pending batch, or prepares it for moving keys one by one. Slots that still wait afterwards are chosen again.
+    async fn start(
+        &self,
+        control: &Rc<Control>,
+        batch: &Batch,
+        transfer: Option<KeyTransfer>,
+        running: &Rc<Running>,
+    ) -> Result<Option<Batch>, DashboardError> {
+        if !control.read(|product| can_begin(product, batch)) {
+            return Ok(None);
+        }
+        check_data(control, batch).await?;
+        // INVARIANT D-11.
+        self.delete_leftovers(control, batch.target, Some(batch.source)).await?;
+        if transfer.is_some() && control.settings.copies_slots {
+            match Box::pin(self.copy(control, batch, running)).await? {
+                Copied::No => {}
+                Copied::Ended => return Ok(None),
+                Copied::Failed => return Ok(Some(batch.clone())),
+            }
+        }
+        if let Some(transfer) = &transfer {
+            self.handle_stray_keys(control, transfer, running).await?;
+            self.find_blocking_keys(control, transfer, running).await;
+        }
+        let method = prepare(control, batch, transfer).await.map_err(of_server)?;
+        let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
+        if begun.is_empty() && method.has_source_user {
+            source_users::delete(control, (batch.source, batch.target)).await;
+        }
+        let next = Batch { state: ActionState::Preparing, ..batch.clone() };
+        Ok(Some(next).filter(|_| !begun.is_empty()))
     }
 
     /// All keys have arrived: the slots belong to the target.

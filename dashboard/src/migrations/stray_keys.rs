@@ -5,8 +5,8 @@
 use std::rc::Rc;
 
 use coordinator::codis3::ActionState;
-use mover::{KeyCount, KeyTransfer, StrayDeletion};
 use tokio::task::JoinSet;
+use transfer::{KeyCount, KeyTransfer, StrayDeletion};
 
 use super::running::Running;
 use super::{Migrations, of_server};

@@ -4,8 +4,8 @@
 //! more. The product does not store that a batch returns, so every batch whose target had keys at its start is treated so.
 
 use coordinator::codis3::ActionState;
-use mover::{KeyTransfer, TransferError};
 use slog::info;
+use transfer::{KeyTransfer, TransferError};
 
 use super::checks::is_current;
 use super::running::Running;
@@ -22,7 +22,7 @@ pub(super) async fn check_cancellation(
     transfer: &KeyTransfer,
     running: &Running,
 ) {
-    if let Some(reason) = mover::rollback_refusal(transfer).await {
+    if let Some(reason) = transfer::rollback_refusal(transfer).await {
         running.is_cancelled.set(false);
         note(control, batch, batch.target, reason).await;
     }
@@ -39,7 +39,7 @@ pub(super) async fn after_failure(
     if running.has_turned_again.get() || transfer.request().keeps_target {
         return Err(of_server(error));
     }
-    let reason = mover::reason_to_turn(transfer).await;
+    let reason = transfer::reason_to_turn(transfer).await;
     // ORDER: after these requests, because a promotion can begin during them.
     let may_turn = !running.waits_for_promotion() && is_current(control, batch, transfer);
     let Some(reason) = reason.filter(|_| may_turn) else { return Err(of_server(error)) };

@@ -30,6 +30,7 @@ use std::collections::BTreeSet;
 
 use coordinator::codis3::{ActionState, PromotingState, Slot, SlotAction, SyncState};
 
+use super::copies::can_begin;
 use super::{Product, ProductChange};
 
 /// Slots with the same source, target and state.
@@ -131,14 +132,7 @@ impl Batch {
     #[must_use]
     pub fn begun(&self, product: &Product, method: BatchMethod) -> Vec<ProductChange> {
         let BatchMethod { forward_method, keeps_target, has_source_user } = method;
-        let is_pending = |id: &u16| {
-            let action = product.slots.get(usize::from(*id)).map(|slot| &slot.action);
-            action.is_some_and(|action| {
-                action.state == ActionState::Pending && action.target_id == self.target
-            })
-        };
-        let promotes = is_promoting(product, self.source) || is_promoting(product, self.target);
-        if promotes || !self.slots.iter().all(is_pending) {
+        if !can_begin(product, self) {
             return Vec::new();
         }
         let state = ActionState::Preparing;
@@ -178,9 +172,9 @@ impl Batch {
     #[must_use]
     pub fn arrived(&self, product: &Product) -> Vec<ProductChange> {
         let arrived = |slot: &Slot| Slot {
-            id: slot.id,
             group_id: self.target,
             action: SlotAction::default(),
+            ..slot.clone()
         };
         self.changed_slots(product, arrived)
     }
@@ -189,7 +183,6 @@ impl Batch {
     #[must_use]
     pub fn reversed(&self, product: &Product) -> Vec<ProductChange> {
         self.changed_slots(product, |slot| Slot {
-            id: slot.id,
             group_id: self.target,
             action: SlotAction {
                 state: ActionState::Prepared,
@@ -198,10 +191,11 @@ impl Batch {
                 has_source_user: false,
                 ..slot.action.clone()
             },
+            ..slot.clone()
         })
     }
 
-    fn changed_slots(
+    pub(super) fn changed_slots(
         &self,
         product: &Product,
         change: impl Fn(&Slot) -> Slot,

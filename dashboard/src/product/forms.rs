@@ -31,6 +31,7 @@ fn form(product: &Product, slot: &Slot, proxy: &Proxy) -> SlotForm {
         ..served_by(product, slot.id, group)
     };
     match slot.action.state {
+        _ if product.held.contains(&slot.id) => SlotForm { locked: true, ..on_primary(source) },
         ActionState::Nothing | ActionState::Pending => SlotForm {
             replica_groups: replica_groups(product, source, proxy),
             ..on_primary(source)

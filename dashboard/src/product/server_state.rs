@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use net::probe::ListedReplica;
 use serde::{Deserialize, Serialize};
 
 /// The fields of INFO, and some settings.
@@ -209,11 +210,10 @@ pub(crate) fn followed(info: &ServerInfo) -> Option<String> {
 
 fn replicas(info: &ServerInfo) -> Vec<(String, bool)> {
     let lines = (0..).map_while(|index| info.get(&format!("slave{index}")));
-    let replica = |line: &String| {
-        let field = |name: &str| line.split(',').find_map(|field| field.strip_prefix(name));
-        Some((join(field("ip=")?, field("port=")?), field("state=") == Some("online")))
-    };
-    lines.filter_map(replica).collect()
+    lines
+        .filter_map(|line| ListedReplica::parse(line))
+        .map(|one| (one.addr, one.is_online))
+        .collect()
 }
 
 /// INFO has IPv6 addresses without brackets.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use coordinator::codis3::{ActionState, Slot, SlotAction};
 
+use super::copies::check_no_leftovers;
 use super::{KEY_SPACE, Product, ProductChange, Refusal};
 
 impl Product {
@@ -26,15 +27,12 @@ impl Product {
     pub fn assign(&self, slots: &[(u16, u16)]) -> Result<Vec<ProductChange>, Refusal> {
         let mut changes = Vec::with_capacity(slots.len());
         for (id, group) in slots {
-            self.idle_slot(*id)?;
+            let slot = self.idle_slot(*id)?;
+            check_no_leftovers(slot, *group)?;
             if *group != 0 {
                 check_serving(self, *group)?;
             }
-            changes.push(ProductChange::Slot(Slot {
-                id: *id,
-                group_id: *group,
-                ..Slot::default()
-            }));
+            changes.push(ProductChange::Slot(Slot { group_id: *group, ..slot.clone() }));
         }
         Ok(changes)
     }

@@ -161,7 +161,12 @@ fn a_lost_primary_can_be_replaced_while_its_slots_migrate() {
     let check = |group: u16, state: ActionState, keeps_target: bool, allowed: &[Cause]| {
         let mut product = assigned(&[511, 1023]);
         let action = SlotAction { state, target_id: 2, keeps_target, ..SlotAction::default() };
-        product.apply(&[ProductChange::Slot(Slot { id: 7, group_id: 1, action })]);
+        product.apply(&[ProductChange::Slot(Slot {
+            id: 7,
+            group_id: 1,
+            action,
+            ..Slot::default()
+        })]);
         let replica = format!("10.0.0.{group}:6380");
         for cause in [Cause::Planned, Cause::Lost, Cause::Dead] {
             let begun = begin_promotion(&product, group, &replica, cause);

@@ -107,7 +107,9 @@ impl Backup {
             if is_idle != (target == 0) || (!is_idle && target == slot.group_id) {
                 return Err(Refusal::new(format!("slot {} has an invalid migration", slot.id)));
             }
-            product.apply(&[ProductChange::Slot(slot.clone())]);
+            // The slot may have moved to one of these groups since the backup.
+            let leftovers = std::collections::BTreeSet::new();
+            product.apply(&[ProductChange::Slot(Slot { leftovers, ..slot.clone() })]);
         }
         Ok(())
     }

@@ -11,6 +11,8 @@ mod migration_target;
 mod opposite_moves;
 mod own_connections;
 mod slot_adoption;
+mod slot_copies;
+mod slot_copies_failures;
 mod slot_locks;
 mod slot_moves;
 mod slot_moves_checks;

@@ -35,7 +35,15 @@ fn change(order: LockOrder, id: &str) -> LockChange {
     let migrating = vec![(slot(1), migrating()), (slot(2), migrating())];
     let participants = vec!["p:1".to_owned(), "p:2".to_owned()];
     let sequence = u64::from(id.as_bytes()[0]);
-    LockChange { order, id: id.to_owned(), participants, own_index: 1, sequence, migrating }
+    LockChange {
+        order,
+        id: id.to_owned(),
+        participants,
+        own_index: 1,
+        sequence,
+        migrating,
+        copied_from: None,
+    }
 }
 
 /// Applies a request and returns the state of the lock.

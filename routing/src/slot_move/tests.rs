@@ -35,6 +35,26 @@ fn a_successful_move_has_each_phase_once() {
 }
 
 #[test]
+fn a_copy_is_deleted_unless_all_proxies_have_switched() {
+    use MoveEvent as E;
+    let phases = |events: &[MoveEvent]| {
+        let mut batch = BatchMove { is_copy: true, ..BatchMove::default() };
+        let names =
+            events.iter().map(|event| batch.apply(*event).map(|()| batch.phase.name()).unwrap());
+        names.collect::<Vec<_>>().join(" ")
+    };
+    let switched =
+        [E::CopyBegun, E::CaughtUp, E::AllAgreed, E::AllAgreed, E::Cancelled, E::KeysDeleted];
+    assert_eq!(phases(&switched), "copying preparing migrating cleaning cleaning done");
+    let failed =
+        [E::CopyBegun, E::CaughtUp, E::NotAllAgreed, E::AllAgreed, E::CopyFailed, E::KeysDeleted];
+    assert_eq!(phases(&failed), "copying preparing releasing copying discarding pending");
+    let cancelled = [E::CopyBegun, E::CaughtUp, E::Cancelled, E::AllAgreed, E::KeysDeleted];
+    assert_eq!(phases(&cancelled), "copying preparing releasing discarding dropped");
+    assert_eq!(phases(&[E::Begun, E::AllAgreed, E::AllAgreed]), "preparing migrating moving");
+}
+
+#[test]
 fn unexpected_events_change_nothing() {
     let mut batch = BatchMove::default();
     for event in [MoveEvent::AllAgreed, MoveEvent::KeysMoved, MoveEvent::SourceEmpty] {
@@ -220,6 +240,7 @@ impl Model {
     /// Executes the next step of the driver and applies its result.
     fn step(&mut self, is_refused: &[bool], is_answer_lost: &[bool], moved: usize) {
         let event = match self.batch.step() {
+            MoveStep::Copy | MoveStep::Delete => panic!("the model moves keys one by one"),
             MoveStep::Nothing => return,
             MoveStep::Wait => MoveEvent::Begun,
             MoveStep::Fill(form) => {

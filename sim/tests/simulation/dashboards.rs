@@ -10,6 +10,7 @@
 //! The seed determines the faults, see [`Course`].
 
 mod admin;
+mod copies;
 mod course;
 mod failovers;
 mod generations;
@@ -37,6 +38,7 @@ use crate::proxy::{join_if, running};
 use crate::server::{Cut, Kind, Network};
 use crate::world::{World, pause};
 use admin::{Front, admin_addr};
+pub(crate) use copies::run_copies;
 pub(crate) use course::{Course, Defect};
 use link::Link;
 pub(crate) use outages::Outage;
@@ -85,7 +87,11 @@ pub(crate) fn run(seed: u64, course: Course, defect: Option<Defect>) -> Report {
     if let Some(Defect::Skipped(rule)) = defect {
         dashboard::sim::set_defect(Some(rule));
     }
-    let report = report_of(seed, async |world| Site::start(course, defect, world).run().await);
+    run_site(seed, async |world| Site::start(course, defect, world).run().await)
+}
+
+fn run_site(seed: u64, run: impl AsyncFnOnce(Rc<World>) -> String) -> Report {
+    let report = report_of(seed, run);
     dashboard::sim::set_defect(None);
     dashboard::sim::set_environment(None);
     admin_api::sim::set_network(None);

@@ -19,12 +19,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::moves::MethodChoice;
 use mover::sim::Defect;
 use mover::{MoverDependencies, QueryMoves};
 use net::Credentials;
 use routing::{SlotId, SlotTable};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
+use transfer::sim::CopyDefect;
 
 use crate::client::{Client, Stage};
 use crate::disk::Disk;
@@ -98,6 +100,19 @@ pub(crate) fn run(seed: u64, course: Course, defect: Option<Defect>) -> Report {
     report
 }
 
+/// Runs a seed in which most moves copy their slots.
+pub(crate) fn run_copies(seed: u64, course: Course, defect: Option<CopyDefect>) -> Report {
+    transfer::sim::set_defect(defect);
+    let report = report_of(seed, async |world| {
+        let site = Site::start(course, None, world);
+        site.method.set(MethodChoice::Auto);
+        site.run().await
+    });
+    transfer::sim::set_defect(None);
+    mover::sim::set_environment(None);
+    report
+}
+
 /// State shared by the movers, the operator and the driver.
 struct Site {
     stage: Rc<Stage>,
@@ -118,6 +133,7 @@ struct Site {
     /// The last proxy that has locked slots.
     locker: Cell<usize>,
     has_locked: Notify,
+    method: Cell<MethodChoice>,
 }
 
 /// The environment of the movers.
@@ -188,6 +204,7 @@ impl Site {
             is_ending: Cell::default(),
             locker: Cell::default(),
             has_locked: Notify::new(),
+            method: Cell::new(MethodChoice::Migrate),
         });
         site.start_proxies();
         site

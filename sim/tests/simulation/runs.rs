@@ -8,6 +8,8 @@ use std::ops::Range;
 
 use discovery::sim::Defect;
 
+use transfer::sim::CopyDefect;
+
 use crate::cluster;
 use crate::dashboards::{self, Course as Faults, Defect as Rule};
 use crate::driver::{self, Broken, Report};
@@ -330,6 +332,47 @@ fn migrations_and_promotions_without_locked_slots_are_detected() {
 fn promotions_that_do_not_wait_for_the_replica_are_detected() {
     expect_found("history", |seed, is_broken| {
         lead(seed, Faults::Quiet, is_broken, Rule::UnawaitedReplica)
+    });
+}
+
+#[test]
+fn rules_hold_while_proxies_copy_slots() {
+    for course in
+        [Course::Quiet, Course::Faults, Course::MoverGone, Course::MoverReturns, Course::DiskFull]
+    {
+        run_one_of(SEEDS_PER_LED_ONE, |seed| movers::run_copies(seed, course, None));
+    }
+}
+
+#[test]
+fn rules_hold_while_dashboards_copy_slots() {
+    for course in [Faults::Quiet, Faults::Leaders, Faults::Delays, Faults::All] {
+        run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run_copies(seed, course, None));
+    }
+}
+
+#[test]
+fn rules_hold_while_dead_primaries_are_replaced_and_slots_are_copied() {
+    run_one_of(SEEDS_PER_LED_ONE, |seed| {
+        dashboards::run_copies(seed, Faults::MovingFailovers, None)
+    });
+}
+
+#[test]
+fn a_switch_without_the_last_changes_is_detected() {
+    expect_found("history", |seed, is_broken| {
+        movers::run_copies(
+            seed,
+            Course::Quiet,
+            is_broken.then_some(CopyDefect::SwitchWithoutMarker),
+        )
+    });
+}
+
+#[test]
+fn deleting_keys_before_the_switch_is_stored_is_detected() {
+    expect_found("history", |seed, is_broken| {
+        dashboards::run_copies(seed, Faults::Leaders, is_broken.then_some(CopyDefect::EarlyCleanUp))
     });
 }
 

@@ -15,6 +15,7 @@ mod clients;
 mod commands;
 mod copies;
 mod faults;
+mod feeds;
 mod info;
 mod lineage;
 mod migrate;
@@ -121,6 +122,8 @@ struct Conn {
     is_asking: bool,
     /// The requests since MULTI.
     transaction: Option<Vec<Vec<String>>>,
+    /// After SYNC: whether the reader has acknowledged its snapshot.
+    is_acknowledged: Option<bool>,
     unread: Vec<u8>,
     work: Queue,
     replies: Vec<u8>,
@@ -321,6 +324,7 @@ impl Server {
                 database: 0,
                 is_asking: false,
                 transaction: None,
+                is_acknowledged: None,
                 unread: Vec::new(),
                 work: Queue::default(),
                 replies: Vec::new(),

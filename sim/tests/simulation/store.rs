@@ -1,6 +1,7 @@
 //! The data of a simulated server, and the commands that only need the data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use routing::{KeySpace, SlotId, slot_of};
 
@@ -29,6 +30,36 @@ pub(crate) struct Store {
     branch: u64,
     /// The trial keys of movers. Real ones expire, so they are not part of the data.
     trials: BTreeSet<Place>,
+    pub(crate) journal: Journal,
+}
+
+/// The requests that a server has replicated, the newest first. A copy of a store shares them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Journal(Option<Rc<(u16, Vec<String>, Journal)>>);
+
+impl Journal {
+    pub(crate) fn add(&mut self, database: u16, request: &[String]) {
+        self.0 = Some(Rc::new((database, request.to_vec(), self.clone())));
+    }
+
+    /// The requests that an earlier state lacks, the oldest first.
+    pub(crate) fn since(&self, earlier: &Self) -> Vec<(u16, Vec<String>)> {
+        let all = std::iter::successors(self.0.as_ref(), |entry| entry.2.0.as_ref());
+        let new =
+            all.take_while(|entry| earlier.0.as_ref().is_none_or(|old| !Rc::ptr_eq(entry, old)));
+        let mut requests: Vec<_> = new.map(|entry| (entry.0, entry.1.clone())).collect();
+        requests.reverse();
+        requests
+    }
+}
+
+impl Drop for Journal {
+    /// Without recursion.
+    fn drop(&mut self) {
+        while let Some((.., mut older)) = self.0.take().and_then(Rc::into_inner) {
+            self.0 = older.0.take();
+        }
+    }
 }
 
 /// Number of keys per SCAN.
@@ -53,6 +84,10 @@ impl Store {
 
     pub(crate) fn keys(&self) -> usize {
         self.values.len()
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = (&Place, &Value)> {
+        self.values.iter()
     }
 
     pub(crate) fn begin_branch(&mut self, branch: u64) {
@@ -101,6 +136,9 @@ impl Store {
         let name = request[0].to_ascii_uppercase();
         let args = &request[1..];
         let at = |key: &String| (database, key.clone());
+        if is_write(&name) {
+            self.journal.add(database, request);
+        }
         Some(match (name.as_str(), args) {
             ("GET", [key]) => self.text(&at(key)),
             ("SET", [key, value, ..]) | ("RESTORE", [key, _, value]) => {

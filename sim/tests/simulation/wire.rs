@@ -34,17 +34,27 @@ impl Reply {
             Self::Error(text) => format!("-{text}\r\n"),
             Self::Integer(number) => format!(":{number}\r\n"),
             Self::Bulk(None) => "$-1\r\n".to_owned(),
-            Self::Bulk(Some(text)) => format!("${}\r\n{text}\r\n", text.len()),
+            Self::Bulk(Some(text)) => format!("${}\r\n{text}\r\n", text.chars().count()),
             Self::Array(None) => "*-1\r\n".to_owned(),
             Self::Array(Some(items)) => format!("*{}\r\n", items.len()),
         };
-        out.extend_from_slice(text.as_bytes());
+        out.extend(bytes_of(&text));
         if let Self::Array(Some(items)) = self {
             for item in items {
                 item.encode(out);
             }
         }
     }
+}
+
+/// Any bytes as a text, with one character for each.
+pub(crate) fn text_of(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| char::from(*byte)).collect()
+}
+
+/// The reverse of [`text_of`].
+pub(crate) fn bytes_of(text: &str) -> Vec<u8> {
+    text.chars().map(|char| u8::try_from(char).expect("a byte")).collect()
 }
 
 /// Encodes a request.
@@ -100,7 +110,7 @@ fn decode(bytes: &[u8], at: &mut usize) -> Option<Reply> {
 fn bulk(bytes: &[u8], at: &mut usize, len: usize) -> Option<String> {
     let text = bytes.get(*at..*at + len + 2)?;
     *at += len + 2;
-    Some(String::from_utf8(text[..len].to_vec()).expect("text"))
+    Some(text_of(&text[..len]))
 }
 
 fn line(bytes: &[u8], at: &mut usize) -> Option<String> {

@@ -117,6 +117,8 @@ pub(super) fn report(
         servers: group.servers.iter().map(|one| server(one, group, overview)).collect(),
     };
     let migrations = overview.migrations.iter().map(migration);
+    let copies = || overview.migrations.iter().filter(|one| one.copy.is_some());
+    let is_copied = |slot: &Slot| copies().any(|one| one.slots.binary_search(&slot.id).is_ok());
     let mut report = ProductReport {
         product_name: product_name.to_owned(),
         leader: leader.to_owned(),
@@ -130,7 +132,7 @@ pub(super) fn report(
         proxies: product.proxies().into_iter().map(|one| proxy(one, overview)).collect(),
         sentinels: product.sentinels().servers.iter().map(|one| sentinel(one, overview)).collect(),
         migrations: migrations.collect(),
-        waiting: slots(&|slot| slot.action.state == ActionState::Pending),
+        waiting: slots(&|slot| slot.action.state == ActionState::Pending && !is_copied(slot)),
         is_paused: overview.is_paused,
         silent_primaries: overview.silent_primaries.iter().map(silent_primary).collect(),
         failovers: overview.failovers.iter().rev().map(failover).collect(),
@@ -296,6 +298,7 @@ fn migration(running: &BatchProgress) -> MigrationReport {
         seconds,
         seconds_left: (running.keys > 0).then(|| left * seconds / running.keys),
         error: running.error.clone(),
+        copy: running.copy,
     }
 }
 

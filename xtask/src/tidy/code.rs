@@ -8,7 +8,7 @@ use super::source::Source;
 use super::source::Token;
 
 /// Crates without I/O, clocks and actors.
-const PURE: [&str; 4] = ["resp", "command", "routing", "samaritan"];
+const PURE: [&str; 5] = ["resp", "rdb", "command", "routing", "samaritan"];
 
 /// What these crates must not use.
 const IMPURE: [&[&str]; 7] = [
@@ -35,7 +35,7 @@ const STARTERS: [&str; 6] = [
 const START_FUNCTIONS: [&str; 4] = ["start", "start_default", "start_in_arbiter", "create"];
 
 /// The crates of the proxy itself, without tests and tools.
-const PRODUCT: [&str; 13] = [
+const PRODUCT: [&str; 15] = [
     "src",
     "actors",
     "admin_api",
@@ -45,9 +45,11 @@ const PRODUCT: [&str; 13] = [
     "discovery",
     "mover",
     "net",
+    "rdb",
     "resp",
     "routing",
     "samaritan",
+    "transfer",
     "web",
 ];
 

@@ -10,7 +10,7 @@ use super::source::Tree;
 
 /// The allowed dependencies between crates, as in `ARCHITECTURE.md`. The tools (`bench`, `fuzz`,
 /// `xtask`) are not restricted.
-const DIRECTIONS: [(&str, &[&str]); 18] = [
+const DIRECTIONS: [(&str, &[&str]); 20] = [
     (
         "keyway",
         &[
@@ -28,7 +28,7 @@ const DIRECTIONS: [(&str, &[&str]); 18] = [
             "samaritan",
         ],
     ),
-    ("dashboard", &["mover", "admin_api", "coordinator", "net", "resp", "routing", "config"]),
+    ("dashboard", &["transfer", "admin_api", "coordinator", "net", "resp", "routing", "config"]),
     (
         "web",
         &[
@@ -43,8 +43,9 @@ const DIRECTIONS: [(&str, &[&str]); 18] = [
             "routing",
         ],
     ),
+    ("mover", &["transfer", "admin_api", "net", "routing", "config"]),
     // Its tests start real servers with the fixtures of `integration`.
-    ("mover", &["admin_api", "net", "resp", "routing", "config", "integration"]),
+    ("transfer", &["admin_api", "net", "command", "rdb", "resp", "routing", "integration"]),
     ("admin_api", &["routing", "config"]),
     // The tests need a command table for the settings of a worker.
     (
@@ -68,6 +69,7 @@ const DIRECTIONS: [(&str, &[&str]); 18] = [
     ("compression", &[]),
     ("config", &[]),
     ("hot_keys", &[]),
+    ("rdb", &[]),
     ("resp", &[]),
     ("routing", &[]),
     ("samaritan", &["config"]),
@@ -78,6 +80,7 @@ const DIRECTIONS: [(&str, &[&str]); 18] = [
         &[
             "dashboard",
             "mover",
+            "transfer",
             "discovery",
             "actors",
             "admin_api",
@@ -105,6 +108,7 @@ const RESERVED: [(&str, &[&str]); 6] = [
             "actors",
             "discovery",
             "mover",
+            "transfer",
             "net",
             "coordinator",
             "bench",

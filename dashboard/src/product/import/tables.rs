@@ -119,8 +119,9 @@ fn slot_of(form: &SlotForm, primaries: &BTreeMap<&String, u16>) -> Slot {
         keeps_target: form.migrate_keeps_target,
         has_source_user: form.migrate_source_user,
         allows_eviction: form.migrate_allows_eviction,
+        allows_scripts: false,
     };
-    Slot { id: form.id, group_id: *source, action }
+    Slot { id: form.id, group_id: *source, action, ..Slot::default() }
 }
 
 #[cfg(test)]

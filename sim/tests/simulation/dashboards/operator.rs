@@ -222,7 +222,9 @@ fn order_for_servers(site: &Site, product: &Product, group: &Group) -> Option<Or
 /// Why a product is not at rest; `None`: every operation has ended.
 pub(super) fn unrest(overview: &ProductOverview) -> Option<String> {
     let product = &overview.product;
-    if let Some(slot) = product.slots().iter().find(|slot| slot.action.index != 0) {
+    if let Some(slot) =
+        product.slots().iter().find(|slot| slot.action.index != 0 || !slot.leftovers.is_empty())
+    {
         let errors: Vec<_> =
             overview.migrations.iter().map(|progress| progress.error.clone()).collect();
         return Some(format!("slot {slot:?} migrates: {errors:?}"));

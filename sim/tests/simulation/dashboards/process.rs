@@ -42,6 +42,8 @@ pub(super) struct Dashboard {
     failover: FailoverSettings,
     /// The setting, for the next start.
     pub(super) min_replicas_to_write: Cell<usize>,
+    /// Otherwise keys move one by one.
+    pub(super) copies_slots: Cell<bool>,
     life: RefCell<Option<Life>>,
     pub(super) lives: Cell<u64>,
     /// The latest session.
@@ -106,6 +108,7 @@ impl Dashboard {
             store: store.clone(),
             failover,
             min_replicas_to_write: Cell::default(),
+            copies_slots: Cell::default(),
             life: RefCell::default(),
             lives: Cell::default(),
             session: RefCell::default(),
@@ -132,6 +135,7 @@ impl Dashboard {
             model,
             proxy_password: Secret::new(PASSWORD),
             credentials: Credentials::default(),
+            copies_slots: self.copies_slots.get(),
             slots_at_once: 3,
             batches_max: 2,
             promotion_timeout: Duration::from_secs(2),

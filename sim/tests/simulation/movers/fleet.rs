@@ -133,6 +133,7 @@ impl ProxyControl for Control {
                 own_index: lock.own_index,
                 sequence: lock.sequence,
                 migrating: lock.slots.iter().map(change).collect(),
+                copied_from: lock.copied_from.as_ref().map(|addr| addr.parse().unwrap()),
             };
             let refuses_cycle = self.site.defect != Some(Defect::ServersInCycle);
             let change = ChangeLock { change, refuses_cycle };
@@ -166,7 +167,11 @@ impl ProxyControl for Control {
     }
 
     fn readiness(&self) -> Asked<'_, ReadinessReport> {
-        let report = ReadinessReport { databases: Some(16), ..ReadinessReport::default() };
+        let report = ReadinessReport {
+            databases: Some(16),
+            supports_copy: true,
+            ..ReadinessReport::default()
+        };
         Box::pin(self.ask(async |_| Ok(report)))
     }
 

@@ -80,6 +80,7 @@ async fn order(site: Rc<Site>, runner: usize, from: usize, to: usize) {
         verify: *random.choose(&[Comparison::None, Comparison::All]),
         stray: *random.choose(&[StrayKeys::Keep, StrayKeys::Delete]),
         allow_key_loss: true,
+        method: site.method.get(),
         ..MoveOptions::default()
     };
     let request = MoveRequest {

@@ -32,7 +32,14 @@ impl Server {
         if is_write(&name) && self.lacks_replicas() {
             return Some(Reply::error("NOREPLICAS Not enough good replicas to write."));
         }
+        if self.note_acknowledgement(conn) {
+            return None;
+        }
+        if let Some(reply) = self.execute_for_copy(conn, database, request) {
+            return Some(reply);
+        }
         Some(match name.as_str() {
+            "SYNC" => return self.feed(conn),
             "PING" => Reply::Status("PONG".to_owned()),
             "CLUSTER" => self.cluster(request),
             "CLIENT" => self.client(conn, request),
@@ -68,18 +75,20 @@ impl Server {
                 self.migrate_slot(conn, database, request);
                 return None;
             }
-            _ => {
-                if let Some(error) = self.redirection(request, is_asking) {
-                    return Some(error);
-                }
-                if name == "UNLINK" {
-                    let places = request[1..].iter().map(|key| (database, key.clone()));
-                    places.for_each(|place| self.note_arrival(conn, &place));
-                }
-                let reply = self.state.borrow_mut().store.execute(database, request);
-                reply.unwrap_or_else(|| Reply::error(&format!("ERR unknown command '{name}'")))
-            }
+            _ => self
+                .redirection(request, is_asking)
+                .unwrap_or_else(|| self.execute_in_store(conn, database, request)),
         })
+    }
+
+    fn execute_in_store(&self, conn: u64, database: u16, request: &[String]) -> Reply {
+        let name = request[0].to_ascii_uppercase();
+        if name == "UNLINK" {
+            let places = request[1..].iter().map(|key| (database, key.clone()));
+            places.for_each(|place| self.note_arrival(conn, &place));
+        }
+        let reply = self.state.borrow_mut().store.execute(database, request);
+        reply.unwrap_or_else(|| Reply::error(&format!("ERR unknown command '{name}'")))
     }
 
     /// Notes a request of a transaction; an empty one for a request that was refused. `None`: it is to be executed.

@@ -46,7 +46,7 @@ impl Server {
         };
         let text = format!(
             "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:{status}\r\n\
-             master_sync_in_progress:{}\r\nslave_repl_offset:{}\r\nslave_priority:{}\r\n",
+             slave_read_only:1\r\nmaster_sync_in_progress:{}\r\nslave_repl_offset:{}\r\nslave_priority:{}\r\n",
             u8::from(replication.link == Link::Receiving),
             if state.lineage.is_resumable { offset } else { 1 },
             if self.is_preferred.get() { 10 } else { 100 },

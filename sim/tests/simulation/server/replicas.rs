@@ -46,7 +46,7 @@ pub(super) struct Replication {
     /// Changes with each new role, which ends the old link.
     role: u64,
     /// Changes when it disconnects its own replicas.
-    stream: u64,
+    pub(super) stream: u64,
     pub(super) link: Link,
     /// The last existing server that it has followed. A parked replica keeps it.
     pub(super) source: Option<usize>,
@@ -207,7 +207,7 @@ impl Server {
     }
 
     /// Whether it accepts replicas: a replica without a link does not.
-    fn has_stream(&self) -> bool {
+    pub(super) fn has_stream(&self) -> bool {
         !self.is_loading() && (!self.is_replica() || self.link() == Link::Up)
     }
 

@@ -1,0 +1,30 @@
+//! Locks slots for the switch of a copy. Nothing is stored, so the next leader releases them.
+
+use std::time::Duration;
+
+use slog::warn;
+
+use super::{Control, LOCK};
+use crate::error::DashboardError;
+use crate::product::copies::set_held;
+
+impl Control {
+    /// Locks slots on all proxies. If one does not accept that, all release them again.
+    pub(crate) async fn hold(&self, slots: &[u16]) -> Result<(), DashboardError> {
+        self.check_current()?;
+        set_held(&mut self.product.borrow_mut(), slots, true);
+        let locked = self.fill_within(slots, LOCK, Duration::ZERO).await;
+        if locked.is_err() {
+            self.release(slots).await;
+        }
+        locked
+    }
+
+    /// Lets all proxies serve held slots from their current group.
+    pub(crate) async fn release(&self, slots: &[u16]) {
+        set_held(&mut self.product.borrow_mut(), slots, false);
+        if let Err(error) = self.fill(slots).await {
+            warn!(self.log, "slots stay locked on a proxy until it answers"; "error" => %error);
+        }
+    }
+}

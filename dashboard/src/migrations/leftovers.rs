@@ -1,0 +1,115 @@
+//! Deletes the keys that copies have left in groups which do not serve their slots (INVARIANT M-3).
+//!
+//! A batch does that itself. If it fails, or its leader ends, it is repeated here while the group takes part in no batch.
+
+use std::rc::Rc;
+
+use admin_api::moves::MoveOptions;
+use routing::SlotId;
+use slog::warn;
+use tokio::time::sleep;
+use transfer::{KeyTransfer, Leftovers, Replicas, TransferObserver, TransferRequest};
+
+use super::running::replicas_of;
+use super::{Migrations, RETRY_DELAY, of_server, slot_set};
+use crate::arrivals::{context, primary_of};
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::histories;
+use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
+use crate::store::Document;
+
+/// The replicas of a group whose leftovers are deleted. One that takes over must not have them any more.
+struct Cleaned(Option<Rc<Replicas>>);
+
+impl TransferObserver for Cleaned {
+    fn must_stop(&self) -> bool {
+        false
+    }
+
+    fn moved(&self, _: u64, _: u64) {}
+
+    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
+
+    fn source_replicas(&self) -> Option<Rc<Replicas>> {
+        self.0.clone()
+    }
+}
+
+impl Migrations {
+    /// Deletes leftovers until it is aborted.
+    pub(super) async fn clean_up(self: Rc<Self>, control: Rc<Control>) {
+        loop {
+            let groups = control.read(groups_with_leftovers);
+            self.leftover_errors.borrow_mut().retain(|group, _| groups.contains(group));
+            for group in groups {
+                if control.may_act() && !self.busy_groups().contains(&group) {
+                    self.cleaned_group.set(Some(group));
+                    let _ = self.delete_leftovers(&control, group, None).await;
+                    self.cleaned_group.set(None);
+                    control.changed.notify_waiters();
+                }
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Deletes the leftovers in a group that is busy for the caller; with `only`, those of the slots of one other group.
+    pub(super) async fn delete_leftovers(
+        &self,
+        control: &Control,
+        group: u16,
+        only: Option<u16>,
+    ) -> Result<(), DashboardError> {
+        let mut result = Ok(());
+        let mut owners = control.read(|product| leftovers_in(product, group));
+        owners.retain(|owner, _| only.is_none_or(|only| only == *owner));
+        for (owner, slots) in owners {
+            result = result.and(self.delete_slots(control, group, owner, &slots).await);
+        }
+        let mut errors = self.leftover_errors.borrow_mut();
+        match &result {
+            Ok(()) => drop(errors.remove(&group)),
+            Err(error) if errors.insert(group, error.to_string()).is_none() => {
+                warn!(control.log, "cannot delete the keys that a copy has left"; "group" => group, "error" => %error);
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    async fn delete_slots(
+        &self,
+        control: &Control,
+        group: u16,
+        owner: u16,
+        slots: &[u16],
+    ) -> Result<(), DashboardError> {
+        // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
+        if let Some((source, target)) = primary_of(control, group).zip(primary_of(control, owner)) {
+            self.check_servers(control, &[group, owner]).await?;
+            histories::check_primary(control, owner).await?;
+            let (options, keeps_target) = (MoveOptions::default(), false);
+            let request =
+                TransferRequest { source, target, slots: slot_set(slots), options, keeps_target };
+            let observer = Rc::new(Cleaned(replicas_of(control, group, false)));
+            let transfer = KeyTransfer::new(request, context(control, group, owner), observer);
+            let leftovers = Leftovers::connect(transfer.clone()).await.map_err(of_server)?;
+            // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
+            control.store_document(Document::Migrations, self.encode()).await?;
+            let is_same = || {
+                control.read(|product| {
+                    leftovers_in(product, group).get(&owner).is_some_and(|now| now == slots)
+                })
+            };
+            if !is_same() {
+                return Err(of_server("the slots have just changed their group"));
+            }
+            leftovers.delete(&slot_set(slots)).await.map_err(of_server)?;
+            if primary_of(control, group).as_ref() != Some(&transfer.request().source) {
+                return Err(of_server("the primary was replaced during the deletion"));
+            }
+        }
+        control.change(|product| Ok(cleaned(product, group, slots))).await.map(drop)
+    }
+}

@@ -1,0 +1,170 @@
+//! The dashboard copies slots, while clients write and while servers and leaders change.
+
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use integration::moves::{check_keys, keys, write_keys};
+use integration::ports::free_port;
+use integration::{KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::scene::{PATIENCE, is_idle, proxy_of, sizes};
+
+const KEYS: usize = 400;
+
+/// Group 1 has all slots and keys. The other groups are empty.
+struct Scene {
+    proxy: KeywayProxy,
+    dashboard: KeywayDashboard,
+    servers: Vec<RedisServer>,
+    dir: TempDir,
+    client: RawClient,
+    count: u64,
+}
+
+impl Scene {
+    fn start(groups: usize) -> Self {
+        let dir = TempDir::new().expect("make a folder");
+        let servers: Vec<RedisServer> = (0..groups).map(|_| RedisServer::start()).collect();
+        let dashboard = KeywayDashboard::copying(dir.path(), free_port());
+        let proxy = proxy_of(&dashboard);
+        dashboard.add_servers(&[servers[0].addr()]);
+        dashboard.add_servers(&Vec::from_iter(servers[1..].iter().map(RedisServer::addr)));
+        write_keys(&mut proxy.client(), KEYS, 10);
+        Self { client: proxy.client(), proxy, dashboard, servers, dir, count: 0 }
+    }
+
+    /// Counts with a script that does not declare its key, until the product has a property.
+    fn count_until(&mut self, is_reached: impl Fn(&Value) -> bool) -> Value {
+        wait_until("the product has reached a state", PATIENCE, || {
+            self.count += 1;
+            let reply =
+                self.client.text(&["EVAL", "return redis.call('INCR', '{a}count')", "1", "a"]);
+            assert_eq!(reply, format!(":{}\r\n", self.count));
+            let product = self.dashboard.product()?;
+            if is_reached(&product) { Ok(product) } else { Err(product["migrations"].to_string()) }
+        })
+    }
+
+    fn limit(&self, keys_per_second: u64) {
+        self.dashboard.expect(&json!({"order": "limit_migrations", "keys_per_second": keys_per_second, "bytes_per_second": 0}));
+    }
+
+    /// Starts a slow copy of all slots to group 2.
+    fn begin_copy(&mut self) {
+        self.limit(10);
+        let slots = Vec::from_iter((0..1024).map(|slot| (slot, 2)));
+        self.dashboard.expect(&json!({"order": "migrate", "slots": slots}));
+        self.wait_for_copy();
+    }
+
+    fn wait_for_copy(&mut self) {
+        self.count_until(|product| {
+            let first = &product["migrations"][0];
+            first["copy"]["phase"] == "copying"
+                && first["keys"].as_u64() > Some(0)
+                && product["waiting"] == ""
+        });
+    }
+
+    fn finish(&mut self, expected: &[usize]) {
+        self.limit(0);
+        let product = self.count_until(is_idle);
+        assert_eq!(sizes(&product), expected);
+        self.count_until(|_| true);
+        check_keys(&mut self.proxy.client(), KEYS, 10);
+        assert_eq!(self.proxy.client().text(&["DBSIZE"]), format!(":{}\r\n", KEYS + 1));
+    }
+
+    fn add_replica(&mut self, group: u16) -> usize {
+        self.servers.push(RedisServer::start());
+        let addr = self.servers.last().expect("a server").addr().to_string();
+        self.dashboard.expect(&json!({"order": "add_replica", "group": group, "addr": addr}));
+        self.servers.len() - 1
+    }
+
+    fn promote(&self, group: u16, server: usize) {
+        let order = json!({"order": "promote", "group": group, "addr": self.servers[server].addr().to_string()});
+        wait_until("the replica is promoted", PATIENCE, || self.dashboard.order(&order));
+    }
+}
+
+#[test]
+fn one_snapshot_serves_all_targets_of_a_rebalance() {
+    let mut scene = Scene::start(4);
+    scene.count_until(|_| true);
+    let mut order = json!({"order": "rebalance", "is_confirmed": true});
+    let refusal = scene.dashboard.order(&order).unwrap_err();
+    assert!(refusal.contains("has all keys so far"), "{refusal}");
+    order["allow"] = json!({"scripts": true});
+    scene.dashboard.expect(&order);
+    scene.finish(&[256; 4]);
+    assert_eq!(scene.servers[0].info("stats", "sync_full").as_deref(), Some("1"));
+    assert_eq!(scene.servers[0].calls("migrate"), 0);
+}
+
+#[test]
+fn a_cancel_deletes_the_copy_and_clients_never_see_it() {
+    let mut scene = Scene::start(2);
+    scene.dashboard.expect(&json!({"order": "migrate", "slots": [[0, 2]]}));
+    scene.count_until(is_idle);
+    let served = keys(&scene.servers[1]);
+    scene.limit(10);
+    let slots = Vec::from_iter(1..1024);
+    scene.dashboard.expect(
+        &json!({"order": "migrate", "slots": Vec::from_iter(slots.iter().map(|slot| (slot, 2)))}),
+    );
+    scene.wait_for_copy();
+    assert!(keys(&scene.servers[1]) > served);
+    assert!(scene.client.text(&["KEYS", "key:*"]).starts_with(&format!("*{KEYS}\r\n")));
+    scene.dashboard.expect(&json!({"order": "cancel_migrations", "slots": slots}));
+    scene.finish(&[1023, 1]);
+    assert_eq!(keys(&scene.servers[1]), served);
+}
+
+#[test]
+fn replicas_of_both_groups_are_promoted_during_a_copy() {
+    let mut scene = Scene::start(2);
+    let replicas = [scene.add_replica(1), scene.add_replica(2)];
+    scene.begin_copy();
+    for (group, replica) in [1, 2].into_iter().zip(replicas) {
+        scene.promote(group, replica);
+        scene.wait_for_copy();
+    }
+    scene.finish(&[0, 1024]);
+    assert_eq!(replicas.map(|replica| keys(&scene.servers[replica])), [0, KEYS as u64 + 1]);
+}
+
+#[test]
+fn the_next_leader_deletes_a_copy_and_starts_again() {
+    let mut scene = Scene::start(2);
+    scene.begin_copy();
+    let port = scene.dashboard.addr().port();
+    scene.dashboard.kill();
+    assert_eq!(scene.servers[1].client().text(&["SET", "deleted-meanwhile", "1"]), "+OK\r\n");
+    scene.dashboard = KeywayDashboard::copying(scene.dir.path(), port);
+    scene.count_until(|_| true);
+    scene.finish(&[0, 1024]);
+}
+
+#[test]
+fn a_copy_on_a_dead_target_is_deleted_when_it_returns() {
+    let mut scene = Scene::start(2);
+    scene.begin_copy();
+    assert_eq!(scene.servers[1].client().text(&["SAVE"]), "+OK\r\n");
+    scene.servers[1].kill();
+    scene.count_until(|product| product["migrations"][0]["error"].is_string());
+    scene
+        .dashboard
+        .expect(&json!({"order": "cancel_migrations", "slots": Vec::from_iter(0..1024)}));
+    let has_warning =
+        |product: &Value| product["warnings"].to_string().contains("cannot delete them");
+    scene.count_until(|product| is_idle(product) && has_warning(product));
+    let refusal =
+        scene.dashboard.confirm(&json!({"order": "assign", "slots": [[5, 2]]})).unwrap_err();
+    assert!(refusal.contains("group 2 has outdated keys of slot 5"), "{refusal}");
+    scene.servers[1].restart();
+    scene.count_until(|product| !has_warning(product));
+    assert_eq!(keys(&scene.servers[1]), 0);
+    scene.finish(&[1024, 0]);
+}

@@ -1,0 +1,259 @@
+//! The steps of a batch whose slots are copied.
+//!
+//! | step              | what happens                                                                      |
+//! |-------------------|-----------------------------------------------------------------------------------|
+//! | `Wait`            | [`begin`] checks the servers, and may fall back to moving keys one by one         |
+//! | `Copy`            | [`catch_up`] copies the snapshot and follows the changes                          |
+//! | `Fill(Locked)`    | [`hold`] locks the slots on all proxies, and completes the copy                   |
+//! | `Fill(Migrating)` | the proxies unlock the slots, on the target: the switch (`lock.rs`)               |
+//! | `Delete`          | [`delete`] deletes the keys on the source, or a copy that has ended on the target |
+//!
+//! A copy only lives in its process. After a restart, it is deleted and begins again.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use admin_api::moves::CopyPhase;
+use admin_api::{SlotForm, SlotSet};
+use routing::BackendAddr;
+use routing::slot_move::{MoveEvent, MovePhase};
+use slog::{info, warn};
+use transfer::{Leftovers, SlotCopy, check_clients};
+
+use crate::accept::ask_readiness;
+use crate::engine::{note_error, save};
+use crate::lock;
+use crate::steps::{Named, ask_tables, proxies, with_batch};
+use crate::work::Work;
+
+/// How often a copy checks for a cancel that it may have missed.
+const CANCEL_CHECK_PERIOD: Duration = Duration::from_secs(1);
+
+/// Why slots cannot be copied whose keys are on both servers.
+pub(crate) const PARTLY_MOVED: &str = "some of them migrate already";
+
+/// The copy of a batch, between its steps.
+#[derive(Default)]
+pub(crate) enum CopyState {
+    /// There is none, and the target may have a part of an earlier one.
+    #[default]
+    Ended,
+    /// The target is checked, and has no keys of the slots.
+    Prepared,
+    Running(Box<SlotCopy>),
+}
+
+fn proxies_of(work: &Work) -> Vec<Named> {
+    proxies(&work.moves, &work.run.record.borrow().request.proxies)
+}
+
+/// Prepares a copy. False if the keys have to move one by one instead.
+pub(crate) async fn begin(
+    work: &Work,
+    is_unmoved: bool,
+    is_target_new: bool,
+) -> Result<bool, String> {
+    if !is_unmoved {
+        work.transfer().exclude_copy(PARTLY_MOVED.to_owned());
+    }
+    let transfer = work.transfer().with_chosen_method().await.map_err(text)?;
+    if transfer.is_copy() {
+        return transfer
+            .with_new_target(is_target_new)
+            .prepare_copy()
+            .await
+            .map(|()| true)
+            .map_err(text);
+    }
+    let request = work.run.record.borrow().request.clone();
+    let reports = ask_readiness(&proxies_of(work), &request).await.map_err(text)?;
+    let refusal = transfer.copy_refusal().unwrap_or("the slots are not copied").to_owned();
+    if check_clients(&[transfer], &reports).await.is_err() {
+        return Err(format!(
+            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause, or cancel \
+             this move and request it with `--method migrate`"
+        ));
+    }
+    warn!(work.log, "keys move one by one"; "slots" => %work.slots, "reason" => &refusal);
+    work.run.warning.replace(Some(fallback_warning(&refusal)));
+    Ok(false)
+}
+
+/// What an operator is shown if `auto` does not copy.
+pub(crate) fn fallback_warning(refusal: &str) -> String {
+    format!("keys move one by one, because {refusal}")
+}
+
+/// Copies until the slots can be locked. `None`: the move was cancelled.
+pub(crate) async fn catch_up(work: &Work, state: &mut CopyState) -> Option<MoveEvent> {
+    let copied = async {
+        let mut copy = match std::mem::take(state) {
+            CopyState::Ended => return Ok(None),
+            CopyState::Prepared => {
+                let copy = SlotCopy::connect(&[work.transfer()], work.moves.directory())
+                    .await
+                    .map_err(text)?;
+                // ORDER: a newer move ends the connections that exist when it begins.
+                check_unchanged(work).await?;
+                Box::new(copy)
+            }
+            CopyState::Running(copy) => copy,
+        };
+        copy.catch_up().await.map_err(text)?;
+        Ok::<_, String>(Some(copy))
+    };
+    let cancelled = async {
+        while !work.run.record.borrow().is_cancelled {
+            work.run.wait(CANCEL_CHECK_PERIOD).await;
+        }
+    };
+    let copied = tokio::select! {
+        biased;
+        () = cancelled => return None,
+        copied = copied => copied,
+    };
+    match copied {
+        Ok(Some(copy)) => {
+            *state = CopyState::Running(copy);
+            return Some(MoveEvent::CaughtUp);
+        }
+        Ok(None) => {}
+        Err(error) => note_error(&work.moves, &work.run, work.index, &error),
+    }
+    Some(MoveEvent::CopyFailed)
+}
+
+/// Locks the slots, and completes the copy.
+pub(crate) async fn hold(work: &Work, state: &mut CopyState) -> Result<MoveEvent, String> {
+    let CopyState::Running(copy) = state else { return Ok(MoveEvent::NotAllAgreed) };
+    let settled = match lock::lock(work).await? {
+        MoveEvent::AllAgreed => {
+            copy.settle(async { _ = lock::revert(work).await }).await.map_err(text)
+        }
+        // A proxy refuses the lock if the slots have another source by now.
+        _ => {
+            lock::revert(work).await;
+            match ask_tables(&proxies_of(work)).await {
+                Ok(tables) => check_source(work, &tables).map(|()| false),
+                Err(_) => Ok(false),
+            }
+        }
+    };
+    match settled {
+        Ok(true) => return Ok(MoveEvent::AllAgreed),
+        Ok(false) => {}
+        Err(error) => {
+            *state = CopyState::Ended;
+            note_error(&work.moves, &work.run, work.index, &error);
+        }
+    }
+    Ok(MoveEvent::NotAllAgreed)
+}
+
+/// Checks that the source serves the slots, and that no other move has them.
+async fn check_unchanged(work: &Work) -> Result<(), String> {
+    let proxies = proxies_of(work);
+    if let Some(slot) = moved_by_others(work, &proxies).await?.iter().next() {
+        return Err(format!("slot {slot} is part of a move that another proxy runs"));
+    }
+    check_source(work, &ask_tables(&proxies).await?)
+}
+
+fn check_source(work: &Work, tables: &[Vec<SlotForm>]) -> Result<(), String> {
+    let mut forms =
+        tables.iter().flatten().filter(|form| !form.locked && work.slot_of_batch(form).is_some());
+    match forms
+        .find(|form| form.backend_addr != work.source.as_str() || !form.migrate_from.is_empty())
+    {
+        Some(form) => Err(format!("slot {} is no longer served by {} alone", form.id, work.source)),
+        None => Ok(()),
+    }
+}
+
+/// The slots of the batch that belong to moves of other proxies.
+async fn moved_by_others(work: &Work, proxies: &[Named]) -> Result<SlotSet, String> {
+    let mut slots = Vec::new();
+    for (_, proxy) in proxies.iter().skip(1) {
+        let state = proxy.mover().await.map_err(|error| format!("{}: {error}", proxy.name()))?;
+        slots.extend(state.moving.iter().filter(|slot| work.slots.contains(*slot)));
+    }
+    Ok(SlotSet::of(slots))
+}
+
+/// Deletes the keys of the slots on the server that does not serve them. A cancelled move gives up if that fails.
+pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
+    let is_copy = work.phase() == Some(MovePhase::Discarding);
+    let phase = if is_copy { CopyPhase::Discarding } else { CopyPhase::Cleaning };
+    with_batch(work, |batch| batch.copy = Some(phase.into()));
+    let proxies = proxies_of(work);
+    if follow_failovers(work, &ask_tables(&proxies).await?).await {
+        return Ok(None);
+    }
+    let transfer = if is_copy { work.transfer().reversed() } else { work.transfer() };
+    let server = transfer.request().source.clone();
+    let deleted = async {
+        let leftovers = Leftovers::connect(transfer).await.map_err(text)?;
+        // INVARIANT M-3. ORDER: a newer move ends the connections that exist when it begins.
+        let moving = moved_by_others(work, &proxies).await?;
+        let tables = ask_tables(&proxies).await?;
+        let is_used = |form: &&SlotForm| {
+            form.locked
+                || [&form.backend_addr, &form.migrate_from]
+                    .iter()
+                    .any(|addr| *addr == server.as_str())
+        };
+        let used: BTreeSet<u16> =
+            tables.iter().flatten().filter(is_used).map(|form| form.id).collect();
+        let unused = work
+            .slots
+            .iter()
+            .filter(|slot| !used.contains(&slot.number()) && !moving.contains(*slot));
+        leftovers.delete(&SlotSet::of(unused.collect())).await.map_err(text)
+    };
+    match deleted.await {
+        Err(error) if work.run.record.borrow().is_cancelled => {
+            let slots = &work.slots;
+            let warning = format!(
+                "{server} keeps stray keys of slots {slots}, which it does not serve: {error}"
+            );
+            warn!(work.log, "a cancelled move leaves stray keys"; "server" => %server, "error" => error);
+            work.run.warning.replace(Some(warning));
+        }
+        deleted => deleted?,
+    }
+    Ok(Some(MoveEvent::KeysDeleted))
+}
+
+/// Uses the primaries that Sentinels have chosen for the groups of the batch. True if one has changed.
+pub(crate) async fn follow_failovers(work: &Work, tables: &[Vec<SlotForm>]) -> bool {
+    let replacement = |group: u32, old: &BackendAddr| {
+        let of_group =
+            |form: &&SlotForm| group > 0 && form.backend_addr_group_id == i64::from(group);
+        let mut addrs =
+            tables.iter().flatten().filter(of_group).map(|form| form.backend_addr.as_str());
+        let first = addrs.next().filter(|first| *first != old.as_str())?;
+        addrs.all(|addr| addr == first).then(|| first.parse::<BackendAddr>().ok())?
+    };
+    let source_group = with_batch(work, |batch| batch.source_group).unwrap_or_default();
+    let target_group = work.run.record.borrow().target_group;
+    // A move within one group replaces its server.
+    if source_group == target_group {
+        return false;
+    }
+    let (source, target) =
+        (replacement(source_group, &work.source), replacement(target_group, &work.target));
+    let Some(new) = source.as_ref().or(target.as_ref()) else { return false };
+    info!(work.log, "a server of a move was replaced, using the new one"; "new" => %new);
+    if let Some(source) = source {
+        with_batch(work, |batch| batch.source = source);
+    }
+    if let Some(target) = target {
+        work.run.record.borrow_mut().target = target;
+    }
+    save(&work.moves).await;
+    true
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}

@@ -1,0 +1,149 @@
+//! Reads the snapshots (RDB) and the `DUMP` payloads of Redis 3.2 to 8.8 and Valkey 7.2 to 9.1.
+//!
+//! A [`Visitor`] chooses keys, and receives each value in a form that its destination accepts: as one payload for
+//! `RESTORE` if it is small and the destination has its encoding, otherwise element by element.
+//!
+//! | file          | content                                             |
+//! |---------------|-----------------------------------------------------|
+//! | `snapshot.rs` | the header, the keys and the checksum of a snapshot |
+//! | `value.rs`    | the encodings of values                             |
+//! | `stream.rs`   | the entries and the groups of a stream              |
+//! | `packed.rs`   | ziplists, listpacks and sets of integers            |
+//! | `cursor.rs`   | lengths and strings                                 |
+//! | `format.rs`   | which servers have which encodings                  |
+//!
+//! Pure. Bounds: the reader holds one element, or one value that cannot be split: that of a module, an array, or the groups
+//! of a stream. Each has at most [`ELEMENT_BYTES_MAX`] bytes. No memory is allocated for lengths that are only announced.
+
+mod cursor;
+mod format;
+mod packed;
+mod snapshot;
+mod stream;
+#[cfg(test)]
+mod tests;
+mod value;
+
+use std::borrow::Cow;
+
+use thiserror::Error;
+
+pub use format::RdbFormat;
+pub use snapshot::{SnapshotReader, read_payload};
+pub use stream::StreamId;
+
+/// The limit for an element, and for a value that cannot be split.
+pub const ELEMENT_BYTES_MAX: usize = 1 << 30;
+
+/// A value above this size is split into its elements. A server restores a smaller one in a few milliseconds.
+pub const SPLIT_BYTES: u64 = 256 << 10;
+
+/// Why a snapshot or a payload cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum RdbError {
+    /// The input ends too early.
+    #[error("it is incomplete")]
+    Incomplete,
+    /// The input is damaged.
+    #[error("it is damaged: {0}")]
+    Invalid(&'static str),
+    /// It has a type of a newer server, so the rest cannot be read.
+    #[error("it has the unknown type {number} of format {format}")]
+    UnknownType {
+        /// The number of the type.
+        number: u8,
+        /// The format of the input.
+        format: RdbFormat,
+    },
+    /// An element is larger than [`ELEMENT_BYTES_MAX`].
+    #[error("it has an element of more than {ELEMENT_BYTES_MAX} bytes")]
+    TooLarge,
+    /// The destination of a key cannot store its value.
+    #[error("the target does not support {feature}")]
+    Unsupported {
+        /// The key.
+        key: Vec<u8>,
+        /// What its value needs.
+        feature: &'static str,
+    },
+}
+
+/// A key without its value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyHeader {
+    /// Its database.
+    pub database: u32,
+    /// Its name.
+    pub name: Vec<u8>,
+    /// When it expires, in milliseconds since 1970.
+    pub deadline: Option<u64>,
+}
+
+/// A part of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ValuePart<'a> {
+    /// The whole value, for `RESTORE`.
+    Payload(&'a [u8]),
+    /// A piece of a string.
+    Text {
+        /// The bytes.
+        bytes: &'a [u8],
+        /// The string begins with them.
+        is_first: bool,
+    },
+    /// The next element of a list.
+    Item(&'a [u8]),
+    /// A member of a set.
+    Member(&'a [u8]),
+    /// A member of a sorted set.
+    Scored {
+        /// The member.
+        member: &'a [u8],
+        /// Its score as text.
+        score: &'a [u8],
+    },
+    /// A field of a hash.
+    Field {
+        /// The field.
+        name: &'a [u8],
+        /// Its value.
+        value: &'a [u8],
+        /// When it expires, in milliseconds since 1970.
+        deadline: Option<u64>,
+    },
+    /// A stream begins. Entries and [`Self::StreamEnd`] follow.
+    StreamStart,
+    /// The next entry of a stream.
+    Entry {
+        /// Its id.
+        id: StreamId,
+        /// Its fields, each followed by its value.
+        fields: &'a [Cow<'a, [u8]>],
+    },
+    /// The end of a stream.
+    StreamEnd {
+        /// The stream without entries, for a `RESTORE` *before* the first entry is added. Commands could not create
+        /// pending entries that were deleted from the stream.
+        groups: &'a [u8],
+        /// The highest id that it has ever had.
+        last_id: StreamId,
+        /// The number of entries that were ever added, and the highest deleted id, if the destination has these.
+        history: Option<(u64, StreamId)>,
+    },
+    /// The end of the value.
+    End {
+        /// Its approximate size.
+        bytes: u64,
+        /// It is a hash whose fields may expire.
+        has_field_deadlines: bool,
+    },
+}
+
+/// Receives keys.
+pub trait Visitor {
+    /// The format of the server that receives this key. `None` skips it.
+    fn destination(&mut self, name: &[u8]) -> Option<RdbFormat>;
+
+    /// Receives the next part of a key.
+    fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>);
+}

@@ -1,0 +1,278 @@
+//! Reads a snapshot while it arrives, and the payload of one key.
+//!
+//! ```text
+//! header ─► (database | deadline | other data | type, key, value)* ─► end, checksum
+//! ```
+//!
+//! Functions, and the data of modules that belongs to no key, are skipped.
+
+use crc::{Digest, Table};
+
+use crate::cursor::RdbCursor;
+use crate::format::{CHECKSUM, Encoding};
+use crate::value::{PartSink, ValueReader, unsupported};
+use crate::{ELEMENT_BYTES_MAX, KeyHeader, RdbError, RdbFormat, SPLIT_BYTES, ValuePart, Visitor};
+
+/// An incomplete element above this size is only read again when the input has grown by half.
+const RETRIED_BYTES_MAX: usize = 1 << 20;
+
+/// A buffer above this size is freed after use.
+const KEPT_BYTES_MAX: usize = 4 << 20;
+
+/// The format and the checksum after a payload.
+const FOOTER_BYTES: usize = 10;
+
+#[derive(Clone, Copy, Debug)]
+enum SnapshotStep {
+    Header,
+    /// A key, or other data.
+    Entry,
+    /// The value of a chosen key, with the number of its type.
+    Choice {
+        number: u8,
+        destination: RdbFormat,
+    },
+    /// The rest of a value. Without a destination it is skipped.
+    Value {
+        reader: ValueReader,
+        destination: Option<RdbFormat>,
+    },
+    Checksum,
+    Over,
+}
+
+/// The state between two steps.
+struct SnapshotParser {
+    step: SnapshotStep,
+    format: RdbFormat,
+    key: KeyHeader,
+    payload: Vec<u8>,
+}
+
+/// Reads a snapshot in pieces of any size.
+pub struct SnapshotReader {
+    parser: SnapshotParser,
+    /// The input that no step has used yet.
+    unread: Vec<u8>,
+    /// The length of `unread` at which the next step is tried.
+    awaited: usize,
+    digest: Digest<'static, u64, Table<16>>,
+}
+
+impl Default for SnapshotReader {
+    fn default() -> Self {
+        let parser = SnapshotParser::new(SnapshotStep::Header, RdbFormat(0), KeyHeader::default());
+        Self { parser, unread: Vec::new(), awaited: 0, digest: CHECKSUM.digest() }
+    }
+}
+
+impl SnapshotReader {
+    /// Reads more of the snapshot. `is_last`: no input follows. Bytes after its end are ignored.
+    ///
+    /// # Errors
+    /// See [`RdbError`]. The visitor may have received damaged values before a wrong checksum is found.
+    pub fn read(
+        &mut self,
+        bytes: &[u8],
+        is_last: bool,
+        visitor: &mut impl Visitor,
+    ) -> Result<(), RdbError> {
+        if matches!(self.parser.step, SnapshotStep::Over) {
+            return Ok(());
+        }
+        self.unread.extend_from_slice(bytes);
+        if self.unread.len() < self.awaited && !is_last {
+            return Ok(());
+        }
+        let start = RdbCursor { rest: &self.unread };
+        let mut cursor = start;
+        let read = self.parser.read(&mut cursor, visitor);
+        self.digest.update(cursor.since(start));
+        let used = cursor.since(start).len();
+        let checked = read.and_then(|()| Ok(u64::from_le_bytes(cursor.array()?)));
+        match checked {
+            Err(RdbError::Incomplete) if !is_last => self.keep_rest(used),
+            Err(error) => Err(error),
+            // 0: `rdbchecksum no`.
+            Ok(checksum) if checksum == 0 || checksum == self.digest.clone().finalize() => {
+                self.parser.step = SnapshotStep::Over;
+                Ok(())
+            }
+            Ok(_) => Err(RdbError::Invalid("its checksum is wrong")),
+        }
+    }
+
+    fn keep_rest(&mut self, used: usize) -> Result<(), RdbError> {
+        self.unread.drain(..used);
+        let len = self.unread.len();
+        if len > ELEMENT_BYTES_MAX {
+            return Err(RdbError::TooLarge);
+        }
+        self.awaited = if len > RETRIED_BYTES_MAX { len + len / 2 } else { 0 };
+        if used > KEPT_BYTES_MAX {
+            self.unread.shrink_to_fit();
+            self.parser.payload = Vec::new();
+        }
+        Ok(())
+    }
+}
+
+/// Passes the reply to `DUMP` to a visitor, as the value of a key.
+///
+/// # Errors
+/// See [`RdbError`].
+pub fn read_payload(
+    key: KeyHeader,
+    payload: &[u8],
+    visitor: &mut impl Visitor,
+) -> Result<(), RdbError> {
+    let (value, &[low, high, ref checksum @ ..]) =
+        payload.split_last_chunk::<FOOTER_BYTES>().ok_or(RdbError::Incomplete)?;
+    let covered = payload.get(..payload.len() - checksum.len()).unwrap_or_default();
+    if CHECKSUM.checksum(covered) != u64::from_le_bytes(*checksum) {
+        return Err(RdbError::Invalid("its checksum is wrong"));
+    }
+    let Some(destination) = visitor.destination(&key.name) else { return Ok(()) };
+    let mut cursor = RdbCursor { rest: value };
+    let step = SnapshotStep::Choice { number: cursor.byte()?, destination };
+    let mut parser = SnapshotParser::new(step, RdbFormat(u16::from_le_bytes([low, high])), key);
+    while !matches!(parser.step, SnapshotStep::Entry) {
+        parser.take_step(&mut cursor, visitor)?;
+    }
+    cursor.rest.is_empty().then_some(()).ok_or(RdbError::Invalid("bytes follow its value"))
+}
+
+impl SnapshotParser {
+    fn new(step: SnapshotStep, format: RdbFormat, key: KeyHeader) -> Self {
+        Self { step, format, key, payload: Vec::new() }
+    }
+
+    /// Reads up to the checksum. After an error, the cursor is at the step that has failed.
+    fn read(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        visitor: &mut impl Visitor,
+    ) -> Result<(), RdbError> {
+        while !matches!(self.step, SnapshotStep::Checksum) {
+            self.take_step(cursor, visitor)?;
+        }
+        Ok(())
+    }
+
+    fn take_step(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        visitor: &mut impl Visitor,
+    ) -> Result<(), RdbError> {
+        let mut at = *cursor;
+        self.step = match self.step {
+            SnapshotStep::Header => {
+                self.format = header(at.array()?)?;
+                SnapshotStep::Entry
+            }
+            SnapshotStep::Entry => self.entry(&mut at, visitor)?,
+            SnapshotStep::Choice { number, destination } => {
+                self.choose(&mut at, number, destination, visitor)?
+            }
+            SnapshotStep::Value { mut reader, destination } => {
+                let key = &self.key;
+                let visit = &mut |part: ValuePart<'_>| visitor.visit(key, part);
+                let mut sink =
+                    destination.map(|destination| PartSink { key: &key.name, destination, visit });
+                reader.read(&mut at, sink.as_mut())?;
+                match reader.is_over() {
+                    true => self.end_value(destination.map(|_| reader), visitor),
+                    false => SnapshotStep::Value { reader, destination },
+                }
+            }
+            step @ (SnapshotStep::Checksum | SnapshotStep::Over) => step,
+        };
+        *cursor = at;
+        Ok(())
+    }
+
+    fn entry(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        visitor: &mut impl Visitor,
+    ) -> Result<SnapshotStep, RdbError> {
+        match cursor.byte()? {
+            // A function library.
+            245 => drop(cursor.string()?),
+            247 => cursor.skip_module_data()?,
+            // The idle time and the frequency of the next key.
+            248 => cursor.skip_lengths(1)?,
+            249 => drop(cursor.byte()?),
+            // A property of the server.
+            250 => drop((cursor.string()?, cursor.string()?)),
+            // The size of a database.
+            251 => cursor.skip_lengths(2)?,
+            252 => self.key.deadline = Some(cursor.time()?.unwrap_or(0)),
+            254 => {
+                let database = u32::try_from(cursor.length()?);
+                self.key.database = database.map_err(|_| RdbError::Invalid("a wrong database"))?;
+            }
+            255 => return Ok(SnapshotStep::Checksum),
+            number => {
+                let reader = ValueReader::new(self.format.encoding(number)?);
+                let name = cursor.string()?.text()?;
+                let Some(destination) = visitor.destination(&name) else {
+                    return Ok(SnapshotStep::Value { reader, destination: None });
+                };
+                self.key.name.clear();
+                self.key.name.extend_from_slice(&name);
+                return Ok(SnapshotStep::Choice { number, destination });
+            }
+        }
+        Ok(SnapshotStep::Entry)
+    }
+
+    /// Passes a value on as a whole if that is possible. Otherwise its elements follow.
+    fn choose(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        number: u8,
+        destination: RdbFormat,
+        visitor: &mut impl Visitor,
+    ) -> Result<SnapshotStep, RdbError> {
+        let encoding = self.format.encoding(number)?;
+        let mut reader = ValueReader::new(encoding);
+        let in_elements = SnapshotStep::Value { reader, destination: Some(destination) };
+        let is_known = destination.encoding(number) == Ok(encoding);
+        match encoding.indivisible_type() {
+            Some(feature) if !is_known => return Err(unsupported(&self.key.name, feature)),
+            None if !is_known || encoding == Encoding::Text => return Ok(in_elements),
+            _ => {}
+        }
+        let mut end = *cursor;
+        while !reader.is_over() {
+            if reader.bytes > SPLIT_BYTES {
+                return Ok(in_elements);
+            }
+            reader.read(&mut end, None)?;
+        }
+        destination.write_payload(number, end.since(*cursor), &mut self.payload);
+        visitor.visit(&self.key, ValuePart::Payload(&self.payload));
+        *cursor = end;
+        Ok(self.end_value(Some(reader), visitor))
+    }
+
+    fn end_value(
+        &mut self,
+        visited: Option<ValueReader>,
+        visitor: &mut impl Visitor,
+    ) -> SnapshotStep {
+        if let Some(ValueReader { bytes, encoding, .. }) = visited {
+            let has_field_deadlines = encoding.has_field_deadlines();
+            visitor.visit(&self.key, ValuePart::End { bytes, has_field_deadlines });
+        }
+        self.key.deadline = None;
+        SnapshotStep::Entry
+    }
+}
+
+fn header(bytes: [u8; 9]) -> Result<RdbFormat, RdbError> {
+    let digits = bytes.strip_prefix(b"REDIS").or_else(|| bytes.strip_prefix(b"VALKEY"));
+    let version = digits.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+    version.map(RdbFormat).ok_or(RdbError::Invalid("it has no header"))
+}

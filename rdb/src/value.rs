@@ -1,0 +1,296 @@
+//! Reads one value in steps, so that a large one is never in memory.
+//!
+//! A step reads an element or a node of elements. It passes them on only after it has read all their bytes, so it can be
+//! repeated when more input has arrived.
+
+use crate::cursor::{RdbCursor, RdbString, StringStart};
+use crate::format::Encoding;
+use crate::packed::{PackedReader, Packing};
+use crate::stream::{self, StreamState};
+use crate::{RdbError, RdbFormat, ValuePart};
+
+/// The size of the pieces of a string.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// What an element adds to the size of its value, beyond its bytes.
+const ELEMENT_OVERHEAD_BYTES: u64 = 32;
+
+/// A node of a quicklist that is one large element.
+const PLAIN_NODE: u64 = 1;
+
+/// Receives the parts of a value.
+pub(crate) struct PartSink<'s> {
+    pub(crate) key: &'s [u8],
+    pub(crate) destination: RdbFormat,
+    pub(crate) visit: &'s mut dyn FnMut(ValuePart<'_>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ValueStep {
+    Start,
+    /// So many elements or nodes follow.
+    Elements(u64),
+    /// So many bytes of a string follow.
+    Text {
+        left: u64,
+        is_first: bool,
+    },
+    Over,
+}
+
+/// See the module.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ValueReader {
+    pub(crate) encoding: Encoding,
+    step: ValueStep,
+    /// The earliest deadline of a field.
+    earliest: u64,
+    /// The approximate size of what was read.
+    pub(crate) bytes: u64,
+}
+
+impl ValueReader {
+    pub(crate) fn new(encoding: Encoding) -> Self {
+        Self { encoding, step: ValueStep::Start, earliest: 0, bytes: 0 }
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.step == ValueStep::Over
+    }
+
+    /// Takes the next step. Without a sink, nothing is decoded. After an error, the reader and the cursor are unchanged.
+    pub(crate) fn read(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        sink: Option<&mut PartSink<'_>>,
+    ) -> Result<(), RdbError> {
+        let (mut next, mut at) = (*self, *cursor);
+        next.step = match self.step {
+            ValueStep::Start => next.start(&mut at, sink)?,
+            ValueStep::Elements(0) => next.end(&mut at, sink).map(|()| ValueStep::Over)?,
+            ValueStep::Elements(left) => {
+                next.bytes += ELEMENT_OVERHEAD_BYTES;
+                next.element(&mut at, sink).map(|()| ValueStep::Elements(left - 1))?
+            }
+            ValueStep::Text { left, is_first } => {
+                let bytes = at.bytes(left.min(PIECE_BYTES as u64))?;
+                next.bytes += bytes.len() as u64;
+                if let Some(sink) = sink {
+                    (sink.visit)(ValuePart::Text { bytes, is_first });
+                }
+                match left - bytes.len() as u64 {
+                    0 => ValueStep::Over,
+                    left => ValueStep::Text { left, is_first: false },
+                }
+            }
+            ValueStep::Over => ValueStep::Over,
+        };
+        (*self, *cursor) = (next, at);
+        Ok(())
+    }
+
+    fn start(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        sink: Option<&mut PartSink<'_>>,
+    ) -> Result<ValueStep, RdbError> {
+        let start = *cursor;
+        match self.encoding {
+            Encoding::Text => return self.start_text(cursor, sink),
+            Encoding::Module => cursor.skip_module_data()?,
+            Encoding::Array => skip_array(cursor)?,
+            encoding => {
+                if matches!(
+                    encoding,
+                    Encoding::RedisHashWithDeadlines | Encoding::ListpackHashWithDeadlines
+                ) {
+                    self.earliest = cursor.time()?.unwrap_or(0);
+                }
+                let count = if packing(encoding).is_some() { 1 } else { cursor.length()? };
+                if let (Encoding::Stream(_), Some(sink)) = (encoding, sink) {
+                    stream_type(sink, 1)?;
+                    (sink.visit)(ValuePart::StreamStart);
+                }
+                return Ok(ValueStep::Elements(count));
+            }
+        }
+        self.bytes += cursor.since(start).len() as u64;
+        Ok(ValueStep::Over)
+    }
+
+    fn start_text(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        sink: Option<&mut PartSink<'_>>,
+    ) -> Result<ValueStep, RdbError> {
+        let mut after = *cursor;
+        let left = match after.string_start()? {
+            StringStart::Plain(len) => Some(len),
+            StringStart::Compressed { stored_len, .. } if sink.is_none() => Some(stored_len),
+            StringStart::Compressed { .. } | StringStart::Number(_) => None,
+        };
+        if let Some(left) = left {
+            *cursor = after;
+            return Ok(ValueStep::Text { left, is_first: true });
+        }
+        let text = self.string(cursor)?;
+        if let Some(sink) = sink {
+            let text = text.text()?;
+            let mut pieces = text.chunks(PIECE_BYTES);
+            let bytes = pieces.next().unwrap_or_default();
+            (sink.visit)(ValuePart::Text { bytes, is_first: true });
+            pieces.for_each(|bytes| (sink.visit)(ValuePart::Text { bytes, is_first: false }));
+        }
+        Ok(ValueStep::Over)
+    }
+
+    fn element(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        sink: Option<&mut PartSink<'_>>,
+    ) -> Result<(), RdbError> {
+        let encoding = self.encoding;
+        let prefix = match encoding {
+            Encoding::Quicklist | Encoding::RedisHashWithDeadlines => cursor.length()?,
+            _ => 0,
+        };
+        let first = self.string(cursor)?;
+        let (mut second, mut score, mut deadline) = (RdbString::Plain(b""), None, None);
+        match encoding {
+            Encoding::SortedSet => score = Some(f64::from_le_bytes(cursor.array()?)),
+            Encoding::OldSortedSet => second = RdbString::Plain(text_score(cursor)?),
+            Encoding::Hash | Encoding::Stream(_) => second = self.string(cursor)?,
+            Encoding::RedisHashWithDeadlines => {
+                second = self.string(cursor)?;
+                deadline = prefix.checked_sub(1).map(|later| self.earliest.saturating_add(later));
+            }
+            Encoding::ValkeyHashWithDeadlines => {
+                (second, deadline) = (self.string(cursor)?, cursor.time()?);
+            }
+            _ => {}
+        }
+        let Some(visit) = sink.map(|sink| &mut sink.visit) else { return Ok(()) };
+        let (first, second) = (first.text()?, second.text()?);
+        match encoding {
+            Encoding::List => visit(ValuePart::Item(&first)),
+            Encoding::Quicklist if prefix == PLAIN_NODE => visit(ValuePart::Item(&first)),
+            Encoding::Set => visit(ValuePart::Member(&first)),
+            Encoding::SortedSet | Encoding::OldSortedSet => {
+                // The shortest text that is parsed to the same number.
+                let exact = score.map(|score| format!("{score:?}"));
+                let score = exact.as_ref().map_or(&*second, String::as_bytes);
+                visit(ValuePart::Scored { member: &first, score });
+            }
+            Encoding::Hash
+            | Encoding::RedisHashWithDeadlines
+            | Encoding::ValkeyHashWithDeadlines => {
+                visit(ValuePart::Field { name: &first, value: &second, deadline });
+            }
+            Encoding::Stream(_) => stream::read_node(&first, &second, visit)?,
+            Encoding::OldQuicklist => unpack(encoding, Packing::Ziplist, &first, visit)?,
+            _ => unpack(encoding, packing(encoding).unwrap_or(Packing::Listpack), &first, visit)?,
+        }
+        Ok(())
+    }
+
+    fn end(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        sink: Option<&mut PartSink<'_>>,
+    ) -> Result<(), RdbError> {
+        let Encoding::Stream(revision) = self.encoding else { return Ok(()) };
+        let start = *cursor;
+        match sink {
+            None => drop(StreamState::read(cursor, revision, revision)?),
+            Some(sink) => {
+                // A server would derive the history of an old stream from its entries, which it gets later.
+                let (number, new) = stream_type(sink, revision.max(2))?;
+                let state = StreamState::read(cursor, revision, new)?;
+                let finished = state.finish(sink.destination, number, sink.visit);
+                finished.map_err(|feature| unsupported(sink.key, feature))?;
+            }
+        }
+        self.bytes += cursor.since(start).len() as u64;
+        Ok(())
+    }
+
+    fn string<'a>(&mut self, cursor: &mut RdbCursor<'a>) -> Result<RdbString<'a>, RdbError> {
+        cursor.string().inspect(|string| self.bytes += string.len() as u64)
+    }
+}
+
+pub(crate) fn unsupported(key: &[u8], feature: &'static str) -> RdbError {
+    RdbError::Unsupported { key: key.to_vec(), feature }
+}
+
+fn stream_type(sink: &PartSink<'_>, revision_max: u8) -> Result<(u8, u8), RdbError> {
+    sink.destination.stream_type(revision_max).ok_or_else(|| unsupported(sink.key, "streams"))
+}
+
+/// The form of a value that is one packed string.
+fn packing(encoding: Encoding) -> Option<Packing> {
+    match encoding {
+        Encoding::ZiplistList | Encoding::ZiplistSortedSet | Encoding::ZiplistHash => {
+            Some(Packing::Ziplist)
+        }
+        Encoding::ListpackSet
+        | Encoding::ListpackSortedSet
+        | Encoding::ListpackHash
+        | Encoding::ListpackHashWithDeadlines => Some(Packing::Listpack),
+        Encoding::IntegerSet => Some(Packing::Integers),
+        _ => None,
+    }
+}
+
+fn unpack(
+    encoding: Encoding,
+    packing: Packing,
+    bytes: &[u8],
+    visit: &mut dyn FnMut(ValuePart<'_>),
+) -> Result<(), RdbError> {
+    let mut packed = PackedReader::new(packing, bytes)?;
+    while !packed.is_over() {
+        let first = packed.text()?;
+        match encoding {
+            Encoding::IntegerSet | Encoding::ListpackSet => visit(ValuePart::Member(&first)),
+            Encoding::ZiplistSortedSet | Encoding::ListpackSortedSet => {
+                visit(ValuePart::Scored { member: &first, score: &packed.text()? });
+            }
+            Encoding::ZiplistHash | Encoding::ListpackHash => {
+                visit(ValuePart::Field { name: &first, value: &packed.text()?, deadline: None });
+            }
+            Encoding::ListpackHashWithDeadlines => {
+                let value = packed.text()?;
+                let deadline = u64::try_from(packed.number()?).ok().filter(|time| *time > 0);
+                visit(ValuePart::Field { name: &first, value: &value, deadline });
+            }
+            _ => visit(ValuePart::Item(&first)),
+        }
+    }
+    Ok(())
+}
+
+fn text_score<'a>(cursor: &mut RdbCursor<'a>) -> Result<&'a [u8], RdbError> {
+    match cursor.byte()? {
+        253 => Err(RdbError::Invalid("a score is not a number")),
+        254 => Ok(b"inf"),
+        255 => Ok(b"-inf"),
+        len => cursor.bytes(len.into()),
+    }
+}
+
+fn skip_array(cursor: &mut RdbCursor<'_>) -> Result<(), RdbError> {
+    let count = cursor.length()?;
+    if cursor.length()? == 1 {
+        let _insertion_index = cursor.length()?;
+    }
+    for _ in 0..count {
+        let _index = cursor.length()?;
+        match cursor.length()? {
+            0 | 3 => drop(cursor.string()?),
+            1 | 2 => drop(cursor.bytes(8)?),
+            _ => return Err(RdbError::Invalid("an element of an array has an unknown tag")),
+        }
+    }
+    Ok(())
+}

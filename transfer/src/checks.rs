@@ -1,0 +1,239 @@
+//! Refuses transfers that would lose keys or make them unusable. All drivers use these checks.
+//!
+//! | when                     | function                            | what                                              |
+//! |--------------------------|-------------------------------------|---------------------------------------------------|
+//! | a migration is requested | [`check_clients`], [`check_request`] | scripts; servers, databases, memory, format      |
+//! | before slots are locked  | [`check_batch`]                     | the same without scripts, and a trial `MIGRATE`   |
+//! | it is cancelled          | [`rollback_refusal`]                | the way back                                      |
+//! | a rollback fails         | [`reason_to_turn`]                  | whether only the other direction is possible      |
+//!
+//! Bounds: [`ESTIMATE_TIME`] for the sizes of keys, except before a batch. [`TURN_TIMEOUT`] for each direction of a rollback.
+
+use std::collections::BTreeSet;
+use std::slice;
+use std::time::Duration;
+
+use admin_api::moves::SCRIPTS_ADVICE;
+use admin_api::readiness::ReadinessReport;
+use tokio::time::timeout;
+
+use crate::error::TransferError;
+use crate::key_transfer::KeyTransfer;
+use crate::prepare::{self, Method};
+use crate::request::TransferRequest;
+use crate::server::{ServerConn, ServerError};
+use crate::{memory, trial};
+
+/// How long keys are examined while an operator waits.
+pub(crate) const ESTIMATE_TIME: Duration = Duration::from_secs(2);
+
+/// A direction that is not checked after this time counts as possible.
+const TURN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The default of `backend_number_databases`, for proxies that do not report theirs.
+const DATABASES: u32 = 16;
+
+/// Checks that the clients of these proxies allow the transfers.
+///
+/// # Errors
+/// They use scripts, and keys would move one by one, or leave the only server.
+pub async fn check_clients(
+    transfers: &[KeyTransfer],
+    proxies: &[ReadinessReport],
+) -> Result<(), TransferError> {
+    let commands = proxies.iter().flat_map(|report| &report.commands);
+    let scripts: BTreeSet<String> =
+        commands.filter(|one| one.is_script).map(|one| one.command.to_uppercase()).collect();
+    for transfer in transfers {
+        let TransferRequest { source, slots, options, .. } = &transfer.request;
+        if scripts.is_empty() || options.allow_scripts {
+            continue;
+        }
+        let names = Vec::from_iter(scripts.iter().cloned()).join(", ");
+        if transfer.is_copy {
+            let is_only =
+                |report: &ReadinessReport| report.only_server.as_deref() == Some(source.as_str());
+            if proxies.iter().any(is_only)
+                && slots.len() < usize::from(transfer.context.key_space.slot_count())
+            {
+                let text = format!(
+                    "clients use scripts or functions ({names}), and {source} has all keys so far. With several servers, a \
+                     script only finds the keys that have the hash tag of a key that it declares. {SCRIPTS_ADVICE}"
+                );
+                return Err(TransferError::Unfit { text });
+            }
+            continue;
+        }
+        // Codis servers move all keys of a hash tag together.
+        if !transfer.method().await.is_ok_and(|method| method != Method::Migrate) {
+            let refusal =
+                transfer.copy_refusal().map(|text| format!("{text}, and ")).unwrap_or_default();
+            let text = format!(
+                "{refusal}clients use scripts or functions ({names}). While keys move one by one, a script only finds the keys \
+                 that it declares. Others seem to be missing, even with the same hash tag, and their data can be lost. \
+                 {SCRIPTS_ADVICE}"
+            );
+            return Err(TransferError::Unfit { text });
+        }
+    }
+    Ok(())
+}
+
+/// Checks the servers of transfers that an operator has requested. No server sends keys for this.
+///
+/// # Errors
+/// [`TransferError::Unfit`] if a transfer would fail or lose keys.
+pub async fn check_request(
+    transfers: &[KeyTransfer],
+    proxies: &[ReadinessReport],
+) -> Result<(), TransferError> {
+    let selectable = proxies.iter().map(|report| report.databases.unwrap_or(DATABASES)).max();
+    let mut stock = Vec::new();
+    for transfer in transfers {
+        if !transfer.is_copy && prepare::check_servers(transfer).await? == Method::Migrate {
+            stock.push(transfer);
+        }
+        let (mut source, mut target) = transfer.connect_both().await?;
+        check_databases(&mut source, &mut target, selectable.unwrap_or(0)).await?;
+    }
+    // ORDER: before a trial key is written, for which a full target would evict another key.
+    memory::check_fit(transfers, Some(ESTIMATE_TIME)).await?;
+    for transfer in stock {
+        let (mut source, mut target) = transfer.connect_both().await?;
+        trial::check_restore(&mut source, &mut target).await?;
+    }
+    Ok(())
+}
+
+/// Checks that the target has the databases in which the source has keys, and all others of the source below `selectable`.
+///
+/// If the SELECT of a `MIGRATE` fails, the target stores the keys in another database.
+pub(crate) async fn check_databases(
+    source: &mut ServerConn,
+    target: &mut ServerConn,
+    selectable: u32,
+) -> Result<(), ServerError> {
+    if let Some(last) = source.databases().await?.into_iter().max()
+        && let Some(reply) = refusal_of(target, last).await?
+    {
+        return Err(ServerError::Unfit(format!(
+            "{} has keys in database {last}, but {} answers `SELECT {last}` by `{reply}`: raise its `databases`, or permit \
+             SELECT",
+            source.addr(),
+            target.addr()
+        )));
+    }
+    // The databases from `low` to `high` may be the first one that the target lacks.
+    let (mut low, mut high) = (1, selectable);
+    while low < high {
+        let middle = low.midpoint(high);
+        match refusal_of(target, middle).await? {
+            Some(_) => high = middle,
+            None => low = middle + 1,
+        }
+    }
+    if low < selectable && refusal_of(source, low).await?.is_none() {
+        return Err(ServerError::Unfit(format!(
+            "clients may select database {low}, which {} has, but {} refuses `SELECT {low}`: raise its `databases`, or \
+             permit SELECT. If no client needs it, set `backend_number_databases = {low}` on all proxies",
+            source.addr(),
+            target.addr()
+        )));
+    }
+    Ok(())
+}
+
+/// The error with which a server refuses a database.
+async fn refusal_of(conn: &mut ServerConn, database: u32) -> Result<Option<String>, ServerError> {
+    match conn.select(database).await {
+        Ok(()) => Ok(None),
+        Err(ServerError::Refused { reply, .. })
+            if reply.starts_with("ERR") || reply.starts_with("NOPERM") =>
+        {
+            Ok(Some(reply))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Checks both servers right before the slots are locked. No keys may move in the opposite direction.
+pub async fn check_batch(transfer: &KeyTransfer) -> Result<Method, TransferError> {
+    let method = prepare::check_servers(transfer).await?;
+    memory::check_fit(slice::from_ref(transfer), None).await?;
+    check_path(transfer, method).await?;
+    check_migrate(transfer, method).await?;
+    let mut target = transfer.connect(&transfer.request.target).await?;
+    memory::check_eviction(transfer, &mut target, 0).await?;
+    Ok(method)
+}
+
+/// Moves a trial key. No keys may move in the opposite direction.
+pub async fn check_migrate(transfer: &KeyTransfer, method: Method) -> Result<(), TransferError> {
+    if method == Method::Migrate {
+        let (mut source, mut target) = transfer.connect_both().await?;
+        let credentials = (transfer.context.credentials_of)(&transfer.request.target);
+        trial::check_migrate(&mut source, &mut target, &credentials).await?;
+    }
+    Ok(())
+}
+
+/// Checks that the target can store keys of the source, in their databases.
+async fn check_path(transfer: &KeyTransfer, method: Method) -> Result<(), ServerError> {
+    let (mut source, mut target) = transfer.connect_both().await?;
+    if method == Method::Migrate {
+        trial::check_restore(&mut source, &mut target).await?;
+    }
+    check_databases(&mut source, &mut target, 0).await
+}
+
+/// Why keys that have moved could not return, whatever their size. `None` if they could, or a server does not answer.
+pub async fn one_way_reason(transfer: &KeyTransfer) -> Option<String> {
+    let back = transfer.reversed();
+    unfit(async { Ok(check_path(&back, method_back(&back).await?).await?) }).await
+}
+
+/// Why a cancelled transfer must be finished instead. `None` if its keys can return, or a server does not answer.
+pub async fn rollback_refusal(transfer: &KeyTransfer) -> Option<String> {
+    if let Some(reason) = one_way_reason(transfer).await {
+        return Some(reason);
+    }
+    let reason = unfit(check_rest(&transfer.reversed())).await?;
+    // Sizes are estimates. If the keys fit nowhere, they return to the server that had them.
+    unfit(check_rest(transfer)).await.is_none().then_some(reason)
+}
+
+/// Why a transfer that has failed must change its direction: it cannot end, and the opposite one can.
+pub async fn reason_to_turn(transfer: &KeyTransfer) -> Option<String> {
+    let reason = unfit(async {
+        let method = method_back(transfer).await?;
+        check_rest(transfer).await?;
+        check_path(transfer, method).await?;
+        check_migrate(transfer, method).await
+    });
+    let (reason, back) = (reason.await?, transfer.reversed());
+    let checked = async {
+        check_rest(&back).await?;
+        Ok::<_, TransferError>(check_path(&back, method_back(&back).await?).await?)
+    };
+    matches!(timeout(TURN_TIMEOUT, checked).await, Ok(Ok(()))).then_some(reason)
+}
+
+/// Checks that the keys that are still on the source fit into the target.
+async fn check_rest(transfer: &KeyTransfer) -> Result<(), TransferError> {
+    Ok(memory::check_fit(slice::from_ref(transfer), Some(ESTIMATE_TIME)).await?)
+}
+
+async fn method_back(transfer: &KeyTransfer) -> Result<Method, ServerError> {
+    let mut source = transfer.connect(&transfer.request.source).await?;
+    let (target, choice) = (&transfer.request.target, transfer.request.options.method);
+    prepare::method_back(&mut source, choice, target, &(transfer.context.credentials_of)(target))
+        .await
+}
+
+/// The text of the condition that a check has found to be missing.
+async fn unfit(check: impl Future<Output = Result<(), TransferError>>) -> Option<String> {
+    match timeout(TURN_TIMEOUT, check).await {
+        Ok(Err(TransferError::Unfit { text })) => Some(text),
+        _ => None,
+    }
+}

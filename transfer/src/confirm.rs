@@ -1,0 +1,194 @@
+//! Waits until a replica has all changes of its primary: the keys that a target has received, or a source has deleted.
+//!
+//! Without this, keys that the target has received in its last moment would be lost with it, however old they are:
+//! the source has deleted them already. And the replica of a source would take over with keys of slots that have left.
+//!
+//! WAIT is not sufficient, because it also counts replicas that cannot take over, such as one for backups. So the offset of a
+//! candidate is compared, too.
+//!
+//! A transfer does not continue without a candidate that is missing, because it may return and take over at any time. It waits,
+//! without a lock, until the driver stops it or removes the candidate, and reports why.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use net::client::info_field;
+use routing::BackendAddr;
+use slog::warn;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::TransferError;
+use crate::key_transfer::KeyTransfer;
+use crate::server::{ServerConn, ServerError};
+
+/// How long one `WAIT` may last, in milliseconds. Then the transfer checks whether it must stop.
+const WAIT_MS: &[u8] = b"500";
+
+/// The time limit for the answer of a replica.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A longer wait is reported.
+const REPORTED_AFTER: Duration = Duration::from_secs(1);
+
+/// The longest pause between two comparisons.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// The replicas of a group. The driver keeps this for all transfers from and to the group.
+#[derive(Default)]
+pub struct Replicas {
+    /// Those that the driver may promote.
+    candidates: RefCell<Vec<BackendAddr>>,
+    /// The connection to the one that has confirmed the last changes.
+    last: Cell<Option<ServerConn>>,
+}
+
+/// The state of a candidate. The best one of a group counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    /// It has the priority 0, or is not a replica.
+    Excluded,
+    /// It does not answer, or is not connected to the primary.
+    Missing,
+    Behind,
+    Complete,
+}
+
+impl Replicas {
+    /// Sets the replicas that may take over.
+    pub fn set_candidates(&self, candidates: Vec<BackendAddr>) {
+        self.candidates.replace(candidates);
+    }
+
+    /// Returns when a candidate has all changes of the primary, or none is expected. False if the transfer must stop before.
+    pub(crate) async fn have_all(
+        &self,
+        primary: &mut ServerConn,
+        transfer: &KeyTransfer,
+        is_expected: impl Fn() -> bool,
+    ) -> Result<bool, ServerError> {
+        let (begun, mut info) = (Instant::now(), primary.info("replication").await?);
+        if info_field(&info, "connected_slaves") != Some("0") {
+            // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
+            primary.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
+            primary.expect(&[b"WAIT", b"1", WAIT_MS]).await?;
+        }
+        let mut is_reported = false;
+        let is_confirmed = loop {
+            let state = self.best_state(transfer, &info).await;
+            if matches!(state, State::Complete | State::Excluded) || !is_expected() {
+                break true;
+            }
+            if transfer.must_stop() {
+                break false;
+            }
+            if begun.elapsed() >= REPORTED_AFTER {
+                if !std::mem::replace(&mut is_reported, true) {
+                    warn!(transfer.context.log, "a migration waits for a replica"; "primary" => %primary.addr());
+                }
+                transfer.observer.waits(Some(reason(primary.addr(), state)));
+            }
+            sleep(begun.elapsed().min(PAUSE_MAX)).await;
+            if state == State::Missing {
+                // A primary begins a new history for its first replica.
+                info = primary.info("replication").await?;
+            }
+        };
+        if is_reported {
+            transfer.observer.waits(None);
+        }
+        Ok(is_confirmed)
+    }
+
+    /// Why a candidate that takes over might lack changes of a primary with this INFO.
+    pub(crate) async fn missing(
+        &self,
+        addr: &BackendAddr,
+        info: &str,
+        transfer: &KeyTransfer,
+    ) -> Option<String> {
+        let state = self.best_state(transfer, info).await;
+        matches!(state, State::Missing | State::Behind).then(|| reason(addr, state))
+    }
+
+    /// Compares the candidates with the INFO of their primary.
+    async fn best_state(&self, transfer: &KeyTransfer, primary: &str) -> State {
+        let (mut last, mut candidates) = (self.last.take(), self.candidates.borrow().clone());
+        candidates.sort_by_key(|addr| last.as_ref().is_none_or(|last| last.addr() != addr));
+        let mut best = State::Excluded;
+        for addr in candidates {
+            let asked = timeout(REPLICA_TIMEOUT, async {
+                let mut conn = match last.take().filter(|last| *last.addr() == addr) {
+                    Some(conn) => conn,
+                    None => transfer.connect(&addr).await.ok()?,
+                };
+                Some((state_of(&conn.info("replication").await.ok()?, primary), conn))
+            });
+            match asked.await.ok().flatten() {
+                Some((State::Complete, conn)) => {
+                    self.last.set(Some(conn));
+                    return State::Complete;
+                }
+                answer => best = best.max(answer.map_or(State::Missing, |(state, _)| state)),
+            }
+        }
+        best
+    }
+}
+
+impl KeyTransfer {
+    /// Waits until one of [`source_replicas`](crate::TransferObserver::source_replicas) has deleted the keys that have moved.
+    /// False if the transfer must stop before.
+    ///
+    /// # Errors
+    /// The source does not answer or refuses a request.
+    pub async fn confirm_deletions(&self) -> Result<bool, TransferError> {
+        let Some(replicas) = self.observer.source_replicas() else { return Ok(true) };
+        let is_expected = || self.observer.source_replicas().is_some();
+        let mut source = self.connect(&self.request.source).await?;
+        Ok(replicas.have_all(&mut source, self, is_expected).await?)
+    }
+}
+
+/// The state of a replica, from its INFO and an earlier one of the primary.
+fn state_of(replica: &str, primary: &str) -> State {
+    let offset = |info, name| info_field(info, name).and_then(|text| text.parse::<u64>().ok());
+    let field = |name| info_field(replica, name);
+    let history = info_field(primary, "master_replid");
+    if field("slave_priority") == Some("0") || field("role") != Some("slave") {
+        State::Excluded
+    } else if field("master_link_status") != Some("up") || field("master_replid") != history {
+        State::Missing
+    } else if offset(replica, "slave_repl_offset") < offset(primary, "master_repl_offset") {
+        State::Behind
+    } else {
+        State::Complete
+    }
+}
+
+/// Why a transfer waits, for an operator.
+fn reason(primary: &BackendAddr, state: State) -> String {
+    if state == State::Behind {
+        return format!("it waits until a replica of {primary} has caught up");
+    }
+    format!(
+        "it waits for a replica of {primary}: start one, or remove those that are down from their group"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replica_that_can_take_over_confirms_changes() {
+        let primary = "master_replid:a\r\nmaster_repl_offset:10\r\n";
+        let replica = "role:slave\r\nmaster_link_status:up\r\nslave_priority:100\r\nslave_repl_offset:10\r\nmaster_replid:a\r\n";
+        let changed = |old, new| state_of(&replica.replace(old, new), primary);
+        assert_eq!(state_of(replica, primary), State::Complete);
+        assert_eq!(changed("offset:10", "offset:9"), State::Behind);
+        assert_eq!(changed("up", "down"), State::Missing);
+        assert_eq!(changed("replid:a", "replid:b"), State::Missing);
+        assert_eq!(changed("role:slave", "role:master"), State::Excluded);
+        assert_eq!(changed("priority:100", "priority:0"), State::Excluded);
+    }
+}

@@ -1,0 +1,361 @@
+//! Copies slots from one source to its targets, while the source serves them (decision 17).
+//!
+//! ```text
+//! source ─► feed ─► spool ─► replay ─► targets
+//!
+//! driver: connect() ─► catch_up() ─► lock the slots ─► settle() ─► switch ─► delete the leftovers
+//!                          ▲                              │ false
+//!                          └────────── unlock ────────────┘
+//! ```
+//!
+//! | file           | content                                                          |
+//! |----------------|------------------------------------------------------------------|
+//! | `choice.rs`    | whether slots can be copied                                      |
+//! | `source.rs`    | the source: its markers, and the server that gives the snapshot  |
+//! | `feed.rs`      | reads the snapshot and the changes at full speed                 |
+//! | `values.rs`    | converts values to requests; `records.rs` has their stored form  |
+//! | `spool.rs`     | holds what the targets have not taken yet                        |
+//! | `changes.rs`   | the keys and the effects of a change                             |
+//! | `replay.rs`    | writes to the targets, and finds keys that may be wrong there    |
+//! | `expiry.rs`    | the keys that may expire on a target                             |
+//! | `target.rs`    | a target, and whether it still has the whole copy                |
+//! | `repair.rs`    | copies keys again                                                |
+//! | `verify.rs`    | compares keys on both servers                                    |
+//! | `leftovers.rs` | deletes the keys of slots on a server that does not serve them   |
+//!
+//! To cancel a copy, drop it. After an error it cannot continue. In both cases the targets have leftovers.
+//!
+//! Bounds: [`HOLD_MAX`] for the time in which clients wait. Each file states those of its memory.
+
+mod changes;
+pub(crate) mod choice;
+mod expiry;
+mod feed;
+pub(crate) mod leftovers;
+mod records;
+mod repair;
+mod replay;
+mod source;
+mod spool;
+mod target;
+mod values;
+mod verify;
+
+use std::path::PathBuf;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::moves::{CopyPhase, CopyReport};
+use bytes::{Buf as _, Bytes};
+use net::Backoff;
+use rdb::RdbFormat;
+use resp::value::Value;
+use slog::info;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::error::{TransferError, failed};
+use crate::key_transfer::KeyTransfer;
+use crate::prepare::Method;
+use crate::server::{ServerConn, ServerError};
+use changes::Changes;
+use feed::Feed;
+use records::CopyRecord;
+use replay::Replay;
+use source::CopySource;
+use target::CopyTarget;
+use verify::Samples;
+
+/// The longest time for which slots are locked, from the moment at which all proxies have locked them.
+const HOLD_MAX: Duration = Duration::from_secs(1);
+
+/// A copy has caught up if it needs at most this time for all changes so far.
+const QUICK_ROUND: Duration = Duration::from_millis(20);
+
+/// Or if it needs at most this time several times in a row: the servers may be far away.
+const STEADY_ROUND: Duration = Duration::from_millis(200);
+const STEADY_ROUNDS: u32 = 5;
+
+/// Rounds above this time that become longer show that the source changes too fast.
+const LONG_ROUND: Duration = Duration::from_secs(2);
+
+const TOO_FAST: &str = "the source changes faster than the target accepts the changes, so the slots cannot switch: move \
+    fewer slots at once, or wait for less load";
+
+/// The pause of a copy that waits.
+const IDLE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The delays after holds that have failed. Clients must not wait again and again.
+const HOLD_DELAY_MIN: Duration = Duration::from_millis(500);
+const HOLD_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// A database and the name of a key.
+type KeyId = (u32, Vec<u8>);
+
+/// Returns the index and the format of the target of a key. `None`: it stays on the source.
+type Route = Rc<dyn Fn(&[u8]) -> Option<(usize, RdbFormat)>>;
+
+/// How far the records are applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    SnapshotEnd,
+    Marker(u64),
+}
+
+/// See the module.
+pub struct SlotCopy {
+    source: CopySource,
+    feed: Feed,
+    /// The rest of the records that were taken from the spool last.
+    unapplied: Bytes,
+    changes: Changes,
+    replay: Replay,
+    samples: Samples,
+    phase: CopyPhase,
+    hold_delays: Backoff,
+    has_held: bool,
+}
+
+impl SlotCopy {
+    /// Connects to the servers of transfers with the same source, and ends earlier copies of their slots. Writes nothing.
+    ///
+    /// The targets must have no keys of the slots: see [`KeyTransfer::prepare_copy`]. A driver that can be replaced checks
+    /// afterwards that it is still responsible, because its successor only ends the connections that exist. What does not
+    /// fit into memory is kept in `directory`.
+    ///
+    /// # Errors
+    /// A server does not answer or refuses a request.
+    pub async fn connect(
+        transfers: &[KeyTransfer],
+        directory: PathBuf,
+    ) -> Result<Self, TransferError> {
+        let first =
+            transfers.first().ok_or_else(|| failed("there is nothing to copy".to_owned()))?;
+        let source = CopySource::connect(first).await?;
+        let mut targets = Vec::with_capacity(transfers.len());
+        for transfer in transfers {
+            targets.push(CopyTarget::connect(transfer).await?);
+        }
+        let route = route(first, &targets);
+        Ok(Self {
+            feed: Feed::new(Rc::clone(&route), directory),
+            unapplied: Bytes::new(),
+            changes: Changes::default(),
+            replay: Replay::new(targets, route),
+            samples: Samples::default(),
+            phase: CopyPhase::Starting,
+            hold_delays: Backoff::new(HOLD_DELAY_MIN, HOLD_DELAY_MAX),
+            has_held: false,
+            source,
+        })
+    }
+
+    /// Copies the snapshot, and follows the changes until a hold would be short. Waits while the observer says that it must
+    /// stop. It can be called again after the slots were unlocked.
+    ///
+    /// # Errors
+    /// A server has failed, or a key cannot be copied.
+    pub async fn catch_up(&mut self) -> Result<(), TransferError> {
+        if self.phase == CopyPhase::Starting {
+            self.report();
+            self.feed.start(&self.source).await?;
+            self.apply_until(Goal::SnapshotEnd).await?;
+        }
+        self.phase = CopyPhase::Following;
+        let delay = if self.has_held { self.hold_delays.next_delay() } else { Duration::ZERO };
+        let not_before = Instant::now() + delay;
+        self.has_held = true;
+        loop {
+            self.follow().await?;
+            if !self.samples.are_compared {
+                self.compare_copied_keys().await?;
+                continue;
+            }
+            let reason = self.replay.unconfirmed().await?;
+            let is_ready = reason.is_none() && Instant::now() >= not_before;
+            self.waits(reason.as_deref());
+            if is_ready {
+                return Ok(());
+            }
+            sleep(IDLE_PAUSE).await;
+        }
+    }
+
+    /// Applies changes until few are left.
+    async fn follow(&mut self) -> Result<(), TransferError> {
+        let (mut steady, mut growing, mut last) = (0, 0, Duration::MAX);
+        loop {
+            let begun = Instant::now();
+            self.advance().await?;
+            self.repair().await?;
+            let round = begun.elapsed();
+            steady = if round <= STEADY_ROUND { steady + 1 } else { 0 };
+            if steady >= STEADY_ROUNDS || (steady > 0 && round <= QUICK_ROUND) {
+                return Ok(());
+            }
+            growing = if round > LONG_ROUND && round >= last { growing + 1 } else { 0 };
+            last = round;
+            self.waits((growing > 1).then_some(TOO_FAST));
+        }
+    }
+
+    /// Completes the copy while all proxies have locked the slots. True: the slots may switch.
+    ///
+    /// In every other case it has awaited `unlock`, after [`HOLD_MAX`] at the latest.
+    ///
+    /// # Errors
+    /// A server has failed, or a key differs.
+    pub async fn settle(
+        &mut self,
+        unlock: impl Future<Output = ()>,
+    ) -> Result<bool, TransferError> {
+        self.phase = CopyPhase::Holding;
+        self.report();
+        let mut completed = pin!(self.complete());
+        let in_time = timeout(HOLD_MAX, &mut completed).await;
+        if matches!(in_time, Ok(Ok(true))) {
+            return Ok(true);
+        }
+        unlock.await;
+        match in_time {
+            Ok(result) => result,
+            // Requests that are in flight must end before the copy continues.
+            Err(_) => completed.await.map(|_| false),
+        }
+    }
+
+    /// INVARIANT M-2.
+    async fn complete(&mut self) -> Result<bool, TransferError> {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::CopyDefect::SwitchWithoutMarker) {
+            return Ok(true);
+        }
+        let deadline = Instant::now() + HOLD_MAX;
+        self.advance().await?;
+        self.compare_recent_keys().await?;
+        while self.replay.has_suspects() {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            self.repair().await?;
+        }
+        self.replay.write_withheld_deadlines().await?;
+        for target in &mut self.replay.targets {
+            if self.changes.has_functions {
+                target.transfer.copy_functions(Method::Migrate).await?;
+            }
+            target.check().await?;
+        }
+        self.source.check_role().await?;
+        while self.replay.unconfirmed().await?.is_some() {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        let transfer = &self.source.transfer;
+        info!(transfer.context.log, "a copy is complete"; "source" => %transfer.request.source);
+        Ok(true)
+    }
+
+    /// Applies all changes that the source has executed so far.
+    async fn advance(&mut self) -> Result<(), TransferError> {
+        let marker = self.source.mark().await?;
+        self.apply_until(Goal::Marker(marker)).await
+    }
+
+    /// Afterwards the targets have executed everything before the goal, and nothing after it.
+    async fn apply_until(&mut self, goal: Goal) -> Result<(), TransferError> {
+        loop {
+            if self.unapplied.is_empty() {
+                self.flush().await?;
+                match timeout(IDLE_PAUSE, self.feed.spool.wait()).await {
+                    Ok(()) => self.unapplied = self.feed.spool.take().await?,
+                    Err(_) => continue,
+                }
+            }
+            let unapplied = self.unapplied.clone();
+            let (record, len) = CopyRecord::decode(&unapplied)?;
+            self.unapplied.advance(len);
+            let reached = match record {
+                CopyRecord::Value(piece) => {
+                    self.phase = CopyPhase::Copying;
+                    self.samples.note_copied(&piece, &self.source.transfer);
+                    self.replay.write(&piece, true);
+                    None
+                }
+                CopyRecord::Change { database, request } => {
+                    let now = self.feed.ticks.time_of_changes(&self.source);
+                    let changes = self.changes.read(database, request, &mut self.source).await?;
+                    changes.into_iter().for_each(|change| self.replay.change(change, now));
+                    None
+                }
+                CopyRecord::Tick(number) => {
+                    self.feed.ticks.pass(number);
+                    None
+                }
+                CopyRecord::SnapshotEnd => Some(Goal::SnapshotEnd),
+                CopyRecord::Marker(number) => Some(Goal::Marker(number)),
+            };
+            if reached == Some(goal) {
+                return self.flush().await;
+            }
+            if self.replay.is_full() {
+                self.flush().await?;
+            }
+        }
+    }
+
+    /// Sends the collected requests. Then waits for the rate limits, and for the end of a pause.
+    async fn flush(&mut self) -> Result<(), TransferError> {
+        loop {
+            self.replay.flush().await?;
+            self.report();
+            let delays =
+                self.replay.targets.iter().map(|target| match target.transfer.must_stop() {
+                    true => IDLE_PAUSE,
+                    false => target.transfer.limits.delay(Instant::now()).min(IDLE_PAUSE),
+                });
+            let delay = delays.max().unwrap_or_default();
+            if delay.is_zero() || self.phase == CopyPhase::Holding {
+                return Ok(());
+            }
+            self.feed.spool.check()?;
+            sleep(delay).await;
+        }
+    }
+
+    fn report(&self) {
+        let lag_ms = u64::try_from(self.feed.ticks.lag().as_millis()).unwrap_or(u64::MAX);
+        let report = CopyReport { phase: self.phase, lag_ms, spool_bytes: self.feed.spool.bytes() };
+        self.replay.targets.iter().for_each(|target| target.transfer.observer.copies(report));
+    }
+
+    fn waits(&self, reason: Option<&str>) {
+        self.replay
+            .targets
+            .iter()
+            .for_each(|target| target.transfer.observer.waits(reason.map(str::to_owned)));
+    }
+}
+
+fn route(first: &KeyTransfer, targets: &[CopyTarget]) -> Route {
+    let key_space = first.context.key_space;
+    let of_slot = |slot| {
+        let mut targets = targets.iter().enumerate();
+        let found = targets.find(|(_, target)| target.transfer.request.slots.contains(slot));
+        found.map(|(index, target)| (index, target.version.format()))
+    };
+    let by_slot: Vec<_> = key_space.slots().map(of_slot).collect();
+    Rc::new(move |key| *by_slot.get(usize::from(key_space.slot_of(key).number()))?)
+}
+
+/// The error for a reply that the server should not have sent.
+fn check_reply<'v>(
+    conn: &ServerConn,
+    command: &str,
+    reply: Option<&'v Value>,
+) -> Result<&'v Value, ServerError> {
+    let reply = reply.ok_or_else(|| conn.odd("a pipeline"))?;
+    reply.as_error().map_or(Ok(reply), |error| Err(conn.refused(&[command.as_bytes()], error)))
+}

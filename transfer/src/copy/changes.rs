@@ -1,0 +1,339 @@
+//! Finds out what a replicated request does to keys.
+//!
+//! The table of commands describes most requests, and the source describes the others. What concerns keys without naming
+//! them ends the copy (INVARIANT M-5).
+//!
+//! Bounds: [`DESCRIBED_MAX`] descriptions of the source.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use command::{Args, Command, CommandTable};
+use resp::request::{Framed, RequestFramer, RequestLimits, Span};
+use resp::value::Value;
+
+use super::source::CopySource;
+use super::{KeyId, Route};
+use crate::error::{TransferError, failed, key_text};
+
+const DESCRIBED_MAX: usize = 1024;
+
+/// Commands that change no key. The feed handles SELECT and messages.
+const WITHOUT_EFFECT: [&str; 5] = ["ping", "multi", "exec", "replconf", "script"];
+
+static TABLE: LazyLock<Option<CommandTable>> = LazyLock::new(|| CommandTable::load().ok());
+
+/// A framer for the requests that a server replicates.
+pub(super) fn framer() -> RequestFramer {
+    let bytes_max = u32::MAX as usize;
+    let limits = RequestLimits {
+        bulk_bytes_max: bytes_max,
+        request_bytes_max: bytes_max,
+        ..RequestLimits::default()
+    };
+    RequestFramer::new(RequestLimits { elements_max: i32::MAX as usize, ..limits })
+}
+
+/// False if a request certainly changes no key that moves.
+pub(super) fn may_concern(args: &Args<'_>, route: &Route) -> bool {
+    if WITHOUT_EFFECT.iter().any(|name| args.is_word(0, name)) {
+        return false;
+    }
+    match TABLE.as_ref().and_then(|table| table.replicated(args)) {
+        Some((command, keys)) if !keys.is_empty() && !command.runs_script() => {
+            let mut written = keys.iter().filter(|key| key.is_written);
+            written.any(|key| args.get(key.index).and_then(|key| route(key)).is_some())
+        }
+        _ => true,
+    }
+}
+
+/// When a key expires, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
+    At(u64),
+    After(u64),
+}
+
+/// What a change does, as far as the replay has to know it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Effect {
+    /// Its result depends on its keys, and it sets no deadline.
+    #[default]
+    Edits,
+    /// It deletes its key.
+    Deletes,
+    /// Its result does not depend on its key.
+    Overwrites(Option<Expiry>),
+    /// It only sets the deadline of its key.
+    Expires(Expiry),
+    /// It may set deadlines.
+    MayExpire(Option<Expiry>),
+    /// It may set the deadlines of fields.
+    MayExpireFields,
+    /// Its second key gets the value and the deadlines of its first one.
+    Duplicates,
+    /// A consumer group has read entries. Before Redis 7.4, their number is not replicated.
+    Delivers(Vec<u8>),
+    /// It sets the number of entries that a consumer group has read.
+    Counts(Vec<u8>),
+    /// Its result depends on keys that it does not name.
+    Unknown,
+}
+
+impl Effect {
+    /// Whether its result is the same for every earlier value of its key.
+    pub(super) fn is_independent(&self) -> bool {
+        matches!(self, Self::Deletes | Self::Overwrites(_))
+    }
+}
+
+/// A replicated request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Change<'a> {
+    pub(super) database: u32,
+    pub(super) request: Cow<'a, [u8]>,
+    /// Its keys, and whether it writes each.
+    pub(super) keys: Vec<(KeyId, bool)>,
+    pub(super) effect: Effect,
+    /// The fields of a hash on which its result depends.
+    pub(super) fields: Vec<Vec<u8>>,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Changes {
+    spans: Vec<Span>,
+    /// Whether a command that the table lacks has one key, in its first argument.
+    described: BTreeMap<Vec<u8>, bool>,
+    /// The source has changed its functions.
+    pub(super) has_functions: bool,
+}
+
+impl Changes {
+    /// The changes of a request: one for each key if it can be split.
+    pub(super) async fn read<'a>(
+        &mut self,
+        database: u32,
+        request: &'a [u8],
+        source: &mut CopySource,
+    ) -> Result<Vec<Change<'a>>, TransferError> {
+        if !matches!(framer().next(request, &mut self.spans), Ok(Framed::Request { .. })) {
+            return Err(failed("the spool of the copy is damaged".to_owned()));
+        }
+        let args = Args::new(request, &self.spans);
+        let addr = &source.transfer.request.source;
+        if args.is_word(0, "function") {
+            self.has_functions = true;
+            return Ok(Vec::new());
+        }
+        if args.is_word(0, "eval") || args.is_word(0, "evalsha") {
+            return Err(source.transfer.cannot_copy(format!(
+                "{addr} replicates scripts instead of their effects: run `CONFIG SET lua-replicate-commands yes` on it, or \
+                 before Redis 5 `DEBUG lua-always-replicate-commands 1`"
+            )));
+        }
+        let mut changes = described_by_table(database, request, &args);
+        if changes.is_none() {
+            let keys = ask_keys(&args, &mut self.described, source).await?;
+            let keys = keys.into_iter().map(|key| ((database, key), true)).collect();
+            let (request, effect) = (request.into(), Effect::MayExpire(None));
+            changes = Some(vec![Change { database, request, keys, effect, fields: Vec::new() }]);
+        }
+        changes.filter(|changes| changes.iter().all(|change| !change.keys.is_empty())).ok_or_else(
+            || {
+                let command = key_text(args.get(0).unwrap_or_default()).to_uppercase();
+                failed(format!(
+                    "{} has executed `{command}`, so the copy starts again",
+                    source.conn.addr()
+                ))
+            },
+        )
+    }
+}
+
+fn described_by_table<'a>(
+    database: u32,
+    request: &'a [u8],
+    args: &Args<'_>,
+) -> Option<Vec<Change<'a>>> {
+    let (command, used) = TABLE.as_ref()?.replicated(args)?;
+    let single = |words: &[&[u8]], effect| {
+        let mut request = Vec::new();
+        resp::encode::request(&mut request, words);
+        let keys = Vec::from_iter(words.get(1).map(|key| ((database, key.to_vec()), true)));
+        Change { database, request: request.into(), keys, effect, fields: Vec::new() }
+    };
+    let argument = |index| args.get(index).unwrap_or_default();
+    let indexes = used.iter().map(|key| key.index);
+    match command.name() {
+        "del" | "unlink" => {
+            return Some(
+                indexes.map(|at| single(&[argument(0), argument(at)], Effect::Deletes)).collect(),
+            );
+        }
+        "mset" | "msetnx" => {
+            let set =
+                |at| single(&[b"SET", argument(at), argument(at + 1)], Effect::Overwrites(None));
+            return Some(indexes.map(set).collect());
+        }
+        _ => {}
+    }
+    let key = |index, database| (database, argument(index).to_vec());
+    let mut keys: Vec<_> =
+        used.iter().map(|one| (key(one.index, database), one.is_written)).collect();
+    let other = |index| u32::try_from(number(args, index)?).ok();
+    match command.name() {
+        "move" => keys.push((key(1, other(2)?), true)),
+        "copy" => {
+            let database = option(args, 3, &["db"]).map_or(Some(database), |at| other(at + 1))?;
+            keys = vec![keys.first()?.clone(), (key(2, database), true)];
+        }
+        _ => {}
+    }
+    let (effect, fields) = (effect(command, args), fields(command.name(), args));
+    Some(vec![Change { database, request: request.into(), keys, effect, fields }])
+}
+
+fn effect(command: &Command, args: &Args<'_>) -> Effect {
+    let expiry = |unit: &str, index| {
+        let time = number(args, index)?;
+        let time = if unit.starts_with('p') { time } else { time.saturating_mul(1000) };
+        Some(if unit.ends_with("at") { Expiry::At(time) } else { Expiry::After(time) })
+    };
+    let argument = |index| args.get(index).unwrap_or_default().to_vec();
+    let units = ["ex", "px", "exat", "pxat"];
+    match command.name() {
+        "set" => {
+            let found = units.iter().find_map(|unit| expiry(unit, option(args, 3, &[unit])? + 1));
+            match args.len() == if found.is_some() { 5 } else { 3 } {
+                true => Effect::Overwrites(found),
+                false if found.is_some() => Effect::MayExpire(found),
+                false => Effect::Edits,
+            }
+        }
+        unit @ ("setex" | "psetex") => Effect::Overwrites(expiry(unit, 2)),
+        unit @ ("expire" | "pexpire" | "expireat" | "pexpireat") => {
+            expiry(unit, 2).map_or(Effect::MayExpire(None), Effect::Expires)
+        }
+        "rename" | "renamenx" | "move" | "copy" => Effect::Duplicates,
+        "xclaim" if option(args, 6, &["lastid"]).is_some() => Effect::Delivers(argument(2)),
+        _ if args.is_word(0, "xgroup") && args.is_word(1, "setid") => Effect::Counts(argument(3)),
+        "sort" if option(args, 2, &["by", "get"]).is_some() => Effect::Unknown,
+        // The payload may have fields with deadlines, and a relative deadline would be late.
+        "restore" | "restore-asking" => Effect::Unknown,
+        name if command.is_newer() && name.starts_with('h') => Effect::MayExpireFields,
+        name if command.is_newer() || name == "getex" => Effect::MayExpire(None),
+        _ => Effect::Edits,
+    }
+}
+
+/// The fields on whose values or deadlines the result of a request depends.
+fn fields(name: &str, args: &Args<'_>) -> Vec<Vec<u8>> {
+    let (first, step, count) = match name {
+        "hincrby" | "hincrbyfloat" => (2, 1, 1),
+        "hsetex" if option(args, 2, &["keepttl", "fxx"]).is_none() => return Vec::new(),
+        "hsetex" | "hgetex" | "hpersist" | "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" => {
+            let Some(at) = option(args, 2, &["fields"]) else { return Vec::new() };
+            let count = number(args, at + 1).and_then(|count| usize::try_from(count).ok());
+            (at + 2, if name == "hsetex" { 2 } else { 1 }, count.unwrap_or(0))
+        }
+        _ => return Vec::new(),
+    };
+    args.iter().skip(first).step_by(step).take(count).map(<[u8]>::to_vec).collect()
+}
+
+/// The index of the first of some options, from an index on.
+fn option(args: &Args<'_>, from: usize, names: &[&str]) -> Option<usize> {
+    (from..args.len()).find(|index| names.iter().any(|name| args.is_word(*index, name)))
+}
+
+fn number(args: &Args<'_>, index: usize) -> Option<u64> {
+    std::str::from_utf8(args.get(index)?).ok()?.parse().ok()
+}
+
+/// Asks the source for the keys of a request.
+async fn ask_keys(
+    args: &Args<'_>,
+    described: &mut BTreeMap<Vec<u8>, bool>,
+    source: &mut CopySource,
+) -> Result<Vec<Vec<u8>>, TransferError> {
+    let name = args.get(0).unwrap_or_default();
+    if described.get(name) != Some(&true) {
+        source.keep_connected().await?;
+    }
+    if !described.contains_key(name) && described.len() < DESCRIBED_MAX {
+        let reply = source.conn.expect(&[b"COMMAND", b"INFO", name]).await?;
+        let has_one_key = reply.as_array().and_then(<[_]>::first).is_some_and(has_one_key);
+        described.insert(name.to_vec(), has_one_key);
+    }
+    if described.get(name) == Some(&true) {
+        return Ok(Vec::from_iter(args.get(1).map(<[u8]>::to_vec)));
+    }
+    let request: Vec<&[u8]> =
+        [b"COMMAND".as_slice(), b"GETKEYS"].into_iter().chain(args.iter()).collect();
+    let reply = source.conn.ask(&request, crate::server::ANSWER_TIMEOUT).await?;
+    let keys = reply.as_array().unwrap_or_default().iter().filter_map(Value::as_bytes);
+    Ok(keys.map(<[u8]>::to_vec).collect())
+}
+
+/// Whether an entry of `COMMAND INFO` describes one key, in the first argument.
+fn has_one_key(entry: &Value) -> bool {
+    let Some([_, _, flags, first, last, ..]) = entry.as_array() else { return false };
+    let flags = flags.as_array().unwrap_or_default();
+    (first.as_integer(), last.as_integer()) == (Some(1), Some(1))
+        && flags.iter().all(|flag| flag.as_str() != Some("movablekeys"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The keys, the effect and the fields of each change. Keys that are only read are in brackets.
+    fn describe(text: &str) -> String {
+        let (mut request, mut spans) = (Vec::new(), Vec::new());
+        resp::encode::request(
+            &mut request,
+            &text.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
+        );
+        framer().next(&request, &mut spans).unwrap();
+        let changes = described_by_table(0, &request, &Args::new(&request, &spans)).unwrap();
+        let line = |change: &Change<'_>| {
+            let keys = change.keys.iter().map(|((database, key), is_written)| match is_written {
+                true => format!("{database}:{}", key_text(key)),
+                false => format!("({})", key_text(key)),
+            });
+            let fields = change.fields.iter().map(|field| key_text(field));
+            keys.chain([format!("{:?}", change.effect)]).chain(fields).collect::<Vec<_>>().join(" ")
+        };
+        changes.iter().map(line).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn requests_have_keys_and_effects() {
+        for (request, expected) in [
+            ("UNLINK a b", "0:a Deletes, 0:b Deletes"),
+            ("MSET a 1 b 2", "0:a Overwrites(None), 0:b Overwrites(None)"),
+            ("SET a ex PXAT 5", "0:a Overwrites(Some(At(5)))"),
+            ("SET a 1 NX EX 5", "0:a MayExpire(Some(After(5000)))"),
+            ("SET a 1 KEEPTTL", "0:a Edits"),
+            ("PSETEX a 7 1", "0:a Overwrites(Some(After(7)))"),
+            ("EXPIREAT a 7", "0:a Expires(At(7000))"),
+            ("PEXPIREAT a 7 GT", "0:a Expires(At(7))"),
+            ("MOVE a 3", "0:a 3:a Duplicates"),
+            ("COPY a b DB 3 REPLACE", "(a) 3:b Duplicates"),
+            ("ZUNIONSTORE a 2 b c", "0:a (b) (c) Edits"),
+            ("SORT a BY w* STORE b", "(a) 0:b Unknown"),
+            ("XGROUP SETID a g 1-1", "0:a Counts([103])"),
+            ("XCLAIM a g c 0 1-1 FORCE JUSTID LASTID 1-1", "0:a Delivers([103])"),
+            ("HINCRBY a f 1", "0:a Edits f"),
+            ("HPEXPIREAT a 5 FIELDS 2 f g", "0:a MayExpireFields f g"),
+            ("HSETEX a KEEPTTL FIELDS 2 f 1 g 2", "0:a MayExpireFields f g"),
+            ("HSETEX a PXAT 5 FIELDS 1 f 1", "0:a MayExpireFields"),
+            ("FLUSHALL", "Edits"),
+        ] {
+            assert_eq!(describe(request), expected, "{request}");
+        }
+    }
+}

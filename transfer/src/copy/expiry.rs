@@ -1,0 +1,248 @@
+//! Remembers which keys may expire on a target, and which may be wrong there.
+//!
+//! Bounds: [`FILTER_BITS`] and [`DELETED_MAX`] for the keys that may expire, whatever their number; [`SUSPECT_BYTES_MAX`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use super::KeyId;
+
+/// With 10 million keys, one in 100 others is taken for one of them. That costs a request.
+const FILTER_BITS: u64 = 1 << 27;
+const FILTER_HASHES: u64 = 3;
+
+const DELETED_MAX: usize = 1 << 18;
+
+const SUSPECT_BYTES_MAX: usize = 64 << 20;
+
+/// What a suspect needs beyond its name.
+const SUSPECT_OVERHEAD_BYTES: usize = 100;
+
+fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// What of a key may expire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Expiring {
+    Key,
+    Fields,
+}
+
+/// A Bloom filter of the keys that have ever had a deadline. It uses no memory before the first one.
+#[derive(Default)]
+pub(super) struct ExpiringKeys {
+    words: Vec<u64>,
+    /// The hashes of some keys that the source has deleted and not written since.
+    deleted: Vec<u64>,
+}
+
+impl ExpiringKeys {
+    fn bits(what: Expiring, name: &[u8]) -> impl Iterator<Item = (usize, u64)> {
+        let hash = hash((what, name));
+        (0..FILTER_HASHES).map(move |round| {
+            let bit = hash.wrapping_add(round * (hash >> 32)) % FILTER_BITS;
+            (usize::try_from(bit / 64).unwrap_or(0), 1 << (bit % 64))
+        })
+    }
+
+    pub(super) fn insert(&mut self, what: Expiring, name: &[u8]) {
+        if self.words.is_empty() {
+            self.words = vec![0; usize::try_from(FILTER_BITS / 64).unwrap_or(0)];
+            self.deleted = vec![0; DELETED_MAX];
+        }
+        // A hash disappears with its last field.
+        let key = (what == Expiring::Fields).then(|| Self::bits(Expiring::Key, name));
+        for (index, bit) in Self::bits(what, name).chain(key.into_iter().flatten()) {
+            if let Some(word) = self.words.get_mut(index) {
+                *word |= bit;
+            }
+        }
+    }
+
+    /// False if the key has certainly never had such a deadline.
+    pub(super) fn contains(&self, what: Expiring, name: &[u8]) -> bool {
+        !self.words.is_empty()
+            && Self::bits(what, name)
+                .all(|(index, bit)| self.words.get(index).is_some_and(|word| word & bit != 0))
+    }
+
+    /// Notes whether a change deletes a key. Returns true if its last change is known to have done so: then it is correct
+    /// that the target does not have it.
+    pub(super) fn note_write(&mut self, key: &KeyId, deletes: bool) -> bool {
+        if self.deleted.is_empty() {
+            return false;
+        }
+        let hash = hash(key) | 1;
+        let index = usize::try_from(hash >> 32).unwrap_or(0) % DELETED_MAX;
+        let Some(place) = self.deleted.get_mut(index) else { return false };
+        let was_deleted = *place == hash;
+        if deletes || was_deleted {
+            *place = if deletes { hash } else { 0 };
+        }
+        was_deleted
+    }
+}
+
+/// A part of a value that can be copied by itself.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ValuePart {
+    /// A field of a hash, with its deadline.
+    Field(Vec<u8>),
+    /// The number of entries that a consumer group has read.
+    Group(Vec<u8>),
+}
+
+impl ValuePart {
+    fn size(&self) -> usize {
+        let (Self::Field(name) | Self::Group(name)) = self;
+        size(name)
+    }
+}
+
+/// The parts of a value that may be wrong; none: the whole key may be.
+pub(super) type SuspectParts = BTreeSet<ValuePart>;
+
+/// A key, or one of its parts.
+pub(super) type Suspect = (KeyId, Option<ValuePart>);
+
+/// The keys that have to be copied again.
+#[derive(Default)]
+pub(super) struct Suspects {
+    keys: BTreeMap<KeyId, SuspectParts>,
+    bytes: usize,
+}
+
+impl Suspects {
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    pub(super) fn is_overfull(&self) -> bool {
+        self.bytes > SUSPECT_BYTES_MAX
+    }
+
+    pub(super) fn get(&self, key: &KeyId) -> Option<&SuspectParts> {
+        self.keys.get(key)
+    }
+
+    /// The last one in their order.
+    pub(super) fn last(&self) -> Option<Suspect> {
+        self.keys.last_key_value().map(|(key, parts)| (key.clone(), parts.last().cloned()))
+    }
+
+    /// Those that follow one in their order, or all.
+    pub(super) fn after(&self, cursor: Option<&Suspect>) -> impl Iterator<Item = Suspect> {
+        let keys = self.keys.range((cursor.map_or(Unbounded, |(key, _)| Included(key)), Unbounded));
+        keys.flat_map(move |(key, parts)| {
+            let passed = cursor.filter(|(passed, _)| passed == key).map(|(_, part)| part.as_ref());
+            let whole = (parts.is_empty() && passed.is_none()).then_some(None);
+            let parts = parts.range((passed.flatten().map_or(Unbounded, Excluded), Unbounded));
+            whole.into_iter().chain(parts.cloned().map(Some)).map(|part| (key.clone(), part))
+        })
+    }
+
+    pub(super) fn add_key(&mut self, key: KeyId) {
+        self.remove(&key);
+        self.bytes += size(&key.1);
+        self.keys.insert(key, SuspectParts::new());
+    }
+
+    pub(super) fn add_part(&mut self, key: &KeyId, part: ValuePart) {
+        match self.keys.get(key) {
+            Some(parts) if parts.is_empty() || parts.contains(&part) => return,
+            Some(_) => {}
+            None => self.bytes += size(&key.1),
+        }
+        self.bytes += part.size();
+        self.keys.entry(key.clone()).or_default().insert(part);
+    }
+
+    pub(super) fn remove(&mut self, key: &KeyId) {
+        if let Some(parts) = self.keys.remove(key) {
+            self.bytes -= size(&key.1) + parts.iter().map(ValuePart::size).sum::<usize>();
+        }
+    }
+
+    /// False if the part is no suspect of its own.
+    pub(super) fn remove_part(&mut self, key: &KeyId, part: &ValuePart) -> bool {
+        let Some(parts) = self.keys.get_mut(key).filter(|parts| parts.contains(part)) else {
+            return false;
+        };
+        parts.remove(part);
+        self.bytes -= part.size();
+        if parts.is_empty() {
+            self.remove(key);
+        }
+        true
+    }
+}
+
+fn size(name: &[u8]) -> usize {
+    name.len() + SUSPECT_OVERHEAD_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_filter_has_all_its_keys_and_few_others() {
+        let mut keys = ExpiringKeys::default();
+        (0..1000_u32).for_each(|number| keys.insert(Expiring::Key, &number.to_le_bytes()));
+        let found = |number: &u32| keys.contains(Expiring::Key, &number.to_le_bytes());
+        assert_eq!(Vec::from_iter((0..2000).filter(found)), Vec::from_iter(0..1000));
+        keys.insert(Expiring::Fields, b"hash");
+        assert!(keys.contains(Expiring::Key, b"hash") && keys.contains(Expiring::Fields, b"hash"));
+        assert!(!keys.contains(Expiring::Fields, &0_u32.to_le_bytes()));
+    }
+
+    #[test]
+    fn a_deletion_only_counts_until_the_next_write() {
+        let (mut keys, key) = (ExpiringKeys::default(), (0, b"k".to_vec()));
+        keys.insert(Expiring::Key, b"k");
+        assert_eq!(
+            [true, false, false].map(|deletes| keys.note_write(&key, deletes)),
+            [false, true, false]
+        );
+    }
+
+    fn field(name: &str) -> ValuePart {
+        ValuePart::Field(name.into())
+    }
+
+    #[test]
+    fn a_suspect_key_includes_its_parts() {
+        let (mut suspects, key) = (Suspects::default(), (0, b"k".to_vec()));
+        suspects.add_part(&key, field("f"));
+        suspects.add_key(key.clone());
+        suspects.add_part(&key, field("g"));
+        suspects.remove_part(&key, &field("g"));
+        assert_eq!(suspects.get(&key), Some(&SuspectParts::new()));
+        suspects.remove(&key);
+        suspects.add_part(&key, field("f"));
+        suspects.remove_part(&key, &field("f"));
+        assert!(suspects.is_empty() && suspects.bytes == 0);
+    }
+
+    #[test]
+    fn a_cursor_visits_each_suspect_once() {
+        let mut suspects = Suspects::default();
+        let all: Vec<Suspect> = [("a", None), ("b", Some("f")), ("b", Some("g")), ("c", None)]
+            .map(|(key, part)| ((0, key.into()), part.map(field)))
+            .into();
+        for (key, part) in all.clone() {
+            match part {
+                Some(part) => suspects.add_part(&key, part),
+                None => suspects.add_key(key),
+            }
+        }
+        let next = |cursor: &Suspect| suspects.after(Some(cursor)).next();
+        let visited = std::iter::successors(suspects.after(None).next(), next);
+        assert_eq!(Vec::from_iter(visited), all);
+        assert_eq!(suspects.last().as_ref(), all.last());
+    }
+}

@@ -1,0 +1,94 @@
+//! Deletes the keys of slots on a server that does not serve them: on the source after a switch, and on the target after a
+//! copy that has ended without one.
+//!
+//! A driver can be suspended and replaced. Its late writes or deletions would then change live keys. So a connection that
+//! writes has its slots in its name, and first closes all others with one of these slots. Afterwards its driver checks that
+//! it is still responsible.
+
+use std::time::Duration;
+
+use admin_api::SlotSet;
+use routing::BackendAddr;
+use slog::info;
+use tokio::time::timeout;
+
+use crate::error::{TransferError, failed};
+use crate::key_transfer::KeyTransfer;
+use crate::prepare::check_roles;
+use crate::scan::Scan;
+use crate::server::{ServerConn, ServerError};
+
+/// The beginning of the name of a connection that writes a copy or deletes leftovers.
+const NAME_PREFIX: &str = "keyway-copy:";
+
+/// How long a deletion waits for a replica.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Closes the connections to a server that write or delete keys of these slots.
+pub(crate) async fn fence(
+    conn: &mut ServerConn,
+    transfer: &KeyTransfer,
+    slots: &SlotSet,
+) -> Result<(), ServerError> {
+    conn.fence_if(|name| {
+        let other = name.strip_prefix(NAME_PREFIX).and_then(|rest| rest.split_once(':'));
+        let other =
+            other.and_then(|(_, other)| SlotSet::parse(other, transfer.context.key_space).ok());
+        other.is_some_and(|other| other.iter().any(|slot| slots.contains(slot)))
+    })
+    .await
+}
+
+/// The only connection to a server that writes or deletes keys of the slots of a transfer.
+pub(super) async fn connect(
+    transfer: &KeyTransfer,
+    addr: &BackendAddr,
+) -> Result<ServerConn, ServerError> {
+    let slots = &transfer.request.slots;
+    let name = format!("{NAME_PREFIX}{:08x}:{slots}", fastrand::u32(..));
+    let mut conn =
+        ServerConn::connect(addr, &(transfer.context.credentials_of)(addr), Some(&name)).await?;
+    fence(&mut conn, transfer, slots).await.map(|()| conn)
+}
+
+/// The deletion of the keys of slots on the *source* of a transfer. Its target must serve the slots (INVARIANT M-3).
+pub struct Leftovers {
+    transfer: KeyTransfer,
+    conn: ServerConn,
+}
+
+impl Leftovers {
+    /// Connects, and ends all copies and deletions of the slots on the source. Deletes nothing.
+    ///
+    /// # Errors
+    /// The servers are not two running primaries. Without the target, the leftovers may be the only copy of the keys.
+    pub async fn connect(transfer: KeyTransfer) -> Result<Self, TransferError> {
+        let mut conn = connect(&transfer, &transfer.request.source).await?;
+        check_roles(&mut conn, &mut transfer.connect(&transfer.request.target).await?).await?;
+        Ok(Self { transfer, conn })
+    }
+
+    /// Deletes the keys of some of the slots. Returns when a replica of the source that may take over has deleted them, too.
+    ///
+    /// # Errors
+    /// The source does not answer or refuses a request, or another driver has ended the deletion.
+    pub async fn delete(mut self, slots: &SlotSet) -> Result<(), TransferError> {
+        let (request, mut deleted) = (&self.transfer.request, 0);
+        for database in self.conn.databases().await? {
+            self.conn.select(database).await?;
+            let mut scan = Scan::new(self.transfer.context.key_space);
+            while !scan.is_over() {
+                let keys = scan.next_of(&mut self.conn, slots).await?;
+                self.conn.delete(&keys).await?;
+                deleted += keys.len();
+            }
+        }
+        info!(self.transfer.context.log, "the keys of slots are deleted on a server that does not serve them";
+            "server" => %request.source, "slots" => %slots, "keys" => deleted);
+        match timeout(REPLICA_TIMEOUT, self.transfer.confirm_deletions()).await {
+            Ok(Ok(true)) => Ok(()),
+            Ok(Err(error)) => Err(error),
+            _ => Err(failed(format!("no replica of {} has deleted the keys yet", request.source))),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The records in the spool. They never outlive their process, so their form may change.
+//!
+//! ```text
+//! kind (1 byte) │ database (4) │ number (8) │ length of the key (4) │ length of the request (4) │ key │ request
+//! ```
+
+use crate::error::{TransferError, failed};
+
+const PIECE: u8 = 0;
+const CHANGE: u8 = 1;
+const SNAPSHOT_END: u8 = 2;
+const MARKER: u8 = 3;
+const TICK: u8 = 4;
+
+/// The flags in the kind of the last piece of a value.
+const IS_LAST: u8 = 0x80;
+const HAS_DEADLINE: u8 = 0x40;
+const IS_LARGE: u8 = 0x20;
+const HAS_FIELD_DEADLINES: u8 = 0x10;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CopyRecord<'a> {
+    Value(ValuePiece<'a>),
+    SnapshotEnd,
+    /// A request that the source has replicated.
+    Change {
+        database: u32,
+        request: &'a [u8],
+    },
+    Marker(u64),
+    Tick(u64),
+}
+
+/// A request that writes a value or a part of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ValuePiece<'a> {
+    pub(super) database: u32,
+    pub(super) key: &'a [u8],
+    /// Empty if the earlier pieces have everything.
+    pub(super) request: &'a [u8],
+    /// Only in the last piece.
+    pub(super) end: Option<ValueEnd>,
+}
+
+/// What is known of a whole value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct ValueEnd {
+    pub(super) deadline: Option<u64>,
+    /// Reading it again would block the source.
+    pub(super) is_large: bool,
+    pub(super) has_field_deadlines: bool,
+}
+
+impl<'a> CopyRecord<'a> {
+    /// Appends the record. Its key and its request have less than 4 GB each.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let (kind, database, number, key, request): (_, _, _, &[u8], &[u8]) = match *self {
+            Self::Value(ValuePiece { database, key, request, end }) => {
+                let flags = end.map_or(0, |end| {
+                    IS_LAST
+                        | (u8::from(end.deadline.is_some()) * HAS_DEADLINE)
+                        | (u8::from(end.is_large) * IS_LARGE)
+                        | (u8::from(end.has_field_deadlines) * HAS_FIELD_DEADLINES)
+                });
+                let deadline = end.and_then(|end| end.deadline).unwrap_or(0);
+                (PIECE | flags, database, deadline, key, request)
+            }
+            Self::Change { database, request } => (CHANGE, database, 0, b"", request),
+            Self::SnapshotEnd => (SNAPSHOT_END, 0, 0, b"", b""),
+            Self::Marker(number) => (MARKER, 0, number, b"", b""),
+            Self::Tick(number) => (TICK, 0, number, b"", b""),
+        };
+        out.push(kind);
+        out.extend_from_slice(&database.to_le_bytes());
+        out.extend_from_slice(&number.to_le_bytes());
+        for bytes in [key, request] {
+            out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
+        }
+        out.extend_from_slice(key);
+        out.extend_from_slice(request);
+    }
+
+    /// The first record, and its length.
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<(Self, usize), TransferError> {
+        Self::parse(bytes).ok_or_else(|| failed("the spool of the copy is damaged".to_owned()))
+    }
+
+    fn parse(bytes: &'a [u8]) -> Option<(Self, usize)> {
+        let (&kind, rest) = bytes.split_first()?;
+        let (database, rest) = rest.split_first_chunk()?;
+        let (number, rest) = rest.split_first_chunk()?;
+        let (key_len, rest) = rest.split_first_chunk()?;
+        let (request_len, rest) = rest.split_first_chunk()?;
+        let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
+        let (request, rest) = rest.split_at_checked(u32::from_le_bytes(*request_len) as usize)?;
+        let (database, number) = (u32::from_le_bytes(*database), u64::from_le_bytes(*number));
+        let record = match kind & 0x0f {
+            PIECE => {
+                let end = (kind & IS_LAST != 0).then_some(ValueEnd {
+                    deadline: (kind & HAS_DEADLINE != 0).then_some(number),
+                    is_large: kind & IS_LARGE != 0,
+                    has_field_deadlines: kind & HAS_FIELD_DEADLINES != 0,
+                });
+                Self::Value(ValuePiece { database, key, request, end })
+            }
+            CHANGE => Self::Change { database, request },
+            SNAPSHOT_END => Self::SnapshotEnd,
+            MARKER => Self::Marker(number),
+            TICK => Self::Tick(number),
+            _ => return None,
+        };
+        Some((record, bytes.len() - rest.len()))
+    }
+}

@@ -1,0 +1,220 @@
+//! Copies suspect keys, or parts of them, again.
+//!
+//! ```text
+//! source:  marker ─► read the keys ─► marker          one pipeline
+//! copy:    apply up to the first ─► watch ─► apply up to the second ─► write those without a change
+//! ```
+//!
+//! A key without a change between the markers had the value that was read at the second one. A server executes a small
+//! pipeline without a break, so this also holds for keys that are written all the time.
+//!
+//! Bounds: [`READS_MAX`] suspects and about [`BYTES_MAX`] at once. A key has at most [`KEY_BYTES_MAX`].
+
+use std::rc::Rc;
+
+use rdb::KeyHeader;
+use resp::value::Value;
+
+use super::changes::{Change, Effect};
+use super::expiry::{Suspect, ValuePart};
+use super::records::CopyRecord;
+use super::source::{CopySource, Series, time_of};
+use super::values::{ValueWriter, refusal};
+use super::{Goal, KeyId, SlotCopy, check_reply};
+use crate::error::{TransferError, failed, key_text};
+use crate::scan::sizes;
+use crate::server::Questions;
+
+const READS_MAX: usize = 100;
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Reading a larger key would block the source for too long.
+const KEY_BYTES_MAX: u64 = 16 << 20;
+
+impl SlotCopy {
+    /// Tries once to copy each suspect again.
+    pub(super) async fn repair(&mut self) -> Result<(), TransferError> {
+        let (last, mut cursor) = (self.replay.suspects.last(), None);
+        while cursor < last {
+            let mut suspects = self.next_suspects(cursor.as_ref()).await?;
+            self.copy_again(&suspects).await?;
+            cursor = suspects.pop().or_else(|| last.clone());
+        }
+        Ok(())
+    }
+
+    async fn copy_again(&mut self, suspects: &[Suspect]) -> Result<(), TransferError> {
+        let Some(((database, _), _)) = suspects.first() else { return Ok(()) };
+        let source = &mut self.source;
+        source.conn.select(*database).await?;
+        let (first, second) = (source.next_marker(), source.next_marker());
+        let mut questions = Questions::new("DUMP");
+        let marker = |questions: &mut Questions, number| {
+            let [command, channel, message] = source.markers.request(Series::Marker, number);
+            questions.push(&[&command, &channel, &message]);
+        };
+        marker(&mut questions, first);
+        suspects.iter().for_each(|suspect| ask(&mut questions, suspect, source));
+        marker(&mut questions, second);
+        let replies = source.conn.ask_all(&questions).await?;
+        for reply in [replies.first(), replies.last()] {
+            check_reply(&source.conn, "PUBLISH", reply)?;
+        }
+        self.apply_until(Goal::Marker(first)).await?;
+        self.replay.watched = suspects.iter().map(|(key, _)| (key.clone(), false)).collect();
+        self.apply_until(Goal::Marker(second)).await?;
+        let watched = std::mem::take(&mut self.replay.watched);
+        let (triples, _) = replies.get(1..).unwrap_or_default().as_chunks();
+        for (suspect, replies) in suspects.iter().zip(triples) {
+            if watched.get(&suspect.0) == Some(&false) {
+                self.rewrite(suspect, replies)?;
+            }
+        }
+        self.replay.flush().await
+    }
+
+    /// The next suspects of one database.
+    async fn next_suspects(
+        &mut self,
+        cursor: Option<&Suspect>,
+    ) -> Result<Vec<Suspect>, TransferError> {
+        let mut suspects: Vec<_> = self.replay.suspects.after(cursor).take(READS_MAX).collect();
+        let Some(database) = suspects.first().map(|(key, _)| key.0) else { return Ok(suspects) };
+        suspects.retain(|(key, _)| key.0 == database);
+        self.source.conn.select(database).await?;
+        let names: Vec<Vec<u8>> = suspects.iter().map(|(key, _)| key.1.clone()).collect();
+        let (sizes, mut bytes, mut count) = (sizes(&mut self.source.conn, &names).await?, 0, 0);
+        for ((key, part), size) in suspects.iter().zip(sizes) {
+            let size = size.filter(|_| part.is_none()).unwrap_or(0);
+            if size > KEY_BYTES_MAX {
+                return Err(failed(format!(
+                    "a change of the key `{}` cannot be repeated on the target, and the key is too large to read it again, \
+                     so the copy starts again",
+                    key_text(&key.1)
+                )));
+            }
+            count += usize::from(bytes < BYTES_MAX);
+            bytes += size;
+        }
+        suspects.truncate(count);
+        Ok(suspects)
+    }
+
+    /// Writes what [`ask`] has read.
+    fn rewrite(
+        &mut self,
+        (key, part): &Suspect,
+        replies: &[Value; 3],
+    ) -> Result<(), TransferError> {
+        let conn = &self.source.conn;
+        let [value, expiry, extra] = replies;
+        if part.as_ref().is_some_and(|part| !self.replay.suspects.remove_part(key, part)) {
+            return Ok(());
+        }
+        if let Some(ValuePart::Group(group)) = part
+            && value.as_error().is_none_or(|error| error.contains("no such key"))
+        {
+            self.rewrite_count(key, group, value);
+            return Ok(());
+        }
+        if value.as_error().is_some_and(|error| error.starts_with("WRONGTYPE")) {
+            self.replay.suspects.add_key(key.clone());
+            return Ok(());
+        }
+        replies.iter().try_for_each(|reply| check_reply(conn, "DUMP", Some(reply)).map(drop))?;
+        let deadline = |reply: &Value| reply.as_integer().and_then(|time| u64::try_from(time).ok());
+        let name = key.1.as_slice();
+        if let Some(ValuePart::Field(field)) = part {
+            let Some(value) = value.as_bytes() else {
+                self.replay.write_request(key, &[b"HDEL", name, field]);
+                return Ok(());
+            };
+            self.replay.write_request(key, &[b"HSET", name, field, value]);
+            // The hash may have expired on the target together with its last field.
+            deadline(expiry).inspect(|deadline| self.replay.write_deadline(key, *deadline));
+            if let Some(deadline) = extra.as_array().and_then(<[_]>::first).and_then(deadline) {
+                let deadline = deadline.to_string();
+                let request = [b"HPEXPIREAT", name, deadline.as_bytes(), b"FIELDS", b"1", field];
+                self.replay.write_request(key, &request);
+            }
+            return Ok(());
+        }
+        let now = match self.source.version.has_absolute_deadlines() {
+            true => 0,
+            false => time_of(extra).ok_or_else(|| conn.odd("TIME"))?,
+        };
+        let deadline = deadline(expiry).map(|time| time.saturating_add(now));
+        self.replay.suspects.remove(key);
+        self.replay.write_request(key, &[b"DEL", name]);
+        let Some(payload) = value.as_bytes() else { return Ok(()) };
+        let mut writer = ValueWriter::new(Rc::clone(&self.replay.route));
+        let header = KeyHeader { database: key.0, name: name.to_vec(), deadline };
+        let read = rdb::read_payload(header, payload, &mut writer);
+        read.map_err(|error| refusal(&self.source.transfer, &error))?;
+        let records = writer.take().records;
+        let mut rest = records.as_slice();
+        while let Ok((CopyRecord::Value(piece), len)) = CopyRecord::decode(rest) {
+            self.replay.write(&piece, false);
+            rest = rest.get(len..).unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    /// Gives a group the count that a reply of `XINFO GROUPS` has for it, if both servers count.
+    fn rewrite_count(&mut self, key: &KeyId, group: &[u8], groups: &Value) {
+        let target = (self.replay.route)(&key.1).and_then(|(at, _)| self.replay.targets.get(at));
+        let counts = target.is_some_and(|target| target.version.redis.0 >= 7);
+        for info in groups.as_array().filter(|_| counts).unwrap_or_default() {
+            let (pairs, _) = info.as_array().unwrap_or_default().as_chunks();
+            let field = |name| {
+                let found = pairs.iter().find(|[field, _]| field.as_str() == Some(name));
+                found.map(|[_, value]| value)
+            };
+            if field("name").and_then(Value::as_bytes) == Some(group)
+                && let Some(id) = field("last-delivered-id").and_then(Value::as_bytes)
+                && let Some(count) = field("entries-read")
+            {
+                let (count, mut request) =
+                    (count.as_integer().unwrap_or(-1).to_string(), Vec::new());
+                let words = [
+                    b"XGROUP",
+                    b"SETID".as_slice(),
+                    &key.1,
+                    group,
+                    id,
+                    b"ENTRIESREAD",
+                    count.as_bytes(),
+                ];
+                resp::encode::request(&mut request, &words);
+                let (keys, effect) = (vec![(key.clone(), true)], Effect::Edits);
+                let change = Change {
+                    database: key.0,
+                    request: request.into(),
+                    keys,
+                    effect,
+                    fields: Vec::new(),
+                };
+                self.replay.change(change, 0);
+            }
+        }
+    }
+}
+
+/// Adds three requests: for the value, for the deadline of the key, and for that of the field or the time.
+fn ask(questions: &mut Questions, ((_, name), part): &Suspect, source: &CopySource) {
+    match part {
+        Some(ValuePart::Field(field)) => questions.push(&[b"HGET", name, field]),
+        Some(ValuePart::Group(_)) => questions.push(&[b"XINFO", b"GROUPS", name]),
+        None => questions.push(&[b"DUMP", name]),
+    }
+    match source.version.has_absolute_deadlines() {
+        true => questions.push(&[b"PEXPIRETIME", name]),
+        false => questions.push(&[b"PTTL", name]),
+    }
+    match part {
+        Some(ValuePart::Field(field)) => {
+            questions.push(&[b"HPEXPIRETIME", name, b"FIELDS", b"1", field]);
+        }
+        _ => questions.push(&[b"TIME"]),
+    }
+}

@@ -1,0 +1,230 @@
+//! The source of a copy: its version, its clock, its markers and its replicas.
+//!
+//! A marker is a message that the driver publishes on the source. Replicas receive it in its place among the changes. Where
+//! servers have shard channels, it uses one, so that subscribers of patterns do not receive it.
+
+use std::time::Duration;
+
+use net::client::info_field;
+use net::probe::listed_replicas;
+use rdb::RdbFormat;
+use resp::value::Value;
+use routing::BackendAddr;
+use tokio::time::{Instant, timeout};
+
+use crate::error::{TransferError, failed};
+use crate::key_transfer::KeyTransfer;
+use crate::server::{ServerConn, ServerError};
+
+/// The channel of the markers.
+const CHANNEL: &[u8] = b"keyway:copy";
+
+/// The time limit for checking a replica.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A replica that lacks more bytes of the changes is not current.
+const REPLICA_LAG_BYTES_MAX: u64 = 1 << 20;
+
+/// The version of a server.
+#[derive(Clone, Debug)]
+pub(super) struct ServerVersion {
+    /// The version of Redis whose commands it has.
+    pub(super) redis: (u32, u32),
+    pub(super) valkey: Option<String>,
+}
+
+impl ServerVersion {
+    pub(super) async fn of(conn: &mut ServerConn) -> Result<Self, ServerError> {
+        let info = conn.info("server").await?;
+        let redis = numbers(info_field(&info, "redis_version").unwrap_or_default());
+        Ok(Self { redis, valkey: info_field(&info, "valkey_version").map(str::to_owned) })
+    }
+
+    pub(super) fn format(&self) -> RdbFormat {
+        match &self.valkey {
+            Some(version) => RdbFormat::of_valkey(numbers(version)),
+            None => RdbFormat::of_redis(self.redis),
+        }
+    }
+
+    /// From Redis 7 on, changes have deadlines instead of times to live, and `PEXPIRETIME` exists.
+    pub(super) fn has_absolute_deadlines(&self) -> bool {
+        self.redis >= (7, 0)
+    }
+}
+
+fn numbers(version: &str) -> (u32, u32) {
+    let mut numbers = version.split('.').map(|number| number.parse().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+}
+
+/// The clock of a server, in milliseconds since 1970.
+pub(super) async fn server_time(conn: &mut ServerConn) -> Result<u64, ServerError> {
+    let reply = conn.expect(&[b"TIME"]).await?;
+    time_of(&reply).ok_or_else(|| conn.odd("TIME"))
+}
+
+/// The reply to `TIME`, in milliseconds since 1970.
+pub(super) fn time_of(reply: &Value) -> Option<u64> {
+    let number = |index| reply.as_array()?.get(index).and_then(Value::as_str)?.parse::<u64>().ok();
+    number(0)?.checked_mul(1000)?.checked_add(number(1)? / 1000)
+}
+
+/// The two series of markers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Series {
+    /// The driver waits for each one.
+    Marker,
+    /// They are published periodically, and show the time of the changes.
+    Tick,
+}
+
+/// The messages of one copy.
+#[derive(Clone, Debug)]
+pub(super) struct Markers {
+    command: &'static [u8],
+    /// Distinguishes them from those of other copies.
+    id: String,
+}
+
+impl Markers {
+    /// The request that publishes a marker.
+    pub(super) fn request(&self, series: Series, number: u64) -> [Vec<u8>; 3] {
+        let letter = if series == Series::Tick { 't' } else { 'm' };
+        [
+            self.command.to_vec(),
+            CHANNEL.to_vec(),
+            format!("{}{letter}{number}", self.id).into_bytes(),
+        ]
+    }
+
+    pub(super) async fn publish(
+        &self,
+        conn: &mut ServerConn,
+        series: Series,
+        number: u64,
+    ) -> Result<(), ServerError> {
+        let [command, channel, message] = self.request(series, number);
+        conn.expect(&[&command, &channel, &message]).await.map(drop)
+    }
+
+    /// The marker in a published message, if it belongs to this copy.
+    pub(super) fn find(&self, channel: &[u8], message: &[u8]) -> Option<(Series, u64)> {
+        let rest = message.strip_prefix(self.id.as_bytes()).filter(|_| channel == CHANNEL)?;
+        let (letter, number) = rest.split_first()?;
+        let series = if *letter == b't' { Series::Tick } else { Series::Marker };
+        Some((series, std::str::from_utf8(number).ok()?.parse().ok()?))
+    }
+}
+
+/// See the module.
+pub(super) struct CopySource {
+    pub(super) transfer: KeyTransfer,
+    pub(super) conn: ServerConn,
+    pub(super) version: ServerVersion,
+    pub(super) markers: Markers,
+    last_marker: u64,
+    /// Its clock at an instant.
+    clock: (u64, Instant),
+}
+
+impl CopySource {
+    pub(super) async fn connect(transfer: &KeyTransfer) -> Result<Self, ServerError> {
+        let mut conn = transfer.connect(&transfer.request.source).await?;
+        let version = ServerVersion::of(&mut conn).await?;
+        let id = format!("{:016x}", fastrand::u64(..));
+        let mut markers = Markers { command: b"SPUBLISH", id };
+        if let Err(ServerError::Refused { .. }) =
+            markers.publish(&mut conn, Series::Marker, 0).await
+        {
+            markers.command = b"PUBLISH";
+            markers.publish(&mut conn, Series::Marker, 0).await?;
+        }
+        let asked = Instant::now();
+        let clock = (server_time(&mut conn).await?, asked);
+        Ok(Self { transfer: transfer.clone(), conn, version, markers, last_marker: 0, clock })
+    }
+
+    /// Connects again if necessary. A server closes idle connections after its `timeout`.
+    pub(super) async fn keep_connected(&mut self) -> Result<(), ServerError> {
+        if !self.conn.is_idle() {
+            self.conn = self.transfer.connect(&self.transfer.request.source).await?;
+        }
+        Ok(())
+    }
+
+    /// The number of a new marker.
+    pub(super) fn next_marker(&mut self) -> u64 {
+        self.last_marker += 1;
+        self.last_marker
+    }
+
+    /// Publishes a marker, and returns its number.
+    pub(super) async fn mark(&mut self) -> Result<u64, ServerError> {
+        self.keep_connected().await?;
+        let number = self.next_marker();
+        self.markers.publish(&mut self.conn, Series::Marker, number).await.map(|()| number)
+    }
+
+    /// Its clock at an instant, in milliseconds since 1970.
+    pub(super) fn time_at(&self, instant: Instant) -> u64 {
+        let later = instant.saturating_duration_since(self.clock.1).as_millis();
+        self.clock.0.saturating_add(u64::try_from(later).unwrap_or(u64::MAX))
+    }
+
+    /// Fails if it has become a replica: a marker would not follow the changes of its primary.
+    pub(super) async fn check_role(&mut self) -> Result<(), TransferError> {
+        match info_field(&self.conn.info("replication").await?, "role") {
+            Some("master") => Ok(()),
+            _ => Err(failed(format!("the source {} has become a replica", self.conn.addr()))),
+        }
+    }
+
+    /// A current replica of the source, which can give the snapshot instead. A full source may be unable to fork.
+    pub(super) async fn current_replica(
+        &self,
+        is_excluded: impl Fn(&BackendAddr) -> bool,
+    ) -> Result<Option<BackendAddr>, ServerError> {
+        let info = self.transfer.connect(self.conn.addr()).await?.info("replication").await?;
+        let online = listed_replicas(&info).filter(|replica| replica.is_online);
+        let addrs = online.filter_map(|replica| replica.addr.parse::<BackendAddr>().ok());
+        for addr in addrs.filter(|addr| !is_excluded(addr)) {
+            let asked = async { self.transfer.connect(&addr).await?.info("replication").await };
+            if matches!(timeout(REPLICA_TIMEOUT, asked).await, Ok(Ok(own)) if is_current(&own, &info))
+            {
+                return Ok(Some(addr));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Whether a replica has the data of its primary and nothing else, according to the INFO of both.
+fn is_current(replica: &str, primary: &str) -> bool {
+    let field = |name| info_field(replica, name);
+    let number = |text: Option<&str>| text.and_then(|text| text.parse::<u64>().ok());
+    let offsets =
+        number(info_field(primary, "master_repl_offset")).zip(number(field("slave_repl_offset")));
+    field("master_replid").is_some_and(|id| Some(id) == info_field(primary, "master_replid"))
+        && field("master_link_status") == Some("up")
+        && field("slave_read_only") == Some("1")
+        && offsets
+            .is_some_and(|(primary, own)| primary.saturating_sub(own) <= REPLICA_LAG_BYTES_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_read_only_replica_with_the_same_data_is_current() {
+        let primary = "master_replid:a\r\nmaster_repl_offset:2000000\r\n";
+        let replica = "master_link_status:up\r\nslave_read_only:1\r\nslave_repl_offset:1999000\r\nmaster_replid:a\r\n";
+        assert!(is_current(replica, primary));
+        for (old, new) in
+            [("up", "down"), ("only:1", "only:0"), ("1999000", "1000"), ("id:a", "id:b")]
+        {
+            assert!(!is_current(&replica.replace(old, new), primary), "{new}");
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! A target of a copy.
+//!
+//! All writes use one connection, which is never replaced. So a target that restarts ends the copy, and so does a newer
+//! driver (`leftovers.rs`). Other ways to lose keys of the copy show in INFO: evictions, flushes, and another role.
+//!
+//! The target may serve other slots. So the copy ends before it is full.
+
+use std::mem::replace;
+use std::time::Duration;
+
+use net::client::info_field;
+use net::migrate::ServerMemory;
+use net::probe::listed_replicas;
+use resp::value::Value;
+use tokio::time::Instant;
+
+use super::source::ServerVersion;
+use super::{check_reply, leftovers};
+use crate::error::{TransferError, failed};
+use crate::key_transfer::KeyTransfer;
+use crate::memory;
+use crate::server::{Questions, ServerConn, ServerError};
+
+/// The period of the checks. It also keeps the connection from being idle.
+const CHECK_PERIOD: Duration = Duration::from_millis(500);
+
+/// How long the target may wait for a replica, in milliseconds.
+const WAIT_MS: &[u8] = b"200";
+
+/// The commands that remove keys without naming them.
+const FLUSHES: [&str; 3] = ["cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"];
+
+/// See the module.
+pub(super) struct CopyTarget {
+    pub(super) transfer: KeyTransfer,
+    pub(super) conn: ServerConn,
+    pub(super) version: ServerVersion,
+    /// The requests that are not sent yet.
+    pub(super) requests: Questions,
+    /// The keys and bytes of the snapshot among them.
+    pub(super) copied: (u64, u64),
+    memory: ServerMemory,
+    /// Its evictions and its flushes before the copy.
+    counts: Option<(u64, u64)>,
+    checked_at: Instant,
+}
+
+impl CopyTarget {
+    pub(super) async fn connect(transfer: &KeyTransfer) -> Result<Self, TransferError> {
+        let mut conn = leftovers::connect(transfer, &transfer.request.target).await?;
+        let mut target = Self {
+            transfer: transfer.clone(),
+            version: ServerVersion::of(&mut conn).await?,
+            conn,
+            requests: Questions::new("copy"),
+            copied: (0, 0),
+            memory: ServerMemory::default(),
+            counts: None,
+            checked_at: Instant::now(),
+        };
+        target.check().await.map(|()| target)
+    }
+
+    /// Sends the requests, and returns their replies.
+    pub(super) async fn send(&mut self) -> Result<Vec<Value>, TransferError> {
+        if self.checked_at.elapsed() >= CHECK_PERIOD {
+            self.check().await?;
+        }
+        let mut requests = replace(&mut self.requests, Questions::new("copy"));
+        if requests.count() == 0 {
+            return Ok(Vec::new());
+        }
+        memory::check_room(&self.transfer, self.memory, requests.bytes() as u64)?;
+        let has_limit = self.memory.limit > 0;
+        if has_limit {
+            requests.push(&[b"INFO", b"memory"]);
+        }
+        let mut replies = self.conn.ask_all(&requests).await?;
+        if let Some(info) = replies.pop_if(|_| has_limit) {
+            let info = check_reply(&self.conn, "INFO", Some(&info))?;
+            self.memory = ServerMemory::parse(info.as_str().unwrap_or_default());
+        }
+        let (keys, bytes) = std::mem::take(&mut self.copied);
+        if keys > 0 || bytes > 0 {
+            self.transfer.note_moved(keys, bytes);
+        }
+        Ok(replies)
+    }
+
+    /// Fails if it may have lost keys of the copy.
+    pub(super) async fn check(&mut self) -> Result<(), TransferError> {
+        let mut questions = Questions::new("INFO");
+        for section in ["memory", "stats", "replication", "commandstats"] {
+            questions.push(&[b"INFO", section.as_bytes()]);
+        }
+        let mut info = String::new();
+        for reply in self.conn.ask_all(&questions).await? {
+            info.push_str(
+                check_reply(&self.conn, "INFO", Some(&reply))?.as_str().unwrap_or_default(),
+            );
+        }
+        (self.memory, self.checked_at) = (ServerMemory::parse(&info), Instant::now());
+        let number = |text: &str| text.parse::<u64>().ok();
+        let calls =
+            |name| number(info_field(&info, name)?.strip_prefix("calls=")?.split(',').next()?);
+        let evictions = info_field(&info, "evicted_keys").and_then(number).unwrap_or(0);
+        let flushes = FLUSHES.into_iter().filter_map(calls).sum();
+        let before = *self.counts.get_or_insert((evictions, flushes));
+        let addr = self.conn.addr();
+        if info_field(&info, "role") != Some("master") {
+            return Err(failed(format!("the target {addr} has become a replica")));
+        }
+        if evictions > before.0 {
+            self.transfer.observer.evicted(evictions - before.0);
+            return Err(memory::no_room(&self.transfer, true, "has evicted keys").into());
+        }
+        if (evictions, flushes) != before {
+            let text = format!(
+                "{addr} has flushed a database or reset its statistics, so the copy starts again"
+            );
+            return Err(failed(text));
+        }
+        Ok(())
+    }
+
+    /// Why a replica that takes over from it might lack writes of the copy (INVARIANT M-2).
+    pub(super) async fn unconfirmed(&mut self) -> Result<Option<String>, ServerError> {
+        let info = self.conn.info("replication").await?;
+        if let Some(replicas) = self.transfer.observer.replicas() {
+            return Ok(replicas.missing(self.conn.addr(), &info, &self.transfer).await);
+        }
+        if !listed_replicas(&info).any(|replica| replica.is_online) {
+            return Ok(None);
+        }
+        let confirmed = self.conn.expect(&[b"WAIT", b"1", WAIT_MS]).await?.as_integer();
+        let text = || format!("it waits until a replica of {} has caught up", self.conn.addr());
+        Ok((confirmed == Some(0)).then(text))
+    }
+}

@@ -1,0 +1,182 @@
+//! Converts the values of a snapshot to the requests that write them.
+//!
+//! Bounds: a request has [`ELEMENTS_MAX`] elements or about [`REQUEST_BYTES`] bytes, so that it blocks the target briefly.
+
+use std::mem::take;
+
+use rdb::{KeyHeader, RdbError, RdbFormat, SPLIT_BYTES, ValuePart, Visitor};
+use resp::encode;
+
+use super::Route;
+use super::records::{CopyRecord, ValueEnd, ValuePiece};
+use crate::error::{TransferError, failed, key_text};
+use crate::key_transfer::KeyTransfer;
+
+const ELEMENTS_MAX: usize = 1000;
+const REQUEST_BYTES: usize = 64 << 10;
+
+/// Records in the order in which they are applied.
+#[derive(Debug, Default)]
+pub(super) struct Converted {
+    /// The first records of the stream that was open before.
+    pub(super) groups: Option<Vec<u8>>,
+    pub(super) records: Vec<u8>,
+    /// A stream is open from this position on. Its first records are not known yet.
+    pub(super) open_stream: Option<usize>,
+}
+
+/// See the module.
+pub(super) struct ValueWriter {
+    route: Route,
+    converted: Converted,
+    /// The last request. It becomes a record when it is known whether the value ends with it.
+    request: Vec<u8>,
+    /// The command, the encoded arguments and their number of a request that collects elements.
+    command: &'static [u8],
+    elements: Vec<u8>,
+    count: usize,
+    /// The fields among these elements that expire.
+    deadlines: Vec<(Vec<u8>, u64)>,
+}
+
+impl ValueWriter {
+    pub(super) fn new(route: Route) -> Self {
+        let (converted, request, elements, deadlines) = Default::default();
+        Self { route, converted, request, command: b"", elements, count: 0, deadlines }
+    }
+
+    /// The records since the last call.
+    pub(super) fn take(&mut self) -> Converted {
+        take(&mut self.converted)
+    }
+
+    fn write(&mut self, key: &KeyHeader, request: &[&[u8]]) {
+        self.finish_request(key, None);
+        encode::request(&mut self.request, request);
+    }
+
+    fn finish_request(&mut self, key: &KeyHeader, end: Option<ValueEnd>) {
+        if !self.request.is_empty() || end.is_some() {
+            piece(key, &self.request, end).encode(&mut self.converted.records);
+            self.request.clear();
+            self.request.shrink_to(8 * REQUEST_BYTES);
+        }
+    }
+
+    fn collect(&mut self, key: &KeyHeader, command: &'static [u8], arguments: &[&[u8]]) {
+        arguments.iter().for_each(|argument| encode::bulk(&mut self.elements, argument));
+        (self.command, self.count) = (command, self.count + arguments.len());
+        if self.count >= ELEMENTS_MAX || self.elements.len() >= REQUEST_BYTES {
+            self.write_collected(key);
+        }
+    }
+
+    fn write_collected(&mut self, key: &KeyHeader) {
+        if self.count == 0 {
+            return;
+        }
+        self.finish_request(key, None);
+        encode::array_header(&mut self.request, 2 + take(&mut self.count));
+        encode::bulk(&mut self.request, self.command);
+        encode::bulk(&mut self.request, &key.name);
+        self.request.append(&mut self.elements);
+        self.elements.shrink_to(2 * REQUEST_BYTES);
+        for (field, deadline) in take(&mut self.deadlines) {
+            let deadline = deadline.to_string();
+            self.write(
+                key,
+                &[b"HPEXPIREAT", &key.name, deadline.as_bytes(), b"FIELDS", b"1", &field],
+            );
+        }
+    }
+
+    /// Puts the groups of a stream before its entries.
+    fn write_groups(&mut self, key: &KeyHeader, payload: &[u8]) {
+        let (mut request, mut record) = (Vec::new(), Vec::new());
+        encode::request(&mut request, &[b"RESTORE", &key.name, b"0", payload, b"REPLACE"]);
+        piece(key, &request, None).encode(&mut record);
+        match self.converted.open_stream.take() {
+            Some(at) => drop(self.converted.records.splice(at..at, record)),
+            None => self.converted.groups = Some(record),
+        }
+    }
+}
+
+fn piece<'a>(key: &'a KeyHeader, request: &'a [u8], end: Option<ValueEnd>) -> CopyRecord<'a> {
+    CopyRecord::Value(ValuePiece { database: key.database, key: &key.name, request, end })
+}
+
+impl Visitor for ValueWriter {
+    fn destination(&mut self, name: &[u8]) -> Option<RdbFormat> {
+        (self.route)(name).map(|(_, format)| format)
+    }
+
+    fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>) {
+        let name = key.name.as_slice();
+        match part {
+            ValuePart::Payload(payload) => {
+                self.write(key, &[b"RESTORE", name, b"0", payload, b"REPLACE"]);
+            }
+            ValuePart::Text { bytes, is_first: true } => self.write(key, &[b"SET", name, bytes]),
+            ValuePart::Text { bytes, .. } => self.write(key, &[b"APPEND", name, bytes]),
+            ValuePart::Item(item) => self.collect(key, b"RPUSH", &[item]),
+            ValuePart::Member(member) => self.collect(key, b"SADD", &[member]),
+            ValuePart::Scored { member, score } => self.collect(key, b"ZADD", &[score, member]),
+            ValuePart::Field { name, value, deadline } => {
+                self.deadlines.extend(deadline.map(|deadline| (name.to_vec(), deadline)));
+                // Redis 3.2 has no HSET with several fields.
+                self.collect(key, b"HMSET", &[name, value]);
+            }
+            ValuePart::StreamStart => {
+                self.converted.open_stream = Some(self.converted.records.len());
+            }
+            ValuePart::Entry { id, fields } => {
+                let id = id.to_string();
+                let head = [b"XADD", name, id.as_bytes()].into_iter();
+                self.write(
+                    key,
+                    &head.chain(fields.iter().map(|field| &**field)).collect::<Vec<_>>(),
+                );
+            }
+            ValuePart::StreamEnd { groups, last_id, history } => {
+                self.write_groups(key, groups);
+                let history = history.map(|(added, deleted)| {
+                    format!(" ENTRIESADDED {added} MAXDELETEDID {deleted}")
+                });
+                let words = format!("{last_id}{}", history.unwrap_or_default());
+                let head = [b"XSETID", name].into_iter();
+                self.write(
+                    key,
+                    &head.chain(words.split(' ').map(str::as_bytes)).collect::<Vec<_>>(),
+                );
+            }
+            ValuePart::End { bytes, has_field_deadlines } => {
+                self.write_collected(key);
+                let (deadline, is_large) = (key.deadline, bytes > SPLIT_BYTES);
+                self.finish_request(
+                    key,
+                    Some(ValueEnd { deadline, is_large, has_field_deadlines }),
+                );
+            }
+        }
+    }
+}
+
+/// The error for a snapshot or a value that cannot be converted.
+pub(super) fn refusal(transfer: &KeyTransfer, error: &RdbError) -> TransferError {
+    let source = &transfer.request.source;
+    match error {
+        RdbError::Unsupported { key, .. } => TransferError::Unfit {
+            text: format!(
+                "the key `{}` of {source} cannot move: {error}. Choose another target, or delete the key",
+                key_text(key)
+            ),
+        },
+        RdbError::UnknownType { .. } | RdbError::TooLarge => {
+            transfer.cannot_copy(format!("Keyway cannot read the snapshot of {source}: {error}"))
+        }
+        RdbError::Incomplete | RdbError::Invalid(_) => {
+            failed(format!("cannot read the snapshot of {source}: {error}"))
+        }
+    }
+}

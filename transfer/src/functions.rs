@@ -1,0 +1,76 @@
+//! Copies the function libraries of a source to its target.
+//!
+//! Proxies load functions on the servers that have slots. A server that gets its first slots has none, or outdated
+//! ones. A target with slots keeps its other libraries: the source may have lost them in a restart.
+
+use std::collections::BTreeSet;
+
+use resp::value::Value;
+use slog::{Logger, info, warn};
+
+use crate::key_transfer::KeyTransfer;
+use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
+
+/// How often both servers are compared. A client may replace a library while its old version is being copied.
+const PASSES_MAX: usize = 3;
+
+/// Loads all libraries of the source that the target does not have in the same version.
+pub(crate) async fn copy(
+    source: &mut ServerConn,
+    target: &mut ServerConn,
+    transfer: &KeyTransfer,
+) -> Result<(), ServerError> {
+    let (log, mut copied) = (&transfer.context.log, BTreeSet::new());
+    for _ in 0..PASSES_MAX {
+        let Some(wanted) = libraries(source, log).await? else { break };
+        let present = libraries(target, log).await?.unwrap_or_default();
+        let is_deleted =
+            |name| copied.contains(name) && wanted.iter().all(|(other, _)| other != name);
+        let outdated = present.difference(&wanted).map(|(name, _)| name);
+        let outdated: Vec<_> =
+            outdated.filter(|name| transfer.is_target_new || is_deleted(*name)).collect();
+        if outdated.is_empty() && wanted.is_subset(&present) {
+            break;
+        }
+        for name in outdated {
+            // Fails if a client has deleted it meanwhile.
+            target.ask(&[b"FUNCTION", b"DELETE", name.as_bytes()], ANSWER_TIMEOUT).await?;
+            info!(log, "outdated function library deleted"; "library" => name, "target" => %target.addr());
+        }
+        for (name, code) in wanted.difference(&present) {
+            target.expect(&[b"FUNCTION", b"LOAD", b"REPLACE", code]).await?;
+            copied.insert(name.clone());
+            info!(log, "function library copied"; "library" => name, "source" => %source.addr(),
+                "target" => %target.addr());
+        }
+    }
+    Ok(())
+}
+
+/// The names and the code of all libraries. None if the server is older than Redis 7, or does not permit `FUNCTION`.
+async fn libraries(
+    server: &mut ServerConn,
+    log: &Logger,
+) -> Result<Option<BTreeSet<(String, Vec<u8>)>>, ServerError> {
+    let request: &[&[u8]] = &[b"FUNCTION", b"LIST", b"WITHCODE"];
+    let answer = server.ask(request, ANSWER_TIMEOUT).await?;
+    let is_temporary = |reply: &&str| reply.starts_with("BUSY") || reply.starts_with("LOADING");
+    if let Some(reply) = answer.as_error().filter(is_temporary) {
+        return Err(server.refused(request, reply));
+    }
+    if let Some(reply) = answer.as_error().filter(|reply| reply.starts_with("NOPERM")) {
+        warn!(log, "cannot list functions: permit FUNCTION, or copy them to the target yourself";
+            "server" => %server.addr(), "error" => reply);
+    }
+    let library = |library: &Value| {
+        let (fields, _) = library.as_array()?.as_chunks();
+        let field = |wanted| {
+            fields.iter().find_map(|[name, value]| (name.as_str() == Some(wanted)).then_some(value))
+        };
+        Some((
+            field("library_name")?.as_str()?.to_owned(),
+            field("library_code")?.as_bytes()?.to_vec(),
+        ))
+    };
+    Ok(answer.as_array().map(|all| all.iter().filter_map(library).collect()))
+}

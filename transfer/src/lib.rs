@@ -1,0 +1,85 @@
+//! Moves the keys of slots from one server to another, and checks the result.
+//!
+//! This crate only talks to servers. Its driver decides which slots move and informs the proxies: the mover of a proxy, or
+//! a dashboard. A [`KeyTransfer`] chooses the method. [`SlotCopy`] copies slots; otherwise keys move one by one:
+//!
+//! ```text
+//! driver: prepare() ─► slots are locked, then migrate on all proxies ─► move_keys() ─► check_source()
+//!                                                                           ▲ Keys ────────┘
+//! ```
+//!
+//! | file                 | content                                                              |
+//! |----------------------|----------------------------------------------------------------------|
+//! | `key_transfer.rs`    | a transfer and its connections; `request.rs`, `error.rs`             |
+//! | `copy.rs`            | copies slots: a snapshot, and the changes since                      |
+//! | `steps.rs`           | the steps when keys move one by one                                  |
+//! | `checks.rs`          | refuses transfers and rollbacks that would lose keys                 |
+//! | `prepare.rs`         | checks the roles of both servers, and finds the method               |
+//! | `trial.rs`           | moves a trial key                                                    |
+//! | `memory.rs`          | whether the keys fit into the target; evictions                      |
+//! | `migrate_command.rs` | checks whether a source supports the needed options of MIGRATE       |
+//! | `stray.rs`           | keys on the target that it should not have                           |
+//! | `functions.rs`       | copies function libraries to the target                              |
+//! | `bulk.rs`            | moves keys with SCAN and MIGRATE; `batch_size.rs`, `rate_limiter.rs` |
+//! | `blocking.rs`        | keys that block both servers for long                                |
+//! | `census.rs`          | counts the keys of each slot on a server                             |
+//! | `confirm.rs`         | waits for a replica of the target or of the source                   |
+//! | `source_user.rs`     | lets the target refuse late keys of a replaced source                |
+//! | `codis.rs`           | moves keys between Codis servers                                     |
+//! | `compare.rs`         | compares keys on both servers                                        |
+//! | `look.rs`            | searches servers for keys; `scan.rs`                                 |
+//! | `observer.rs`        | what the driver decides and learns while keys move                   |
+//! | `server.rs`          | a connection to a server                                             |
+//!
+//! Every operation can be repeated, also after a crash: see [`TransferContext::name`].
+//!
+//! Bounds: one connection to each server for moving keys. Every request has a time limit.
+
+mod batch_size;
+mod blocking;
+mod bulk;
+mod census;
+mod checks;
+mod codis;
+mod compare;
+mod confirm;
+mod copy;
+mod error;
+mod functions;
+mod key_transfer;
+mod look;
+mod memory;
+mod migrate_command;
+mod observer;
+mod prepare;
+mod rate_limiter;
+mod request;
+mod scan;
+mod server;
+#[cfg(feature = "sim")]
+pub mod sim;
+mod source_user;
+mod steps;
+mod stray;
+mod trial;
+
+pub use blocking::BlockingKeys;
+pub use census::{KeyCensus, KeyCount};
+pub use checks::{
+    check_batch, check_clients, check_migrate, check_request, one_way_reason, reason_to_turn,
+    rollback_refusal,
+};
+pub use confirm::Replicas;
+pub use copy::SlotCopy;
+pub use copy::leftovers::Leftovers;
+pub use error::TransferError;
+pub use key_transfer::{KeyTransfer, fence};
+pub use look::count_keys;
+pub use memory::{Obstacle, ObstacleKind, TransferNotes};
+pub use observer::{ComparedKey, TransferObserver};
+pub use prepare::{Method, check_servers};
+pub use rate_limiter::TransferLimits;
+pub use request::{Prepared, Remaining, TransferContext, TransferRequest, Transferred};
+pub use server::CredentialsOf;
+pub use source_user::SourceUser;
+pub use stray::{StrayAdvice, StrayDeletion, check_stray_keys, is_clean};

@@ -1,0 +1,146 @@
+//! Finds the keys of slots on a server with SCAN.
+//!
+//! A scan returns every key that exists from its beginning to its end, even if other keys are moved
+//! away in the meantime. If no client writes keys of the slots to the server, a scan without
+//! results proves that there are none. It may return a key twice.
+
+use admin_api::SlotSet;
+use net::probe::Database;
+use resp::value::Value;
+use routing::KeySpace;
+
+use crate::server::{Questions, ServerConn, ServerError};
+use crate::trial::is_trial_key;
+
+/// Keys per SCAN. The server is busy with them for less than a millisecond.
+const SCAN_COUNT: &[u8] = b"1000";
+
+/// The assumed size of an element, for servers that do not report sizes.
+const ELEMENT_BYTES: u64 = 64;
+
+/// A scan of the selected database.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    key_space: KeySpace,
+    cursor: Vec<u8>,
+    is_over: bool,
+    /// The keys so far, of all slots.
+    pub(crate) seen: u64,
+}
+
+impl Scan {
+    pub(crate) fn new(key_space: KeySpace) -> Self {
+        Self { key_space, cursor: b"0".to_vec(), is_over: false, seen: 0 }
+    }
+
+    /// True at the end of the scan.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// The next keys of all slots.
+    pub(crate) async fn next(&mut self, conn: &mut ServerConn) -> Result<Vec<Value>, ServerError> {
+        let answer = conn.expect(&[b"SCAN", &self.cursor, b"COUNT", SCAN_COUNT]).await?;
+        let Value::Array(parts) = answer else {
+            return Err(conn.odd("SCAN"));
+        };
+        let mut parts = parts.into_iter();
+        let (Some(Value::Bulk(cursor)), Some(Value::Array(keys))) = (parts.next(), parts.next())
+        else {
+            return Err(conn.odd("SCAN"));
+        };
+        self.is_over = cursor == b"0";
+        self.cursor = cursor;
+        self.seen += keys.len() as u64;
+        Ok(keys)
+    }
+
+    /// The same without trial keys.
+    pub(crate) async fn next_keys(
+        &mut self,
+        conn: &mut ServerConn,
+    ) -> Result<Vec<Vec<u8>>, ServerError> {
+        let keys = self.next(conn).await?.into_iter().filter_map(|key| match key {
+            Value::Bulk(key) if !is_trial_key(&key) => Some(key),
+            _ => None,
+        });
+        Ok(keys.collect())
+    }
+
+    /// The next keys of these slots, without trial keys.
+    pub(crate) async fn next_of(
+        &mut self,
+        conn: &mut ServerConn,
+        slots: &SlotSet,
+    ) -> Result<Vec<Vec<u8>>, ServerError> {
+        let mut keys = self.next_keys(conn).await?;
+        keys.retain(|key| slots.contains(self.key_space.slot_of(key)));
+        Ok(keys)
+    }
+}
+
+/// Estimates a sum over all keys of some databases from its value after `seen` keys.
+pub(crate) fn extrapolate(sum: u64, seen: u64, databases: &[Database]) -> u64 {
+    let (all, seen) = (databases.iter().map(|database| database.keys).sum::<u64>(), seen.max(1));
+    u64::try_from(u128::from(sum) * u128::from(all.max(seen)) / u128::from(seen))
+        .unwrap_or(u64::MAX)
+}
+
+/// The sizes of keys in the selected database, in bytes. `None`: the key does not exist.
+pub(crate) async fn sizes(
+    conn: &mut ServerConn,
+    keys: &[Vec<u8>],
+) -> Result<Vec<Option<u64>>, ServerError> {
+    let mut questions = Questions::new("MEMORY USAGE");
+    for key in keys {
+        questions.push(&[b"MEMORY", b"USAGE", key]);
+    }
+    let answers = conn.ask_all(&questions).await?;
+    let is_unknown = |reply: &str| {
+        let reply = reply.to_ascii_lowercase();
+        reply.contains("unknown") || reply.starts_with("noperm")
+    };
+    if answers.iter().filter_map(Value::as_error).any(is_unknown) {
+        return lengths(conn, keys).await;
+    }
+    if let Some(reply) = answers.iter().find_map(Value::as_error) {
+        return Err(conn.refused(&[b"MEMORY"], reply));
+    }
+    Ok(answers.iter().map(|answer| answer.as_integer()?.try_into().ok()).collect())
+}
+
+/// An estimate by the number of elements, for servers without MEMORY USAGE.
+pub(crate) async fn lengths(
+    conn: &mut ServerConn,
+    keys: &[Vec<u8>],
+) -> Result<Vec<Option<u64>>, ServerError> {
+    let mut questions = Questions::new("TYPE");
+    for key in keys {
+        questions.push(&[b"TYPE", key]);
+    }
+    let kinds = conn.ask_all(&questions).await?;
+    let mut questions = Questions::new("length");
+    for (key, kind) in keys.iter().zip(&kinds) {
+        let command: &[u8] = match kind.as_str().unwrap_or_default() {
+            "string" => b"STRLEN",
+            "hash" => b"HLEN",
+            "set" => b"SCARD",
+            "list" => b"LLEN",
+            "zset" => b"ZCARD",
+            "stream" => b"XLEN",
+            // The answer is a number, too.
+            _ => b"EXISTS",
+        };
+        questions.push(&[command, key]);
+    }
+    let lengths = conn.ask_all(&questions).await?;
+    let size = |(kind, length): (&Value, &Value)| {
+        let length = u64::try_from(length.as_integer()?).ok()?;
+        match kind.as_str()? {
+            "none" => None,
+            "string" => Some(length),
+            _ => Some(length.saturating_mul(ELEMENT_BYTES)),
+        }
+    };
+    Ok(kinds.iter().zip(&lengths).map(size).collect())
+}
