@@ -53,16 +53,6 @@ impl Client {
         read_reply(&mut self.stream)
     }
 
-    /// Runs SCAN. Returns the next cursor.
-    pub(crate) fn scan(&mut self, cursor: &str) -> Result<(String, Vec<String>)> {
-        self.send(&encode(&["SCAN", cursor, "COUNT", "1000"]))?;
-        read_count(&mut self.stream)?;
-        let next = read_reply(&mut self.stream)?;
-        let count = read_count(&mut self.stream)?;
-        let keys = (0..count).map(|_| read_reply(&mut self.stream));
-        Ok((next, keys.collect::<Result<_>>()?))
-    }
-
     /// Sends several commands in a pipeline and reads all replies.
     pub(crate) fn call_all(&mut self, commands: &[Vec<&str>]) -> Result<()> {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
@@ -110,14 +100,6 @@ pub(crate) fn encode(command: &[&str]) -> Vec<u8> {
         bytes.extend_from_slice(format!("${}\r\n{part}\r\n", part.len()).as_bytes());
     }
     bytes
-}
-
-/// Reads the header of an array.
-fn read_count(stream: &mut impl BufRead) -> Result<usize> {
-    let mut line = String::new();
-    stream.read_line(&mut line).context("read a reply")?;
-    let count = line.trim_end().strip_prefix('*').and_then(|count| count.parse().ok());
-    count.with_context(|| format!("unexpected reply `{}`", line.trim_end()))
 }
 
 /// Reads a reply. Returns error replies as errors.

@@ -109,9 +109,13 @@ struct Options {
     #[arg(long, conflicts_with_all = ["rounds", "only", "targets", "baseline", "floors", "fills"])]
     migration: bool,
 
-    /// Measure the speed of slot migrations instead, compared with a loop of MIGRATE.
+    /// Measure the speed of slot migrations instead, compared with those of Valkey 9.
     #[arg(long, conflicts_with_all = ["rounds", "seconds", "only", "targets", "baseline", "floors", "fills", "migration"])]
     bulk_move: bool,
+
+    /// The server for `--bulk-move`; `.ci/servers` installs it.
+    #[arg(long, value_name = "PATH", default_value = "target/valkey/bin/valkey-server")]
+    valkey: PathBuf,
 
     /// Measure the effect of clients that do not read large replies instead, only with Keyway.
     #[arg(long, conflicts_with_all = ["rounds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move"])]
@@ -169,7 +173,8 @@ fn run(options: &Options, processes: &Processes) -> Result<bool> {
     options.check()?;
     processes.kill_on_signals()?;
     if options.bulk_move {
-        let programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
+        let mut programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
+        programs.use_server(&options.valkey)?;
         publish(options, &bulk_move::measure(processes, &programs)?)?;
         return Ok(true);
     }

@@ -58,6 +58,12 @@ impl Programs {
         Ok(())
     }
 
+    /// Uses this program for the servers.
+    pub(crate) fn use_server(&mut self, path: &Path) -> Result<()> {
+        self.redis_server = Program::new(path.to_owned(), "--version")?;
+        Ok(())
+    }
+
     /// Adds the program for the target `baseline`.
     pub(crate) fn add_baseline(&mut self, keyway: &Path) -> Result<()> {
         self.proxies.insert(TargetKind::Baseline, built(keyway)?);

@@ -59,8 +59,8 @@ impl AdminClient {
         id.with_context(|| format!("unexpected response `{answer}`"))
     }
 
-    /// Returns the final state of a migration, or `None` while it runs.
-    pub(crate) fn end_of_move(&mut self, id: u64) -> Result<Option<String>> {
+    /// Returns the report of a migration.
+    pub(crate) fn report_of_move(&mut self, id: u64) -> Result<serde_json::Value> {
         let path = format!("/api/proxy/slots/moves/{}", self.xauth);
         let answer = self.request("GET", &path, "")?;
         let answer: serde_json::Value = serde_json::from_str(&answer).context("read the moves")?;
@@ -69,10 +69,7 @@ impl AdminClient {
             one.get("id").and_then(serde_json::Value::as_u64) == Some(id)
         };
         let found = moves.and_then(|moves| moves.iter().find(is_meant));
-        let found = found.context("the response does not contain the migration")?;
-        let has_ended = found.get("ended_at").is_some_and(|at| !at.is_null());
-        let state = found.get("state").and_then(serde_json::Value::as_str).unwrap_or_default();
-        Ok(has_ended.then(|| state.to_owned()))
+        found.cloned().context("the response does not contain the migration")
     }
 
     fn request(&mut self, method: &str, path: &str, body: &str) -> Result<String> {
