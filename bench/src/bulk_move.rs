@@ -86,6 +86,7 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<Stri
                 Way::Keyway(method) => format!("`{method}`"),
             };
             let columns = MoveRig::start(processes, programs, *way)?.measure(data)?;
+            crate::tell(&format!("{name}, {method}: {columns}"));
             // Writing to a `String` cannot fail.
             let _ = writeln!(text, "| {name} | {method} | {columns} |");
         }
@@ -107,6 +108,15 @@ impl<'p> MoveRig<'p> {
         let [source, target] = started.servers;
         Client::connect(source)?.call(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"])?;
         if way == Way::Valkey {
+            // Otherwise a node without slots becomes a replica.
+            for node in started.servers {
+                Client::connect(node)?.call(&[
+                    "CONFIG",
+                    "SET",
+                    "cluster-allow-replica-migration",
+                    "no",
+                ])?;
+            }
             started.migrate_slots([target, source], "8192")?;
         } else {
             let form = |slot| format!(r#"{{"id":{slot},"backend_addr":"{source}"}}"#);
