@@ -1,5 +1,6 @@
 //! Whether a server that leaves the product has the only copy of keys.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use tokio::task::JoinSet;
@@ -9,6 +10,7 @@ use super::census;
 use crate::arrivals::context;
 use crate::control::{Control, all_slots};
 use crate::new_servers::key_count;
+use crate::product::copies::leftovers_in;
 use crate::servers::ServerInfo;
 
 /// The risk of removing a server from its group.
@@ -52,22 +54,39 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
 /// The risk of removing a group after its slots have migrated: its primary may have keys of other slots.
 pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<String> {
     let addr = control.read(|product| product.primary(group).map(str::to_owned))?;
+    // A copy may switch, or its leftovers may be deleted, during the census.
+    let known = slots_with_known_keys(control, group).await;
     let Some(census) = census(&addr, &context(control, group, group)).await else {
         let has_offline =
             control.read(|product| product.slots().iter().any(|one| one.group_id == 0));
         return has_offline
             .then(|| format!("{addr} does not answer, and may have the keys of offline slots"));
     };
-    let keys = control.read(|product| {
-        let is_other = |slot: &u16| product.slot(*slot).is_ok_and(|slot| slot.group_id != group);
-        census.count(all_slots().into_iter().filter(is_other))
-    });
+    let known = &known | &slots_with_known_keys(control, group).await;
+    let keys = census.count(all_slots().into_iter().filter(|slot| !known.contains(slot)));
     (keys.keys > 0).then(|| {
         format!(
             "{addr} has {keys} of slots that group {group} does not serve, which may be the only copies. If clients \
              need them, assign their slots to this group"
         )
     })
+}
+
+/// The slots that a group serves, and those of which it has leftovers while another group serves them.
+async fn slots_with_known_keys(control: &Control, group: u16) -> BTreeSet<u16> {
+    let (mut known, leftovers): (BTreeSet<u16>, _) = control.read(|product| {
+        let own = product.slots().iter().filter(|slot| slot.group_id == group);
+        (own.map(|slot| slot.id).collect(), leftovers_in(product, group))
+    });
+    for (owner, slots) in leftovers {
+        let primary = control.read(|product| product.primary(owner).map(str::to_owned));
+        if let Some(primary) = primary
+            && control.servers.info(&primary).await.is_ok()
+        {
+            known.extend(slots);
+        }
+    }
+    known
 }
 
 /// Whether a server has received every write that another one has.

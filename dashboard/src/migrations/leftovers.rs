@@ -109,6 +109,8 @@ impl Migrations {
             if primary_of(control, group).as_ref() != Some(&transfer.request().source) {
                 return Err(of_server("the primary was replaced during the deletion"));
             }
+            // Otherwise its last known number of keys would be reported as keys without slots.
+            control.servers.refresh(vec![transfer.request().source.to_string()]).await;
         }
         control.change(|product| Ok(cleaned(product, group, slots))).await.map(drop)
     }

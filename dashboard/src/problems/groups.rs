@@ -32,6 +32,8 @@ pub(super) struct GroupFacts<'a> {
     pub(super) slots: &'a [u16],
     /// It has or receives slots.
     pub(super) is_used: bool,
+    /// A copy has left keys in it.
+    pub(super) has_leftovers: bool,
     pub(super) silent: Option<&'a SilentPrimary>,
     /// Why its primary is not replaced.
     pub(super) hindrance: Option<String>,
@@ -364,7 +366,8 @@ impl GroupFacts<'_> {
         let text = format!(
             "{addr} has {keys} keys, but no slots, so clients do not find them: assign the slots of these keys to it"
         );
-        (!self.is_used && keys > 0).then(|| Problem::new("keys_without_slots", text))
+        (!self.is_used && !self.has_leftovers && keys > 0)
+            .then(|| Problem::new("keys_without_slots", text))
     }
 
     /// What would go wrong later.

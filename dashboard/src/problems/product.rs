@@ -11,7 +11,7 @@ use crate::events::now;
 use crate::failover::{Failover, SilentPrimary};
 use crate::observer::Observations;
 use crate::order::{Allowed, Order};
-use crate::product::{Comparison, PrimaryState, Product, Share};
+use crate::product::{Comparison, PrimaryState, Product, Share, copies};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;
 
@@ -29,6 +29,7 @@ pub(crate) fn of_groups(
         for slot in product.slots() {
             slots.entry(slot.group_id).or_default().push(slot.id);
         }
+        let with_leftovers = copies::groups_with_leftovers(product);
         let spare =
             all.iter().find(|(id, one)| one.primary == PrimaryState::Serving && used.contains(id));
         let problems = |group: &Group| {
@@ -40,6 +41,7 @@ pub(crate) fn of_groups(
                 roles,
                 slots: slots.get(&group.id).map_or(&[], Vec::as_slice),
                 is_used: used.contains(&group.id),
+                has_leftovers: with_leftovers.contains(&group.id),
                 silent: silent.iter().find(|one| one.group == group.id),
                 hindrance: failover.hindrance(group.id, compared),
                 spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),

@@ -168,3 +168,19 @@ fn a_copy_on_a_dead_target_is_deleted_when_it_returns() {
     assert_eq!(keys(&scene.servers[1]), 0);
     scene.finish(&[1024, 0]);
 }
+
+#[test]
+fn keys_that_wait_for_their_deletion_are_not_taken_for_lost_ones() {
+    let mut scene = Scene::start(2);
+    scene.begin_copy();
+    assert_eq!(
+        scene.servers[0].client().text(&["ACL", "SETUSER", "default", "-unlink", "-del"]),
+        "+OK\r\n"
+    );
+    scene.limit(0);
+    let product =
+        scene.count_until(|product| product["warnings"].to_string().contains("cannot delete them"));
+    assert!(keys(&scene.servers[0]) > 0);
+    assert!(!product["warnings"].to_string().contains("but no slots"), "{product}");
+    scene.dashboard.expect(&json!({"order": "drain_group", "group": 1}));
+}

@@ -129,7 +129,7 @@ fn contents(client: &mut RawClient) -> BTreeMap<(u8, String), Vec<String>> {
 }
 
 /// Requests that are valid for any state of their keys. `#` is the key, `%` a small number, `&` a new one.
-const CHANGES: [&str; 26] = [
+const CHANGES: [&str; 27] = [
     "SET s# %",
     "SET s# & PXAT LATE",
     "APPEND s# &",
@@ -154,6 +154,7 @@ const CHANGES: [&str; 26] = [
     "XADD x# &-1 f% % g &",
     "XADD x# MAXLEN 9 &-1 f 1",
     "XREADGROUP GROUP g c% COUNT 2 STREAMS x# >",
+    "XGROUP CREATECONSUMER x# g d%",
     "EVAL return(redis.call('INCR',KEYS[1]..'x')) 1 {e#}",
     "SELECT 0",
 ];
@@ -186,6 +187,10 @@ impl Twins {
     /// Streams, and a value of each type that is written in pieces.
     fn fill(&mut self) {
         self.run(&Vec::from_iter((0..4).map(|key| format!("XGROUP CREATE x{key} g 0 MKSTREAM"))));
+        // Versions differ in whether a read without a result creates its consumer.
+        self.run(&Vec::from_iter(
+            (0..28).map(|n| format!("XGROUP CREATECONSUMER x{} g c{}", n / 7, n % 7)),
+        ));
         let (long, words) =
             ("v".repeat(3000), (0..100).map(|n| format!("{n} {}{n}", "w".repeat(3000))));
         let words = Vec::from_iter(words).join(" ");
@@ -226,8 +231,9 @@ fn random_values_and_changes_arrive_between_all_versions() {
         for (key, content) in expected {
             assert!(
                 seen[&key] == content,
-                "{key:?} on server {target}: {:.900?}",
-                seen[&key].join(" ")
+                "{key:?} on server {target}: {:.900?} instead of {:.900?}",
+                seen[&key].join(" "),
+                content.join(" ")
             );
         }
         assert_eq!(

@@ -106,6 +106,8 @@ impl Server {
                 reply
             }
             "MEMORY" => b"-ERR unknown command 'MEMORY'\r\n".to_vec(),
+            // So its slots cannot be copied.
+            "TIME" => b"-ERR unknown command 'TIME'\r\n".to_vec(),
             "TYPE" => b"+string\r\n".to_vec(),
             "STRLEN" => b":5\r\n".to_vec(),
             "MIGRATE" if lock(&self.content).refuses_migrate => b"-ERR syntax error\r\n".to_vec(),
