@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -12,9 +13,11 @@ use integration::RedisServer;
 use net::Credentials;
 use routing::{BackendAddr, KeySpace, SlotId};
 use slog::{Discard, Logger, o};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use transfer::{
-    ComparedKey, KeyTransfer, Prepared, Remaining, Replicas, TransferContext, TransferObserver,
-    TransferRequest, Transferred,
+    ComparedKey, KeyTransfer, Leftovers, Prepared, Remaining, Replicas, TransferContext,
+    TransferObserver, TransferRequest, Transferred,
 };
 
 /// Records everything, and stops a transfer after some keys.
@@ -72,11 +75,14 @@ impl Servers {
 
     /// A transfer of the slots of `{a}` and `{b}`.
     fn transfer(&self, options: MoveOptions) -> KeyTransfer {
-        let addr = |server: &RedisServer| server.addr().to_string().parse::<BackendAddr>().unwrap();
+        self.transfer_from(self.source.addr().to_string().parse().unwrap(), options)
+    }
+
+    fn transfer_from(&self, source: BackendAddr, options: MoveOptions) -> KeyTransfer {
         let slots = ["a", "b"].map(|key| KeySpace::Codis.slot_of(key.as_bytes()));
         let request = TransferRequest {
-            source: addr(&self.source),
-            target: addr(&self.target),
+            source,
+            target: self.target.addr().to_string().parse().unwrap(),
             slots: SlotSet::of(slots.to_vec()),
             options,
             keeps_target: true,
@@ -100,6 +106,37 @@ impl Servers {
         let Self { source, target, .. } = self;
         [size(source, "0"), size(source, "3"), size(target, "0"), size(target, "3")]
     }
+}
+
+/// Lets a server look like Redis 3 whose first SCAN misses the key `{a}50`. Returns its address.
+async fn with_missed_key(server: SocketAddr) -> BackendAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let addr = listener.local_addr().unwrap().to_string().parse().unwrap();
+    tokio::spawn(async move {
+        let (mut input, mut output) = listener.accept().await.unwrap().0.into_split();
+        let (mut replies, mut requests) = TcpStream::connect(server).await.unwrap().into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut input, &mut requests).await });
+        let (mut buffer, mut is_missed) = (vec![0; 1 << 16], false);
+        while let Ok(len @ 1..) = replies.read(&mut buffer).await {
+            let mut text = String::from_utf8_lossy(buffer.get(..len).unwrap()).into_owned();
+            if !is_missed && text.contains("{a}50") {
+                (text, is_missed) = (text.replace("{a}50", "{a}no"), true);
+            }
+            let text = text.replace("redis_version:7", "redis_version:3");
+            output.write_all(text.as_bytes()).await.unwrap();
+        }
+    });
+    addr
+}
+
+#[tokio::test]
+async fn leftovers_are_deleted_although_an_old_server_misses_keys() {
+    let servers = Servers::start();
+    let transfer =
+        servers.transfer_from(with_missed_key(servers.source.addr()).await, MoveOptions::default());
+    let leftovers = Leftovers::connect(transfer.clone()).await.unwrap();
+    leftovers.delete(&transfer.request().slots).await.unwrap();
+    assert_eq!(servers.sizes(), [":100", ":0", ":0", ":0"]);
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! A copy of slots meets failures, a cancel and servers that cannot take part. Clients notice nothing.
 
+use std::process::Command;
+
 use integration::moves::{
     check_keys, check_slots_on, evicted, keys, limit_memory, report, run_slots, wait_state,
     write_keys,
@@ -111,6 +113,20 @@ fn a_copy_ends_before_its_target_is_full() {
         assert_eq!((keys(&paused.target), evicted(&paused.target)), (0, 0));
         assert_eq!(paused.target.info("errorstats", "errorstat_OOM"), None);
     }
+}
+
+#[test]
+fn a_spool_that_cannot_grow_ends_only_the_copy() {
+    let mut paused = Paused::start();
+    let proxy = paused.scene.proxy.running().process_id().to_string();
+    let limited = Command::new("prlimit").args(["--pid", &proxy, "--fsize=1000000"]).status();
+    assert!(limited.expect("run prlimit").success());
+    let (mut client, large) = (paused.scene.client(), "x".repeat(1 << 20));
+    paused.scene.wait_error(paused.id, "File too large", || {
+        run(&mut client, [format!("SET large {large}"), "DEL large".to_owned()]);
+    });
+    paused.scene.control(paused.id, "resume");
+    paused.finish();
 }
 
 #[test]

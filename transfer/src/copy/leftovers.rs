@@ -12,6 +12,7 @@ use routing::BackendAddr;
 use slog::info;
 use tokio::time::timeout;
 
+use super::source::ServerVersion;
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
 use crate::prepare::check_roles;
@@ -23,6 +24,9 @@ const NAME_PREFIX: &str = "keyway-copy:";
 
 /// How long a deletion waits for a replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most scans of an old server.
+const PASSES_MAX: usize = 8;
 
 /// Closes the connections to a server that write or delete keys of these slots.
 pub(crate) async fn fence(
@@ -73,7 +77,29 @@ impl Leftovers {
     /// # Errors
     /// The source does not answer or refuses a request, or another driver has ended the deletion.
     pub async fn delete(mut self, slots: &SlotSet) -> Result<(), TransferError> {
-        let (request, mut deleted) = (&self.transfer.request, 0);
+        // Before Redis 5, SCAN can miss keys if the table shrinks.
+        let is_exact = ServerVersion::of(&mut self.conn).await?.redis >= (5, 0);
+        let mut deleted = 0;
+        for _ in 0..PASSES_MAX {
+            let found = self.delete_found(slots).await?;
+            deleted += found;
+            if is_exact || found == 0 {
+                break;
+            }
+        }
+        let request = &self.transfer.request;
+        info!(self.transfer.context.log, "the keys of slots are deleted on a server that does not serve them";
+            "server" => %request.source, "slots" => %slots, "keys" => deleted);
+        match timeout(REPLICA_TIMEOUT, self.transfer.confirm_deletions()).await {
+            Ok(Ok(true)) => Ok(()),
+            Ok(Err(error)) => Err(error),
+            _ => Err(failed(format!("no replica of {} has deleted the keys yet", request.source))),
+        }
+    }
+
+    /// Scans all databases once. Returns the number of deleted keys.
+    async fn delete_found(&mut self, slots: &SlotSet) -> Result<usize, ServerError> {
+        let mut deleted = 0;
         for database in self.conn.databases().await? {
             self.conn.select(database).await?;
             let mut scan = Scan::new(self.transfer.context.key_space);
@@ -83,12 +109,6 @@ impl Leftovers {
                 deleted += keys.len();
             }
         }
-        info!(self.transfer.context.log, "the keys of slots are deleted on a server that does not serve them";
-            "server" => %request.source, "slots" => %slots, "keys" => deleted);
-        match timeout(REPLICA_TIMEOUT, self.transfer.confirm_deletions()).await {
-            Ok(Ok(true)) => Ok(()),
-            Ok(Err(error)) => Err(error),
-            _ => Err(failed(format!("no replica of {} has deleted the keys yet", request.source))),
-        }
+        Ok(deleted)
     }
 }
