@@ -13,6 +13,10 @@ use crate::slots::SlotForm;
 pub const SCRIPTS_ADVICE: &str = "Stop these clients during the migration, or make sure that their scripts declare all \
     keys (docs/moving-slots.md). Then confirm with `--yes`";
 
+/// Precedes [`SCRIPTS_ADVICE`] if the slots are not copied.
+pub const SCRIPTS_RISK: &str = "While keys move one by one, a script only finds the keys that it declares. Others seem to \
+    be missing, even with the same hash tag, and their data can be lost";
+
 /// The end of the refusal to delete stray keys that may be the only copies. A client that has the consent of its user repeats
 /// the request with `allow_key_loss`.
 pub const KEY_LOSS_ADVICE: &str =

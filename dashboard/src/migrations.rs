@@ -38,6 +38,7 @@ use admin_api::moves::MoveOptions;
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 use tokio::time::{sleep, timeout};
+use transfer::RunIds;
 
 use crate::control::Control;
 use crate::control::graces::Graces;
@@ -73,6 +74,8 @@ pub(crate) struct Migrations {
     cleaned_group: Cell<Option<u16>>,
     /// Why the leftovers of a group cannot be deleted.
     leftover_errors: RefCell<BTreeMap<u16, String>>,
+    /// Of the servers that have taken part in copies.
+    run_ids: RefCell<RunIds>,
 }
 
 /// What every leader needs.
@@ -85,6 +88,8 @@ struct Stored {
     drains: BTreeMap<u16, Drain>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     largest_keys: Vec<((u16, u16), u64)>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    run_ids: RunIds,
 }
 
 impl Migrations {
@@ -100,13 +105,12 @@ impl Migrations {
     /// Migrations with the settings of an earlier leader. Damaged ones are ignored.
     pub(crate) fn restore(stored: &[u8], control: &Control) -> Self {
         let migrations = Self { graces: Rc::clone(&control.graces), ..Self::default() };
-        if let Ok(Stored { is_paused, keys_per_second, bytes_per_second, drains, largest_keys }) =
-            serde_json::from_slice(stored)
-        {
-            migrations.set_paused(is_paused);
-            migrations.set_rates(keys_per_second, bytes_per_second);
-            migrations.drains.replace(drains);
-            migrations.largest_keys.replace(largest_keys.into_iter().collect());
+        if let Ok(stored) = serde_json::from_slice::<Stored>(stored) {
+            migrations.set_paused(stored.is_paused);
+            migrations.set_rates(stored.keys_per_second, stored.bytes_per_second);
+            migrations.drains.replace(stored.drains);
+            migrations.run_ids.replace(stored.run_ids);
+            migrations.largest_keys.replace(stored.largest_keys.into_iter().collect());
         }
         migrations
     }
@@ -120,6 +124,7 @@ impl Migrations {
             bytes_per_second,
             drains: self.drains.borrow().clone(),
             largest_keys: self.largest_keys.borrow().clone().into_iter().collect(),
+            run_ids: self.run_ids.borrow().clone(),
         };
         serde_json::to_vec(&stored).unwrap_or_default()
     }

@@ -58,6 +58,8 @@ pub(crate) async fn begin(
     }
     let transfer = work.transfer().with_chosen_method().await.map_err(text)?;
     if transfer.is_copy() {
+        let run_ids = transfer.run_ids().await.map_err(text)?;
+        with_batch(work, |batch| batch.run_ids = run_ids);
         return transfer
             .with_new_target(is_target_new)
             .prepare_copy()
@@ -70,8 +72,8 @@ pub(crate) async fn begin(
     let refusal = transfer.copy_refusal().unwrap_or("the slots are not copied").to_owned();
     if check_clients(&[transfer], &reports).await.is_err() {
         return Err(format!(
-            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause, or cancel \
-             this move and request it with `--method migrate`"
+            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause. Or, if \
+             the scripts declare all keys, cancel this move and request it with `--method migrate`"
         ));
     }
     warn!(work.log, "keys move one by one"; "slots" => %work.slots, "reason" => &refusal);
@@ -192,36 +194,44 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
     let transfer = if is_copy { work.transfer().reversed() } else { work.transfer() };
     let server = transfer.request().source.clone();
     let deleted = async {
-        let leftovers = Leftovers::connect(transfer).await.map_err(text)?;
+        let mut leftovers = Leftovers::connect(transfer).await.map_err(text)?;
+        let run_ids = with_batch(work, |batch| batch.run_ids.clone()).unwrap_or_default();
+        if let Some(reason) = leftovers.reason_to_keep(&run_ids).await.map_err(text)? {
+            note_stray_keys(work, &server, &work.slots, &reason);
+            return Ok(());
+        }
         // INVARIANT M-3. ORDER: a newer move ends the connections that exist when it begins.
         let moving = moved_by_others(work, &proxies).await?;
         let tables = ask_tables(&proxies).await?;
-        let is_used = |form: &&SlotForm| {
-            form.locked
-                || [&form.backend_addr, &form.migrate_from]
-                    .iter()
-                    .any(|addr| *addr == server.as_str())
+        let slots_where = |is_wanted: &dyn Fn(&SlotForm) -> bool| -> BTreeSet<u16> {
+            tables.iter().flatten().filter(|form| is_wanted(form)).map(|form| form.id).collect()
         };
-        let used: BTreeSet<u16> =
-            tables.iter().flatten().filter(is_used).map(|form| form.id).collect();
-        let unused = work
-            .slots
-            .iter()
-            .filter(|slot| !used.contains(&slot.number()) && !moving.contains(*slot));
-        leftovers.delete(&SlotSet::of(unused.collect())).await.map_err(text)
+        let name = server.as_str();
+        let served = slots_where(&|form| form.backend_addr == name || form.migrate_from == name);
+        let locked = slots_where(&|form| form.locked);
+        let others = work.slots.iter().filter(|slot| !served.contains(&slot.number()));
+        let (taken, unused): (Vec<_>, Vec<_>) =
+            others.partition(|slot| locked.contains(&slot.number()) || moving.contains(*slot));
+        leftovers.delete(&SlotSet::of(unused)).await.map_err(text)?;
+        if !taken.is_empty() {
+            note_stray_keys(work, &server, &SlotSet::of(taken), "another move has the slots");
+        }
+        Ok::<_, String>(())
     };
     match deleted.await {
         Err(error) if work.run.record.borrow().is_cancelled => {
-            let slots = &work.slots;
-            let warning = format!(
-                "{server} keeps stray keys of slots {slots}, which it does not serve: {error}"
-            );
-            warn!(work.log, "a cancelled move leaves stray keys"; "server" => %server, "error" => error);
-            work.run.warning.replace(Some(warning));
+            note_stray_keys(work, &server, &work.slots, &error);
         }
         deleted => deleted?,
     }
     Ok(Some(MoveEvent::KeysDeleted))
+}
+
+fn note_stray_keys(work: &Work, server: &BackendAddr, slots: &SlotSet, reason: &str) {
+    warn!(work.log, "a move leaves stray keys"; "server" => %server, "slots" => %slots, "reason" => reason);
+    work.run.warning.replace(Some(format!(
+        "{server} keeps stray keys of slots {slots}, which it does not serve: {reason}"
+    )));
 }
 
 /// Uses the primaries that Sentinels have chosen for the groups of the batch. True if one has changed.

@@ -88,6 +88,9 @@ pub(crate) struct Batch {
     /// The keys and bytes of its copy. They no longer count when the copy is deleted.
     #[serde(default)]
     pub(crate) copied: (u64, u64),
+    /// The processes of its servers when the copy began.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) run_ids: transfer::RunIds,
     /// The state of its copy. Not saved.
     #[serde(skip)]
     pub(crate) copy: Option<CopyReport>,
@@ -180,6 +183,7 @@ impl Batch {
             is_turned_again: false,
             is_copy,
             copied: (0, 0),
+            run_ids: BTreeMap::new(),
             copy: None,
             forward_method,
             keeps_target,

@@ -94,7 +94,8 @@ pub(crate) enum ProductCommand {
         /// Start the migrations; otherwise the plan is only shown, with its risks
         #[arg(long)]
         yes: bool,
-        /// Also if offline slots get another group than the one that has their keys
+        /// Also if offline slots get another group than the one that has their keys, or if keys move one by one while
+        /// clients use scripts
         #[arg(long, requires = "yes")]
         force: bool,
         /// Move keys even if the target does not have room for them and evicts keys; only for caches

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
-use admin_api::moves::SCRIPTS_ADVICE;
+use admin_api::moves::{SCRIPTS_ADVICE, SCRIPTS_RISK};
 use admin_api::readiness::ReadinessReport;
 use tokio::time::timeout;
 
@@ -44,7 +44,9 @@ pub async fn check_clients(
     let commands = proxies.iter().flat_map(|report| &report.commands);
     let scripts: BTreeSet<String> =
         commands.filter(|one| one.is_script).map(|one| one.command.to_uppercase()).collect();
-    for transfer in transfers {
+    // The greater risk is reported first.
+    let (copies, others): (Vec<_>, Vec<_>) = transfers.iter().partition(|one| one.is_copy);
+    for transfer in others.into_iter().chain(copies) {
         let TransferRequest { source, slots, options, .. } = &transfer.request;
         if scripts.is_empty() || options.allow_scripts {
             continue;
@@ -69,9 +71,7 @@ pub async fn check_clients(
             let refusal =
                 transfer.copy_refusal().map(|text| format!("{text}, and ")).unwrap_or_default();
             let text = format!(
-                "{refusal}clients use scripts or functions ({names}). While keys move one by one, a script only finds the keys \
-                 that it declares. Others seem to be missing, even with the same hash tag, and their data can be lost. \
-                 {SCRIPTS_ADVICE}"
+                "{refusal}clients use scripts or functions ({names}). {SCRIPTS_RISK}. {SCRIPTS_ADVICE}"
             );
             return Err(TransferError::Unfit { text });
         }

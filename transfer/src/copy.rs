@@ -31,6 +31,7 @@ mod changes;
 pub(crate) mod choice;
 mod expiry;
 mod feed;
+mod growth;
 pub(crate) mod leftovers;
 mod records;
 mod repair;

@@ -161,18 +161,18 @@ fn too_small(transfer: &KeyTransfer, memory: ServerMemory, needed: u64, room: u6
 }
 
 /// A copy always leaves a reserve, so that the clients of the target can write.
-fn room_for_copy(memory: ServerMemory) -> Option<u64> {
+pub(crate) fn room_for_copy(memory: ServerMemory) -> Option<u64> {
     ServerMemory { evicts: true, ..memory }.room()
 }
 
-/// Fails if the target of a copy has no room for requests of this size.
+/// Fails if the target of a copy has no room for so many bytes.
 pub(crate) fn check_room(
     transfer: &KeyTransfer,
     memory: ServerMemory,
     bytes: u64,
 ) -> Result<(), ServerError> {
     match room_for_copy(memory) {
-        Some(room) if room < 2 * bytes => Err(no_room(transfer, memory.evicts, "is nearly full")),
+        Some(room) if room < bytes => Err(no_room(transfer, memory.evicts, "is nearly full")),
         _ => Ok(()),
     }
 }

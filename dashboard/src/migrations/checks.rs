@@ -58,8 +58,8 @@ pub(super) async fn check_fallback(
         && check_clients(slice::from_ref(transfer), &ask_readiness(control).await).await.is_err()
     {
         return Err(DashboardError::Server(format!(
-            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause, or cancel \
-             the migration, set `migration_method = \"migrate\"` and request it again"
+            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause. Or, if \
+             the scripts declare all keys, cancel the migration, set `migration_method = \"migrate\"` and request it again"
         )));
     }
     let text = format!("move the keys of group {} one by one, because {refusal}", batch.source);

@@ -100,6 +100,7 @@ impl Migrations {
         running.begin_copy(batch, estimate_keys(control, batch).await);
         check_data(control, batch).await?;
         self.handle_stray_keys(control, transfer, running).await?;
+        self.note_processes(control, transfer).await?;
         with_target(control, batch, transfer.clone()).prepare_copy().await.map_err(of_server)
     }
 

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use admin_api::moves::MoveOptions;
-use routing::SlotId;
+use routing::{BackendAddr, SlotId};
 use slog::warn;
 use tokio::time::sleep;
 use transfer::{KeyTransfer, Leftovers, Replicas, TransferObserver, TransferRequest};
@@ -15,8 +15,10 @@ use super::{Migrations, RETRY_DELAY, of_server, slot_set};
 use crate::arrivals::{context, primary_of};
 use crate::control::Control;
 use crate::error::DashboardError;
+use crate::events::{OWN_NAME, slots_text};
 use crate::histories;
 use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
+use crate::product::{Product, Refusal, is_promoting};
 use crate::store::Document;
 
 /// The replicas of a group whose leftovers are deleted. One that takes over must not have them any more.
@@ -54,6 +56,27 @@ impl Migrations {
         }
     }
 
+    /// Remembers the processes of the servers of a copy, so that their restart is noticed before leftovers are deleted.
+    pub(super) async fn note_processes(
+        &self,
+        control: &Control,
+        transfer: &KeyTransfer,
+    ) -> Result<(), DashboardError> {
+        let mut run_ids = transfer.run_ids().await.map_err(of_server)?;
+        let is_primary = |addr: &str| {
+            control.read(|product| {
+                product.groups().any(|group| product.primary(group.id) == Some(addr))
+            })
+        };
+        for (addr, id) in self.run_ids.borrow().iter().filter(|(addr, _)| is_primary(addr)) {
+            run_ids.entry(addr.clone()).or_insert_with(|| id.clone());
+        }
+        if self.run_ids.replace(run_ids.clone()) != run_ids {
+            control.save_document(Document::Migrations, self.encode()).await;
+        }
+        Ok(())
+    }
+
     /// Deletes the leftovers in a group that is busy for the caller; with `only`, those of the slots of one other group.
     pub(super) async fn delete_leftovers(
         &self,
@@ -86,7 +109,8 @@ impl Migrations {
         slots: &[u16],
     ) -> Result<(), DashboardError> {
         // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
-        if let Some((source, target)) = primary_of(control, group).zip(primary_of(control, owner)) {
+        let primary = primary_of(control, group);
+        if let Some((source, target)) = primary.clone().zip(primary_of(control, owner)) {
             self.check_servers(control, &[group, owner]).await?;
             histories::check_primary(control, owner).await?;
             let (options, keeps_target) = (MoveOptions::default(), false);
@@ -94,7 +118,7 @@ impl Migrations {
                 TransferRequest { source, target, slots: slot_set(slots), options, keeps_target };
             let observer = Rc::new(Cleaned(replicas_of(control, group, false)));
             let transfer = KeyTransfer::new(request, context(control, group, owner), observer);
-            let leftovers = Leftovers::connect(transfer.clone()).await.map_err(of_server)?;
+            let mut leftovers = Leftovers::connect(transfer.clone()).await.map_err(of_server)?;
             // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
             control.store_document(Document::Migrations, self.encode()).await?;
             let is_same = || {
@@ -105,13 +129,28 @@ impl Migrations {
             if !is_same() {
                 return Err(of_server("the slots have just changed their group"));
             }
-            leftovers.delete(&slot_set(slots)).await.map_err(of_server)?;
-            if primary_of(control, group).as_ref() != Some(&transfer.request().source) {
-                return Err(of_server("the primary was replaced during the deletion"));
+            let run_ids = self.run_ids.borrow().clone();
+            match leftovers.reason_to_keep(&run_ids).await.map_err(of_server)? {
+                Some(reason) => {
+                    let text = format!(
+                        "keep the keys of slots {} in group {group} as stray keys: {reason}",
+                        slots_text(slots)
+                    );
+                    control.note(OWN_NAME, text, None).await;
+                }
+                None => leftovers.delete(&slot_set(slots)).await.map_err(of_server)?,
             }
             // Otherwise its last known number of keys would be reported as keys without slots.
             control.servers.refresh(vec![transfer.request().source.to_string()]).await;
         }
-        control.change(|product| Ok(cleaned(product, group, slots))).await.map(drop)
+        let deleted = |product: &Product| {
+            // A replica that is being promoted may have stopped following before the deletion.
+            let is_same = product.primary(group) == primary.as_ref().map(BackendAddr::as_str);
+            match is_same && !is_promoting(product, group) {
+                true => Ok(cleaned(product, group, slots)),
+                false => Err(Refusal::new("the primary was replaced during the deletion")),
+            }
+        };
+        control.change(deleted).await.map(drop)
     }
 }

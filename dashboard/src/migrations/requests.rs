@@ -47,13 +47,13 @@ pub(crate) fn changes(
     Ok(changes)
 }
 
-/// Refuses migrations that would fail or lose keys.
+/// Refuses migrations that would fail or lose keys. Returns the accepted risks that apply while they run.
 pub(crate) async fn check(
     control: &Control,
     slots: &[(u16, u16)],
     allow: Allowed,
     consent: Consent,
-) -> Result<(), DashboardError> {
+) -> Result<Allowed, DashboardError> {
     let product = control.read(Product::clone);
     product.request_migrations(slots)?;
     // No key moves for an offline slot: it is assigned.
@@ -65,8 +65,11 @@ pub(crate) async fn check(
     if control.settings.copies_slots {
         transfers = with_methods(transfers).await?;
     }
+    // A consent to a copy is none to moving keys one by one, if the copy fails later.
+    let is_copy = control.settings.copies_slots && transfers.iter().all(KeyTransfer::is_copy);
+    let allow = Allowed { scripts: allow.scripts && !is_copy, ..allow };
     if transfers.is_empty() {
-        return Ok(());
+        return Ok(allow);
     }
     let moved = transfers.iter().filter(|one| !one.is_copy());
     codis_proxies::check_sources(control, moved.map(|one| &one.request().source)).await?;
@@ -78,6 +81,7 @@ pub(crate) async fn check(
     }
     check_clients(&transfers, &reports)
         .await
+        .map(|()| allow)
         .map_err(|error| Refusal::new(error.to_string()).into())
 }
 

@@ -18,7 +18,7 @@ pub(super) async fn execute(
 ) -> Result<OrderResult, DashboardError> {
     let request = async |slots: &[(u16, u16)], allow| {
         migrations.check_targets(slots)?;
-        requests::check(control, slots, allow, consent).await?;
+        let allow = requests::check(control, slots, allow, consent).await?;
         let requested = |product: &Product| {
             migrations.check_targets(slots)?;
             requests::changes(product, slots, allow)

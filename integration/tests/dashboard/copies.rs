@@ -76,6 +76,16 @@ impl Scene {
         assert_eq!(self.proxy.client().text(&["DBSIZE"]), format!(":{}\r\n", KEYS + 1));
     }
 
+    /// Moves all slots to group 2, whose source cannot delete keys.
+    fn switch_without_cleaning(&mut self) -> Value {
+        self.begin_copy();
+        let denied =
+            self.servers[0].client().text(&["ACL", "SETUSER", "default", "-unlink", "-del"]);
+        assert_eq!(denied, "+OK\r\n");
+        self.limit(0);
+        self.count_until(|product| product["warnings"].to_string().contains("cannot delete them"))
+    }
+
     fn add_replica(&mut self, group: u16) -> usize {
         self.servers.push(RedisServer::start());
         let addr = self.servers.last().expect("a server").addr().to_string();
@@ -172,15 +182,46 @@ fn a_copy_on_a_dead_target_is_deleted_when_it_returns() {
 #[test]
 fn keys_that_wait_for_their_deletion_are_not_taken_for_lost_ones() {
     let mut scene = Scene::start(2);
-    scene.begin_copy();
-    assert_eq!(
-        scene.servers[0].client().text(&["ACL", "SETUSER", "default", "-unlink", "-del"]),
-        "+OK\r\n"
-    );
-    scene.limit(0);
-    let product =
-        scene.count_until(|product| product["warnings"].to_string().contains("cannot delete them"));
+    let product = scene.switch_without_cleaning();
     assert!(keys(&scene.servers[0]) > 0);
-    assert!(!product["warnings"].to_string().contains("but no slots"), "{product}");
+    assert!(!product.to_string().contains("but no slots"), "{product}");
     scene.dashboard.expect(&json!({"order": "drain_group", "group": 1}));
+}
+
+#[test]
+fn the_source_keeps_its_keys_if_the_target_has_lost_them() {
+    let mut scene = Scene::start(2);
+    scene.switch_without_cleaning();
+    scene.servers[1].kill();
+    scene.servers[1].restart();
+    wait_until("the keys are reported as hidden", PATIENCE, || {
+        let product = scene.dashboard.product()?;
+        let is_reported = product.to_string().contains("but no slots");
+        if is_reported { Ok(()) } else { Err(product["warnings"].to_string()) }
+    });
+    scene
+        .dashboard
+        .confirm(
+            &json!({"order": "assign", "slots": Vec::from_iter((0..1024).map(|slot| (slot, 1)))}),
+        )
+        .unwrap();
+    check_keys(&mut scene.proxy.client(), KEYS, 10);
+    // It has logged the outage.
+    scene.proxy.kill();
+}
+
+#[test]
+fn a_consent_to_a_copy_is_none_to_moving_keys_one_by_one() {
+    let mut scene = Scene::start(2);
+    scene.count_until(|_| true);
+    scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));
+    scene
+        .dashboard
+        .expect(&json!({"order": "rebalance", "is_confirmed": true, "allow": {"scripts": true}}));
+    assert_eq!(scene.servers[0].client().text(&["ACL", "SETUSER", "default", "-sync"]), "+OK\r\n");
+    scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": false}));
+    scene.count_until(|product| {
+        product["migrations"].to_string().contains("only move one by one with a confirmation")
+    });
+    assert_eq!(keys(&scene.servers[1]), 0);
 }

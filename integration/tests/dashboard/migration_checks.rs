@@ -102,7 +102,8 @@ fn scripts_need_a_confirmation() {
     run(&scene, "rebalance", 0, warning);
     let unconfirmed = scene.dashboard.order(&json!({"order": "rebalance", "is_confirmed": true}));
     assert!(unconfirmed.is_err_and(|error| error.contains("clients use scripts")));
-    run(&scene, "rebalance --yes", 0, warning);
+    run(&scene, "rebalance --yes", 1, "confirm with `--force`");
+    run(&scene, "rebalance --yes --force", 0, warning);
     wait_sizes(&scene, [512, 512]);
 }
 

@@ -94,6 +94,27 @@ fn a_copy_starts_again_after_its_target_has_restarted() {
 }
 
 #[test]
+fn the_source_is_only_cleaned_if_a_restarted_target_has_the_keys() {
+    for is_saved in [false, true] {
+        let mut paused = Paused::start();
+        run(&mut paused.source.client(), ["ACL SETUSER default -unlink -del"]);
+        paused.resume_until_error("NOPERM");
+        if is_saved {
+            run(&mut paused.target.client(), ["SAVE"]);
+        }
+        paused.target.kill();
+        paused.scene.wait_error(paused.id, "cannot be reached", || ());
+        run(&mut paused.source.client(), ["ACL SETUSER default +@all"]);
+        paused.target.restart();
+        let report = wait_state(&mut paused.scene.admin(), paused.id, "done");
+        assert_eq!(keys(&paused.source), if is_saved { 0 } else { KEYS as u64 + 1 });
+        assert_eq!(report["warning"].to_string().contains("the last copy"), !is_saved, "{report}");
+        // It has logged the outage.
+        paused.scene.proxy.kill();
+    }
+}
+
+#[test]
 fn a_target_that_hangs_delays_only_the_copy() {
     let mut paused = Paused::start();
     paused.target.freeze();
@@ -111,6 +132,21 @@ fn a_copy_ends_before_its_target_is_full() {
         paused.resume_until_error("`maxmemory`");
         paused.scene.wait_error(paused.id, "do not fit", || paused.counter.count());
         assert_eq!((keys(&paused.target), evicted(&paused.target)), (0, 0));
+        assert_eq!(paused.target.info("errorstats", "errorstat_OOM"), None);
+    }
+}
+
+#[test]
+fn short_changes_that_need_much_memory_do_not_fill_the_target() {
+    for (policy, change) in
+        [("allkeys-lru", "SETBIT {b}# 4000000 1"), ("noeviction", "COPY {b} {b}#")]
+    {
+        let mut paused = Paused::start();
+        run(&mut paused.counter.0, ["SETBIT {b} 4000000 1"]);
+        run(&mut paused.counter.0, (0..60).map(|n| change.replace('#', &n.to_string())));
+        limit_memory(&paused.target, policy, 16 << 20);
+        paused.resume_until_error("`maxmemory`");
+        assert_eq!(evicted(&paused.target), 0);
         assert_eq!(paused.target.info("errorstats", "errorstat_OOM"), None);
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use admin_api::client::{ApiError, successful};
 use admin_api::http::{HttpClient, Method, Response, send};
+use admin_api::moves::{SCRIPTS_ADVICE, SCRIPTS_RISK};
 use admin_api::product::ProductReport;
 use anyhow::{Context as _, Result, anyhow};
 use dashboard::Order;
@@ -65,7 +66,18 @@ impl<'a> Client<'a> {
             if let Some(allow) = order.allowed_mut() {
                 allow.scripts = accepted.scripts;
             }
-            self.order(&order).await
+            self.order(&order).await.map_err(|error| {
+                let text = format!("{error:#}");
+                // `rebalance` starts with `--yes`, so it has another flag for a loss of data.
+                match self.confirmation {
+                    Some((flag, false)) if text.contains(SCRIPTS_RISK) => {
+                        anyhow!(
+                            text.replace(SCRIPTS_ADVICE, &SCRIPTS_ADVICE.replace("--yes", flag))
+                        )
+                    }
+                    _ => error,
+                }
+            })
         };
         confirming(is_confirmed, send).await
     }

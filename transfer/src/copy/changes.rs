@@ -13,6 +13,7 @@ use command::{Args, Command, CommandTable};
 use resp::request::{Framed, RequestFramer, RequestLimits, Span};
 use resp::value::Value;
 
+use super::growth::Growth;
 use super::source::CopySource;
 use super::{KeyId, Route};
 use crate::error::{TransferError, failed, key_text};
@@ -99,6 +100,7 @@ pub(super) struct Change<'a> {
     pub(super) effect: Effect,
     /// The fields of a hash on which its result depends.
     pub(super) fields: Vec<Vec<u8>>,
+    pub(super) growth: Growth,
 }
 
 /// See the module.
@@ -129,17 +131,21 @@ impl Changes {
             return Ok(Vec::new());
         }
         if args.is_word(0, "eval") || args.is_word(0, "evalsha") {
-            return Err(source.transfer.cannot_copy(format!(
-                "{addr} replicates scripts instead of their effects: run `CONFIG SET lua-replicate-commands yes` on it, or \
-                 before Redis 5 `DEBUG lua-always-replicate-commands 1`"
-            )));
+            let remedy = match source.version.redis >= (5, 0) {
+                true => "CONFIG SET lua-replicate-commands yes",
+                false => "DEBUG lua-always-replicate-commands 1",
+            };
+            let reason =
+                format!("{addr} replicates scripts instead of their effects: run `{remedy}` on it");
+            return Err(source.transfer.cannot_copy(reason));
         }
         let mut changes = described_by_table(database, request, &args);
         if changes.is_none() {
             let keys = ask_keys(&args, &mut self.described, source).await?;
             let keys = keys.into_iter().map(|key| ((database, key), true)).collect();
             let (request, effect) = (request.into(), Effect::MayExpire(None));
-            changes = Some(vec![Change { database, request, keys, effect, fields: Vec::new() }]);
+            let (fields, growth) = (Vec::new(), Growth::UNKNOWN);
+            changes = Some(vec![Change { database, request, keys, effect, fields, growth }]);
         }
         changes.filter(|changes| changes.iter().all(|change| !change.keys.is_empty())).ok_or_else(
             || {
@@ -163,7 +169,7 @@ fn described_by_table<'a>(
         let mut request = Vec::new();
         resp::encode::request(&mut request, words);
         let keys = Vec::from_iter(words.get(1).map(|key| ((database, key.to_vec()), true)));
-        Change { database, request: request.into(), keys, effect, fields: Vec::new() }
+        Change { database, request: request.into(), keys, effect, ..Change::default() }
     };
     let argument = |index| args.get(index).unwrap_or_default();
     let indexes = used.iter().map(|key| key.index);
@@ -193,7 +199,8 @@ fn described_by_table<'a>(
         _ => {}
     }
     let (effect, fields) = (effect(command, args), fields(command.name(), args));
-    Some(vec![Change { database, request: request.into(), keys, effect, fields }])
+    let growth = Growth::of(command.name(), args, used.iter().any(|key| !key.is_written));
+    Some(vec![Change { database, request: request.into(), keys, effect, fields, growth }])
 }
 
 fn effect(command: &Command, args: &Args<'_>) -> Effect {

@@ -192,7 +192,7 @@ impl SlotCopy {
                     request: request.into(),
                     keys,
                     effect,
-                    fields: Vec::new(),
+                    ..Change::default()
                 };
                 self.replay.change(change, 0);
             }

@@ -97,7 +97,9 @@ impl Replay {
         self.awaited.len() >= REQUESTS_MAX
             || self.targets.iter().any(|target| {
                 let (keys, bytes) = target.copied;
-                target.requests.bytes() >= BYTES_MAX || target.transfer.limits.is_batch(keys, bytes)
+                target.requests.bytes() >= BYTES_MAX
+                    || target.may_fill_up()
+                    || target.transfer.limits.is_batch(keys, bytes)
             })
     }
 
@@ -156,7 +158,7 @@ impl Replay {
 
     /// Adds a change that the source has executed at this time, or shortly before.
     pub(super) fn change(&mut self, change: Change<'_>, time: u64) {
-        let Change { database, request, keys, effect, mut fields } = change;
+        let Change { database, request, keys, effect, mut fields, growth } = change;
         let Some((first, _)) = keys.first().cloned() else { return };
         let checked = self.note_effect(&keys, &effect);
         let target = |key: &KeyId| (self.route)(&key.1).map(|(index, _)| index);
@@ -177,9 +179,9 @@ impl Replay {
             _ => None,
         };
         let deadline = deadline.map(|deadline| self.deadline_on_target(&first, deadline));
-        let Some((index, CopyTarget { requests, .. })) = self.target_of(database, &first.1) else {
-            return;
-        };
+        let Some((index, target)) = self.target_of(database, &first.1) else { return };
+        target.growth += growth;
+        let requests = &mut target.requests;
         let checked: Vec<_> =
             checked.iter().filter(|key| key.0 == database && !effect.is_independent()).collect();
         checked.iter().for_each(|key| requests.push(&[b"PTTL", &key.1]));

@@ -168,8 +168,8 @@ impl Spool {
 
     fn failure(&self, error: &io::Error) -> TransferError {
         failed(format!(
-            "the spool of the copy in {}: {error}. Free some disk space, move fewer slots at once, or do not pause or limit \
-             the copy",
+            "the spool of the copy in {}: {error}. It needs a writable directory with free space: provide that, move fewer slots \
+             at once, or do not pause or limit the copy",
             self.directory.display()
         ))
     }

@@ -5,7 +5,7 @@
 //!
 //! The target may serve other slots. So the copy ends before it is full.
 
-use std::mem::replace;
+use std::mem::{replace, take};
 use std::time::Duration;
 
 use net::client::info_field;
@@ -14,6 +14,7 @@ use net::probe::listed_replicas;
 use resp::value::Value;
 use tokio::time::Instant;
 
+use super::growth::Growth;
 use super::source::ServerVersion;
 use super::{check_reply, leftovers};
 use crate::error::{TransferError, failed};
@@ -39,6 +40,8 @@ pub(super) struct CopyTarget {
     pub(super) requests: Questions,
     /// The keys and bytes of the snapshot among them.
     pub(super) copied: (u64, u64),
+    /// What the changes among them need.
+    pub(super) growth: Growth,
     memory: ServerMemory,
     /// Its evictions and its flushes before the copy.
     counts: Option<(u64, u64)>,
@@ -54,11 +57,17 @@ impl CopyTarget {
             conn,
             requests: Questions::new("copy"),
             copied: (0, 0),
+            growth: Growth::default(),
             memory: ServerMemory::default(),
             counts: None,
             checked_at: Instant::now(),
         };
         target.check().await.map(|()| target)
+    }
+
+    /// Whether its memory must be checked before it gets further requests.
+    pub(super) fn may_fill_up(&self) -> bool {
+        memory::room_for_copy(self.memory).is_some_and(|room| self.growth.is_enough_for(room))
     }
 
     /// Sends the requests, and returns their replies.
@@ -70,7 +79,9 @@ impl CopyTarget {
         if requests.count() == 0 {
             return Ok(Vec::new());
         }
-        memory::check_room(&self.transfer, self.memory, requests.bytes() as u64)?;
+        // For a moment, it has both the requests and their values.
+        let needed = take(&mut self.growth).named.saturating_add(2 * requests.bytes() as u64);
+        memory::check_room(&self.transfer, self.memory, needed)?;
         let has_limit = self.memory.limit > 0;
         if has_limit {
             requests.push(&[b"INFO", b"memory"]);
@@ -80,7 +91,7 @@ impl CopyTarget {
             let info = check_reply(&self.conn, "INFO", Some(&info))?;
             self.memory = ServerMemory::parse(info.as_str().unwrap_or_default());
         }
-        let (keys, bytes) = std::mem::take(&mut self.copied);
+        let (keys, bytes) = take(&mut self.copied);
         if keys > 0 || bytes > 0 {
             self.transfer.note_moved(keys, bytes);
         }

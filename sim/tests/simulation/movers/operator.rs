@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::SlotSet;
-use admin_api::moves::{Comparison, MoveOptions, MoveRequest, StrayKeys};
+use admin_api::moves::{Comparison, MethodChoice, MoveOptions, MoveRequest, StrayKeys};
 use mover::{AdoptMoves, ControlMove, MoveControl, MoverError, QueryMoves, StartMove};
 use routing::{BackendAddr, SlotId};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::Site;
 use super::fleet::admin_addr;
+use super::{Course, Site};
 use crate::client::count;
 use crate::world::pause;
 
@@ -72,13 +72,16 @@ async fn order(site: Rc<Site>, runner: usize, from: usize, to: usize) {
         return;
     };
     let others = site.living().into_iter().filter(|other| *other != runner);
+    // Kept keys of a copy that could not be deleted would bring back old values.
+    let may_leave_copies = site.method.get() == MethodChoice::Auto && site.course != Course::Quiet;
+    let keep = if may_leave_copies { StrayKeys::Delete } else { StrayKeys::Keep };
     let options = MoveOptions {
         slots_at_once: 1 + random.index(4),
         concurrency: 1 + random.index(2),
         batch_keys_max: 1 + random.index(4),
         max_key_bytes: if random.percent(10) { MAX_KEY_BYTES } else { 0 },
         verify: *random.choose(&[Comparison::None, Comparison::All]),
-        stray: *random.choose(&[StrayKeys::Keep, StrayKeys::Delete]),
+        stray: *random.choose(&[keep, StrayKeys::Delete]),
         allow_key_loss: true,
         method: site.method.get(),
         ..MoveOptions::default()

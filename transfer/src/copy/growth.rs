@@ -1,0 +1,51 @@
+//! Estimates the memory that changes need on a target beyond the size of their requests.
+//!
+//! A target reports its memory after each pipeline. So a pipeline ends before its changes could fill the target.
+
+use std::ops::AddAssign;
+
+use command::Args;
+
+/// The guess for a value that is computed from other keys, or whose size is not known.
+const UNKNOWN_BYTES: u64 = 64 << 20;
+
+/// The share of the room that the changes of a pipeline may take.
+const ROOM_DIVISOR: u64 = 8;
+
+/// See the module.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Growth {
+    /// The bytes that are needed unless the values are that large already.
+    pub(super) named: u64,
+    guessed: u64,
+}
+
+impl Growth {
+    /// Of a request that is not described.
+    pub(super) const UNKNOWN: Self = Self { named: 0, guessed: UNKNOWN_BYTES };
+
+    /// Of a request with this command. `reads_keys`: it has keys that it does not write.
+    pub(super) fn of(name: &str, args: &Args<'_>, reads_keys: bool) -> Self {
+        let offset = || std::str::from_utf8(args.get(2)?).ok()?.parse::<u64>().ok();
+        let named = |bytes: Option<u64>| Self { named: bytes.unwrap_or(0), guessed: 0 };
+        match name {
+            "setbit" => named(offset().map(|bits| bits / 8)),
+            "setrange" => named(offset()),
+            "bitfield" | "restore" => Self::UNKNOWN,
+            _ if reads_keys => Self::UNKNOWN,
+            _ => Self::default(),
+        }
+    }
+
+    /// Whether the pipeline must end, for a target with this room.
+    pub(super) fn is_enough_for(self, room: u64) -> bool {
+        self.named.saturating_add(self.guessed) > room / ROOM_DIVISOR
+    }
+}
+
+impl AddAssign for Growth {
+    fn add_assign(&mut self, other: Self) {
+        self.named = self.named.saturating_add(other.named);
+        self.guessed = self.guessed.saturating_add(other.guessed);
+    }
+}
