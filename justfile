@@ -20,7 +20,7 @@ test *args:
 it *args:
     cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace --exclude sim -E 'package(integration)' {{args}}
 
-# Run the test suite of Redis and write docs/compatibility.md, or run some units: just compat unit/multi
+# Run the test suite of Redis and write docs/reference/compatibility.md, or run some units: just compat unit/multi
 compat *units:
     cargo build --profile fast --features samaritan-discovery --package keyway && KEYWAY_BIN=target/fast/keyway integration/redis_suite/run {{units}}
 

@@ -2,7 +2,7 @@
 //!
 //! A migrating slot has a source, which may still have some of its keys, and a target, its primary.
 //! Before a request is sent to the target, the source must release its keys: it moves them, or replies
-//! that it does not have them. `docs/slot-migration.md` describes the rules (M-1 to M-6) and the
+//! that it does not have them. `docs/internals/key-migration.md` describes the rules (M-1 to M-6) and the
 //! commands for the servers.
 //!
 //! | message         | from             | effect                                                 |

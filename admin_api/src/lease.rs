@@ -1,4 +1,4 @@
-//! The leases of proxies, see docs/failover.md.
+//! The leases of proxies, see docs/operating/failover.md.
 //!
 //! | request                            | from, to          | effect                                                  |
 //! |------------------------------------|-------------------|---------------------------------------------------------|

@@ -11,7 +11,7 @@ use crate::slots::SlotForm;
 /// The end of the refusal of a migration because clients use scripts. A client that has the consent of its user repeats the
 /// request with `allow_scripts`.
 pub const SCRIPTS_ADVICE: &str = "Stop these clients during the migration, or make sure that their scripts declare all \
-    keys (docs/moving-slots.md). Then confirm with `--yes`";
+    keys (docs/reference/slot-moves.md). Then confirm with `--yes`";
 
 /// Precedes [`SCRIPTS_ADVICE`] if the slots are not copied.
 pub const SCRIPTS_RISK: &str = "While keys move one by one, a script only finds the keys that it declares. Others seem to \
@@ -209,7 +209,7 @@ pub struct Adopted {
     pub proxy: String,
 }
 
-/// A lock of slots that several proxies hold together, see docs/slot-locks.md.
+/// A lock of slots that several proxies hold together, see docs/internals/slot-locks.md.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockForm {
     /// The id. Every attempt has a new one.
@@ -332,7 +332,7 @@ pub struct BatchReport {
     pub slots: SlotSet,
     /// The source.
     pub source: String,
-    /// The phase, see docs/moving-slots.md.
+    /// The phase, see docs/reference/slot-moves.md.
     pub phase: Cow<'static, str>,
     /// Whether the batch is rolled back.
     pub is_turned: bool,

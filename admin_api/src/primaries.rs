@@ -1,4 +1,4 @@
-//! `PUT /api/proxy/primaries/{xauth}`: the processes that a proxy may use as primaries, see docs/failover.md.
+//! `PUT /api/proxy/primaries/{xauth}`: the processes that a proxy may use as primaries, see docs/operating/failover.md.
 
 use std::collections::BTreeMap;
 

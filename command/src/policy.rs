@@ -85,7 +85,7 @@ impl Policy {
         }
     }
 
-    /// The description of the policy in docs/commands.md.
+    /// The description of the policy in docs/reference/commands.md.
     #[must_use]
     pub const fn describe(self) -> &'static str {
         match self {

@@ -84,7 +84,7 @@ settings! {
     /// group wait for so long.
     promotion_timeout: Period = Duration::from_secs(2);
 
-    ["Failover (docs/failover.md)"]
+    ["Failover (docs/operating/failover.md)"]
 
     /// What happens when a primary is dead. `off`: nothing. `advise`: the dashboard reports it and
     /// names the best replica. `on`: it promotes that replica. Then proxies stop sending requests
@@ -99,7 +99,7 @@ settings! {
     /// does not change this setting of the servers.
     min_replicas_to_write: Count = 0;
 
-    ["Redis Sentinels (docs/sentinel.md)"]
+    ["Redis Sentinels (docs/operating/sentinel.md)"]
 
     /// Timeout for the configuration of a Sentinel.
     sentinel_client_timeout: Period = Duration::from_secs(10);

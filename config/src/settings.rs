@@ -1,7 +1,7 @@
 //! The table of all settings: name, type, default and documentation.
 //!
 //! The macro in `table.rs` generates the fields of [`Config`], its `Default`, and the data for the parser,
-//! the default file and docs/configuration.md. The doc comment of a setting is its documentation
+//! the default file and docs/reference/settings.md. The doc comment of a setting is its documentation
 //! for users.
 //!
 //! Settings that exist in the `proxy.toml` of Codis 3.2 have the same names, defaults and formats,

@@ -25,7 +25,7 @@ pub fn default_file<C: Table>() -> String {
     file
 }
 
-/// Returns Markdown tables of all settings for docs/configuration.md.
+/// Returns Markdown tables of all settings for docs/reference/settings.md.
 #[must_use]
 pub fn reference<C: Table>() -> String {
     let mut config = C::default();

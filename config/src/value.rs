@@ -154,7 +154,7 @@ impl<C> Field<C> {
         matches!(self.kind(), "string" | "secret" | "list")
     }
 
-    /// The name of the type in docs/configuration.md.
+    /// The name of the type in docs/reference/settings.md.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Text(_)

@@ -326,7 +326,7 @@ impl Ha {
             done = match fences::remove_all(&self.api, addrs, &self.log).await {
                 Ok(()) => self.api.promote(group, &replica).await,
                 Err(reason) => Err(ChangeError::Other(format!(
-                    "stale fences: {}; {reason}; see docs/coming-from-codis.md#stale-fences",
+                    "stale fences: {}; {reason}; see docs/switching/codis3.md#stale-fences",
                     addrs.join(" ")
                 ))),
             };

@@ -2,7 +2,7 @@
 //!
 //! Before a replica takes over, every proxy must have stopped sending requests to the old primary. A proxy that does not
 //! answer has stopped if it needs a lease and has none. `discovery/src/lease.rs` describes the nodes, and
-//! docs/adr/0016 how dashboards extend a lease (`leases/grants.rs`, `leases/panels.rs`).
+//! docs/internals/decisions/0016 how dashboards extend a lease (`leases/grants.rs`, `leases/panels.rs`).
 //!
 //! ```text
 //! slots are current ──► allow ──► enroll: the proxy gets a lease ──► stored as bound

@@ -13,7 +13,7 @@
 //! Afterwards, the proxy gets no new lease. So no clocks are compared, and all dashboards may be lost in between.
 //!
 //! While the coordinator does not answer, a majority of the dashboards extends the lease (`lease/grants.rs`). Before it
-//! counts as revoked, the leader checks that they do not (docs/adr/0016).
+//! counts as revoked, the leader checks that they do not (docs/internals/decisions/0016).
 //!
 //! Without an order of a dashboard, the proxy has no lease and needs no coordinator.
 //!

@@ -1,4 +1,4 @@
-# Alert rules for Keyway. The Prometheus job must be named `keyway`. docs/metrics.md describes the metrics.
+# Alert rules for Keyway. The Prometheus job must be named `keyway`. docs/reference/metrics.md describes the metrics.
 # Adjust the thresholds for latency and errors to your service level objectives.
 groups:
   - name: keyway

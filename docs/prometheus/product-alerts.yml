@@ -1,5 +1,5 @@
 # Alert rules for a product that `keyway dashboard` manages. The Prometheus job must be named `keyway-dashboard`.
-# docs/metrics.md describes the metrics.
+# docs/reference/metrics.md describes the metrics.
 groups:
   - name: keyway-product
     rules:

@@ -1,4 +1,4 @@
-"""Writes docs/compatibility.md from the results of all targets.
+"""Writes docs/reference/compatibility.md from the results of all targets.
 
 `reasons.txt` explains the failures: each paragraph is a reason, followed by patterns for the failures that
 it explains. The first reason with a matching pattern applies.

@@ -7,7 +7,7 @@
 //! A migration can also be rolled back, with source and target swapped.
 //!
 //! Each request is repeated until all proxies have confirmed it, before the next step starts
-//! (`docs/slot-migration.md`). A killed proxy restarts with the slots that all proxies have
+//! (`docs/internals/key-migration.md`). A killed proxy restarts with the slots that all proxies have
 //! confirmed. `sweep` scans the source and moves the keys of the slots with `MIGRATE`, until a scan
 //! without errors finds no keys. Servers may fail at any time.
 

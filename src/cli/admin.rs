@@ -177,7 +177,7 @@ pub(crate) enum SlotsCommand {
     /// Stop waiting for a lost proxy
     ///
     /// Sends the request to every named proxy. Use it only if the lost proxy does not run and will never
-    /// be started again with its `state_dir`: see docs/moving-slots.md.
+    /// be started again with its `state_dir`: see docs/reference/slot-moves.md.
     Forget {
         /// Admin address of the lost proxy, as it was given to `slots move`
         #[arg(value_name = "ADDR", value_parser = values::proxy)]
@@ -188,7 +188,7 @@ pub(crate) enum SlotsCommand {
 /// Move slots and their keys to another server while clients use them
 ///
 /// The first proxy runs the move and saves its state, so that it continues after a restart. Name every
-/// proxy that serves the slots. See docs/moving-slots.md.
+/// proxy that serves the slots. See docs/reference/slot-moves.md.
 #[derive(Args)]
 pub(crate) struct MoveArgs {
     /// Slots, such as `0-99,200`, or `all`

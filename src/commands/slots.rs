@@ -147,7 +147,7 @@ async fn check_readiness(proxy: &Proxy, args: &MoveArgs) -> Result<()> {
     }
     bail!(
         "these commands will fail, because their keys will be on several servers: change the keys \
-         (docs/readiness.md), or add --yes to move the slots anyway"
+         (docs/clients/keys-and-slots.md), or add --yes to move the slots anyway"
     )
 }
 

@@ -87,7 +87,7 @@ pub(crate) fn check_fleet_proof(
     }
     Err(Refusal::new(
         "a request that names other proxies needs the header `Keyway-Proof`, which is computed from the \
-         password: use `keyway admin slots move`, or see docs/admin-api.md",
+         password: use `keyway admin slots move`, or see docs/reference/admin-api.md",
     ))
 }
 

@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md`, which lists all commands and how the proxy handles them.
+//! Generates `docs/reference/commands.md`, which lists all commands and how the proxy handles them.
 //!
 //! With `--check` it writes nothing and fails if the document is not up to date.
 
@@ -27,13 +27,13 @@ pub(crate) struct Options {
 
 /// Writes or checks the document.
 pub(crate) fn run(options: &Options) -> Result<()> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");
     let document = expected()?;
     if !options.check {
-        return fs::write(&path, document).context("write docs/commands.md");
+        return fs::write(&path, document).context("write docs/reference/commands.md");
     }
-    if fs::read_to_string(&path).context("read docs/commands.md")? != document {
-        bail!("docs/commands.md is out of date: run `cargo run -p xtask -- gen-docs`");
+    if fs::read_to_string(&path).context("read docs/reference/commands.md")? != document {
+        bail!("docs/reference/commands.md is out of date: run `cargo run -p xtask -- gen-docs`");
     }
     Ok(())
 }
@@ -122,17 +122,17 @@ How the proxy handles each command:
   they have the same hash tag (`{user1}:name`, `{user1}:mail`). Otherwise the reply is a `CROSSSLOT` error.
 * **split**: the keys can be in any slots. A request for several backends is not atomic. If one backend fails, the whole reply is an
   error. For writes, the error text then mentions that other parts of the request may have been executed.
-* **forwarded to the given slot or backend**: commands of Codis, see [coming-from-codis.md](coming-from-codis.md).
-* **on its own connection**: the command can block, so no other client shares the connection. See [transactions.md](transactions.md).
-* **sent to all servers**: commands such as SCAN, FLUSHALL, SCRIPT LOAD and WAIT, see [all-servers.md](all-servers.md).
-* **answered by the proxy**: the reply does not come from a single backend. For subscriptions, see [pubsub.md](pubsub.md).
+* **forwarded to the given slot or backend**: commands of Codis, see [../switching/codis3.md](../switching/codis3.md).
+* **on its own connection**: the command can block, so no other client shares the connection. See [../clients/transactions.md](../clients/transactions.md).
+* **sent to all servers**: commands such as SCAN, FLUSHALL, SCRIPT LOAD and WAIT, see [../clients/all-servers.md](../clients/all-servers.md).
+* **answered by the proxy**: the reply does not come from a single backend. For subscriptions, see [../clients/pubsub.md](../clients/pubsub.md).
 * **refused**: the reply is an error with the reason.
 
 Commands that are not listed, such as those of modules, are [learned](#other-commands) from the servers. The setting `refused_commands`
 [refuses any command](#refusing-commands).
 
 With `compat = \"codis\"` and the other Codis dialects, forwarded commands can have keys in several slots if one server has all of them.
-See [coming-from-codis.md](coming-from-codis.md#keys-in-several-slots).
+See [../switching/codis3.md](../switching/codis3.md#keys-in-several-slots).
 
 ## RESP3
 
@@ -146,7 +146,7 @@ only nulls are converted.
 ## Transactions and blocking commands
 
 MULTI, WATCH and blocking commands such as BLPOP run on a connection to the server that belongs to the client for that time. A transaction is
-executed as one unit. With several servers, all of its keys must be in one slot. See [transactions.md](transactions.md).
+executed as one unit. With several servers, all of its keys must be in one slot. See [../clients/transactions.md](../clients/transactions.md).
 
 In a transaction, the proxy refuses AUTH, HELLO, SUBSCRIBE and UNSUBSCRIBE. With several servers, the commands that concern all of them, such as
 DBSIZE, must be at its end.
@@ -169,7 +169,7 @@ PFCOUNT and XREAD without BLOCK, and of SORT with BY and GET patterns. Limits:
 * The whole values are transferred to the proxy, up to 64 MB for one request. A request with larger ones fails.
 * MSETNX, RENAME, all commands that store a result, and transactions still need their keys on one server.
 
-`PROXY READINESS` lists the commands that work only because there is one server. See [readiness.md](readiness.md).
+`PROXY READINESS` lists the commands that work only because there is one server. See [../clients/keys-and-slots.md](../clients/keys-and-slots.md).
 
 ## Newer commands
 
@@ -232,10 +232,10 @@ reply is that of the server. With several, the replies are merged:
 
 * `CONFIG GET` returns the parameters of the servers instead of those of the proxy. The limits of SLOWLOG and LATENCY are the exception:
   these are commands of the proxy. CONFIG SET changes them in the proxy, too, until it restarts.
-* `requirepass` is the [password for the clients of this proxy](users.md#the-password-of-the-proxy), not that of the servers.
+* `requirepass` is the [password for the clients of this proxy](../operating/security.md#the-password-of-the-proxy), not that of the servers.
 * `CONFIG RESETSTAT` also resets the statistics of commands and errors in the INFO of the proxy.
 * `CLIENT PAUSE` pauses the clients of this proxy, not those of the servers. CLIENT PAUSE and CLIENT UNPAUSE are never paused.
-* `ACL` changes the users of the servers. Clients can [log in as these users](users.md). If you change the password of `product_user`, the
+* `ACL` changes the users of the servers. Clients can [log in as these users](../operating/security.md). If you change the password of `product_user`, the
   proxy cannot connect any more. `ACL WHOAMI` returns the user of the client. `ACL LOG` begins with the entries of the proxy.
 * `MONITOR` also shows the commands that scripts execute on the primaries, including scripts of other proxies. For this, the proxy runs MONITOR on
   the servers, which slows them down. Commands of scripts that run in quick succession may appear together, after the last script. A server

@@ -21,7 +21,7 @@ struct Cli {
 enum Task {
     /// Queries the commands of Redis and Valkey servers and writes them to `command/data`.
     GenCommands(gen_commands::Options),
-    /// Writes `docs/commands.md` from the command table.
+    /// Writes `docs/reference/commands.md` from the command table.
     GenDocs(gen_docs::Options),
     /// Checks the repository's own rules, which other tools do not check.
     Tidy,

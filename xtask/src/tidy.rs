@@ -73,7 +73,7 @@ fn root() -> std::path::PathBuf {
 
 fn check(root: &Path) -> Result<Vec<Finding>> {
     let tree = Tree::read(root)?;
-    let glossary = tree.text("docs/glossary.md").context("read the glossary")?;
+    let glossary = tree.text("docs/reference/glossary.md").context("read the glossary")?;
     let forbidden = words::forbidden(glossary);
     let phrases = phrases::Phrases::parse(glossary);
     let mut findings = Vec::new();

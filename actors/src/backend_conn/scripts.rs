@@ -11,7 +11,7 @@
 //!
 //! A node may refuse the transaction although it would run the script: its user lacks the permission, or it is out of memory.
 //! The script is then sent again alone, as are all others until the node accepts a transaction with PING ([`Support`]). See
-//! `docs/adr/0014-scripts-run-in-transactions.md`.
+//! `docs/internals/decisions/0014-scripts-run-in-transactions.md`.
 //!
 //! Pure. Bounds: [`LINE_BYTES_MAX`] for each reply that is not that of the script.
 

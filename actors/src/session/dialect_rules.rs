@@ -1,7 +1,7 @@
 //! How commands that concern the connection behave in each dialect.
 //!
 //! The error texts of the dialects are in `client_error::text`, the commands that they refuse in
-//! `command::Dialect`. docs/dialects.md describes all of it in one table.
+//! `command::Dialect`. docs/reference/dialects.md describes all of it in one table.
 
 use command::Dialect;
 use config::{Compat, Config};

@@ -2,7 +2,7 @@
 //! servers.
 //!
 //! For small requests, a write to a socket costs more than all other work of the proxy. A single Redis server
-//! also writes the replies to such requests together. See `docs/adr/0010-replies-are-written-together.md`.
+//! also writes the replies to such requests together. See `docs/internals/decisions/0010-replies-are-written-together.md`.
 
 use std::task::Context;
 

@@ -38,7 +38,7 @@ pub enum OperatorCommand {
 }
 
 impl OperatorPolicy {
-    /// The description of the policy in docs/commands.md.
+    /// The description of the policy in docs/reference/commands.md.
     pub(crate) const fn describe(self) -> &'static str {
         match self {
             Self::Keyed => "refused; with `operator_commands`: forwarded",

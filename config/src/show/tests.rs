@@ -21,8 +21,8 @@ fn check_document<C: Table>(name: &str, what: &str) {
 
 #[test]
 fn the_documents_describe_every_setting() {
-    check_document::<Config>("configuration.md", "settings");
-    check_document::<DashboardConfig>("dashboard.md", "dashboard settings");
+    check_document::<Config>("reference/settings.md", "settings");
+    check_document::<DashboardConfig>("reference/dashboard-settings.md", "dashboard settings");
 }
 
 #[test]

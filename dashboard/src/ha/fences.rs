@@ -86,7 +86,7 @@ async fn watch_in_session(
                 }
             } else if reported.insert(addr.clone()) {
                 warn!(log, "a stale fence blocks promotions, and its proxy may still run"; "proxy" => addr,
-                    "help" => "docs/coming-from-codis.md#stale-fences");
+                    "help" => "docs/switching/codis3.md#stale-fences");
             }
         }
         sleep(READ_PERIOD).await;

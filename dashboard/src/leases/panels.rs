@@ -1,7 +1,7 @@
 //! The dashboards that can extend leases, and the check that they do not extend one.
 //!
 //! A proxy needs grants from a majority of its panel. So it has none if so many members have given none that the others
-//! are no majority. The panel of a proxy follows the running dashboards, see docs/adr/0016.
+//! are no majority. The panel of a proxy follows the running dashboards, see docs/internals/decisions/0016.
 //!
 //! Bounds: one question per dashboard and proxy at a time, for [`QUESTION_TIMEOUT`].
 

@@ -272,7 +272,7 @@ fn scripts_can_be_disabled() {
 
 #[test]
 fn the_documented_acl_restricts_scripts() {
-    let document = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
+    let document = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
     let document = std::fs::read_to_string(document).expect("the document");
     let line = document.lines().find_map(|line| line.trim().strip_prefix("ACL SETUSER "));
     let user = line.expect("an ACL").replace("PASSWORD", "inner");

@@ -47,7 +47,7 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of MIGRATE. Copies are never lost, because a real cluster would then return old values.
 const MIGRATE_TIMEOUT_MS: &str = "60000";
 
-/// What happens if a node begins to serve a slot in the middle of a pipeline (`docs/redis-cluster.md`): the cluster was down for a
+/// What happens if a node begins to serve a slot in the middle of a pipeline (`docs/operating/redis-cluster.md`): the cluster was down for a
 /// moment, or the slot returns before the proxies have noticed that it was elsewhere.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Course {

@@ -74,7 +74,7 @@ fn missing_values_are_null() {
 
 #[test]
 fn the_documentation_lists_every_field() {
-    let document = include_str!("../../../docs/admin-api.md");
+    let document = include_str!("../../../docs/reference/admin-api.md");
     let form = serde_json::to_value(CoordinatorForm::of(report(), at(0.0))).unwrap();
     for object in [&form, &form["last_action"], &form["alarms"][0]] {
         for name in object.as_object().unwrap().keys() {

@@ -292,9 +292,9 @@ fn the_product_metrics_follow_the_state_of_the_product() {
 
 #[test]
 fn the_documentation_is_up_to_date() {
-    let document = include_str!("../../../docs/metrics.md");
+    let document = include_str!("../../../docs/reference/metrics.md");
     assert!(
         document == describe(),
-        "run `cargo run -p keyway -- metrics --describe > docs/metrics.md`"
+        "run `cargo run -p keyway -- metrics --describe > docs/reference/metrics.md`"
     );
 }

@@ -1,6 +1,6 @@
 //! The metrics of all services, with the names of Samaritan.
 //!
-//! Metrics of Samaritan that Keyway does not measure are missing; docs/coming-from-samaritan.md lists them.
+//! Metrics of Samaritan that Keyway does not measure are missing; docs/switching/samaritan.md lists them.
 //!
 //! Bounds: the fields of a service, and four values per used command.
 

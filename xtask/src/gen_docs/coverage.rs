@@ -1,4 +1,4 @@
-//! The test of each command, for the last column of the tables in `docs/commands.md`.
+//! The test of each command, for the last column of the tables in `docs/reference/commands.md`.
 //!
 //! Most commands have requests in a family of the matrix. [`TESTS`] lists the tests of the others.
 

@@ -15,15 +15,15 @@ const ANSWERS: [(&str, &[&str]); 2] = [
     ("actors/src/backend_conn/status.rs", &["BackendStatus"]),
 ];
 
-const ADMIN_API: &str = "docs/admin-api.md";
+const ADMIN_API: &str = "docs/reference/admin-api.md";
 
 /// The HTTP server of a dashboard has its own document.
 const DASHBOARD_SERVER: &str = "web/src/dashboard";
-const DASHBOARD_API: &str = "docs/dashboard.md";
+const DASHBOARD_API: &str = "docs/reference/dashboard-api.md";
 
 pub(super) fn check(tree: &Tree) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
-    let configuration = tree.text("docs/configuration.md")?;
+    let configuration = tree.text("docs/reference/settings.md")?;
     for source in tree.sources_in("config/src/settings.rs") {
         findings.extend(undescribed(source, &settings(source), configuration, "setting"));
     }
@@ -41,7 +41,7 @@ pub(super) fn check(tree: &Tree) -> Result<Vec<Finding>> {
             findings.extend(undescribed(source, &fields, admin_api, "field"));
         }
     }
-    findings.extend(commands(tree.text("docs/commands.md")?));
+    findings.extend(commands(tree.text("docs/reference/commands.md")?));
     Ok(findings)
 }
 
@@ -128,7 +128,7 @@ fn block<'s>(source: &'s Source, pattern: &[&str]) -> &'s [Token] {
     tokens.get(..end).unwrap_or_default()
 }
 
-/// `docs/commands.md` must be up to date, and every command must have a test.
+/// `docs/reference/commands.md` must be up to date, and every command must have a test.
 fn commands(document: &str) -> Option<Finding> {
     let what = match gen_docs::expected() {
         Ok(expected) if expected == document => return None,
@@ -136,7 +136,7 @@ fn commands(document: &str) -> Option<Finding> {
         Err(error) => format!("{error:#}"),
     };
     Some(Finding {
-        path: "docs/commands.md".to_owned(),
+        path: "docs/reference/commands.md".to_owned(),
         line: 1,
         rule: "documents",
         what,

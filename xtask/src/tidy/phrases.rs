@@ -1,6 +1,6 @@
 //! Phrases that no text of the project uses: comments, string literals, identifiers, documents.
 //!
-//! The last table of `docs/glossary.md` has two columns, `avoid | write`. Phrases in backticks in
+//! The last table of `docs/reference/glossary.md` has two columns, `avoid | write`. Phrases in backticks in
 //! the first one are forbidden. Code in backticks is not checked, and a phrase never spans
 //! punctuation or a blank line.
 
@@ -12,7 +12,7 @@ use super::source::Source;
 use super::words;
 
 /// Lists the phrases, so it may contain them.
-const GLOSSARY: &str = "docs/glossary.md";
+const GLOSSARY: &str = "docs/reference/glossary.md";
 
 /// The forbidden phrases.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Words that no identifier may contain, listed in `docs/glossary.md`.
+//! Words that no identifier may contain, listed in `docs/reference/glossary.md`.
 //!
 //! The tables of the glossary have three columns, `term | meaning | not`. Words in backticks in the
 //! last column are forbidden. String literals are not checked, because they may contain names of

@@ -2,7 +2,7 @@
 //!
 //! If a large reply is expected, the connection looks at its header without reading it. The header of a bulk string has the
 //! length of the whole reply, and exactly these bytes are moved into pipes. A reply can change between pipes and ordinary
-//! reads at any byte. See `docs/adr/0011-large-values-stay-in-the-kernel.md`.
+//! reads at any byte. See `docs/internals/decisions/0011-large-values-stay-in-the-kernel.md`.
 
 use net::pipe::peek;
 use resp::reply::{Item, ReplyFramer, header};

@@ -1,6 +1,6 @@
 //! The fields of INFO with a fixed name, in the order of Redis 7.0.
 //!
-//! `docs/info.md` is generated from this table. A field that does not apply to a proxy has the value
+//! `docs/reference/info.md` is generated from this table. A field that does not apply to a proxy has the value
 //! of a server that does not use the feature, because tools expect the field.
 
 use std::sync::atomic::Ordering;

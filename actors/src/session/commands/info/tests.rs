@@ -8,7 +8,7 @@ use super::*;
 use crate::server_info::{ServerInfo, ServersReport};
 use crate::worker::{Settings, Shared};
 
-const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/info.md");
+const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/info.md");
 const BEGIN: &str = "<!-- fields: written by the tests of `actors` -->\n";
 
 fn shared() -> Shared {
@@ -137,6 +137,6 @@ fn the_document_describes_every_field() {
         std::fs::write(DOCUMENT, format!("{head}{BEGIN}{expected}")).unwrap();
     } else {
         let command = "UPDATE_DOCS=1 cargo test -p actors the_document";
-        assert!(table == expected, "docs/info.md is out of date, run: {command}");
+        assert!(table == expected, "docs/reference/info.md is out of date, run: {command}");
     }
 }
