@@ -11,6 +11,7 @@
 //! | `phrases`   | all texts: the glossary's phrases to avoid                              |
 //! | `manifests` | dependencies between crates, lints, licenses                            |
 //! | `documents` | settings, routes, fields and commands that must be documented           |
+//! | `links`     | links, the index and the length of the manual                           |
 //!
 //! A rule is a function that checks a file or the whole tree, and has a test with a bad example.
 //! `tidy-allow.txt` lists exceptions (`allow`), and may only shrink.
@@ -20,6 +21,7 @@ mod code;
 mod cycles;
 mod documents;
 mod files;
+mod links;
 mod manifests;
 mod messages;
 mod phrases;
@@ -92,6 +94,7 @@ fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(type_names::check(tree.sources()));
     findings.extend(manifests::check(&tree)?);
     findings.extend(documents::check(&tree)?);
+    findings.extend(links::check(&tree, &|path| root.join(path).exists()));
     let allowed = tree.text(allow::PATH).context("read the allow list")?;
     Ok(allow::apply(allowed, findings))
 }

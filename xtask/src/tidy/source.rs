@@ -28,6 +28,11 @@ impl Tree {
     pub(super) fn read(root: &Path) -> Result<Self> {
         let mut texts = Vec::new();
         read_folder(root, "", &mut texts)?;
+        Self::of(texts)
+    }
+
+    /// A tree with these paths and texts.
+    pub(super) fn of(mut texts: Vec<(String, String)>) -> Result<Self> {
         texts.sort();
         let rust = texts.iter().filter(|(path, _)| path.ends_with(".rs"));
         let sources = rust.map(|(path, text)| Source::parse(path, text)).collect::<Result<_>>()?;
