@@ -4,11 +4,12 @@
 
 use integration::moves::{check_keys, keys, write_keys};
 use integration::ports::free_port;
+use integration::proxy::ProxyOptions;
 use integration::{KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::scene::{PATIENCE, is_idle, proxy_of, sizes};
+use crate::scene::{PATIENCE, is_idle, proxy_with, sizes};
 
 const KEYS: usize = 400;
 
@@ -24,10 +25,14 @@ struct Scene {
 
 impl Scene {
     fn start(groups: usize) -> Self {
+        Self::start_with(groups, KeywayProxy::options())
+    }
+
+    fn start_with(groups: usize, options: ProxyOptions) -> Self {
         let dir = TempDir::new().expect("make a folder");
         let servers: Vec<RedisServer> = (0..groups).map(|_| RedisServer::start()).collect();
         let dashboard = KeywayDashboard::copying(dir.path(), free_port());
-        let proxy = proxy_of(&dashboard);
+        let proxy = proxy_with(&dashboard, options);
         dashboard.add_servers(&[servers[0].addr()]);
         dashboard.add_servers(&Vec::from_iter(servers[1..].iter().map(RedisServer::addr)));
         write_keys(&mut proxy.client(), KEYS, 10);
@@ -190,7 +195,7 @@ fn keys_that_wait_for_their_deletion_are_not_taken_for_lost_ones() {
 
 #[test]
 fn the_source_keeps_its_keys_if_the_target_has_lost_them() {
-    let mut scene = Scene::start(2);
+    let mut scene = Scene::start_with(2, KeywayProxy::options().allow_log("backend is down"));
     scene.switch_without_cleaning();
     scene.servers[1].kill();
     scene.servers[1].restart();
@@ -206,8 +211,6 @@ fn the_source_keeps_its_keys_if_the_target_has_lost_them() {
         )
         .unwrap();
     check_keys(&mut scene.proxy.client(), KEYS, 10);
-    // It has logged the outage.
-    scene.proxy.kill();
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use integration::moves::{KeptProxy, MOVE_DEADLINE, keys, order, report, to, wait_state};
+use integration::proxy::ProxyOptions;
 use integration::random::Random;
 use integration::raw_client::encode;
 use integration::wait::{DEADLINE, Deadline, wait_until};
@@ -22,7 +23,11 @@ pub(crate) struct Copying {
 
 impl Copying {
     pub(crate) fn start(source: &RedisServer) -> Self {
-        let options = KeywayProxy::options()
+        Self::start_with(KeywayProxy::options(), source)
+    }
+
+    pub(crate) fn start_with(options: ProxyOptions, source: &RedisServer) -> Self {
+        let options = options
             .allow_log("slot move stalled")
             .allow_log("leaves stray keys")
             .allow_log("keys move one by one");

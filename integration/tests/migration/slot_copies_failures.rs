@@ -6,8 +6,9 @@ use integration::moves::{
     check_keys, check_slots_on, evicted, keys, limit_memory, report, run_slots, wait_state,
     write_keys,
 };
+use integration::proxy::ProxyOptions;
 use integration::wait::{DEADLINE, wait_until};
-use integration::{RawClient, RedisServer};
+use integration::{KeywayProxy, RawClient, RedisServer};
 use serde_json::{Value, json};
 
 use crate::slot_copies::{Copying, has_copied, is_done, run};
@@ -35,8 +36,12 @@ impl Counter {
 
 impl Paused {
     fn start() -> Self {
+        Self::start_with(KeywayProxy::options())
+    }
+
+    fn start_with(options: ProxyOptions) -> Self {
         let (source, target) = (RedisServer::start(), RedisServer::start());
-        let scene = Copying::start(&source);
+        let scene = Copying::start_with(options, &source);
         write_keys(&mut scene.client(), KEYS, BYTES);
         let mut counter = Counter(scene.client(), 0);
         let id = scene.order(&target, "0-1023", json!({"keys_per_second": 200}));
@@ -96,7 +101,7 @@ fn a_copy_starts_again_after_its_target_has_restarted() {
 #[test]
 fn the_source_is_only_cleaned_if_a_restarted_target_has_the_keys() {
     for is_saved in [false, true] {
-        let mut paused = Paused::start();
+        let mut paused = Paused::start_with(KeywayProxy::options().allow_log("backend is down"));
         run(&mut paused.source.client(), ["ACL SETUSER default -unlink -del"]);
         paused.resume_until_error("NOPERM");
         if is_saved {
@@ -109,8 +114,6 @@ fn the_source_is_only_cleaned_if_a_restarted_target_has_the_keys() {
         let report = wait_state(&mut paused.scene.admin(), paused.id, "done");
         assert_eq!(keys(&paused.source), if is_saved { 0 } else { KEYS as u64 + 1 });
         assert_eq!(report["warning"].to_string().contains("the last copy"), !is_saved, "{report}");
-        // It has logged the outage.
-        paused.scene.proxy.kill();
     }
 }
 
