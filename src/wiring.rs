@@ -27,10 +27,10 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 use actix_rt::Arbiter;
-use actors::handed_client::ClientReceiver;
 use actors::listener::{ClientSocket, ListenerActor, StopListening};
-use actors::server_info::ServerInfoActor;
 use actors::stats::Workers;
+use actors::stats::server_info::ServerInfoActor;
+use actors::supervisor::handed_client::ClientReceiver;
 use actors::supervisor::{Drain, HandOverClients, QueryRouter, SupervisorActor};
 use actors::topology::{AddRouter, Predecessor, TopologyActor};
 use actors::worker::Shared;

@@ -56,7 +56,7 @@ use slog::warn;
 use smallvec::smallvec;
 use tokio::time::Instant;
 
-pub use crate::conn_mode::ConnMode;
+pub use crate::message::conn_mode::ConnMode;
 pub(crate) use failing::RetryBatch;
 pub use redirection::Redirection;
 pub(crate) use redirection::{ASKING, Elsewhere, Refusal, ScriptError, exists_request};
@@ -67,12 +67,12 @@ pub(crate) use scripts::DISCARDED;
 pub use status::{BackendRole, BackendStatus, ConnState, Target};
 pub(crate) use tracking::ChangeTracking;
 
-use crate::busy_servers;
-use crate::client_error::RequestFailure;
 use crate::io::OutBuffer;
-use crate::local_queue::LocalQueue;
-use crate::reply::ReplyTo;
-use crate::slow_log::BackendId;
+use crate::io::local_queue::LocalQueue;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::ReplyTo;
+use crate::servers::busy_servers;
+use crate::stats::slow_log::BackendId;
 use crate::worker::{Tick, Worker};
 use admission::Admission;
 use conversion::Conversion;
@@ -125,7 +125,7 @@ pub struct BackendConnActor {
     batches: Rc<LocalQueue<ForwardBatch>>,
     /// Those that are being handled. Empty between turns.
     taken: Vec<ForwardBatch>,
-    /// Identifies the backend in [`Stamps`](crate::slow_log::Stamps).
+    /// Identifies the backend in [`Stamps`](crate::stats::slow_log::Stamps).
     id: BackendId,
     io: Option<Socket>,
     out: OutBuffer,

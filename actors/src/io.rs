@@ -1,7 +1,9 @@
 //! The buffers between sockets and the pure cores: bytes that were read, and bytes to write.
 
+pub(crate) mod local_queue;
 pub(crate) mod out_buffer;
 pub(crate) mod read_arena;
+pub(crate) mod spare_lists;
 mod write_timer;
 
 use std::ops::Range;

@@ -18,55 +18,27 @@
 //! of all windows bounds the number of messages, and the mailboxes need no limit of their own. Every
 //! wait has a deadline, checked by the ticks of [`supervisor`] and [`backend_conn`].
 
+pub mod auth;
 pub mod backend_conn;
-mod blocked_clients;
-mod busy_servers;
-pub mod client_error;
-mod conn_mode;
-pub mod counter;
 #[cfg(feature = "sim")]
 pub mod defect;
-pub mod error_code;
-pub mod expected_primaries;
-mod expected_reply;
-mod forwarded_commands;
-pub mod handed_client;
 pub mod hot_keys;
-mod idle_clients;
-mod idle_conns;
 mod io;
-pub mod latency;
-mod lease;
 pub mod listener;
-mod local_queue;
-mod log_limit;
-mod logins;
+pub mod message;
 pub mod migrator;
-mod monitors;
-pub mod readiness;
 pub mod redirects;
-pub mod reject_reason;
-mod replicas;
 mod replication;
-pub mod reply;
-mod route_batch;
 pub mod router;
-mod script_monitor;
 mod scripts;
-pub mod server_info;
-mod servers;
+pub mod servers;
 pub mod session;
 #[cfg(feature = "sim")]
 pub mod sim;
-mod slot_owners;
-pub mod slow_log;
-mod spare_lists;
 pub mod stats;
 mod subscribers;
 pub mod supervisor;
 pub mod topology;
 mod tracking;
-pub mod usage;
-pub mod users;
 mod value_codec;
 pub mod worker;

@@ -30,11 +30,11 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::client_error::text;
-use crate::handed_client::{Arrival, HandedClient};
-use crate::log_limit::LogLimit;
+use crate::message::client_error::text;
+use crate::supervisor::handed_client::{Arrival, HandedClient};
 use crate::supervisor::{NewClient, SupervisorActor};
 use crate::worker::load::least_loaded;
+use crate::worker::log_limit::LogLimit;
 use crate::worker::{ClientSlot, Shared};
 
 /// How long to wait after the system refused to accept.

@@ -49,9 +49,9 @@ use routing::{BackendAddr, KeySpace, SlotId};
 use smallvec::smallvec;
 
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
-use crate::client_error::RequestFailure;
-use crate::reply::{Piece, RepliesFailed, Reply, ReplySpan, ReplyTo};
-use crate::slow_log::Stamps;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::{Piece, RepliesFailed, Reply, ReplySpan, ReplyTo};
+use crate::stats::slow_log::Stamps;
 use crate::worker::{Tick, Worker};
 use lane::{LaneId, Lanes};
 use queues::{EntryId, Key, KeyQueues, Keys};

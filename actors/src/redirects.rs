@@ -20,7 +20,7 @@ use routing::BackendAddr;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::slot_owners::ServerList;
+use crate::servers::slot_owners::ServerList;
 use demoted::Demotions;
 
 /// How long the result of a survey is used for further calls of SCAN.

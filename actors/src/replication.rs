@@ -18,6 +18,7 @@
 //! data is not read keeps it, so its output limit for replicas applies. All waits up to the end of the snapshot have
 //! a deadline. After it, a server may have nothing to send, and the replica may load the snapshot for any time.
 
+pub(crate) mod connected;
 mod merge;
 mod snapshot;
 mod source;
@@ -34,7 +35,7 @@ use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::servers::Servers;
 use crate::worker::random_hex;
 use merge::{Conflict, Merge};

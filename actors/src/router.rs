@@ -64,13 +64,13 @@ use routing::SlotTable;
 use crate::backend_conn::{
     BackendStatus, ConnMode, Elsewhere, ForwardBatch, ForwardRequest, RetryBatch,
 };
-use crate::client_error::RequestFailure;
-use crate::expected_reply::ReplyClass;
+use crate::message::client_error::RequestFailure;
+use crate::message::expected_reply::ReplyClass;
+use crate::message::reply::{Reply, ReplyTo};
+use crate::message::route_batch::{RouteBatch, RouteRequest};
 use crate::migrator::{MigratorActor, MoveRequest};
-use crate::reply::{Reply, ReplyTo};
-use crate::route_batch::{RouteBatch, RouteRequest};
-use crate::slot_owners::ServerList;
-use crate::slow_log::Stamps;
+use crate::servers::slot_owners::ServerList;
+use crate::stats::slow_log::Stamps;
 use crate::worker::{Settings, Tick, Worker};
 use backends::{Backends, Conn};
 use batch::BatchContext;

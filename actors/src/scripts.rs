@@ -23,7 +23,7 @@ use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
 
-use crate::slow_log::BackendId;
+use crate::stats::slow_log::BackendId;
 
 /// The bytes of all scripts that the proxy keeps.
 const SCRIPTS_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -194,8 +194,8 @@ mod tests {
     use routing::{BackendAddr, SlotId};
 
     use super::*;
-    use crate::slot_owners::SlotOwners;
-    use crate::slow_log::BackendNames;
+    use crate::servers::slot_owners::SlotOwners;
+    use crate::stats::slow_log::BackendNames;
 
     const DIGEST: &[u8] = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 

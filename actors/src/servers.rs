@@ -20,10 +20,14 @@
 
 mod answers;
 mod apart;
+pub(crate) mod busy_servers;
 mod conversation;
 mod dedicated;
+pub mod expected_primaries;
+pub(crate) mod idle_conns;
 mod replicas;
 mod scripts;
+pub(crate) mod slot_owners;
 pub(crate) mod survey;
 
 use std::rc::Rc;
@@ -38,10 +42,10 @@ use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, sleep};
 
 use crate::backend_conn::{ASKING, ConnMode, DISCARDED};
-use crate::client_error::RequestFailure;
-use crate::expected_reply::ExpectedReply;
-use crate::reply::Ticket;
-use crate::route_batch::{RouteBatch, RouteRequest};
+use crate::message::client_error::RequestFailure;
+use crate::message::expected_reply::ExpectedReply;
+use crate::message::reply::Ticket;
+use crate::message::route_batch::{RouteBatch, RouteRequest};
 use crate::router::RouterActor;
 use crate::router::named::AskBackend;
 use crate::router::reservations::ReserveSlots;
@@ -53,7 +57,7 @@ pub(crate) use dedicated::DedicatedConn;
 pub(crate) use replicas::ReservedServers;
 
 pub(crate) use crate::router::reservations::{Recall, Reservation};
-pub(crate) use crate::slot_owners::ServerList;
+pub(crate) use crate::servers::slot_owners::ServerList;
 
 /// The pause before the router is asked again for a slot that is held.
 const HELD_PAUSE: Duration = Duration::from_millis(5);

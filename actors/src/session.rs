@@ -33,27 +33,20 @@
 
 pub(crate) mod address;
 mod authentication;
+pub(crate) mod blocked_clients;
 mod client_state;
 mod closing;
 mod commands;
-mod compression;
 pub(crate) mod dialect_rules;
-mod evalsha;
-pub(crate) mod failed_logins;
-mod forwarding;
+pub(crate) mod entry;
 pub(crate) mod handover;
-mod holding;
 mod hot_keys;
 mod interruption;
 mod joined_replies;
 mod key_order;
 mod large_requests;
-mod named_backend;
-mod permissions;
-mod planning;
 mod pump;
 mod pushes;
-mod queueing;
 pub(crate) mod record;
 mod refused_transaction;
 pub(crate) mod replica_link;
@@ -61,12 +54,9 @@ mod replica_reads;
 mod replies;
 mod reply_sizes;
 mod reply_writer;
-mod requests;
-mod secret_parameters;
 mod suspension;
 mod tracking;
 mod transaction;
-mod verdict;
 pub mod window;
 
 use std::rc::Rc;
@@ -79,9 +69,9 @@ use resp::request::RequestFramer;
 use slog::{debug, info};
 use tokio::task::AbortHandle;
 
-use crate::client_error::CloseReason;
+use crate::auth::logins::Logins;
 use crate::io::OutBuffer;
-use crate::logins::Logins;
+use crate::message::client_error::CloseReason;
 use crate::router::RouterActor;
 use crate::stats::Workers;
 use crate::subscribers::Subscribers;
@@ -165,7 +155,7 @@ pub struct SessionActor {
     /// The command that is cancelled if the client disconnects.
     cancellable: Option<AbortHandle>,
     /// An EVALSHA that is repeated if the server does not have the script.
-    sent_script: Option<Box<evalsha::Sent>>,
+    sent_script: Option<Box<entry::evalsha::Sent>>,
     replica_link: Option<Box<replica_link::ReplicaLink>>,
     /// The requests whose cost is measured for the hot keys.
     measured: hot_keys::MeasuredRequests,

@@ -11,6 +11,17 @@
 //! Bounds: one message per worker and question. The answers omit workers that do not respond within
 //! [`WORKER_TIMEOUT`], so no caller waits for a busy worker.
 
+pub mod counter;
+pub mod error_code;
+pub mod latency;
+pub(crate) mod monitors;
+pub mod readiness;
+pub mod reject_reason;
+pub(crate) mod script_monitor;
+pub mod server_info;
+pub mod slow_log;
+pub mod usage;
+
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -19,12 +30,12 @@ use hot_keys::{HotKeyRate, Window};
 use serde::Serialize;
 
 use crate::backend_conn::BackendStatus;
-use crate::readiness::{self, Finding};
 use crate::router::{QueryBackends, RouterActor};
-use crate::server_info::{QueryServerInfo, ServerInfoActor, ServersAnswer};
-use crate::slow_log::{self, SlowRequest};
+use crate::stats::readiness::Finding;
+use crate::stats::server_info::{QueryServerInfo, ServerInfoActor, ServersAnswer};
+use crate::stats::slow_log::SlowRequest;
+use crate::stats::usage::Usage;
 use crate::supervisor::{Ask, SupervisorActor};
-use crate::usage::Usage;
 use crate::worker::Shared;
 
 /// The time limit for the answer of a worker.

@@ -36,8 +36,8 @@ use routing::BackendAddr;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::reply::{Reply, ReplyTo};
-use crate::slow_log::BackendId;
+use crate::message::reply::{Reply, ReplyTo};
+use crate::stats::slow_log::BackendId;
 use crate::worker::Worker;
 use server_conn::{Change, ServerConn};
 use succession::Succession;

@@ -18,6 +18,9 @@
 //!
 //! Bounds: `proxy_max_clients`, which the listener checks before it sends a client.
 
+pub mod handed_client;
+pub(crate) mod idle_clients;
+
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,21 +33,23 @@ use routing::SlotTable;
 use slog::{Logger, debug, o};
 use tokio::sync::oneshot;
 
-use crate::client_error::CloseReason;
-use crate::conn_mode::ConnMode;
-use crate::handed_client::{Arrival, ClientReceiver};
-use crate::idle_clients::{ClientActive, ClientIdle, IdleClient, SUSPENDED_MAX, Suspend};
-use crate::logins::Logins;
-use crate::reply::ReplyTo;
+use crate::auth::logins::Logins;
+use crate::message::client_error::CloseReason;
+use crate::message::conn_mode::ConnMode;
+use crate::message::reply::ReplyTo;
 use crate::router::RouterActor;
 use crate::servers::Servers;
 use crate::session::address::SessionAddr;
 use crate::session::handover::HandOver;
 use crate::session::record::{ClientFilter, ClientRecord};
 use crate::session::{CloseSession, DrainSession, Links, SessionActor};
-use crate::slow_log::SlowLog;
 use crate::stats::Workers;
+use crate::stats::slow_log::SlowLog;
 use crate::subscribers::Subscribers;
+use crate::supervisor::handed_client::{Arrival, ClientReceiver};
+use crate::supervisor::idle_clients::{
+    ClientActive, ClientIdle, IdleClient, SUSPENDED_MAX, Suspend,
+};
 use crate::worker::load::CpuMeter;
 use crate::worker::{ClientSlot, TICK, Tick, Worker};
 

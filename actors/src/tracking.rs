@@ -25,8 +25,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::conn_mode::{ConnMode, TrackingId};
-use crate::reply::{Invalidation, Reply, ReplyTo};
+use crate::message::conn_mode::{ConnMode, TrackingId};
+use crate::message::reply::{Invalidation, Reply, ReplyTo};
 pub(crate) use options::{NO_SUCH_CLIENT, Selection, TrackingOptions};
 
 /// The start of the message of a server about changed keys. The keys follow: an array, or null for all.

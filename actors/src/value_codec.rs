@@ -24,7 +24,7 @@ use resp::encode;
 use resp::reply;
 use resp::request::Span;
 
-use crate::counter::Counter;
+use crate::stats::counter::Counter;
 
 /// The reply if a value would exceed its limit.
 const VALUE_TOO_LARGE: &str =

@@ -35,19 +35,19 @@ use slog::{Logger, info, warn};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::election::{Elected, elect, register};
 use crate::error::DashboardError;
 use crate::guard::Consent;
-use crate::leases::{Grants, LeaseSource};
-use crate::order::{Order, OrderResult};
+use crate::leader::election::{Elected, elect, register};
+use crate::leader::standby::Standby;
+use crate::leader::term::Leader;
+use crate::orders::order::{Order, OrderResult};
 use crate::overview::{DashboardRole, LastTerm};
-use crate::place::Place;
 use crate::product::Refusal;
+use crate::proxies::leases::{Grants, LeaseSource};
 use crate::proxies::{Proxies, SlotRequests};
 use crate::settings::DashboardSettings;
-use crate::standby::Standby;
 use crate::store::Store;
-use crate::term::Leader;
+use crate::store::place::Place;
 
 /// How long a request waits for the result of an election: an order, and a question.
 const ORDER_PATIENCE: Duration = Duration::from_secs(10);

@@ -15,6 +15,7 @@
 
 mod generations;
 pub(crate) mod graces;
+pub(crate) mod hanging;
 mod holds;
 pub(crate) mod notes;
 
@@ -38,13 +39,12 @@ use self::graces::Graces;
 use self::notes::{Configuration, DepartedProxies, MaintainedServers, RefusedProxies};
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
-use crate::hanging;
-use crate::histories::Histories;
-use crate::leases::Leases;
-use crate::losses::Losses;
+use crate::failover::losses::Losses;
 use crate::product::copies::without_lost_leftovers;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
+use crate::proxies::leases::Leases;
 use crate::proxies::{Patience, Proxies, SlotRequests};
+use crate::roles::histories::Histories;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
 use crate::store::{Document, Store};

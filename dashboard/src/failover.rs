@@ -10,7 +10,11 @@
 //!     the epoch. So a leader without contact changes nothing.
 //! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`.
 
+pub(crate) mod detector;
 mod drill;
+pub(crate) mod ha;
+pub(crate) mod losses;
+pub(crate) mod observers;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,17 +27,19 @@ use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
 use crate::control::Control;
-use crate::detector::Detector;
 use crate::events::{OWN_NAME, now};
+use crate::failover::detector::Detector;
+use crate::failover::observers::Observers;
 use crate::migrations::Migrations;
 use crate::observer::Observer;
-use crate::observers::Observers;
 use crate::product::{
     Candidate, Cause, Comparison, Mandate, PrimaryState, Product, ReplicaState, Silence,
     check_migrations,
 };
-use crate::replication::{self, Promoted};
-use crate::{histories, sentinels};
+use crate::roles::histories;
+use crate::roles::replication;
+use crate::roles::replication::Promoted;
+use crate::sentinels;
 
 /// How often the list of dashboards is read.
 const DASHBOARDS_PERIOD: Duration = Duration::from_secs(3);

@@ -16,6 +16,7 @@
 //! | `history.rs`    | adds finished migrations to the event log               |
 //! | `problems.rs`   | what makes no progress, with remedies                   |
 
+pub(crate) mod arrivals;
 mod checks;
 mod copy;
 mod drain;
@@ -25,9 +26,11 @@ mod leftovers;
 mod problems;
 pub(crate) mod requests;
 mod running;
+pub(crate) mod source_users;
 mod steps;
 mod stray_keys;
 mod turns;
+pub(crate) mod weights;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +48,6 @@ use crate::control::graces::Graces;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{Batch, batch_with_source_user, slot_set};
-use crate::source_users;
 use drain::Drain;
 pub use running::BatchProgress;
 use running::Running;

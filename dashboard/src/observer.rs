@@ -14,7 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::control::Control;
 use crate::events::now;
-use crate::proxy_orders::ProxyCare;
+use crate::proxies::proxy_orders::ProxyCare;
 use crate::sentinels::SentinelState;
 pub use crate::servers::Observed;
 use crate::servers::{ServerInfo, Servers};

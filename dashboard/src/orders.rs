@@ -1,5 +1,8 @@
 //! Executes the requests that change a product.
 
+pub(crate) mod new_servers;
+pub(crate) mod old_product;
+pub(crate) mod order;
 mod record;
 mod slots;
 mod text;
@@ -12,11 +15,14 @@ use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::guard::{self, Consent, copies};
 use crate::migrations::Migrations;
-use crate::order::{Order, OrderResult};
+use crate::orders::order::{Order, OrderResult};
 use crate::product::{Product, ProductChange, Refusal, plan_import};
-use crate::proxy_orders::{add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy};
-use crate::replication::slots_of_group;
-use crate::{maintenance, new_servers, roles, sentinels};
+use crate::proxies::proxy_orders::{
+    add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy,
+};
+use crate::roles::maintenance;
+use crate::roles::replication::slots_of_group;
+use crate::{roles, sentinels};
 use record::Record;
 
 /// Executes an order, and adds it to the event log if it is a change.
@@ -43,7 +49,7 @@ async fn execute(
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
-    crate::proxy_orders::check_order(control, &order)?;
+    crate::proxies::proxy_orders::check_order(control, &order)?;
     match order {
         Order::CreateGroup { group } => one(control, |product| product.create_group(group)).await?,
         Order::RemoveGroup { group } => one(control, |product| product.remove_group(group)).await?,
@@ -91,10 +97,10 @@ async fn execute(
         }
         Order::ResyncSentinels => sentinels::configure_all(control).await?,
         Order::SignOffProxy { .. } | Order::Backup => {
-            return crate::proxy_orders::execute(control, order, consent).await;
+            return crate::proxies::proxy_orders::execute(control, order, consent).await;
         }
         Order::Restore { .. } | Order::Recover { .. } => {
-            let result = crate::proxy_orders::execute(control, order, consent).await?;
+            let result = crate::proxies::proxy_orders::execute(control, order, consent).await?;
             migrations.forget_drains(control).await;
             return Ok(result);
         }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::events::{ProductEvent, RequestCounts};
 use crate::failover::SilentPrimary;
-use crate::losses::FailoverRecord;
+use crate::failover::losses::FailoverRecord;
 use crate::migrations::BatchProgress;
 use crate::observer::Observations;
 use crate::problems::Problem;

@@ -3,7 +3,7 @@
 mod groups;
 pub(crate) mod product;
 
-use crate::order::Order;
+use crate::orders::order::Order;
 
 /// Something that is wrong, or a risk.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,6 +4,10 @@
 //! [`admin_api::client`].
 
 pub(crate) mod blocked;
+pub(crate) mod codis_proxies;
+pub(crate) mod expectations;
+pub(crate) mod leases;
+pub(crate) mod proxy_orders;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

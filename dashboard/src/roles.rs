@@ -9,6 +9,10 @@
 //!
 //! Bounds: one task for each group, and one for each replica that is parked; a server gets at most one role per [`RETRY_DELAY`].
 
+pub(crate) mod histories;
+pub(crate) mod maintenance;
+pub(crate) mod min_replicas;
+pub(crate) mod replication;
 mod requests;
 
 use std::cell::RefCell;
@@ -25,10 +29,10 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::failover::Failover;
+use crate::failover::losses;
 use crate::product::{Cause, Comparison, Product, RoleStep, ServerState};
-use crate::replication::slots_of_group;
+use crate::roles::replication::slots_of_group;
 use crate::servers::NewRole;
-use crate::{histories, losses};
 
 /// The answers of this time are compared together.
 const MERGE_TIME: Duration = Duration::from_millis(20);

@@ -30,10 +30,10 @@ use crate::control::Control;
 use crate::control::notes::Configured;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
-use crate::new_servers::known_as;
 use crate::observer::{Observed, Observer};
+use crate::orders::new_servers::known_as;
 use crate::product::{Product, ProductChange, Refusal, switch_primary};
-use crate::replication::slots_of_group;
+use crate::roles::replication::slots_of_group;
 
 mod requests;
 

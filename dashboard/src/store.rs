@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use crate::product::{KEY_SPACE, Product, ProductChange};
 
 mod format;
+pub(crate) mod place;
 mod plan;
 
 pub(crate) use plan::Found;

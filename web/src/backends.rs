@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use actors::backend_conn::{BackendRole, BackendStatus, ConnState};
-use actors::latency::Snapshot;
+use actors::stats::latency::Snapshot;
 use routing::SlotTable;
 
 /// All connections to an address in one role.

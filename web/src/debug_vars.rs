@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
-use actors::latency::{RequestClass, Snapshot};
+use actors::stats::latency::{RequestClass, Snapshot};
 use actors::topology::QuerySlots;
 use actors::worker::CommandCounts;
 use admin_api::stats::ProcessUsage;

@@ -16,7 +16,7 @@ use actix::{
     WrapFuture as _,
 };
 use actix_web::{HttpRequest, web};
-use actors::latency::Snapshot;
+use actors::stats::latency::Snapshot;
 use serde::Serialize;
 
 use crate::admin::{ACTOR_TIMEOUT, Admin, no_response};

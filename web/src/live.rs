@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::time::SystemTime;
 
-use actors::latency::Snapshot;
+use actors::stats::latency::Snapshot;
 use admin_api::hot_keys::HotKeyLine;
 use admin_api::moves::MoveReport;
 use admin_api::readiness::UnreadyCommand;

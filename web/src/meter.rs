@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext as _, Context, Handler, Message, MessageResult};
-use actors::counter::Counter;
+use actors::stats::counter::Counter;
 use actors::worker::{CommandCounts, Shared, WorkerCounters};
 use admin_api::stats::{
     BackendPolicy, CommandOps, Ops, RedisErrors, ResourceUsage, Runtime, SentinelStats, Sessions,

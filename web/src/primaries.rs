@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Payload};
-use actors::expected_primaries::Expectation;
+use actors::servers::expected_primaries::Expectation;
 use admin_api::primaries::PrimariesForm;
 use routing::RoutingError;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! `/keyway/readiness`: the commands that would fail with several servers.
 
 use actix_web::{HttpRequest, web};
-use actors::readiness::{Finding, Reason};
+use actors::stats::readiness::{Finding, Reason};
 use admin_api::readiness::{ReadinessReport, UnreadyCommand};
 
 use crate::admin::Admin;

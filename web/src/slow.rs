@@ -4,7 +4,7 @@
 //!
 //! Bounds: [`LINES_MAX`] requests with [`TEXT_CHARS_MAX`] characters each.
 
-use actors::slow_log::SlowRequest;
+use actors::stats::slow_log::SlowRequest;
 use serde::Serialize;
 
 use crate::admin::Admin;
@@ -79,7 +79,7 @@ fn shown(argv: &[Vec<u8>]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use actors::slow_log::Parts;
+    use actors::stats::slow_log::Parts;
 
     use super::*;
 

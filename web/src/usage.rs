@@ -1,6 +1,6 @@
 //! The CPU time and memory of the process, in the types of the admin protocol.
 
-use actors::usage::Usage;
+use actors::stats::usage::Usage;
 use admin_api::stats::ProcessUsage;
 
 /// The current values; `None` if the system does not provide them.

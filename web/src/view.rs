@@ -4,14 +4,14 @@ use std::collections::HashSet;
 use std::time::UNIX_EPOCH;
 
 use ::hot_keys::Window;
-use actors::client_error::RequestFailure;
-use actors::counter::Counter;
-use actors::latency::{RequestClass, Snapshot};
-use actors::reject_reason::RejectReason;
-use actors::slow_log::LatencyEvent;
+use actors::message::client_error::RequestFailure;
 use actors::stats::ProxyOverview;
+use actors::stats::counter::Counter;
+use actors::stats::latency::{RequestClass, Snapshot};
+use actors::stats::reject_reason::RejectReason;
+use actors::stats::slow_log::LatencyEvent;
+use actors::stats::usage::Usage;
 use actors::topology::{QueryFills, QuerySlots};
-use actors::usage::Usage;
 use actors::worker::{CommandCounts, Shared};
 use admin_api::hot_keys::HotKeyLine;
 use admin_api::moves::MoverReport;
@@ -180,7 +180,7 @@ pub(crate) fn sum<'a>(snapshots: impl Iterator<Item = &'a Snapshot>) -> Snapshot
 pub(crate) fn latency(shared: &Shared, class: RequestClass) -> Snapshot {
     let workers = shared.counters.iter();
     let of_class = |counters: &actors::worker::WorkerCounters| {
-        counters.latency.get(class as usize).map(actors::latency::Histogram::snapshot)
+        counters.latency.get(class as usize).map(actors::stats::latency::Histogram::snapshot)
     };
     let snapshots: Vec<_> = workers.filter_map(|counters| of_class(counters)).collect();
     sum(snapshots.iter())

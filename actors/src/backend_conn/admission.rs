@@ -7,7 +7,7 @@
 //! Pure.
 
 use super::request::ForwardBatch;
-use crate::expected_reply::ReplyClass;
+use crate::message::expected_reply::ReplyClass;
 
 /// The limit of expected reply bytes on a shared connection, not counting small replies. A small reply
 /// waits at most for this many bytes: 34 ms on a network of 1 Gbit/s.
@@ -74,8 +74,8 @@ mod tests {
 
     use super::*;
     use crate::backend_conn::ForwardRequest;
-    use crate::expected_reply::ExpectedReply;
-    use crate::reply::testing::no_recipient;
+    use crate::message::expected_reply::ExpectedReply;
+    use crate::message::reply::testing::no_recipient;
 
     const MB: usize = 1024 * 1024;
 

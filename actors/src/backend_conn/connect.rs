@@ -18,7 +18,7 @@ use resp::value::Value;
 
 use super::tracking::{Messages, track};
 use super::{BackendRole, Target};
-use crate::expected_primaries::ExpectedPrimaries;
+use crate::servers::expected_primaries::ExpectedPrimaries;
 use crate::tracking::TrackingOptions;
 
 /// The limit for a reply of the handshake, which is a status or an error.

@@ -14,9 +14,9 @@ use super::{
     BackendConnActor, BackendRole, Before, ConnMode, ConnState, ConnStatus, ForwardBatch,
     ForwardRequest, Loss, ReplyTo, Run,
 };
-use crate::client_error::RequestFailure;
-use crate::reply::{RepliesFailed, Reply};
-use crate::slow_log::Stamps;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::{RepliesFailed, Reply};
+use crate::stats::slow_log::Stamps;
 use crate::worker::Worker;
 
 /// When a connection is lost after at least this time, the next attempt to connect is made at once.

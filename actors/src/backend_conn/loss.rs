@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 
 /// Why a connection was lost.
 #[derive(Debug)]

@@ -27,8 +27,8 @@ use super::scripts::{self, Next, Origin, Stage, Support};
 use super::{
     BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, PING, Run,
 };
+use crate::message::reply::{Piece, ReplyTo};
 use crate::redirects::demotions;
-use crate::reply::{Piece, ReplyTo};
 use crate::scripts::{Known, load_request};
 use crate::worker::Worker;
 

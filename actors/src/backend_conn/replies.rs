@@ -30,8 +30,8 @@ use super::tracking::take_message;
 use super::{
     BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Run,
 };
-use crate::reply::{Piece, Reply, ReplyBatch, ReplySpan};
-use crate::slow_log::{Stamps, wrapped};
+use crate::message::reply::{Piece, Reply, ReplyBatch, ReplySpan};
+use crate::stats::slow_log::{Stamps, wrapped};
 
 /// Replies of at least this size are sent in pieces.
 const STREAM_BYTES_MIN: usize = 16 * 1024;

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use routing::SlotId;
 use smallvec::SmallVec;
 
-use crate::expected_reply::ExpectedReply;
 use crate::io::{COPY_BYTES_MAX, OutBuffer, detached};
-use crate::reply::{ReplyTo, Ticket};
+use crate::message::expected_reply::ExpectedReply;
+use crate::message::reply::{ReplyTo, Ticket};
 
 /// Requests of one sender for this connection.
 pub struct ForwardBatch {

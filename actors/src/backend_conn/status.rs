@@ -18,9 +18,9 @@ use std::sync::Arc;
 use routing::BackendAddr;
 use serde::Serialize;
 
-use crate::conn_mode::ConnMode;
-use crate::latency::{Histogram, Snapshot};
-use crate::lease::Lease;
+use crate::message::conn_mode::ConnMode;
+use crate::stats::latency::{Histogram, Snapshot};
+use crate::worker::lease::Lease;
 
 /// The reason why a backend with an open connection is reported as down.
 const UNRESPONSIVE: &str = "connected, but does not answer";

@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use super::connect::open;
 use super::loss::Loss;
 use super::{BackendConnActor, ConnMode, Target};
-use crate::reply::Piece;
+use crate::message::reply::Piece;
 use crate::tracking::{Selection, TrackingClient, TrackingOptions};
 use crate::worker::Worker;
 

@@ -20,9 +20,9 @@ use super::queues::EntryId;
 use super::source::SourceCommand;
 use super::wire::{self, ExecReply, MoveMethod};
 use super::{MigratorActor, Waiting};
-use crate::client_error::RequestFailure;
-use crate::reply::{Piece, Reply, ReplyBatch, ReplySpan};
-use crate::slow_log::Stamps;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::{Piece, Reply, ReplyBatch, ReplySpan};
+use crate::stats::slow_log::Stamps;
 
 /// The number of tries without a delay.
 const IMMEDIATE_TRIES: u32 = 5;

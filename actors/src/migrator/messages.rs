@@ -9,7 +9,7 @@ use routing::SlotId;
 use super::migration::Migration;
 use crate::backend_conn::fence::FenceToken;
 use crate::backend_conn::{ConnMode, ForwardBatch, ForwardRequest};
-use crate::reply::ReplyTo;
+use crate::message::reply::ReplyTo;
 
 /// Requests of one session whose slots migrate.
 #[derive(Message)]

@@ -19,9 +19,9 @@ use super::{
     target,
 };
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
-use crate::client_error::RequestFailure;
-use crate::reply::Ticket;
-use crate::slow_log::Stamps;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::Ticket;
+use crate::stats::slow_log::Stamps;
 use crate::worker::Settings;
 
 /// A command to which a server has not replied yet. All but one are for the source.

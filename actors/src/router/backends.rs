@@ -19,9 +19,9 @@ use crate::backend_conn::{
     BackendConnActor, BackendRole, CloseConn, ConnMode, ConnStatus, ForwardBatch, PutFence,
     RetryBatch, Target,
 };
-use crate::conn_mode::TrackingId;
-use crate::expected_reply::ReplyClass;
-use crate::local_queue::LocalQueue;
+use crate::io::local_queue::LocalQueue;
+use crate::message::conn_mode::TrackingId;
+use crate::message::expected_reply::ReplyClass;
 use crate::worker::Worker;
 
 /// A connection and its status.

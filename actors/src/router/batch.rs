@@ -6,10 +6,10 @@ use smallvec::SmallVec;
 
 use super::RouteRequest;
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
-use crate::client_error::RequestFailure;
 use crate::io::detached;
-use crate::reply::{Reply, ReplyTo, Ticket};
-use crate::slow_log::Stamps;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::{Reply, ReplyTo, Ticket};
+use crate::stats::slow_log::Stamps;
 use crate::worker::Worker;
 
 /// What the requests of a batch have in common, and the results for their sender.

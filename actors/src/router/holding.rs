@@ -16,7 +16,7 @@ use super::batch::BatchContext;
 use super::parking::{Parked, Waiting};
 use super::redirect::REDIRECTED_MS_MAX;
 use super::{ReplyTo, RouteRequest, RouterActor};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::worker::Settings;
 
 impl RouterActor {

@@ -14,7 +14,7 @@ use super::batch::BatchContext;
 use super::routes::{RouteIndex, SlotRoute};
 use super::slot_load::count_slots;
 use crate::backend_conn::{Before, ForwardBatch};
-use crate::route_batch::{RouteBatch, RouteRequest};
+use crate::message::route_batch::{RouteBatch, RouteRequest};
 
 /// Routes the batches of the sessions.
 pub(super) struct TakeBatches;

@@ -20,7 +20,7 @@ use super::routes::{RouteIndex, SlotRoute};
 use super::{RouteRequest, RouterActor};
 use crate::backend_conn::fence::FenceToken;
 use crate::backend_conn::{BackendRole, ForwardRequest};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::migrator::{
     DrainSlots, ForwardFor, MigratorActor, MoveKeys, MoveRequest, Side, SlotsDrained,
 };

@@ -14,9 +14,9 @@ use super::batch::BatchContext;
 use super::routes::BackendIndex;
 use super::{RouterActor, take_batches};
 use crate::backend_conn::{BackendRole, ConnMode, ForwardRequest};
-use crate::client_error::text;
-use crate::expected_reply::ExpectedReply;
-use crate::reply::{Reply, ReplyTo, Ticket};
+use crate::message::client_error::text;
+use crate::message::expected_reply::ExpectedReply;
+use crate::message::reply::{Reply, ReplyTo, Ticket};
 
 /// A request for one backend. It does not change the state of its connection.
 #[derive(Message)]

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::RouteRequest;
 use crate::backend_conn::{ConnMode, ForwardRequest};
-use crate::reply::Ticket;
+use crate::message::reply::Ticket;
 
 /// A parked request in the form in which it is routed again.
 #[derive(Debug)]

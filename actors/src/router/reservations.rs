@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::routes::SlotRoute;
 use super::{RouterActor, take_batches};
 use crate::backend_conn::fence::FenceToken;
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 
 /// Reserves the server of some slots; slot 0 if there are none. Refused with `SlotHeld` while one of them
 /// is held. Several slots must have the same server, and must not migrate.

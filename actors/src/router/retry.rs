@@ -12,7 +12,7 @@ use super::batch::BatchContext;
 use super::parking::Waiting;
 use super::routes::{BackendIndex, RouteIndex, SlotRoute};
 use crate::backend_conn::ForwardRequest;
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::worker::Worker;
 
 /// The next step for such a read.

@@ -5,8 +5,8 @@
 use actix::prelude::*;
 
 use super::RouterActor;
-use crate::client_error::RequestFailure;
-use crate::slot_owners::{Layout, ServerList};
+use crate::message::client_error::RequestFailure;
+use crate::servers::slot_owners::{Layout, ServerList};
 
 /// Returns the servers of all slots. Refused with `SlotHeld` while any slot is held.
 #[derive(Message)]

@@ -8,7 +8,7 @@ use super::batch::BatchContext;
 use super::routes::{ROUTES_MAX, SlotRoute};
 use super::{RouteRequest, RouterActor};
 use crate::backend_conn::ForwardRequest;
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::worker::Worker;
 
 /// The maximum number of keys of a request that is split into one part per key. Parts are numbered

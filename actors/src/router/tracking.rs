@@ -4,8 +4,8 @@ use actix::prelude::*;
 
 use super::{RouterActor, take_batches};
 use crate::backend_conn::{ChangeTracking, CloseConn};
-use crate::conn_mode::TrackingId;
-use crate::expected_reply::ReplyClass;
+use crate::message::conn_mode::TrackingId;
+use crate::message::expected_reply::ReplyClass;
 use crate::tracking::TrackingOptions;
 
 /// A client has changed its options, or has disabled tracking.

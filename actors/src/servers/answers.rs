@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use command::Dialect;
 use tokio::sync::oneshot;
 
-use crate::reply::{Piece, RepliesFailed, Reply, ReplyBatch, ReplyTo, Ticket};
+use crate::message::reply::{Piece, RepliesFailed, Reply, ReplyBatch, ReplyTo, Ticket};
 
 /// The error in place of a reply that exceeds the limit.
 const TOO_LARGE: &str = "ERR the replies of the servers are larger than session_output_bytes_max";

@@ -16,7 +16,7 @@ use super::conversation::Conversation;
 use super::dedicated::open_conn;
 use super::{Servers, failed};
 use crate::backend_conn::ConnMode;
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 
 impl Servers {
     /// Sends requests to some servers at the same time, each on a new connection. Returns the encoded

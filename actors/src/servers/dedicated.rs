@@ -19,11 +19,11 @@ use tokio::time::{Instant, sleep};
 
 use super::{REDIRECTED_PAUSE, Servers};
 use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
-use crate::blocked_clients::Unblock;
-use crate::client_error::RequestFailure;
-use crate::idle_conns::{ConnKey, OpenConn};
+use crate::message::client_error::RequestFailure;
 use crate::redirects::demotions;
 use crate::router::reservations::{Recall, Reservation};
+use crate::servers::idle_conns::{ConnKey, OpenConn};
+use crate::session::blocked_clients::Unblock;
 use crate::worker::{Shared, Worker};
 
 const CLIENT_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";

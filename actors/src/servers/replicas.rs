@@ -9,9 +9,10 @@ use tokio::task::JoinSet;
 use super::dedicated::open_conn;
 use super::{Recall, Reservation, Servers};
 use crate::backend_conn::ConnMode;
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
+use crate::replication;
 use crate::session::replica_link::ReplicaLink;
-use crate::{replication, slow_log::BackendId};
+use crate::stats::slow_log::BackendId;
 
 impl Servers {
     /// Connects a replica to the only server, or to a task that merges the data of several. `request` is its

@@ -13,7 +13,7 @@ use routing::BackendAddr;
 use tokio::time::sleep;
 
 use super::{ServerList, Servers};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::redirects::node_view::{CLUSTER_NODES, Claims, NodeView, combine};
 
 /// The pause before the nodes are asked again.

@@ -8,7 +8,7 @@
 use actix::prelude::*;
 
 use super::SessionActor;
-use crate::reply::{Reply, ReplyTo};
+use crate::message::reply::{Reply, ReplyTo};
 
 /// See the module.
 #[derive(Clone)]

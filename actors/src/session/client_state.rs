@@ -16,13 +16,13 @@ use super::refused_transaction::RefusedTransaction;
 use super::replica_link::NewLink;
 use super::reply_writer::ReplyFormat;
 use super::transaction::{Transaction, Watched, WatchedKeys};
-use super::verdict::{PendingVerdict, Verdict};
+use crate::auth::logins::{Login, Logins};
+use crate::auth::verdict::{PendingVerdict, Verdict};
 use crate::backend_conn::ConnMode;
-use crate::handed_client::HandedReplies;
-use crate::logins::{Login, Logins};
-use crate::reply::ReplyReceiver;
+use crate::message::reply::ReplyReceiver;
 use crate::subscribers::Subscribers;
 use crate::subscribers::client_topics::ClientTopics;
+use crate::supervisor::handed_client::HandedReplies;
 use crate::worker::{Settings, Worker};
 
 /// Which replies a client receives, as set by CLIENT REPLY.

@@ -4,7 +4,7 @@
 
 use super::SessionActor;
 use super::interruption::Cause;
-use crate::client_error::CloseReason;
+use crate::message::client_error::CloseReason;
 
 /// How long a server may take to unblock the command of a client that is closed.
 const UNBLOCK_TIMEOUT_MS: u64 = 5000;

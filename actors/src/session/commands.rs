@@ -49,7 +49,7 @@ use super::Links;
 use super::client_state::ClientState;
 use super::dialect_rules::DialectRules;
 use super::reply_writer::{ReplyFormat, ReplyWriter};
-use crate::client_error::{CloseReason, RequestFailure};
+use crate::message::client_error::{CloseReason, RequestFailure};
 use crate::servers::Servers;
 use crate::worker::Worker;
 

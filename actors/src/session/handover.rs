@@ -30,12 +30,14 @@ use super::interruption::Cause;
 use super::record::Library;
 use super::transaction::Watched;
 use super::{Phase, SessionActor};
-use crate::client_error::CloseReason;
-use crate::conn_mode::ConnMode;
-use crate::handed_client::{Arrival, ClientReceiver, HandedClient, HandedState, HandedSubscriber};
-use crate::logins::{Login, Logins, is_acl_user};
+use crate::auth::logins::{Login, Logins, is_acl_user};
+use crate::message::client_error::CloseReason;
+use crate::message::conn_mode::ConnMode;
 use crate::servers::Servers;
 use crate::subscribers::client_topics::switch::{self, Switch};
+use crate::supervisor::handed_client::{
+    Arrival, ClientReceiver, HandedClient, HandedState, HandedSubscriber,
+};
 use crate::worker::Settings;
 
 /// Passes the client on as soon as possible.

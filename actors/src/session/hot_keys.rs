@@ -15,8 +15,8 @@ use routing::SlotId;
 use smallvec::SmallVec;
 
 use super::SessionActor;
-use crate::reply::{Piece, ReplySpan, Ticket};
-use crate::slow_log::Stamps;
+use crate::message::reply::{Piece, ReplySpan, Ticket};
+use crate::stats::slow_log::Stamps;
 
 /// The most requests of a client that are measured at the same time.
 const MEASURED_MAX: usize = 64;

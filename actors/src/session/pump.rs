@@ -19,8 +19,9 @@ use super::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
 };
 use super::{Phase, SessionActor, handover, replica_link, replies, tracking};
-use crate::client_error::CloseReason;
-use crate::slow_log::{self, Parts, Slow, wrapped};
+use crate::message::client_error::CloseReason;
+use crate::stats::slow_log;
+use crate::stats::slow_log::{Parts, Slow, wrapped};
 use crate::worker::Worker;
 
 /// The most reads before the other clients of the worker continue.

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use command::{LocalCommand, Plan, Planned, Protocol, PubSubCommand};
 
 use super::record::ClientRecord;
-use crate::client_error::text;
 use crate::io::OutBuffer;
-use crate::reply::Ticket;
+use crate::message::client_error::text;
+use crate::message::reply::Ticket;
 use crate::subscribers::client_topics::switch::is_marker;
 
 /// The start of a message about changed keys. The keys follow.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use command::{Command, CommandId, CommandTable, Policy, Protocol, TopicKind};
 use config::Config;
 
-use crate::client_error::CloseReason;
-use crate::conn_mode::TrackingId;
+use crate::message::client_error::CloseReason;
+use crate::message::conn_mode::TrackingId;
 
 /// A client that has sent nothing for this long is idle. A new session costs less than one request per second.
 const IDLE_MS: u64 = 10_000;

@@ -26,7 +26,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::{poll_read_buf, poll_write_buf};
 
 use super::{Phase, SessionActor};
-use crate::client_error::CloseReason;
+use crate::message::client_error::CloseReason;
 use crate::servers::ReservedServers;
 use transfer::Transfer;
 

@@ -5,11 +5,12 @@
 use bytes::Bytes;
 use smallvec::smallvec;
 
+use super::entry::{evalsha, holding};
 use super::window::{Settled, is_next_unchanged, take_largest_expanded};
-use super::{Phase, SessionActor, evalsha, holding, hot_keys, replica_link, tracking};
-use crate::client_error::CloseReason;
-use crate::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch};
-use crate::slow_log::Stamps;
+use super::{Phase, SessionActor, hot_keys, replica_link, tracking};
+use crate::message::client_error::CloseReason;
+use crate::message::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch};
+use crate::stats::slow_log::Stamps;
 
 /// Handles the messages that wait now. Returns whether the mailbox has to be read, or the reason to close the client.
 pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> {

@@ -15,8 +15,8 @@
 //! Pure. Bounds: [`SMALL_REQUESTS_MAX`] requests while replies are small; otherwise the limit of the
 //! session's output, or one request. Upholds E-1 (`expected_reply`).
 
-use crate::expected_reply::{ExpectedReply, FirstReplies, ReplyClass};
-use crate::reply::{Piece, ReplyBatch};
+use crate::message::expected_reply::{ExpectedReply, FirstReplies, ReplyClass};
+use crate::message::reply::{Piece, ReplyBatch};
 
 /// The most requests in flight of a session with small replies. If all of them unexpectedly get
 /// replies of 1 MB, other clients wait for 128 MB once.

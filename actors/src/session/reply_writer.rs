@@ -8,7 +8,7 @@ use std::fmt::Display;
 use command::{Dialect, Protocol};
 use resp::encode;
 
-use crate::client_error::text;
+use crate::message::client_error::text;
 
 /// How the replies to a client are encoded.
 #[derive(Clone, Copy, Debug)]

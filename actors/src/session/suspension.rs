@@ -1,4 +1,4 @@
-//! Ends the session of an idle client, which stays connected: see [`crate::idle_clients`].
+//! Ends the session of an idle client, which stays connected: see [`crate::supervisor::idle_clients`].
 
 use actix::prelude::*;
 use config::ReplicaReads;
@@ -6,9 +6,9 @@ use net::socket;
 
 use super::handover::may_leave;
 use super::{Phase, SessionActor};
-use crate::client_error::CloseReason;
-use crate::handed_client::HandedReplies;
-use crate::idle_clients::{ClientIdle, Suspend};
+use crate::message::client_error::CloseReason;
+use crate::supervisor::handed_client::HandedReplies;
+use crate::supervisor::idle_clients::{ClientIdle, Suspend};
 
 impl Handler<Suspend> for SessionActor {
     type Result = ();

@@ -7,10 +7,10 @@ use std::sync::atomic::Ordering;
 
 use command::CommandId;
 
+use super::entry::requests::Batch;
 use super::record::ClientRecord;
-use super::requests::Batch;
 use super::{Links, Phase, SessionActor};
-use crate::reply::{Invalidation, Reply};
+use crate::message::reply::{Invalidation, Reply};
 use crate::router::tracking::TrackingChanged;
 use crate::worker::Worker;
 

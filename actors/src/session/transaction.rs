@@ -17,9 +17,9 @@ use command::{
 use resp::value::Value;
 use routing::SlotId;
 
-use super::secret_parameters::{may_get_secret, sets_password};
-use crate::readiness::Reason;
+use crate::auth::secret_parameters::{may_get_secret, sets_password};
 use crate::servers::DedicatedConn;
+use crate::stats::readiness::Reason;
 use crate::subscribers::topic::Topic;
 use crate::worker::Thresholds;
 

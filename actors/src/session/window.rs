@@ -43,10 +43,10 @@ use bytes::Bytes;
 use command::{Args, Command, Merge};
 use smallvec::SmallVec;
 
-use crate::error_code::ErrorCode;
 use crate::io::{OutBuffer, detached};
-use crate::reply::{Piece, Ticket};
-use crate::slow_log::Stamps;
+use crate::message::reply::{Piece, Ticket};
+use crate::stats::error_code::ErrorCode;
+use crate::stats::slow_log::Stamps;
 use crate::value_codec::ValueCodec;
 pub(super) use compressed::{continue_expanding, take_largest_expanded, waits_for_client};
 pub(crate) use entry::Settled;

@@ -14,7 +14,7 @@ use command::TopicKind;
 
 use super::Subscribers;
 use super::topic::Topic;
-use crate::reply::ReplyTo;
+use crate::message::reply::ReplyTo;
 use crate::session::record::{ClientRecord, TopicCounts};
 
 /// The most topics of one client.

@@ -18,7 +18,7 @@ use routing::KeySpace;
 use super::server_conn::{Change, ServerConn};
 use super::topic::Topic;
 use super::{State, Subscribers};
-use crate::slow_log::BackendId;
+use crate::stats::slow_log::BackendId;
 
 /// The channels of keyspace notifications begin with these bytes. Those of the fields of hashes since Redis 8.8.
 const NOTIFICATIONS: [&[u8]; 6] = [

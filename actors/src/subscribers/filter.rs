@@ -23,8 +23,8 @@ use super::server_conn::{ANSWER_TIMEOUT, Link, open};
 use super::succession::{Side, Succession};
 use crate::redirects::demotions;
 use crate::redirects::node_view::{CLUSTER_NODES, NodeView};
-use crate::slot_owners::Layout;
-use crate::slow_log::BackendId;
+use crate::servers::slot_owners::Layout;
+use crate::stats::slow_log::BackendId;
 
 /// See the module.
 pub(super) struct Filter<'s> {

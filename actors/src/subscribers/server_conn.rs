@@ -29,8 +29,8 @@ use super::received::Received;
 use super::succession::Succession;
 use super::topic::Topic;
 use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
-use crate::slot_owners::Layout;
-use crate::slow_log::BackendId;
+use crate::servers::slot_owners::Layout;
+use crate::stats::slow_log::BackendId;
 use crate::worker::Worker;
 
 /// The delays between attempts to connect.

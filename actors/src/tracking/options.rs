@@ -2,7 +2,7 @@
 
 use command::Args;
 
-use crate::client_error::text;
+use crate::message::client_error::text;
 
 /// Which keys are tracked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

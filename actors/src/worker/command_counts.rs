@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::Shared;
-use crate::latency::Histogram;
+use crate::stats::latency::Histogram;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

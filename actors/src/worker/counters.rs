@@ -5,13 +5,13 @@ use std::sync::{Arc, OnceLock};
 
 use command::{Command, CommandId, CommandTable};
 
-use crate::client_error::RequestFailure;
-use crate::counter::Counter;
-use crate::error_code::ErrorCounts;
-use crate::latency::{Histogram, RequestClass};
-use crate::reject_reason::RejectReason;
+use crate::message::client_error::RequestFailure;
 use crate::session::window::Answered;
-use crate::slow_log::{SlowCounts, wrapped};
+use crate::stats::counter::Counter;
+use crate::stats::error_code::ErrorCounts;
+use crate::stats::latency::{Histogram, RequestClass};
+use crate::stats::reject_reason::RejectReason;
+use crate::stats::slow_log::{SlowCounts, wrapped};
 use crate::value_codec::CompressionCounts;
 
 /// The counters of one worker.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use routing::BackendAddr;
 use tokio::time::Instant;
 
-use crate::lease::Lease;
+use crate::worker::lease::Lease;
 
 /// See the module.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use command::glob_matches;
 use config::Config;
 
-use crate::slow_log::threshold_us;
+use crate::stats::slow_log::threshold_us;
 
 /// The most entries of the slow log. CONFIG SET accepts larger numbers, as Redis does.
 const SLOW_LOG_LEN_MAX: usize = 10_000;

@@ -29,7 +29,7 @@ use tokio::time::timeout;
 
 use super::Control;
 use crate::error::DashboardError;
-use crate::order::Order;
+use crate::orders::order::Order;
 use crate::problems::{Problem, Remedy};
 use crate::product::{Product, ProductChange, Refusal};
 use crate::store::Document;

@@ -8,10 +8,11 @@ use tokio::time::timeout;
 use super::{Failover, obstacle_if_dead};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::order::OrderResult;
+use crate::orders::order::OrderResult;
 use crate::problems::Problem;
 use crate::product::{Comparison, Mandate, PrimaryState, Refusal};
-use crate::{codis_proxies, histories};
+use crate::proxies::codis_proxies;
+use crate::roles::histories;
 
 /// The time from the last check until the new primary serves requests: that for a primary that hangs.
 const SWITCH_TIME: Duration = Duration::from_secs(4);

@@ -7,9 +7,9 @@ use tokio::task::JoinSet;
 use transfer::KeyCount;
 
 use super::census;
-use crate::arrivals::context;
 use crate::control::{Control, all_slots};
-use crate::new_servers::key_count;
+use crate::migrations::arrivals::context;
+use crate::orders::new_servers::key_count;
 use crate::product::copies::leftovers_in;
 use crate::servers::ServerInfo;
 

@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 use transfer::{KeyCensus, KeyCount};
 
 use super::census;
-use crate::arrivals::context;
 use crate::control::Control;
 use crate::events::slots_text;
+use crate::migrations::arrivals::context;
 use crate::product::Product;
 
 /// A slot that gets another group; 0: offline.

@@ -5,14 +5,15 @@ use std::slice;
 use transfer::{KeyTransfer, StrayAdvice, TransferError, TransferRequest, check_clients};
 
 use super::requests::ask_readiness;
-use crate::arrivals::primary_of;
-use crate::codis_proxies;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::new_servers::key_count;
+use crate::migrations::arrivals::primary_of;
+use crate::migrations::source_users;
+use crate::orders::new_servers::key_count;
 use crate::product::{Batch, BatchMethod};
-use crate::{histories, source_users};
+use crate::proxies::codis_proxies;
+use crate::roles::histories;
 
 /// Checks the servers of a pending batch, and chooses how its keys move.
 pub(super) async fn prepare(

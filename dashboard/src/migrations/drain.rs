@@ -24,7 +24,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, slots_text};
 use crate::guard::{self, Consent, copies};
-use crate::order::Allowed;
+use crate::orders::order::Allowed;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
 use crate::store::Document;
 

@@ -16,9 +16,9 @@ use transfer::{KeyTransfer, TransferObserver};
 
 use super::Migrations;
 use super::running::Running;
-use crate::arrivals::primary_of;
 use crate::control::Control;
 use crate::control::graces::{Graces, LINGER};
+use crate::migrations::arrivals::primary_of;
 use crate::store::Document;
 
 /// How often a batch renews its graces, and the time limit for a connection.

@@ -12,13 +12,13 @@ use transfer::{KeyTransfer, Leftovers, Replicas, TransferObserver, TransferReque
 
 use super::running::replicas_of;
 use super::{Migrations, RETRY_DELAY, of_server, slot_set};
-use crate::arrivals::{context, primary_of};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, slots_text};
-use crate::histories;
+use crate::migrations::arrivals::{context, primary_of};
 use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
 use crate::product::{Product, Refusal, is_promoting};
+use crate::roles::histories;
 use crate::store::Document;
 
 /// The replicas of a group whose leftovers are deleted. One that takes over must not have them any more.

@@ -9,7 +9,7 @@ use super::{Migrations, slot_set};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::slots_text;
-use crate::order::Order;
+use crate::orders::order::Order;
 use crate::problems::{Problem, Remedy};
 
 impl Migrations {

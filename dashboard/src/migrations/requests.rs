@@ -17,14 +17,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 use transfer::{KeyTransfer, TransferError, TransferRequest, check_clients, check_request};
 
 use super::grace::Checked;
-use crate::arrivals::{context, primary_of};
-use crate::codis_proxies;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
-use crate::order::Allowed;
+use crate::migrations::arrivals::{context, primary_of};
+use crate::orders::order::Allowed;
 use crate::product::slot_set;
 use crate::product::{Product, ProductChange, Refusal};
+use crate::proxies::codis_proxies;
 
 /// The time limit for the checks of the servers.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,12 +24,12 @@ use super::checks::{check_data, estimate_keys, is_current, prepare, replaced};
 use super::copy::Copied;
 use super::running::Running;
 use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, turns};
-use crate::arrivals::context;
 use crate::control::Control;
 use crate::error::DashboardError;
+use crate::migrations::arrivals::context;
+use crate::migrations::source_users;
 use crate::product::copies::can_begin;
 use crate::product::{Batch, batch_with_source_user};
-use crate::source_users;
 
 /// The timeout for a server before its slots are locked.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,7 +7,7 @@ use coordinator::codis3::{Group, PromotingState, SyncState};
 
 use super::{Problem, Remedy};
 use crate::failover::SilentPrimary;
-use crate::order::Order;
+use crate::orders::order::Order;
 use crate::product::slot_set;
 use crate::product::{Comparison, PARKED, PrimaryState, ReplicaState, ServerState, Sight};
 use crate::proxies::Unanswered;

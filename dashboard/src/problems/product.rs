@@ -10,7 +10,7 @@ use crate::control::Control;
 use crate::events::now;
 use crate::failover::{Failover, SilentPrimary};
 use crate::observer::Observations;
-use crate::order::{Allowed, Order};
+use crate::orders::order::{Allowed, Order};
 use crate::product::{Comparison, PrimaryState, Product, Share, copies};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;

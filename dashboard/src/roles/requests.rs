@@ -5,14 +5,15 @@ use coordinator::codis3::SyncState;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
-use crate::histories;
-use crate::order::OrderResult;
+use crate::orders::order::OrderResult;
 use crate::product::slot_set;
 use crate::product::{
     Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, ServerState,
     Standing, begin_promotion, slots_at_risk,
 };
-use crate::replication::{self, Promoted};
+use crate::roles::histories;
+use crate::roles::replication;
+use crate::roles::replication::Promoted;
 use crate::servers::NewRole;
 
 /// A group after a new look at its servers.

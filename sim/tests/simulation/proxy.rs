@@ -10,7 +10,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use actix::{Actor, Addr, MailboxError};
-use actors::expected_primaries::Expectation;
+use actors::servers::expected_primaries::Expectation;
 use actors::stats::Workers;
 use actors::supervisor::{QueryRouter, SupervisorActor};
 use actors::topology::{AddRouter, ChangeLock, FillSlots, QuerySlots, TopologyActor};

@@ -1,4 +1,4 @@
-use actors::latency::Histogram;
+use actors::stats::latency::Histogram;
 use serde_json::{Value, json};
 
 use super::*;

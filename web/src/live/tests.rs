@@ -1,4 +1,4 @@
-use actors::latency::Histogram;
+use actors::stats::latency::Histogram;
 
 use super::*;
 use crate::backends::tests::table;

@@ -10,7 +10,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use actors::latency::Snapshot;
+use actors::stats::latency::Snapshot;
 
 use super::table::{Kind, Metric};
 

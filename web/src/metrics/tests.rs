@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use actors::backend_conn::ConnState;
-use actors::latency::{Histogram, RequestClass, Snapshot};
 use actors::stats::ProxyOverview;
+use actors::stats::latency::{Histogram, RequestClass, Snapshot};
 use actors::worker::CommandCounts;
 use admin_api::product::{GroupReport, ProductReport, ServerReport};
 

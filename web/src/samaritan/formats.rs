@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use actors::latency::Snapshot;
+use actors::stats::latency::Snapshot;
 
 use super::metrics::{LastFlush, Metric, Value};
 
@@ -164,7 +164,7 @@ fn rate(count: u64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use actors::latency::Histogram;
+    use actors::stats::latency::Histogram;
 
     use super::*;
 

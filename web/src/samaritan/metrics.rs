@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use actors::backend_conn::{BackendStatus, ConnState};
-use actors::latency::{Histogram, RequestClass, Snapshot};
-use actors::slow_log::LatencyEvent;
+use actors::stats::latency::{Histogram, RequestClass, Snapshot};
+use actors::stats::slow_log::LatencyEvent;
 use actors::worker::{CommandCounts, Shared};
 
 use super::RunningService;

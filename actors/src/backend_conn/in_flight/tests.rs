@@ -2,8 +2,8 @@ use proptest::prelude::*;
 use smallvec::smallvec;
 
 use super::*;
-use crate::expected_reply::ExpectedReply;
-use crate::reply::Ticket;
+use crate::message::expected_reply::ExpectedReply;
+use crate::message::reply::Ticket;
 
 fn request(len: u32) -> ForwardRequest {
     ForwardRequest {

@@ -9,7 +9,7 @@ use resp::reply::{Item, ReplyFramer, header};
 
 use crate::backend_conn::scripts::Stage;
 use crate::backend_conn::{BackendConnActor, ConnStatus};
-use crate::reply::{Piece, PipedReply, Reply, ReplySpan};
+use crate::message::reply::{Piece, PipedReply, Reply, ReplySpan};
 
 /// Copying smaller values is cheaper than the additional system calls.
 const PIPED_BYTES_MIN: usize = 32 * 1024;

@@ -2,9 +2,9 @@ use bytes::Bytes;
 
 use super::*;
 use crate::backend_conn::ForwardRequest;
-use crate::expected_reply::ExpectedReply;
-use crate::reply::Ticket;
-use crate::reply::testing::no_recipient;
+use crate::message::expected_reply::ExpectedReply;
+use crate::message::reply::Ticket;
+use crate::message::reply::testing::no_recipient;
 
 /// A batch of requests with these lengths.
 fn batch(lens: &[u32]) -> ForwardBatch {

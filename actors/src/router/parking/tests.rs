@@ -2,7 +2,7 @@ use proptest::prelude::*;
 use routing::SlotId;
 
 use super::*;
-use crate::expected_reply::ExpectedReply;
+use crate::message::expected_reply::ExpectedReply;
 
 fn parked(session: usize, order: u32, is_fan_out: bool, len: usize) -> Parked<(usize, u32)> {
     let mut request = RouteRequest {

@@ -12,7 +12,7 @@ use command::Access;
 use super::queues::Refused;
 use super::{end, send_reply};
 use crate::backend_conn::ConnMode;
-use crate::reply::ReplyTo;
+use crate::message::reply::ReplyTo;
 use crate::router::RouterActor;
 use crate::router::split::KEYS_SPLIT_MAX;
 use crate::servers::Servers;

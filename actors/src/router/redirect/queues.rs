@@ -11,8 +11,8 @@ use bytes::Bytes;
 use routing::{BackendAddr, SlotId};
 
 use crate::backend_conn::{BackendConnActor, ConnMode, ForwardRequest, Overtaken, Redirection};
-use crate::client_error::RequestFailure;
-use crate::reply::ReplyTo;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::ReplyTo;
 use crate::router::batch::BatchContext;
 
 /// The time limit for a request that no node accepts, in milliseconds.
@@ -204,8 +204,8 @@ impl Refused {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reply::Ticket;
-    use crate::reply::testing::no_recipient;
+    use crate::message::reply::Ticket;
+    use crate::message::reply::testing::no_recipient;
 
     fn refused(batch: &BatchContext, number: u32, redirections: u8, since_ms: u64) -> Refused {
         let request = ForwardRequest::for_backend(Ticket::from_number(number), 0);

@@ -20,11 +20,11 @@ use bytes::Bytes;
 use super::queues::{Refused, ScriptOutcome};
 use super::{send_next, send_reply};
 use crate::backend_conn::{ScriptError, exists_request};
-use crate::client_error::RequestFailure;
-use crate::reply::ReplyTo;
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::ReplyTo;
 use crate::router::RouterActor;
 use crate::servers::Servers;
-use crate::slow_log::Stamps;
+use crate::stats::slow_log::Stamps;
 use crate::worker::Worker;
 
 /// Starts the check. The caller adds it to the checks of the client's queue.

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use command::AllServersCommand;
 
 use super::{Call, OnDisconnect, operator};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::servers::survey::{SurveyError, recent_survey, survey};
 use crate::servers::{ServerList, Servers};
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};

@@ -8,9 +8,9 @@ use std::rc::Rc;
 use command::Args;
 
 use super::{Call, parse_client_text, parse_integer};
-use crate::blocked_clients::Unblock;
-use crate::client_error::{CloseReason, text};
-use crate::logins::is_acl_user;
+use crate::auth::logins::is_acl_user;
+use crate::message::client_error::{CloseReason, text};
+use crate::session::blocked_clients::Unblock;
 use crate::session::record::{ClientFilter, ClientType};
 use crate::session::reply_writer::ReplyWriter;
 use crate::worker::Settings;

@@ -3,11 +3,11 @@
 use command::Protocol;
 
 use super::{Call, parse_integer, tracking};
-use crate::client_error::{CloseReason, text};
-use crate::reject_reason::RejectReason;
+use crate::message::client_error::{CloseReason, text};
 use crate::session::dialect_rules::{Databases, PingArgument};
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::tracking::end;
+use crate::stats::reject_reason::RejectReason;
 
 /// The command table allows any number of arguments, Redis allows one.
 pub(super) fn ping(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use command::Access;
 use routing::SlotId;
 
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::servers::{DedicatedConn, Reservation, Servers};
 
 /// How often the keys of a migrating slot are moved again because the slot has changed meanwhile.

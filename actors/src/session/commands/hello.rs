@@ -6,7 +6,7 @@
 use command::{Args, Protocol};
 
 use super::{Call, auth, cluster, parse_client_text, parse_integer};
-use crate::client_error::text;
+use crate::message::client_error::text;
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
 
 /// The arguments after the protocol version.

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::Call;
-use crate::latency::{Histogram, Snapshot};
 use crate::session::reply_writer::ReplyWriter;
-use crate::slow_log::{LatencyEvent, LatencyEvents};
+use crate::stats::latency::{Histogram, Snapshot};
+use crate::stats::slow_log::{LatencyEvent, LatencyEvents};
 use crate::worker::Shared;
 
 pub(super) fn latest(call: &mut Call<'_>) {

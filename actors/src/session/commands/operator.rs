@@ -25,7 +25,7 @@ use command::{OperatorCommand, RefusalReason, Rejection};
 use tokio::time::Instant;
 
 use super::{Call, OnDisconnect, parse_integer};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::servers::Servers;
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
 use crate::worker::PauseOrder;

@@ -14,9 +14,9 @@ use command::{Access, Args, LocalCommand, Plan, ProxyCommand};
 use routing::{SlotAssignment, SlotId, SlotTable};
 
 use super::{Call, server};
-use crate::readiness::{Finding, Reason, is_whole};
 use crate::router::QueryTable;
 use crate::session::reply_writer::ReplyWriter;
+use crate::stats::readiness::{Finding, Reason, is_whole};
 
 pub(super) fn run(command: ProxyCommand, call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     match command {

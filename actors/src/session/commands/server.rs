@@ -9,11 +9,11 @@ use resp::value::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ANSWER_TIMEOUT, Call, OnDisconnect};
-use crate::client_error::RequestFailure;
-use crate::monitors::LineReceiver;
-use crate::script_monitor::ScriptMonitor;
+use crate::message::client_error::RequestFailure;
 use crate::servers::Servers;
 use crate::session::reply_writer::ReplyWriter;
+use crate::stats::monitors::LineReceiver;
+use crate::stats::script_monitor::ScriptMonitor;
 
 /// How many servers are asked to describe commands if they reply with errors.
 const SERVERS_ASKED_MAX: usize = 3;

@@ -12,9 +12,9 @@
 use command::Args;
 
 use super::{Call, parse_integer};
-use crate::client_error::text;
+use crate::message::client_error::text;
 use crate::session::reply_writer::ReplyWriter;
-use crate::slow_log::SlowRequest;
+use crate::stats::slow_log::SlowRequest;
 
 /// The number of entries that GET returns by default, as in Redis.
 const COUNT_DEFAULT: usize = 10;
@@ -107,7 +107,7 @@ mod tests {
 
     use super::*;
     use crate::session::reply_writer::written;
-    use crate::slow_log::Parts;
+    use crate::stats::slow_log::Parts;
 
     #[track_caller]
     fn check(request: &str, expected: Result<(usize, bool), &'static str>) {

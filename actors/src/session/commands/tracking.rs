@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::{Call, OnDisconnect};
-use crate::client_error::text;
+use crate::message::client_error::text;
 use crate::router::tracking::TrackingChanged;
 use crate::servers::Servers;
 use crate::session::reply_writer::ReplyWriter;

@@ -1,8 +1,8 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::reply::{ReplySpan, Ticket};
-use crate::slow_log::Stamps;
+use crate::message::reply::{ReplySpan, Ticket};
+use crate::stats::slow_log::Stamps;
 
 const LIMIT: usize = 512 * 1024;
 

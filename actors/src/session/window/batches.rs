@@ -10,7 +10,7 @@ use super::held::HeldReply;
 use super::leaving::{add_answered, compact_held};
 use super::{Answered, HELD_BYTES_MAX, ReplyWindow};
 use crate::io::OutBuffer;
-use crate::reply::{Piece, ReplyBatch, ReplySpan};
+use crate::message::reply::{Piece, ReplyBatch, ReplySpan};
 
 /// Replies to parts share a copy of about this size. It is freed with the last of them.
 const SHARED_BYTES_MAX: usize = 8 * 1024;

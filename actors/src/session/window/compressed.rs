@@ -7,7 +7,7 @@ use command::{Merge, ReadValues};
 use super::ReplyWindow;
 use super::entry::EntryState;
 use crate::io::OutBuffer;
-use crate::reply::Ticket;
+use crate::message::reply::Ticket;
 use crate::value_codec::ValueCodec;
 
 impl ReplyWindow {

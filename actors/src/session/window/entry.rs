@@ -8,7 +8,7 @@ use command::{Merge, ReadValues};
 
 use super::held::HeldReply;
 use super::{Piece, Tag};
-use crate::slow_log::Stamps;
+use crate::stats::slow_log::Stamps;
 
 /// The result of a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use super::entry::EntryState;
 use super::{Answered, ReplyWindow};
-use crate::error_code::ErrorCode;
 use crate::io::OutBuffer;
-use crate::slow_log::Stamps;
+use crate::stats::error_code::ErrorCode;
+use crate::stats::slow_log::Stamps;
 
 impl ReplyWindow {
     #[inline]

@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use super::ReplyWindow;
 use super::entry::Entry;
 use super::held::HeldReplies;
-use crate::spare_lists::SpareLists;
+use crate::io::spare_lists::SpareLists;
 
 /// The number of entries for which an idle window keeps its memory.
 pub(super) const ENTRIES_KEPT_MAX: usize = 4;

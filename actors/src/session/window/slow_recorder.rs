@@ -23,8 +23,8 @@ use std::ops::Range;
 use command::{Args, Command};
 
 use super::Tag;
-use crate::slow_log::{Stamps, argv};
-use crate::spare_lists::SpareLists;
+use crate::io::spare_lists::SpareLists;
+use crate::stats::slow_log::{Stamps, argv};
 
 /// Fewer released bytes are not worth moving the others.
 const RELEASED_BYTES_MIN: usize = 16 * 1024;

@@ -2,8 +2,8 @@
 
 use command::{Access, Command, CommandId, Plan, Planned};
 
-use crate::error_code::ErrorCode;
-use crate::latency::RequestClass;
+use crate::stats::error_code::ErrorCode;
+use crate::stats::latency::RequestClass;
 
 /// The properties of a request that the statistics need after its reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use super::ReplyWindow;
 use super::entry::EntryState;
-use crate::reply::Ticket;
+use crate::message::reply::Ticket;
 
 impl ReplyWindow {
     /// The newest request, if any reply or a part of one waits.

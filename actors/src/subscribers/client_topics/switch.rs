@@ -27,11 +27,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::ClientTopics;
-use crate::handed_client::{HandedSubscriber, HandedSubscriptions, Marker};
-use crate::reply::{Reply, ReplyTo};
-use crate::slow_log::BackendId;
+use crate::message::reply::{Reply, ReplyTo};
+use crate::stats::slow_log::BackendId;
 use crate::subscribers::topic::Topic;
 use crate::subscribers::{Subscribers, Tap};
+use crate::supervisor::handed_client::{HandedSubscriber, HandedSubscriptions, Marker};
 use crate::worker::random_hex;
 
 /// How long a process waits for the markers.
@@ -364,8 +364,8 @@ impl Divider {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reply::ReplyReceiver;
-    use crate::slow_log::BackendNames;
+    use crate::message::reply::ReplyReceiver;
+    use crate::stats::slow_log::BackendNames;
 
     /// Passes messages such as `a1` through a divider: the letter is the server, `!` its marker and `?` its refusal.
     /// Returns what the session receives at once, and what is held back.

@@ -5,8 +5,8 @@ use std::collections::HashSet;
 use routing::BackendAddr;
 
 use super::Failure;
-use crate::client_error::RequestFailure;
-use crate::slot_owners::Layout;
+use crate::message::client_error::RequestFailure;
+use crate::servers::slot_owners::Layout;
 
 /// Keys of several servers.
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use routing::BackendAddr;
 
 use super::{Failure, Merged, PASSES_MAX, all_written, encoded, follow_failover, is_error, list};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::servers::{Conversation, ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
 

@@ -18,7 +18,7 @@ use routing::{BackendAddr, SlotId};
 
 use super::elements::Elements;
 use super::{Failure, Merged, all_read, all_written, encoded, follow_failover, list};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::servers::survey::survey;
 use crate::servers::{ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};

@@ -13,7 +13,7 @@ use routing::{BackendAddr, KeySpace};
 
 use super::elements::{Elements, array_parts};
 use super::{Failure, all_read, encoded, repeated_on_keys};
-use crate::client_error::{RequestFailure, text};
+use crate::message::client_error::{RequestFailure, text};
 use crate::servers::survey::survey;
 use crate::servers::{ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};

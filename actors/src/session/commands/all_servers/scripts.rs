@@ -9,7 +9,7 @@ use command::Protocol;
 use resp::value::Value;
 
 use super::{Failure, Merged, all_read, all_written, list, repeated};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::scripts::ScriptDigest;
 use crate::servers::Conversation;
 use crate::session::commands::{Call, OnDisconnect};

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use command::TopicKind;
 
 use super::fields::Source;
-use crate::server_info::{Rates, ServerInfo, ServersAnswer};
-use crate::usage::Usage;
+use crate::stats::server_info::{Rates, ServerInfo, ServersAnswer};
+use crate::stats::usage::Usage;
 use crate::worker::{Shared, WorkerCounters};
 
 /// See the module.

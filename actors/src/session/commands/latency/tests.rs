@@ -4,7 +4,7 @@ use command::Protocol;
 
 use super::*;
 use crate::session::reply_writer::written;
-use crate::slow_log::{Parts, Slow, SlowLog};
+use crate::stats::slow_log::{Parts, Slow, SlowLog};
 
 /// A log of two slow requests: one in a backend, one in the queue.
 fn events() -> LatencyEvents {

@@ -12,10 +12,10 @@ use resp::value::Value;
 use slog::info;
 
 use super::{ask, request};
-use crate::client_error::text;
+use crate::auth::secret_parameters::{is_password, is_secret};
+use crate::message::client_error::text;
 use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
-use crate::session::secret_parameters::{is_password, is_secret};
 use crate::worker::Shared;
 
 const PASSWORD_NOT_ALONE: &str = "ERR with a new requirepass, CONFIG SET cannot have other \

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use command::{Converter, ReadValues, ReplyShape};
 use resp::value::Value;
 
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::session::commands::{Call, DeferredReply, Effects, run};
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::{LocalStep, StepAnswer};

@@ -5,7 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::reply::{ReplyBatch, ReplySpan};
+use crate::message::reply::{ReplyBatch, ReplySpan};
 
 #[derive(Clone, Debug)]
 struct Request {

@@ -14,7 +14,7 @@ use routing::BackendAddr;
 use tokio::time::{Instant, sleep};
 
 use super::{Counts, Failure, Goal, decoded, encoded};
-use crate::client_error::RequestFailure;
+use crate::message::client_error::RequestFailure;
 use crate::servers::Servers;
 
 const PAUSE_MIN: Duration = Duration::from_millis(1);

@@ -1,0 +1,7 @@
+//! Who a client is, and what it may do: passwords, ACL users and their checks.
+
+pub(crate) mod failed_logins;
+pub(crate) mod logins;
+pub(crate) mod secret_parameters;
+pub mod users;
+pub(crate) mod verdict;

@@ -1,0 +1,119 @@
+//! What all workers share about the users of clients: the password of the proxy, and the ACL log.
+//!
+//! The proxy has one user of its own (`session_user`), which may do everything. Clients can also log in as ACL
+//! users of the servers: see `logins.rs`, `session/entry/permissions.rs` and ADR 13.
+//!
+//! Locks are only taken for a new connection, a login or a denied request.
+
+pub(crate) mod acl_log;
+pub(crate) mod rules;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use config::Secret;
+use serde::{Deserialize, Serialize};
+
+use acl_log::AclLog;
+
+/// See the module.
+#[derive(Debug)]
+pub struct ClientUsers {
+    /// `session_auth`.
+    configured: Secret,
+    password: Mutex<Password>,
+    pub(crate) log: AclLog,
+}
+
+#[derive(Debug)]
+struct Password {
+    /// `session_auth`, until `CONFIG SET requirepass` changes it.
+    current: Secret,
+    /// A new proxy has received the password, and would miss a change.
+    is_frozen: bool,
+}
+
+/// A password from `CONFIG SET requirepass`, for the proxy that replaces this one.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ChangedPassword {
+    configured: String,
+    current: String,
+}
+
+impl ClientUsers {
+    pub(crate) fn new(configured: &Secret) -> Self {
+        let password = Mutex::new(Password { current: configured.clone(), is_frozen: false });
+        Self { configured: configured.clone(), password, log: AclLog::default() }
+    }
+
+    fn locked(&self) -> MutexGuard<'_, Password> {
+        self.password.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The password of the proxy's own user; empty if it has none.
+    pub(crate) fn password(&self) -> Secret {
+        self.locked().current.clone()
+    }
+
+    /// Changes the password. Returns false if it is frozen.
+    pub(crate) fn set_password(&self, new: Secret) -> bool {
+        let mut password = self.locked();
+        if !password.is_frozen {
+            password.current = new;
+        }
+        !password.is_frozen
+    }
+
+    /// Whether new clients must authenticate.
+    pub(crate) fn requires_password(&self) -> bool {
+        !self.locked().current.is_empty()
+    }
+
+    /// Refuses changes of the password, because a new proxy replaces this one. Returns the password, unless it is
+    /// the configured one.
+    #[must_use]
+    pub fn freeze_password(&self) -> Option<ChangedPassword> {
+        let mut password = self.locked();
+        password.is_frozen = true;
+        (password.current != self.configured).then(|| ChangedPassword {
+            configured: self.configured.expose().to_owned(),
+            current: password.current.expose().to_owned(),
+        })
+    }
+
+    /// Allows changes of the password again, because the new proxy has failed.
+    pub fn thaw_password(&self) {
+        self.locked().is_frozen = false;
+    }
+
+    /// Uses the password of the proxy that this one replaces, unless `session_auth` has changed.
+    pub fn inherit(&self, changed: Option<&ChangedPassword>) {
+        if let Some(changed) = changed
+            && changed.configured == self.configured.expose()
+        {
+            self.locked().current = Secret::new(&changed.current);
+        }
+    }
+}
+
+impl std::fmt::Debug for ChangedPassword {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("***")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_password_does_not_change_after_a_new_proxy_has_received_it() {
+        let configured = Secret::new("configured");
+        let (old, new) = (ClientUsers::new(&configured), ClientUsers::new(&configured));
+        assert!(old.set_password(Secret::new("first")));
+        new.inherit(old.freeze_password().as_ref());
+        assert!(!old.set_password(Secret::new("second")));
+        assert!(old.password().matches(b"first") && new.password().matches(b"first"));
+        old.thaw_password();
+        assert!(old.set_password(Secret::new("second")));
+    }
+}

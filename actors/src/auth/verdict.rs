@@ -1,0 +1,196 @@
+//! Asks the servers whether an ACL user may send a request, with ACL DRYRUN.
+//!
+//! | request                      | servers that must allow it                |
+//! |------------------------------|-------------------------------------------|
+//! | with keys                    | the primaries of its keys                 |
+//! | a command for all servers    | all of them                               |
+//! | others                       | the first server that confirmed the login |
+//!
+//! ACL DRYRUN only sees the arguments. Requests that can do more than they show need a [`UserScope`].
+//!
+//! Bounds: the deadlines of all requests on shared connections.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use command::{Args, Command, LocalCommand, OperatorCommand, Policy};
+use resp::value::Value;
+use routing::BackendAddr;
+use tokio::time::Instant;
+
+use super::secret_parameters::sets_password;
+use crate::auth::logins::{Login, LoginStatus};
+use crate::auth::users::acl_log::shown;
+use crate::auth::users::rules::UserScope;
+use crate::message::client_error::text;
+use crate::servers::Servers;
+use crate::stats::slow_log::argv::is_secret;
+use crate::worker::Worker;
+
+const PLACEHOLDER: &[u8] = b"(redacted)";
+
+/// The options follow `MIGRATE host port key database timeout`.
+const MIGRATE_OPTIONS_START: usize = 6;
+
+/// What the servers have decided about a request.
+pub(crate) enum Verdict {
+    Allowed,
+    Denied(Denial),
+    /// The request is AUTH or HELLO with the name of an ACL user.
+    Login(Login, LoginStatus),
+}
+
+/// Receives a verdict, with the time at which the servers have answered.
+pub(crate) type PendingVerdict = Rc<Cell<Option<(Box<Verdict>, Instant)>>>;
+
+/// Why a request is not executed.
+pub(crate) struct Denial {
+    /// The error for the client.
+    pub(crate) error: String,
+    /// The reason and the object for ACL LOG; `None` if the check has failed.
+    pub(crate) logged: Option<(&'static str, String)>,
+}
+
+/// The check of one request.
+pub(crate) struct DryRun {
+    request: Bytes,
+    /// Users of Valkey can be restricted to some databases.
+    pub(crate) database: u16,
+    /// Empty: the server of the login.
+    servers: Vec<BackendAddr>,
+    command: String,
+    scope: UserScope,
+}
+
+impl Denial {
+    /// A denial without an entry in the ACL log.
+    pub(crate) fn unlogged(error: &str) -> Self {
+        Self { error: error.to_owned(), logged: None }
+    }
+
+    /// Parses a reply such as `This user has no permissions to access the 'k' key`.
+    fn of_server(text: &[u8]) -> Self {
+        let mut reasons = ["key", "channel"].into_iter();
+        let reason = reasons.find(|reason| text.ends_with(reason.as_bytes())).unwrap_or("command");
+        let is_quote = |byte: &u8| *byte == b'\'';
+        let quotes = text.iter().position(is_quote).zip(text.iter().rposition(is_quote));
+        let (reason, object) = match quotes.and_then(|(first, last)| text.get(first + 1..last)) {
+            Some(object) => (reason, shown(object)),
+            // Valkey: `User u has no permissions to access database 1`.
+            None => {
+                ("database", shown(text.rsplit(|byte| *byte == b' ').next().unwrap_or_default()))
+            }
+        };
+        Self { error: text::no_permission(reason, &object), logged: Some((reason, object)) }
+    }
+}
+
+impl DryRun {
+    pub(crate) fn new(worker: &Worker, login: &Login, args: &Args<'_>, database: u16) -> Self {
+        let commands = &worker.commands;
+        let (command, keys) = (commands.plan(args).command, commands.request_keys(args));
+        let mut servers = Vec::new();
+        for key in &keys {
+            let owner = worker.slot_owners.of(commands.key_space().slot_of(key));
+            let addr = owner.and_then(|id| worker.backends.addr_of(id));
+            servers.extend(addr.filter(|addr| !servers.contains(addr)));
+        }
+        if let Some(Policy::Local(LocalCommand::AllServers(_) | LocalCommand::Operator(_))) =
+            command.map(Command::policy)
+        {
+            servers.clone_from(&worker.servers.borrow());
+        }
+        let (name, scope) = match command {
+            Some(command) => (command.name().as_bytes(), required_scope(command, args)),
+            // A command of a module or of a newer server. Without keys, it may search all of them.
+            None if keys.is_empty() => (args.get(0).unwrap_or_default(), UserScope::AllKeys),
+            None => (args.get(0).unwrap_or_default(), UserScope::Limited),
+        };
+        // SELECT does not depend on the current database, which the server may not have.
+        let database = if name == b"select" { 0 } else { database };
+        let request = login.dry_run(without_passwords(command, args).into_iter());
+        Self { request, database, servers, command: shown(name), scope }
+    }
+
+    /// Succeeds only if all responsible servers allow the request.
+    pub(crate) async fn ask(mut self, servers: &Servers, login: &Login) -> Result<(), Denial> {
+        if self.servers.is_empty() {
+            self.servers.extend(login.server.borrow().clone());
+        }
+        let replies = servers.ask_all(&self.servers, &self.request).await;
+        if replies.is_empty() {
+            return Err(Denial::unlogged(text::ACL_UNCHECKED));
+        }
+        for reply in replies {
+            match Value::decode(&reply).ok().flatten().map(|(value, _)| value) {
+                Some(Value::Simple(status)) if status == "OK" => {}
+                Some(Value::Bulk(text)) => return Err(Denial::of_server(&text)),
+                // Only the proxy has the command. Libraries send CLIENT SETINFO when they connect.
+                Some(Value::Error(error)) if error.starts_with("ERR Command '") => {
+                    if self.command != "client|setinfo" {
+                        self.scope = UserScope::Everything;
+                    }
+                }
+                Some(Value::Error(error)) if error.starts_with("ERR User '") => {
+                    login.revoke();
+                    return Err(Denial::unlogged(text::ACL_REVOKED));
+                }
+                _ => return Err(Denial::unlogged(text::ACL_UNCHECKED)),
+            }
+        }
+        if login.scope.get() >= self.scope {
+            return Ok(());
+        }
+        let rules = if self.scope == UserScope::AllKeys { "~*" } else { "+@all ~* &*" };
+        let error = text::needs_rules(&self.command, rules);
+        Err(Denial { error, logged: Some(("command", self.command)) })
+    }
+}
+
+/// The words of a request with a placeholder for each password: the slow log of a server shows all arguments of
+/// ACL DRYRUN. The server must find the same keys as in the original.
+fn without_passwords<'a>(command: Option<&Command>, args: &Args<'a>) -> Vec<&'a [u8]> {
+    let mut words: Vec<&[u8]> = args.iter().collect();
+    match command.filter(|command| command.hides_arguments()) {
+        Some(command) if command.name() == "migrate" => {
+            let mut options = words.iter_mut().skip(MIGRATE_OPTIONS_START);
+            while let Some(option) = options.next() {
+                // The server reads an option up to its first NUL byte.
+                let name = option.split(|byte| *byte == 0).next().unwrap_or_default();
+                let count = match &name.to_ascii_lowercase()[..] {
+                    b"copy" | b"replace" => 0,
+                    b"auth" => 1,
+                    b"auth2" => 2,
+                    _ => break,
+                };
+                options.by_ref().take(count).for_each(|word| *word = PLACEHOLDER);
+            }
+        }
+        // The other commands with passwords have no keys.
+        Some(command) => {
+            let secrets =
+                words.iter_mut().enumerate().filter(|(at, _)| is_secret(args, command, *at));
+            secrets.for_each(|(_, word)| *word = PLACEHOLDER);
+        }
+        None => {}
+    }
+    words
+}
+
+/// What a request can access beyond its arguments. The server executes it as the user of the proxy.
+fn required_scope(command: &Command, args: &Args<'_>) -> UserScope {
+    match command.policy() {
+        _ if command.runs_script() => UserScope::Everything,
+        // The following requests of the client go directly to the server.
+        Policy::Local(LocalCommand::Operator(OperatorCommand::Replicate)) => UserScope::Everything,
+        // With the password of the proxy, a client may do everything.
+        Policy::Local(LocalCommand::Operator(OperatorCommand::ConfigSet))
+            if sets_password(args) =>
+        {
+            UserScope::Everything
+        }
+        Policy::Sort if args.iter().skip(2).any(|arg| arg.contains(&b'*')) => UserScope::AllKeys,
+        _ => UserScope::Limited,
+    }
+}

@@ -1,0 +1,7 @@
+//! What the actors send each other for requests and replies.
+
+pub mod client_error;
+pub(crate) mod conn_mode;
+pub(crate) mod expected_reply;
+pub mod reply;
+pub(crate) mod route_batch;

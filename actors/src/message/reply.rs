@@ -1,0 +1,277 @@
+//! The reply port: how replies reach the actor that sent the requests.
+//!
+//! A backend connection does not know the actors that use it. Each batch of requests carries a
+//! [`ReplyTo`], and the replies of a batch are sent to it together. So a connection can serve all
+//! clients of a worker, the migrator, or a single client.
+//!
+//! ```text
+//! SessionActor ─► RouterActor ─► BackendConnActor ─► ReplyTo ─► SessionActor
+//! MigratorActor ───────┘                                   └──► MigratorActor
+//! ```
+//!
+//! Bounds: every reply belongs to a request that its sender has entered in a bounded window, so the
+//! queue of the recipient needs no bound of its own. Some messages are not replies:
+//! [`Reply::StillParked`] is sent once per second and session. [`Reply::Push`] and [`Reply::Invalidate`] are
+//! handled before the worker reads more messages from a server, and the session limits the bytes that its
+//! client has not read.
+//!
+//! Sessions receive replies through a [`ReplyReceiver`], which allocates nothing. Other actors use their mailbox.
+
+mod queue;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Waker;
+
+use actix::prelude::*;
+use bytes::Bytes;
+use command::Merge;
+use net::pipe::Pipe;
+use smallvec::SmallVec;
+
+use crate::message::client_error::RequestFailure;
+use crate::stats::slow_log::Stamps;
+use queue::Queue;
+
+/// Identifies a request to its sender, as a wrapping sequence number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Ticket(u32);
+
+impl Ticket {
+    pub(crate) fn from_number(number: u32) -> Self {
+        Self(number)
+    }
+
+    pub(crate) fn number(self) -> u32 {
+        self.0
+    }
+}
+
+/// What the sender of requests receives.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub enum Reply {
+    /// Replies of a backend.
+    Batch(ReplyBatch),
+    /// A large reply, or a piece of it, in a pipe. Only for sessions.
+    Piped(PipedReply),
+    /// Requests that no backend has answered.
+    Failed(RepliesFailed),
+    /// Requests that the router has split, and how to merge the replies to their parts. Sent before
+    /// the first part is forwarded.
+    Split(Vec<(Ticket, Merge)>),
+    /// An encoded reply that the proxy has made itself.
+    Local(Ticket, Vec<u8>),
+    /// A message of a subscription, encoded as an array of RESP2.
+    Push(Bytes),
+    /// Keys that the client has read have changed (CLIENT TRACKING).
+    Invalidate(Invalidation),
+    /// The client to which the messages about changed keys are redirected has disconnected.
+    RedirectBroken,
+    /// A request of any client, for MONITOR.
+    Monitor(MonitorLine),
+    /// The request that the session has held back can be processed.
+    Resume,
+    /// Some requests still wait for a slot or for their keys. They are not lost.
+    StillParked,
+    /// There is a message in the mailbox of the session: see `session/address.rs`.
+    Mail,
+}
+
+/// Changed keys for a client.
+#[derive(Clone, Debug)]
+pub struct Invalidation {
+    /// An encoded array of keys, or null for all.
+    pub(crate) keys: Bytes,
+    /// The client that has read the keys, if it has redirected its messages. It is notified if the
+    /// recipient has disconnected.
+    pub(crate) redirected_by: Option<ReplyTo>,
+}
+
+/// A line for a client that has sent MONITOR.
+#[derive(Debug)]
+pub struct MonitorLine {
+    /// The encoded line. Empty if the client reads too slowly.
+    pub(crate) line: Bytes,
+    /// The number of lines that the client's session has not handled yet.
+    pub(crate) waiting: Arc<AtomicUsize>,
+}
+
+impl Drop for MonitorLine {
+    fn drop(&mut self) {
+        self.waiting.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Replies of one backend connection, back to back.
+#[derive(Debug)]
+pub struct ReplyBatch {
+    /// The bytes of the replies and nothing else.
+    pub data: Bytes,
+    /// The request of each reply, in the order of the bytes.
+    pub replies: SmallVec<[ReplySpan; 1]>,
+    /// When the requests were written and the replies were read.
+    pub stamps: Stamps,
+}
+
+/// A reply, or a piece of one, whose bytes have stayed in the kernel.
+#[derive(Debug)]
+pub struct PipedReply {
+    pub(crate) pipe: Pipe,
+    pub(crate) span: ReplySpan,
+    /// The bytes of the reply that follow this piece.
+    pub(crate) missing: usize,
+    pub(crate) stamps: Stamps,
+}
+
+/// One reply of a [`ReplyBatch`], or a piece of one.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplySpan {
+    /// The request.
+    pub ticket: Ticket,
+    /// The part of a split request; 0 for a whole one.
+    pub part: u16,
+    /// Whether this is the whole reply.
+    pub piece: Piece,
+    /// The length in bytes.
+    pub len: u32,
+}
+
+/// Which part of a reply a piece is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Piece {
+    /// The whole reply.
+    Whole,
+    /// The beginning or the middle; more follows.
+    More,
+    /// The end of a reply whose beginning was sent before.
+    Last,
+}
+
+/// Requests, or parts of them, that no backend has answered.
+#[derive(Debug)]
+pub struct RepliesFailed {
+    /// The request, its part, and the reason.
+    pub failed: Vec<(Ticket, u16, RequestFailure)>,
+    /// The error text for the client, if a server gave one; otherwise the text of the failure.
+    pub text: Option<Box<str>>,
+    /// When the requests were written and when they failed.
+    pub stamps: Stamps,
+}
+
+/// The address for the replies to a batch of requests.
+///
+/// Cheap to clone: cloning a [`Recipient`] allocates, so all requests of a sender share one.
+#[derive(Clone, Debug)]
+pub struct ReplyTo(Arc<Port>);
+
+#[derive(Debug)]
+enum Port {
+    Mailbox(Recipient<Reply>),
+    Queue(Queue<Reply>),
+}
+
+impl ReplyTo {
+    /// An actor creates this once, when it starts.
+    #[must_use]
+    pub fn new(recipient: Recipient<Reply>) -> Self {
+        Self(Arc::new(Port::Mailbox(recipient)))
+    }
+
+    /// Sends a reply. It is dropped if the recipient has stopped.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "BOUND: each reply belongs to an entered request"
+    )]
+    pub(crate) fn send(&self, reply: Reply) {
+        match &*self.0 {
+            Port::Mailbox(recipient) => recipient.do_send(reply),
+            Port::Queue(queue) => queue.push(reply),
+        }
+    }
+
+    /// Reports requests that get no reply from a backend.
+    pub(crate) fn fail(&self, failed: Vec<(Ticket, u16, RequestFailure)>, stamps: Stamps) {
+        self.send(Reply::Failed(RepliesFailed { failed, text: None, stamps }));
+    }
+
+    /// Whether the recipient is a session.
+    pub(crate) fn is_session(&self) -> bool {
+        matches!(*self.0, Port::Queue(_))
+    }
+
+    /// Whether the recipient still runs.
+    pub(crate) fn is_connected(&self) -> bool {
+        match &*self.0 {
+            Port::Mailbox(recipient) => recipient.connected(),
+            Port::Queue(queue) => !queue.is_closed(),
+        }
+    }
+
+    /// Distinguishes senders, as long as a clone of this exists.
+    pub(crate) fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+}
+
+/// Receives the replies to a session. After it was dropped, replies are dropped, too.
+#[derive(Debug)]
+pub(crate) struct ReplyReceiver(ReplyTo);
+
+impl ReplyReceiver {
+    pub(crate) fn new() -> Self {
+        Self(ReplyTo(Arc::new(Port::Queue(Queue::new()))))
+    }
+
+    #[inline]
+    pub(crate) fn reply_to(&self) -> &ReplyTo {
+        &self.0
+    }
+
+    #[inline]
+    fn queue(&self) -> Option<&Queue<Reply>> {
+        match &*self.0.0 {
+            Port::Queue(queue) => Some(queue),
+            Port::Mailbox(_) => None,
+        }
+    }
+
+    /// Sets the task that is woken whenever a reply arrives in the empty queue.
+    pub(crate) fn register(&self, waker: &Waker) {
+        if let Some(queue) = self.queue() {
+            queue.register(waker);
+        }
+    }
+
+    /// The number of replies that wait.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.queue().map_or(0, Queue::len)
+    }
+
+    /// Takes the oldest reply.
+    #[inline(always)]
+    pub(crate) fn pop(&self) -> Option<Reply> {
+        self.queue()?.pop()
+    }
+}
+
+impl Drop for ReplyReceiver {
+    fn drop(&mut self) {
+        if let Some(queue) = self.queue() {
+            queue.close();
+        }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod testing {
+    //! A recipient for tests that look at requests only.
+
+    use super::*;
+
+    /// The address of a session that has ended.
+    pub(crate) fn no_recipient() -> ReplyTo {
+        ReplyReceiver::new().reply_to().clone()
+    }
+}

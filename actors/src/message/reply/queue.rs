@@ -1,0 +1,129 @@
+//! The queue of a session for replies.
+//!
+//! Unlike the mailbox of an actor, it needs no allocation and no dynamic call per message. It has a lock, because messages for
+//! MONITOR and for redirected tracking come from other workers. For all other clients, only one thread uses the lock.
+//!
+//! Bounds: see [`crate::message::reply`].
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::Waker;
+
+/// An empty queue keeps its memory if it has room for at most this many messages.
+const KEPT_MAX: usize = 8;
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Queue<M> {
+    /// The number of messages, which the receiver reads without the lock.
+    len: AtomicUsize,
+    state: Mutex<State<M>>,
+}
+
+#[derive(Debug)]
+struct State<M> {
+    messages: VecDeque<M>,
+    receiver: Option<Waker>,
+    is_closed: bool,
+}
+
+impl<M> Queue<M> {
+    pub(super) fn new() -> Self {
+        // A client without pipelining never has more than one.
+        let messages = VecDeque::with_capacity(1);
+        let state = Mutex::new(State { messages, receiver: None, is_closed: false });
+        Self { len: AtomicUsize::new(0), state }
+    }
+
+    #[inline(always)]
+    fn state(&self) -> MutexGuard<'_, State<M>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a message, and wakes the receiver if it is the only one. A closed queue drops it.
+    #[inline(always)]
+    pub(super) fn push(&self, message: M) {
+        let mut state = self.state();
+        if state.is_closed {
+            return;
+        }
+        state.messages.push_back(message);
+        self.len.store(state.messages.len(), Ordering::Release);
+        if let (1, Some(receiver)) = (state.messages.len(), &state.receiver) {
+            receiver.wake_by_ref();
+        }
+    }
+
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.len.load(Ordering::Acquire)
+    }
+
+    /// Takes the oldest message.
+    #[inline(always)]
+    pub(super) fn pop(&self) -> Option<M> {
+        let mut state = self.state();
+        if state.messages.len() == 1 && state.messages.capacity() > KEPT_MAX {
+            state.messages.shrink_to(KEPT_MAX);
+        }
+        self.len.store(state.messages.len().saturating_sub(1), Ordering::Release);
+        state.messages.pop_front()
+    }
+
+    pub(super) fn register(&self, receiver: &Waker) {
+        self.state().receiver = Some(receiver.clone());
+    }
+
+    /// Drops all messages, also later ones.
+    pub(super) fn close(&self) {
+        *self.state() = State { messages: VecDeque::new(), receiver: None, is_closed: true };
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.state().is_closed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::task::Poll;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn messages_of_another_thread_wake_the_receiver_and_keep_their_order() {
+        let queue = Arc::new(Queue::new());
+        let sender = Arc::clone(&queue);
+        let sender = std::thread::spawn(move || (0..100_000).for_each(|next| sender.push(next)));
+        let mut received = 0;
+        let all = std::future::poll_fn(|cx| {
+            queue.register(cx.waker());
+            while queue.len() > 0 {
+                assert_eq!(queue.pop(), Some(received));
+                received += 1;
+            }
+            if received == 100_000 { Poll::Ready(()) } else { Poll::Pending }
+        });
+        // Unlike a timeout around `all`, this does not poll it again at the deadline.
+        let deadline = tokio::time::timeout(Duration::from_secs(20), std::future::pending::<()>());
+        tokio::select! {
+            biased;
+            _ = deadline => panic!("the receiver was not woken"),
+            () = all => sender.join().unwrap(),
+        }
+        assert!(queue.state().messages.capacity() <= KEPT_MAX);
+    }
+
+    #[test]
+    fn a_closed_queue_keeps_no_messages() {
+        let (queue, message) = (Queue::new(), Arc::new(()));
+        queue.push(Arc::clone(&message));
+        queue.close();
+        queue.push(Arc::clone(&message));
+        assert!(queue.is_closed());
+        assert_eq!(Arc::strong_count(&message), 1);
+    }
+}

@@ -1,0 +1,83 @@
+//! The idle connections of a worker that were opened for single clients (`servers/dedicated.rs`).
+//!
+//! Bounds: [`IDLE_MAX`] connections per server and mode, for [`IDLE_TIMEOUT`].
+
+use std::cell::RefCell;
+use std::collections::HashMap;
+use std::time::Duration;
+
+use net::RedisClient;
+use routing::BackendAddr;
+use tokio::time::Instant;
+
+use crate::message::conn_mode::ConnMode;
+use crate::worker::log_limit::LogLimit;
+
+/// Idle connections per server and mode.
+const IDLE_MAX: usize = 16;
+
+/// How long an idle connection is kept.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A server, and the database and the protocol version of the connection.
+pub(crate) type ConnKey = (BackendAddr, ConnMode);
+
+/// The idle connections of a worker.
+#[derive(Debug, Default)]
+pub(crate) struct IdleConns {
+    conns: RefCell<HashMap<ConnKey, Vec<(Instant, OpenConn)>>>,
+    /// The failures to open a connection. BOUND: the servers that have ever had slots.
+    failures: RefCell<HashMap<BackendAddr, LogLimit>>,
+}
+
+/// An open connection.
+#[derive(Debug)]
+pub(crate) struct OpenConn {
+    pub(crate) client: RedisClient,
+    /// When its opening began.
+    pub(crate) opened: Instant,
+    /// The server refuses RESP3, so its replies must be converted.
+    pub(crate) is_converting: bool,
+    /// Its id on the server, for CLIENT UNBLOCK, after the first query. The inner value is `None` if the
+    /// server does not accept this command.
+    pub(crate) id: Option<Option<i64>>,
+}
+
+impl IdleConns {
+    /// Closes the connections that have been idle for too long.
+    pub(crate) fn close_idle(&self) {
+        let now = Instant::now();
+        self.conns.borrow_mut().retain(|_, idle| {
+            idle.retain(|(since, _)| now.duration_since(*since) < IDLE_TIMEOUT);
+            !idle.is_empty()
+        });
+    }
+
+    /// Closes the connections to a server that has become a replica. New ones resolve its name again.
+    pub(crate) fn close_all(&self, server: &BackendAddr) {
+        self.conns.borrow_mut().retain(|(addr, _), _| addr != server);
+    }
+
+    /// Records a failure to open a connection. Returns the number of failures if this one is to be logged.
+    pub(crate) fn record_failure(&self, server: &BackendAddr) -> Option<u64> {
+        self.failures.borrow_mut().entry(server.clone()).or_default().occurred(Instant::now())
+    }
+
+    /// An open connection, if there is one.
+    pub(crate) fn take(&self, key: &ConnKey) -> Option<OpenConn> {
+        let mut conns = self.conns.borrow_mut();
+        let idle = conns.get_mut(key)?;
+        // The server may have closed it meanwhile.
+        let mut conns = std::iter::from_fn(|| idle.pop()).map(|(_, conn)| conn);
+        conns.find_map(|mut conn| conn.client.is_idle().then_some(conn))
+    }
+
+    /// Keeps a connection without any state of its last client.
+    pub(crate) fn put(&self, key: ConnKey, conn: OpenConn) {
+        let mut conns = self.conns.borrow_mut();
+        let idle = conns.entry(key).or_default();
+        if idle.len() < IDLE_MAX {
+            idle.push((Instant::now(), conn));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The servers of each slot, from the view of one worker, for questions outside the router.
+//!
+//! Bounds: one entry per slot.
+
+mod layout;
+mod server_list;
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use routing::{BackendAddr, SlotId};
+
+use crate::stats::slow_log::{BackendId, BackendNames};
+pub(crate) use layout::{Layout, SlotServers};
+pub(crate) use server_list::ServerList;
+
+/// See the module. The router updates it with the slot table.
+#[derive(Debug, Default)]
+pub(crate) struct SlotOwners {
+    primaries: RefCell<Box<[Option<BackendId>]>>,
+    layout: RefCell<Layout>,
+    /// The slots of the fill in progress.
+    held: RefCell<Arc<[SlotId]>>,
+}
+
+impl SlotOwners {
+    /// Sets the primaries of all slots.
+    pub(crate) fn set<'a>(
+        &self,
+        primaries: impl Iterator<Item = Option<&'a BackendAddr>>,
+        names: &BackendNames,
+    ) {
+        let mut last: (Option<&BackendAddr>, Option<BackendId>) = (None, None);
+        let owners = primaries.map(|primary| {
+            if last.0 != primary {
+                last = (primary, primary.map(|addr| names.id_of(addr)));
+            }
+            last.1
+        });
+        *self.primaries.borrow_mut() = owners.collect();
+    }
+
+    /// The primary of a slot, if it has one.
+    pub(crate) fn of(&self, slot: SlotId) -> Option<BackendId> {
+        *self.primaries.borrow().get(slot.index())?
+    }
+
+    /// Sets the servers that have the keys of each slot. No slot is held afterwards.
+    pub(crate) fn set_layout(&self, layout: Layout) {
+        self.layout.replace(layout);
+        self.held.take();
+    }
+
+    pub(crate) fn layout(&self) -> Layout {
+        self.layout.borrow().clone()
+    }
+
+    /// Records the slots of a fill that has begun.
+    pub(crate) fn hold(&self, slots: &Arc<[SlotId]>) {
+        self.held.replace(Arc::clone(slots));
+    }
+
+    /// Whether clients may be using a server for a slot. While the slot is held or locked, other workers or proxies may
+    /// have its next server already, so this is true for every server.
+    pub(crate) fn may_serve(&self, server: &BackendAddr, slot: SlotId) -> bool {
+        let layout = self.layout.borrow();
+        let servers = layout.of(slot);
+        servers.contains(server) || servers.is_locked || self.held.borrow().contains(&slot)
+    }
+}

@@ -1,0 +1,99 @@
+//! EVALSHA for scripts that the server may not have, although a client has loaded them.
+//!
+//! ```text
+//! the server may not have the script       SCRIPT LOAD ─► EVALSHA ─► the client gets the second reply
+//! it should have it, but does not          EVALSHA ─► NOSCRIPT ─► SCRIPT LOAD ─► EVALSHA
+//! ```
+//!
+//! EVALSHA is only repeated if the client has sent no request after it: a later request would otherwise
+//! be executed first. See [`crate::scripts`] for what the proxy knows about the servers.
+//!
+//! Bounds: a session keeps at most one EVALSHA, until the next replies arrive.
+
+use bytes::Bytes;
+use command::{Access, Args};
+use routing::SlotId;
+
+use super::requests::{Batch, as_u32};
+use crate::message::reply::{Piece, ReplyBatch, Ticket};
+use crate::message::route_batch::RouteRequest;
+use crate::scripts::{Known, load_request};
+use crate::servers::Servers;
+use crate::session::SessionActor;
+use crate::session::commands::OnDisconnect;
+use crate::session::window::Tag;
+
+/// An EVALSHA in flight.
+pub(in crate::session) struct Sent {
+    ticket: Ticket,
+    slot: SlotId,
+    frame: Bytes,
+    script: Bytes,
+}
+
+/// Sends the script before an EVALSHA that is about to be added to the batch, if the server may not have
+/// it. The client does not receive the reply.
+pub(in crate::session) fn prepare(
+    session: &mut SessionActor,
+    batch: &mut Batch,
+    evalsha: &RouteRequest,
+    args: &Args<'_>,
+    tag: Tag,
+) {
+    let digest = args.get(1).unwrap_or_default();
+    let (worker, slot) = (&session.worker, evalsha.slot);
+    let owner = worker.slot_owners.of(slot);
+    let script = match worker.scripts.check(&worker.shared.scripts, owner, digest) {
+        Known::Nothing => return,
+        Known::Loaded(script) => {
+            let start = evalsha.start as usize;
+            let frame = batch.data.slice(start..start + evalsha.len as usize);
+            let sent = Sent { ticket: evalsha.ticket, slot, frame, script };
+            session.sent_script = Some(Box::new(sent));
+            return;
+        }
+        Known::Missing(script) => script,
+    };
+    // ORDER: earlier requests are sent first.
+    session.route(batch);
+    let load = load_request(&script);
+    let len = as_u32(load.len());
+    let tag = Tag { command: None, may_be_large: false, ..tag };
+    let mut alone = Batch::new(&load);
+    alone.requests.push(RouteRequest {
+        ticket: session.window.enter(len, true, tag),
+        start: 0,
+        len,
+        slot,
+        access: Access::Write,
+        is_script: false,
+        reply: session.reply_sizes.expected(false),
+        fan_out: None,
+    });
+    session.route(&mut alone);
+}
+
+/// Repeats the last EVALSHA if these replies say that its script is missing. Returns false if the session
+/// must pass them on.
+#[cold]
+pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch) -> bool {
+    let (Some(sent), [reply]) = (session.sent_script.take(), &batch.replies[..]) else {
+        return false;
+    };
+    let is_missing = reply.ticket == sent.ticket
+        && reply.piece == Piece::Whole
+        && batch.data.starts_with(b"-NOSCRIPT ");
+    if !is_missing || session.window.len() != 1 {
+        return false;
+    }
+    let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
+    // ORDER: later requests are executed after it.
+    session.waits_for_replies = true;
+    let Sent { ticket, slot, frame, script } = *sent;
+    let repeated = Box::pin(async move {
+        servers.forward(slot, Access::Write, load_request(&script)).await;
+        servers.forward_for_client(slot, frame).await.to_vec()
+    });
+    session.reply_later(ticket, repeated, OnDisconnect::Finish, Vec::new());
+    true
+}

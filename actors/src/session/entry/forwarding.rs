@@ -1,0 +1,128 @@
+//! Enters requests that only have to be forwarded, as most requests of most clients do.
+//!
+//! [`SessionActor::enter`] checks the state of the client and of the worker for each request. For most
+//! clients no check applies, and most requests have a command that the worker has forwarded before
+//! (`forwarded_commands`). So this module checks the state once per read, and the command once per series of
+//! requests with the same command.
+//!
+//! It stops at the first request that needs more, which `SessionActor::enter` handles.
+
+use std::rc::Rc;
+
+use command::Args;
+use resp::request::Span;
+use smallvec::SmallVec;
+
+use super::requests::{Batch, as_u32};
+use crate::message::route_batch::RouteRequest;
+use crate::session::window::Tag;
+use crate::session::{SessionActor, hot_keys, key_order, replica_reads};
+use crate::stats::slow_log::wrapped;
+use crate::worker::Worker;
+
+/// The most requests for which memory is reserved with the first one.
+const RESERVED_MAX: usize = 128;
+
+/// Enters the requests of the batch's data from `position` on, as far as they only have to be forwarded and the window has
+/// room. Returns the end of the last one.
+pub(in crate::session) fn enter(
+    session: &mut SessionActor,
+    batch: &mut Batch,
+    mut position: usize,
+) -> usize {
+    if !is_possible(session) {
+        return position;
+    }
+    let worker = Rc::clone(&session.worker);
+    let mut spans = worker.spans.borrow_mut();
+    while position < batch.data.len()
+        && let Some(end) = enter_series(session, &worker, batch, position, &mut spans)
+    {
+        position = end;
+    }
+    position
+}
+
+/// Enters consecutive requests with the same command and the same number of arguments. Returns the end of the last one.
+#[inline]
+fn enter_series(
+    session: &mut SessionActor,
+    worker: &Worker,
+    batch: &mut Batch,
+    mut position: usize,
+    spans: &mut Vec<Span>,
+) -> Option<usize> {
+    let (data, requests) = (&batch.data[..], &mut batch.requests);
+    let mut rest = data.get(position..)?;
+    let known = worker.forwarded.candidate(rest)?;
+    // Requests that are forwarded do not change it.
+    let output = session.output_bytes();
+    let command = worker.commands.get(known.command).filter(|_| session.may_enter_with(output))?;
+    let mut len = session.framer.next_like(&known.beginning, rest, spans)?;
+    if len < rest.len() && requests.is_empty() {
+        *requests = reserve(session, len, rest.len());
+    }
+    session.begin_entering();
+    let tag = Tag::forwarded(command, known.beginning.args(), wrapped(worker.clock.now_us()));
+    let access = session.client.access(command.access(), worker.clock.now_ms());
+    let reply = session.reply_sizes.expected(tag.may_be_large);
+    let (key_space, mut count) = (worker.commands.key_space(), 0);
+    let orders_reads = worker.is_cluster && worker.settings.config.uses_cluster_replicas();
+    loop {
+        let (start, bytes) = (as_u32(position), as_u32(len));
+        let args = Args::new(rest, spans);
+        let key = args.get(known.key).unwrap_or_default();
+        let slot = key_space.slot_of(key);
+        if orders_reads && replica_reads::must_wait_for_slots(session, &[slot], command.access()) {
+            break;
+        }
+        let ticket = session.window.enter(bytes, false, tag);
+        session.window.record(data, position..position + len, &args, command);
+        if worker.sampler.borrow_mut().is_due() {
+            hot_keys::count_key(session, Some(command), (key, slot), (ticket, bytes, 1));
+        }
+        requests.push(RouteRequest {
+            ticket,
+            start,
+            len: bytes,
+            slot,
+            access,
+            // The keys of scripts have no fixed position.
+            is_script: false,
+            reply,
+            fan_out: None,
+        });
+        count += 1;
+        position += len;
+        rest = rest.get(len..).unwrap_or_default();
+        match session.framer.next_like(&known.beginning, rest, spans) {
+            Some(next) if session.may_enter_with(output) => len = next,
+            _ => break,
+        }
+    }
+    worker.counters.count_calls(Some(command), count);
+    session.client.record.last_command.set(Some(command.id()));
+    (count > 0).then_some(position)
+}
+
+/// Reserves memory for a pipeline of `bytes`, whose first request has `first_bytes`. Returns the list for its batch.
+pub(in crate::session) fn reserve(
+    session: &mut SessionActor,
+    first_bytes: usize,
+    bytes: usize,
+) -> SmallVec<[RouteRequest; 1]> {
+    let expected = bytes.div_ceil(first_bytes.max(1)).min(RESERVED_MAX);
+    session.window.reserve(expected, &session.worker.spares.window);
+    session.worker.spares.routed.take_for_batch(expected)
+}
+
+/// Whether no check of the general case applies.
+#[inline]
+pub(in crate::session) fn is_possible(session: &SessionActor) -> bool {
+    let worker = &session.worker;
+    session.client.only_sends_requests()
+        && key_order::allows_single_keys(session)
+        && worker.value_codec.is_none()
+        && !worker.pause.is_active()
+        && !worker.shared.monitors.is_any()
+}

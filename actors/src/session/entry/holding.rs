@@ -1,0 +1,126 @@
+//! Holds back a request until the proxy can process it.
+//!
+//! | reason                                                         | until                    |
+//! |----------------------------------------------------------------|--------------------------|
+//! | CLIENT PAUSE (`worker/pause.rs`)                               | the end of the pause     |
+//! | the command is unknown (`command::CommandTable::name_to_learn`)| a server has described it |
+//!
+//! The request stays in `stalled`, and the session reads no others, so TCP limits the waiting data. A task
+//! wakes the session, which then plans the request again. The task is cancelled if the client disconnects.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use command::{
+    Args, CommandTable, Description, LocalCommand, OperatorCommand, Plan, Planned,
+    TransactionCommand,
+};
+use resp::value::Value;
+use slog::{Logger, warn};
+use tokio::time::timeout;
+
+use crate::message::reply::Reply;
+use crate::servers::Servers;
+use crate::session::commands::ANSWER_TIMEOUT;
+use crate::session::{Phase, SessionActor, authentication};
+
+/// Whether a request has to wait because of CLIENT PAUSE.
+#[cold]
+pub(in crate::session) fn pause_before(
+    session: &mut SessionActor,
+    planned: &Planned<'_>,
+    args: &Args<'_>,
+) -> bool {
+    let Some(order) = session.worker.pause.current() else {
+        return false;
+    };
+    let may_write = match planned.plan {
+        // Operators can always change or end the pause.
+        Plan::Local(LocalCommand::Operator(OperatorCommand::Pause | OperatorCommand::Unpause))
+        | Plan::Reject(_) => return false,
+        Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec)) => {
+            session.client.transaction.may_write()
+        }
+        _ if session.client.transaction.is_open() => return false,
+        // Commands that are not in the table may do anything.
+        _ => planned.command.is_none_or(|command| command.request_may_replicate(args)),
+    };
+    if order.is_for_writes && !may_write {
+        return false;
+    }
+    let pause = Rc::clone(&session.worker.pause);
+    // INFO counts the client as a blocked one.
+    let blocked = session.worker.shared.blocked_clients.add(session.client.record.id);
+    blocked.record_blocked();
+    hold_until(session, async move {
+        pause.wait().await;
+        drop(blocked);
+    });
+    true
+}
+
+/// Whether a request has to wait until the servers have described its command.
+pub(in crate::session) fn learn_before(
+    session: &mut SessionActor,
+    commands: &Arc<CommandTable>,
+    args: &Args<'_>,
+) -> bool {
+    if !session.client.is_authenticated() || authentication::is_http(args) {
+        return false;
+    }
+    let Some(name) = commands.name_to_learn(args, session.worker.clock.now_ms()) else {
+        return false;
+    };
+    let name: Box<[u8]> = name.into();
+    let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
+    let (commands, worker) = (Arc::clone(commands), Rc::clone(&session.worker));
+    hold_until(session, async move {
+        let info = timeout(ANSWER_TIMEOUT, description(&servers, &name, &worker.log)).await;
+        commands.learn(&name, &info.unwrap_or(Description::Unavailable), worker.clock.now_ms());
+    });
+    true
+}
+
+fn hold_until(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
+    let me = session.client.replies.reply_to().clone();
+    session.phase = Phase::Holding;
+    let waiting = actix_rt::spawn(async move {
+        ready.await;
+        me.send(Reply::Resume);
+    });
+    session.cancellable = Some(waiting.abort_handle());
+}
+
+pub(in crate::session) fn resume(session: &mut SessionActor) {
+    if session.phase == Phase::Holding {
+        session.phase = Phase::Open;
+        session.cancellable = None;
+    }
+}
+
+/// What the first server that knows a command returns for it.
+async fn description(servers: &Servers, name: &[u8], log: &Logger) -> Description {
+    let Ok(list) = servers.list().await else { return Description::Unavailable };
+    let mut request = Vec::new();
+    resp::encode::request(&mut request, &[b"COMMAND", b"INFO", name]);
+    let replies = servers.ask_all(&list.primaries, &Bytes::from(request)).await;
+    let (mut found, mut without) = (None, None);
+    for (server, reply) in list.primaries.iter().zip(&replies) {
+        let Ok(Some((Value::Array(mut entries), _))) = Value::decode(reply) else { continue };
+        match entries.pop() {
+            Some(entry @ Value::Array(_)) => found = found.or(Some(entry)),
+            _ => without = Some(server),
+        }
+    }
+    if let Some(server) = without.filter(|_| found.is_some()) {
+        // Once per command, because it is known from now on.
+        warn!(log, "backends have different versions or modules: a command only works for some keys";
+            "command" => %name.escape_ascii(), "missing_on" => %server);
+    }
+    match (found, without) {
+        (Some(entry), _) => Description::Found(entry),
+        (None, Some(_)) => Description::Missing,
+        (None, None) => Description::Unavailable,
+    }
+}

@@ -1,0 +1,65 @@
+//! Plans requests again whose first plan depends on the servers: those that work only because one server
+//! has all slots, and commands that only some servers have. Also comparisons with values that are never compressed.
+
+use std::sync::Arc;
+
+use command::Rejection::{Refused, UnknownCommand, UnknownSubcommand};
+use command::{Args, CommandTable, Plan, Planned, RefusalReason, compared_value};
+use config::CrossSlot;
+
+use super::holding::learn_before;
+use crate::session::SessionActor;
+use crate::stats::readiness::{Reason, is_whole};
+
+/// Whether a plan may depend on the servers.
+#[inline]
+pub(in crate::session) fn may_change(plan: &Plan) -> bool {
+    match plan {
+        Plan::Reject(_) => true,
+        Plan::FanOut(keys) => is_whole(keys),
+        _ => false,
+    }
+}
+
+/// Returns the final plan of a request, with the reason if it would fail with several servers. `None` if the
+/// request has to wait for its plan.
+#[cold]
+pub(in crate::session) fn plan_again<'t>(
+    session: &mut SessionActor,
+    commands: &'t Arc<CommandTable>,
+    planned: Planned<'t>,
+    args: &Args<'_>,
+) -> Option<(Planned<'t>, Option<Reason>)> {
+    if matches!(planned.plan, Plan::Reject(UnknownCommand { .. } | UnknownSubcommand { .. }))
+        && learn_before(session, commands, args)
+    {
+        return None;
+    }
+    if matches!(planned.plan, Plan::Reject(Refused { refusal: RefusalReason::Compression, .. }))
+        && let Some((codec, value)) = session.worker.value_codec.as_ref().zip(compared_value(args))
+        && codec.is_never_compressed(value)
+    {
+        return Some((commands.plan_uncompressed(planned, args), None));
+    }
+    let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
+    if !session.worker.has_one_server.get() {
+        return Some((if merges { commands.plan_merged(planned, args) } else { planned }, None));
+    }
+    let is_merged = merges && commands.can_merge(&planned, args);
+    let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
+    Some((commands.plan_on_one_server(planned, args), reason))
+}
+
+/// Records a request that would fail with several servers, unless the client may not send it.
+#[cold]
+pub(in crate::session) fn note_unready(
+    session: &SessionActor,
+    planned: &Planned<'_>,
+    reason: Reason,
+    args: &Args<'_>,
+) {
+    let (worker, client) = (&session.worker, &session.client);
+    if client.is_allowed() {
+        worker.readiness.borrow_mut().note(&worker.commands, planned.command, reason, args);
+    }
+}

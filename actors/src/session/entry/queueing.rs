@@ -1,0 +1,136 @@
+//! Answers the requests between MULTI and EXEC.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use command::{Args, Command, CommandId, CommandTable, LocalCommand, Plan, Planned};
+use routing::SlotId;
+
+use crate::message::client_error::{CloseReason, text};
+use crate::message::reply::Ticket;
+use crate::servers::Servers;
+use crate::session::commands::{OnDisconnect, after_invalidations};
+use crate::session::dialect_rules::{Databases, DialectRules};
+use crate::session::refused_transaction::TransactionReply;
+use crate::session::transaction::{QueueError, QueueLimits};
+use crate::session::{SessionActor, hot_keys};
+use crate::stats::reject_reason::RejectReason;
+use crate::worker::Worker;
+
+const QUEUED: &[u8] = b"+QUEUED\r\n";
+
+/// Queues a request of a transaction.
+#[cold]
+pub(in crate::session) fn queue(
+    session: &mut SessionActor,
+    commands: &Arc<CommandTable>,
+    ticket: Ticket,
+    planned: &Planned<'_>,
+    args: &Args<'_>,
+    frame: &[u8],
+) {
+    let limits = QueueLimits {
+        has_one_server: session.worker.has_one_server.get(),
+        databases: match DialectRules::of(commands.dialect()).databases {
+            Databases::Many => session.worker.settings.databases(),
+            Databases::One | Databases::Ignored => 0,
+        },
+        bytes_max: session.worker.settings.config.session_request_bytes_max,
+    };
+    if session.worker.shared.busy_servers.is_any()
+        && let keys = commands.request_keys(args)
+        && let slot = keys.first().map(|key| commands.key_space().slot_of(key))
+        && let Some(refusal) = refusal_of_slot(&session.worker, slot.as_ref())
+    {
+        // Without the proxy, the client would get the same answer instead of QUEUED.
+        session.client.transaction.abort();
+        reject_queued(session, planned);
+        return session.reply(ticket, |reply| reply.error(&refusal));
+    }
+    let queued = session.client.transaction.queue(commands, planned, args, frame, limits);
+    if let Ok(Some(reason)) = &queued {
+        session.worker.readiness.borrow_mut().note(commands, planned.command, *reason, args);
+    }
+    if queued.is_ok() {
+        hot_keys::count_queued(session, planned, args, ticket, frame.len());
+    }
+    if queued.is_err() {
+        reject_queued(session, planned);
+    } else if planned.plan == Plan::Local(LocalCommand::Ping)
+        && session.client.record.tracking.get().is_some()
+    {
+        // As outside of a transaction, the client first receives the messages about earlier changes.
+        let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
+        let reply = async move {
+            after_invalidations(&servers).await;
+            QUEUED.to_vec()
+        };
+        return session.reply_later(ticket, Box::pin(reply), OnDisconnect::Finish, Vec::new());
+    }
+    session.reply(ticket, |reply| match queued {
+        Ok(_) => reply.simple_string("QUEUED"),
+        Err(QueueError::Text(text)) => reply.error(text),
+        Err(QueueError::Rejected(rejection)) => {
+            rejection.encode_in(commands.dialect(), args, reply.buffer());
+        }
+    });
+}
+
+/// What the server of a slot answers to requests if a script or a function blocks it.
+pub(in crate::session) fn refusal_of_slot(
+    worker: &Worker,
+    slot: Option<&SlotId>,
+) -> Option<Box<str>> {
+    if !worker.shared.busy_servers.is_any() {
+        return None;
+    }
+    let server = worker.backends.addr_of(worker.slot_owners.of(*slot?)?)?;
+    worker.shared.busy_servers.refusal_of(&server)
+}
+
+fn reject_queued(session: &SessionActor, planned: &Planned<'_>) {
+    let command = planned.command.map(Command::id);
+    session.worker.counters.count_rejected(RejectReason::Transaction, command);
+}
+
+/// Records EXEC for the slow log. If the transaction has only one request, that request is recorded instead, because
+/// EXEC alone does not explain the time. `data` is the data of the current read.
+#[cold]
+pub(in crate::session) fn record_exec(
+    session: &mut SessionActor,
+    data: &[u8],
+    frame: Range<usize>,
+    args: &Args<'_>,
+    exec: &Command,
+) {
+    let (window, commands) = (&mut session.window, &session.worker.commands);
+    let recorded = session.client.transaction.only_request().and_then(|request| {
+        session.worker.with_args(request, |args| {
+            let command = commands.plan(args).command?;
+            window.recorder().copy_pending(data);
+            window.record(request, 0..request.len(), args, command);
+            window.recorder().copy_pending(request);
+            Some(())
+        })?
+    });
+    if recorded.is_none() {
+        session.window.record(data, frame, args, exec);
+    }
+}
+
+pub(in crate::session) fn reply_in_transaction(
+    session: &mut SessionActor,
+    ticket: Ticket,
+    command: Option<CommandId>,
+    transaction_reply: TransactionReply,
+) {
+    session.worker.counters.count_rejected(RejectReason::Transaction, command);
+    session.reply(ticket, |reply| match transaction_reply {
+        TransactionReply::Aborted => reply.error(text::EXEC_ABORT),
+        TransactionReply::Discarded => reply.ok(),
+        TransactionReply::NotExecuted { .. } => reply.error(text::AFTER_MULTI),
+    });
+    if transaction_reply == (TransactionReply::NotExecuted { closes: true }) {
+        session.drain(CloseReason::AfterReply);
+    }
+}

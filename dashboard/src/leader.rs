@@ -1,0 +1,6 @@
+//! Which dashboard leads, and what a leader and the others run.
+
+pub(crate) mod election;
+pub(crate) mod isolation;
+pub(crate) mod standby;
+pub(crate) mod term;

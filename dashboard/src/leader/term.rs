@@ -1,0 +1,167 @@
+//! The term of a leader: what it reads at the beginning, and the tasks that it runs.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use coordinator::CoordinatorError;
+use slog::{Logger, info, warn};
+
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::events::Events;
+use crate::failover::{Failover, SilentPrimary};
+use crate::guard::Consent;
+use crate::leader::isolation;
+use crate::leader::standby::Standby;
+use crate::migrations::Migrations;
+use crate::observer::Observer;
+use crate::orders;
+use crate::orders::order::{Order, OrderResult};
+use crate::overview::ProductOverview;
+use crate::problems::{Problem, product as problems};
+use crate::product::{Comparison, Product};
+use crate::proxies::Proxies;
+use crate::proxies::leases::{LeaseSource, Leases, follow_dashboards};
+use crate::proxies::proxy_orders;
+use crate::roles::Roles;
+use crate::roles::{histories, maintenance, min_replicas, replication};
+use crate::sentinels;
+use crate::settings::DashboardSettings;
+use crate::store::{Document, Found, Store};
+
+/// What a leader runs.
+pub(crate) struct Leader {
+    pub(crate) control: Rc<Control>,
+    migrations: Rc<Migrations>,
+    observer: Rc<Observer>,
+    failover: Rc<Failover>,
+    roles: Rc<Roles>,
+}
+
+impl Leader {
+    /// Reads the product, and starts the tasks of a leader.
+    pub(crate) async fn begin(
+        settings: Rc<DashboardSettings>,
+        store: Store,
+        proxies: Rc<Proxies>,
+        lease_source: Option<LeaseSource>,
+        standby: Standby,
+        log: &Logger,
+    ) -> Result<Rc<Self>, CoordinatorError> {
+        match store.complete_plan().await? {
+            Found::Nothing => {}
+            Found::Completed => info!(log, "a change of the previous leader was completed"),
+            Found::Outdated => {
+                warn!(
+                    log,
+                    "a change of a previous leader stays incomplete, because another program has changed \
+                    the product since"
+                );
+            }
+        }
+        let product = store.load().await?;
+        let events = Events::load(&store.load_document(Document::Events).await?);
+        let migrations = store.load_document(Document::Migrations).await?;
+        let failovers = store.load_document(Document::Failovers).await?;
+        let maintained = store.load_document(Document::Maintenance).await?;
+        let leased = store.load_document(Document::Leases).await?;
+        let store = Rc::new(store);
+        let leases = Leases::new(Rc::clone(&store), Rc::clone(&proxies), lease_source, &leased);
+        let log = log.clone();
+        let control = Control::new(settings, proxies, store, leases, product, events, log);
+        control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
+        control.losses.restore(&failovers);
+        let control = Rc::new(control);
+        histories::load(&control).await?;
+        proxy_orders::begin(&control).await?;
+        let migrations = Rc::new(Migrations::restore(&migrations, &control));
+        let observer = Rc::<Observer>::default();
+        let failover = Failover::new(
+            standby.end(&control.servers),
+            Rc::clone(&observer),
+            Rc::clone(&migrations),
+        );
+        let (failover, roles) = (Rc::new(failover), Rc::default());
+        let leader =
+            Rc::new(Self { control: Rc::clone(&control), migrations, observer, failover, roles });
+        control.spawn(Rc::clone(&leader.observer).run(Rc::clone(&control)));
+        if !control.may_act() {
+            // INVARIANT G-2: an outdated leader only observes.
+            return Ok(leader);
+        }
+        control.spawn(Rc::clone(&leader.migrations).run(Rc::clone(&control)));
+        control.spawn(replication::run(Rc::clone(&control)));
+        let observer = || Rc::clone(&leader.observer);
+        control.spawn(Rc::clone(&leader.failover).run(Rc::clone(&control)));
+        control
+            .spawn(Rc::clone(&leader.roles).run(Rc::clone(&control), Rc::clone(&leader.failover)));
+        control.spawn(isolation::run(Rc::clone(&control), observer()));
+        control.spawn(maintenance::run(Rc::clone(&control)));
+        control.spawn(sentinels::run(Rc::clone(&control), observer()));
+        control.spawn(crate::proxies::expectations::run(Rc::clone(&control)));
+        control.spawn(min_replicas::run(Rc::clone(&control)));
+        control.spawn(follow_dashboards(Rc::clone(&control)));
+        Ok(leader)
+    }
+
+    /// Executes an order, and adds it to the event log.
+    pub(crate) async fn execute(
+        &self,
+        order: Order,
+        user: &str,
+        consent: Consent,
+    ) -> Result<OrderResult, DashboardError> {
+        match order {
+            Order::Drill { group } => {
+                self.failover.drill(&self.control, group, || self.overview().problems).await
+            }
+            order => {
+                orders::execute_and_note(&self.control, &self.migrations, order, user, consent)
+                    .await
+            }
+        }
+    }
+
+    /// What needs attention.
+    fn problems(&self, all: &BTreeMap<u16, Comparison>, silent: &[SilentPrimary]) -> Vec<Problem> {
+        let control = &self.control;
+        if let Some(outdated) = control.outdated_problem() {
+            // All others would be derived from the wrong product.
+            return vec![outdated];
+        }
+        let mut problems = problems::of_groups(control, &self.roles, &self.failover, all, silent);
+        problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
+        problems.extend(self.migrations.problems(control));
+        problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
+        problems.extend(self.observer.read(problems::of_sentinels));
+        problems.extend(control.read(problems::of_slots));
+        problems
+    }
+
+    pub(crate) fn overview(&self) -> ProductOverview {
+        let all = self.failover.compare(&self.control, None);
+        let silent_primaries = self.failover.silent_primaries(&self.control, &all);
+        ProductOverview {
+            wrong_roles: all.values().flat_map(Comparison::wrong_roles).cloned().collect(),
+            restart_losses: all
+                .iter()
+                .filter_map(|(id, one)| Some((*id, one.lineage.loss.clone()?)))
+                .collect(),
+            product: self.control.read(Product::clone),
+            problems: self.problems(&all, &silent_primaries),
+            failover: self.control.settings.failover.mode,
+            observations: self.observer.observations(&self.control.servers),
+            migrations: self.migrations.progress(),
+            draining: self.migrations.draining(),
+            is_paused: self.migrations.is_paused(),
+            keys_per_second: self.migrations.keys_per_second(),
+            events: self.control.events(),
+            requests: self.control.event_counts(),
+            missing_leases: self.control.leases.missing(),
+            epoch: self.control.epoch(),
+            silent_primaries,
+            maintained: self.control.maintained.borrow().keys().cloned().collect(),
+            failovers: self.control.losses.records(),
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Adds, starts, drains and removes proxies, and takes the product from them.
+//!
+//! | file            | content                                                    |
+//! |-----------------|------------------------------------------------------------|
+//! | `joining.rs`    | a proxy joins, with or without slots of its own            |
+//! | `departures.rs` | a proxy signs off, and returns                             |
+//! | `recovery.rs`   | replaces the product by the state of proxies, or a backup  |
+//! | `backups.rs`    | the format of a backup                                     |
+//! | `tables.rs`     | compares and takes over the slot table of a proxy          |
+
+mod backups;
+mod departures;
+mod joining;
+mod recovery;
+mod tables;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use admin_api::stats::Stats;
+use coordinator::CoordinatorError;
+use coordinator::codis3::Proxy;
+use slog::{info, warn};
+
+use self::backups::Backup;
+pub(crate) use self::joining::add_proxy;
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::guard::Consent;
+use crate::observer::Observations;
+use crate::orders::order::{Order, OrderResult};
+use crate::problems::{Problem, Remedy};
+use crate::product::{ProductChange, Refusal};
+use crate::proxies::Unanswered;
+use crate::proxies::codis_proxies;
+use crate::sentinels;
+
+/// A drained proxy is removed after so many rounds without clients. Load balancers need some seconds to notice
+/// that it is not ready any more.
+const IDLE_ROUNDS: u32 = 10;
+
+/// Reacts to the answers of proxies.
+#[derive(Default)]
+pub(crate) struct ProxyCare {
+    /// The rounds in which a drained proxy had no clients, by token.
+    idle: RefCell<BTreeMap<String, u32>>,
+}
+
+impl ProxyCare {
+    /// Forgets all other proxies.
+    pub(crate) fn retain(&self, is_known: impl Fn(&String) -> bool) {
+        self.idle.borrow_mut().retain(|token, _| is_known(token));
+    }
+
+    /// Whether the last client has left a proxy that is drained.
+    fn is_drained(&self, token: &str, stats: &Stats) -> bool {
+        let mut idle = self.idle.borrow_mut();
+        if !stats.draining || stats.closed || stats.sessions.alive > 0 {
+            idle.remove(token);
+            return false;
+        }
+        let rounds = idle.entry(token.to_owned()).or_default();
+        *rounds += 1;
+        // After an error, the next attempt is later.
+        rounds.is_multiple_of(IDLE_ROUNDS)
+    }
+
+    /// Starts, updates or removes a proxy after its answer.
+    pub(crate) async fn attend(
+        &self,
+        control: &Control,
+        proxy: &Proxy,
+        answer: Result<&Stats, &Unanswered>,
+        must_compare: bool,
+    ) {
+        let Ok(stats) = answer else { return };
+        if control.meet(proxy, stats).await.is_err() {
+            return;
+        }
+        if departures::has_ended(stats) {
+            // It may not have the address of this leader. After an error, the leader has resigned.
+            let _ = departures::remove(control, proxy, stats).await;
+            return;
+        }
+        if let Err(error) = sentinels::follow_proxy(control, stats).await {
+            warn!(control.log, "cannot follow the Sentinels"; "error" => %error);
+        }
+        if self.is_drained(&proxy.token, stats) {
+            let removed = remove_proxy(control, &proxy.token, false).await;
+            let error = removed.err().map(|error| error.to_string());
+            info!(control.log, "a drained proxy has no clients left and was stopped";
+                "proxy" => &proxy.admin_addr, "error" => &error);
+            let action = format!("remove the drained proxy {}", proxy.admin_addr);
+            control.note(OWN_NAME, action, error).await;
+        } else if !stats.online && !stats.closed {
+            if let Err(error) = bring_online(control, proxy).await {
+                warn!(control.log, "cannot start a proxy"; "proxy" => &proxy.admin_addr, "error" => error);
+            } else {
+                info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr);
+            }
+        } else if stats.online {
+            // After an error the next round tries again.
+            let _ = refresh(control, proxy, stats, must_compare).await;
+        }
+    }
+}
+
+/// Updates the slots of a proxy if they differ, and then its generation.
+async fn refresh(
+    control: &Control,
+    proxy: &Proxy,
+    stats: &Stats,
+    must_compare: bool,
+) -> Result<(), String> {
+    let is_behind = control.is_behind(stats);
+    if must_compare || is_behind || control.is_outdated(&proxy.token) {
+        control.compare_proxy(proxy).await?;
+    }
+    if is_behind { control.stamp(proxy).await } else { Ok(()) }
+}
+
+/// The proxies that were refused, do not answer, or have no lease.
+pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
+    let missing = control.leases.missing();
+    let problem = |proxy: &Proxy| {
+        let addr = &proxy.admin_addr;
+        if let Some(Err(error)) = last.proxies.get(&proxy.token).map(|one| &one.answer) {
+            let text = format!(
+                "the proxy {addr} does not answer ({}); slots cannot change until it does, or its process has ended and it is removed",
+                error.cause()
+            );
+            return Some(Problem::new("silent_proxy", text).with_remedy(Remedy {
+                label: "Remove the proxy".to_owned(),
+                command: format!("proxies remove {addr} --force"),
+                order: Order::RemoveProxy { token: proxy.token.clone(), is_forced: true },
+            }));
+        }
+        let reason = missing.get(&proxy.token)?;
+        let text = format!(
+            "the proxy {addr} has no lease ({reason}); no dead primary is replaced while it does not answer"
+        );
+        Some(Problem::new("missing_lease", text))
+    };
+    let mut problems = control.refused_proxies.problems();
+    control.read(|product| problems.extend(product.proxies().into_iter().filter_map(problem)));
+    problems
+}
+
+/// Queries the proxies at the beginning of a term. Afterwards, [`Control::may_act`] has its result.
+pub(crate) async fn begin(control: &Rc<Control>) -> Result<(), CoordinatorError> {
+    control.survey().await?;
+    departures::begin(control).await
+}
+
+/// Refuses an order while the dashboard is outdated, unless it may end that, or reports a newer proxy.
+pub(crate) fn check_order(control: &Control, order: &Order) -> Result<(), DashboardError> {
+    match order {
+        Order::Recover { .. } | Order::Restore { .. } | Order::AddProxy { .. } => Ok(()),
+        _ => control.check_current(),
+    }
+}
+
+/// Executes an order that signs a proxy off, or that saves or replaces the product.
+pub(crate) async fn execute(
+    control: &Control,
+    order: Order,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    Ok(OrderResult::Text(match order {
+        Order::Backup => backups::write(control)?,
+        Order::Restore { backup } => {
+            recovery::restore(control, Backup::parse(backup)?, consent).await?
+        }
+        Order::Recover { keeps_product } => {
+            recovery::recover(control, keeps_product, consent).await?
+        }
+        Order::SignOffProxy { addr } => {
+            return departures::sign_off(control, &addr).await.map(|()| OrderResult::Done);
+        }
+        // The caller executes all others.
+        _ => return Ok(OrderResult::Done),
+    }))
+}
+
+/// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
+pub(crate) async fn bring_online(control: &Control, proxy: &Proxy) -> Result<(), String> {
+    let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
+    control.fill_proxy(proxy).await.map_err(failed)?;
+    control.enroll(proxy, true).await.map_err(failed)?;
+    crate::proxies::expectations::send_first(control, proxy).await;
+    codis_proxies::check_joining(control, proxy).await.map_err(|refusal| refusal.to_string())?;
+    control.proxies.start(proxy).await.map_err(failed)?;
+    let sentinels = control.read(|product| product.sentinels().clone());
+    control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
+}
+
+pub(crate) async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardError> {
+    let proxy = known_proxy(control, token)?;
+    control.proxies.drain(&proxy).await.map_err(|error| {
+        DashboardError::Proxies(format!(
+            "the proxy {} cannot be drained: {error}; a codis-proxy can only be removed",
+            proxy.admin_addr
+        ))
+    })
+}
+
+/// Stops a proxy and removes it from the product.
+pub(crate) async fn remove_proxy(
+    control: &Control,
+    token: &str,
+    is_forced: bool,
+) -> Result<(), DashboardError> {
+    let proxy = known_proxy(control, token)?;
+    if let Err(error) = control.proxies.shut_down(&proxy).await {
+        if !is_forced {
+            return Err(DashboardError::Proxies(format!(
+                "the proxy {} does not stop: {error}; if its process has ended, remove it with force",
+                proxy.admin_addr
+            )));
+        }
+        warn!(control.log, "a proxy that does not answer was removed; it must not run any more";
+            "proxy" => &proxy.admin_addr, "error" => error);
+    }
+    control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
+    departures::forget(control, &proxy).await?;
+    control.leases.forget(token).await.map_err(DashboardError::Store)
+}
+
+pub(crate) fn known_proxy(control: &Control, token: &str) -> Result<Proxy, Refusal> {
+    let proxy = control.read(|product| product.proxy(token).cloned());
+    proxy.ok_or_else(|| Refusal::new(format!("the proxy {token} does not exist")))
+}
