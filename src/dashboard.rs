@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Actor as _;
+use admin_api::http::url_of;
 use admin_api::{addresses, auth, times};
 use anyhow::Context as _;
 use config::{DashboardConfig, StatePath, StoreName};
@@ -84,7 +85,7 @@ async fn serve(
     let server = server.context("start the HTTP server")?;
     let handle = server.handle();
     actix_rt::spawn(server);
-    info!(log, "the dashboard is started"; "address" => format!("http://{addr}"),
+    info!(log, "the dashboard is started"; "address" => url_of(addr, ""),
         "product" => &config.product_name, "stored_in" => place.to_string());
     notify(READY, log);
 

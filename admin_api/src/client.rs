@@ -18,6 +18,7 @@ use thiserror::Error;
 
 use crate::auth::{PROOF_HEADER, dashboard_xauth, fleet_proof, proxy_xauth};
 use crate::generation::{Announcement, GENERATION_HEADER};
+use crate::http::url_of;
 use crate::http::{ClientRequest, HttpClient, HttpError, Method, Response, one_line, send};
 use crate::model::Model;
 
@@ -145,7 +146,7 @@ impl ProxyClient {
     }
 
     fn request(&self, method: Method, path: &str) -> ClientRequest {
-        self.http.request(method, &format!("http://{}{path}", self.addr))
+        self.http.request(method, &url_of(&self.addr, path))
     }
 }
 
@@ -251,7 +252,8 @@ pub async fn sign_off(
     password: &Secret,
 ) -> Result<(), ApiError> {
     let xauth = dashboard_xauth(product_name);
-    let url = format!("http://{dashboard}/api/topom/proxy/offline/{}/{admin_addr}", xauth.expose());
+    let url =
+        url_of(dashboard, format!("/api/topom/proxy/offline/{}/{admin_addr}", xauth.expose()));
     let proof = fleet_proof(product_name, password, &[admin_addr.to_owned()]);
     let request = HttpClient::new(READ_TIMEOUT).request(Method::PUT, &url);
     let request = request.insert_header((PROOF_HEADER, proof.expose()));

@@ -20,6 +20,7 @@ use thiserror::Error;
 
 use crate::auth::{PROOF_HEADER, dashboard_xauth, fleet_proof};
 use crate::client::{ApiError, parse, successful};
+use crate::http::url_of;
 use crate::http::{HttpClient, Method, excerpt, send};
 
 /// The timeout for a connection to a dashboard.
@@ -77,7 +78,7 @@ pub async fn bring_online(
 ) -> Result<(), OnlineError> {
     let failed = |error| OnlineError::Failed { dashboard: dashboard.to_owned(), error };
     let http = HttpClient::new(CONNECT_TIMEOUT);
-    let request = http.request(Method::GET, &format!("http://{dashboard}/api/topom/model"));
+    let request = http.request(Method::GET, &url_of(dashboard, "/api/topom/model"));
     let response = send(request, Vec::new(), MODEL_TIMEOUT).await;
     let body = response.map_err(ApiError::from).and_then(successful).map_err(failed)?;
     let model: DashboardModel = parse(&body).map_err(failed)?;
@@ -90,7 +91,7 @@ pub async fn bring_online(
     }
     let xauth = dashboard_xauth(product_name);
     let path = format!("/api/topom/proxy/online/{}/{admin_addr}", xauth.expose());
-    let request = http.request(Method::PUT, &format!("http://{dashboard}{path}"));
+    let request = http.request(Method::PUT, &url_of(dashboard, path));
     let proof = fleet_proof(product_name, password, &[admin_addr.to_owned()]);
     let request = request.insert_header((PROOF_HEADER, proof.expose()));
     let response = send(request, Vec::new(), ONLINE_TIMEOUT).await;
@@ -104,7 +105,7 @@ pub async fn bring_online(
 pub async fn request_online(dashboard: &str, body: Vec<u8>) -> Result<(), OnlineError> {
     let failed = |error| OnlineError::Failed { dashboard: dashboard.to_owned(), error };
     let http = HttpClient::new(CONNECT_TIMEOUT);
-    let request = http.request(Method::POST, &format!("http://{dashboard}/api/proxy"));
+    let request = http.request(Method::POST, &url_of(dashboard, "/api/proxy"));
     let response =
         send(request, body, MODEL_TIMEOUT).await.map_err(|error| failed(error.into()))?;
     if response.status == STATUS_OK {

@@ -70,6 +70,11 @@ impl HttpClient {
     }
 }
 
+/// The URL of a path on a proxy or a dashboard.
+pub fn url_of(addr: impl std::fmt::Display, path: impl std::fmt::Display) -> String {
+    format!("http://{addr}{path}")
+}
+
 /// Sends a request and reads the response.
 ///
 /// # Errors

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auth::{PROOF_HEADER, fleet_proof};
 use crate::client::{ApiError, parse, successful};
+use crate::http::url_of;
 use crate::http::{HttpClient, Method, send};
 
 /// The route of dashboards for grants.
@@ -111,7 +112,7 @@ impl Grantor {
         method: Method,
         limit: Duration,
     ) -> Result<Bytes, ApiError> {
-        let request = http.request(method, &format!("http://{}{GRANTS_PATH}", self.addr));
+        let request = http.request(method, &url_of(&self.addr, GRANTS_PATH));
         let request = request.insert_header((PROOF_HEADER, self.proof.as_str()));
         let request = request.query(&GrantQuery { proxy: self.proxy.clone() });
         successful(send(request.map_err(|_| ApiError::Body)?, Vec::new(), limit).await?)

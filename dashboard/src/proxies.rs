@@ -16,6 +16,7 @@ use std::time::Duration;
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, successful};
 use admin_api::generation::{Announcement, FROM_DASHBOARD, Joined};
+use admin_api::http::url_of;
 use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
@@ -272,7 +273,7 @@ impl Proxies {
         query: &LivenessQuery,
     ) -> Option<BTreeMap<String, String>> {
         let proof = fleet_proof(&self.product_name, &self.password, &query.addrs());
-        let request = self.http.request(Method::GET, &format!("http://{addr}{LIVENESS_PATH}"));
+        let request = self.http.request(Method::GET, &url_of(addr, LIVENESS_PATH));
         let request = request.insert_header((PROOF_HEADER, proof.expose())).query(query).ok()?;
         let response = send(request, Vec::new(), OBSERVER_TIMEOUT).await.ok()?;
         let report: LivenessReport = parse(&successful(response).ok()?).ok()?;

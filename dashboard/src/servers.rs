@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::Connector;
 use net::client::within;
 use net::liveness::silent_servers;
 use net::{ClientError, Credentials, RedisClient};
@@ -347,7 +348,7 @@ impl Servers {
 
     async fn connect(&self, addr: &str) -> Result<RedisClient, ClientError> {
         let addr: BackendAddr = addr.parse().map_err(|error| invalid_addr(&error))?;
-        RedisClient::connect(&addr, &self.credentials, Duration::ZERO, REPLY_BYTES_MAX).await
+        Connector::new(&addr).with_credentials(&self.credentials).connect(REPLY_BYTES_MAX).await
     }
 }
 

@@ -28,6 +28,7 @@ use actix_rt::task::JoinHandle;
 use actors::topology::{FillSlots, QuerySlots, TopologyActor};
 use actors::worker::{Settings, Shared};
 use config::ClusterReads;
+use net::Connector;
 use net::client::{info_field, within};
 use net::{ClientError, RedisClient};
 use resp::value::Value;
@@ -279,7 +280,7 @@ impl Query {
     async fn ask(&self, addr: &BackendAddr) -> Result<Option<View>, ClientError> {
         let credentials = self.settings.credentials_of(addr);
         let mut client =
-            RedisClient::connect(addr, credentials, Duration::ZERO, REPLY_BYTES_MAX).await?;
+            Connector::new(addr).with_credentials(credentials).connect(REPLY_BYTES_MAX).await?;
         let info = client.execute(&[b"CLUSTER", b"INFO"]).await?;
         let info = info.as_str().unwrap_or_default();
         let field = |name| info_field(info, name).unwrap_or_default();

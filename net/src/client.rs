@@ -17,12 +17,11 @@ use bytes::{Bytes, BytesMut};
 use config::Secret;
 use resp::reply::{ReplyFramer, ReplyScan};
 use resp::value::Value;
-use routing::BackendAddr;
 use thiserror::Error;
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::timeout;
 
-use crate::socket::{self, Socket};
+use crate::socket::Socket;
 
 /// The user name and the password of a server, or of the proxy itself.
 #[derive(Clone, Debug, Default)]
@@ -113,26 +112,26 @@ pub struct RedisClient {
 }
 
 impl RedisClient {
-    /// Connects to a server and authenticates. Zero disables TCP keepalive.
-    ///
-    /// # Errors
-    /// The server is not reachable or refuses the credentials.
-    pub async fn connect(
-        addr: &BackendAddr,
+    pub(crate) fn new(io: Socket, reply_bytes_max: usize) -> Self {
+        Self {
+            io,
+            unread: BytesMut::new(),
+            framer: ReplyFramer::default(),
+            scanned: 0,
+            reply_bytes_max,
+        }
+    }
+
+    pub(crate) async fn authenticate(
+        &mut self,
         credentials: &Credentials,
-        keepalive: Duration,
-        reply_bytes_max: usize,
-    ) -> Result<Self, ClientError> {
-        let io = socket::connect(addr, keepalive).await?;
-        let (unread, framer) = (BytesMut::new(), ReplyFramer::default());
-        let mut client = Self { io, unread, framer, scanned: 0, reply_bytes_max };
+    ) -> Result<(), ClientError> {
         let password = credentials.password.expose().as_bytes();
         match credentials.user.as_bytes() {
-            _ if password.is_empty() => {}
-            b"" => drop(client.execute(&[b"AUTH", password]).await?),
-            user => drop(client.execute(&[b"AUTH", user, password]).await?),
+            _ if password.is_empty() => Ok(()),
+            b"" => self.execute(&[b"AUTH", password]).await.map(drop),
+            user => self.execute(&[b"AUTH", user, password]).await.map(drop),
         }
-        Ok(client)
     }
 
     /// Sends a request and returns the reply, which may be an error reply.

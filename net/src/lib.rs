@@ -2,7 +2,7 @@
 //!
 //! | module     | what it does                                                                    |
 //! |------------|---------------------------------------------------------------------------------|
-//! | [`socket`] | opens and configures every connection of the proxy; TLS for servers belongs here |
+//! | [`socket`] | hides the kind of a connection                                                   |
 //! | [`client`] | sends requests to one server and reads the replies                              |
 //! | [`pipe`]   | passes large values between sockets without copying them                        |
 //! | [`migrate`] | the arguments of `MIGRATE`                                                     |
@@ -12,12 +12,13 @@
 //! | [`sentinel`] | how Sentinels describe the primaries that they monitor                        |
 //! | [`backoff`] | the delays between attempts to connect                                         |
 //!
-//! Backend connections, Sentinels, the probe at start and the mover all connect through [`client`].
+//! Backend connections, Sentinels, the probe at start and the mover all use a [`Connector`].
 //! A backend connection then takes over the socket, because it pipelines the requests of many
 //! sessions.
 
 pub mod backoff;
 pub mod client;
+mod connector;
 pub mod liveness;
 #[cfg(feature = "sim")]
 pub mod memory;
@@ -30,4 +31,5 @@ pub mod socket;
 
 pub use backoff::Backoff;
 pub use client::{ClientError, Credentials, RedisClient};
+pub use connector::Connector;
 pub use socket::Socket;

@@ -15,7 +15,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::within;
-use crate::{ClientError, Credentials, RedisClient};
+use crate::connector::Connector;
+use crate::{ClientError, Credentials};
 
 /// The size limit for the reply to PING. An error is longer than `PONG`.
 const REPLY_BYTES_MAX: usize = 4096;
@@ -42,7 +43,7 @@ async fn why_silent(addr: &str, limit: Duration) -> Option<String> {
     let begun = Instant::now();
     let credentials = Credentials { user: String::new(), password: Secret::default() };
     let ping = async {
-        let client = RedisClient::connect(&addr, &credentials, Duration::ZERO, REPLY_BYTES_MAX);
+        let client = Connector::new(&addr).with_credentials(&credentials).connect(REPLY_BYTES_MAX);
         client.await?.request(&[b"PING"]).await.map(drop)
     };
     match within(limit, ping).await {

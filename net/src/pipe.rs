@@ -46,8 +46,7 @@ pub struct Pipe {
 impl Pipes {
     /// Moves up to `len` bytes from a socket into a pipe. `None` if it has moved nothing.
     pub fn fill(&self, io: &Socket, len: usize) -> Option<Pipe> {
-        #[cfg(feature = "sim")]
-        let Socket::Tcp(io) = io else { return None };
+        let io = io.as_plain()?;
         let mut pipe = self.take()?;
         // The pipe is empty, so only the socket can block.
         pipe.bytes = io.try_io(Interest::READABLE, || splice(io, &pipe.writer, len)).unwrap_or(0);
@@ -95,8 +94,7 @@ impl Pipe {
 
     /// Moves as many bytes to a socket as it accepts now, and returns their number.
     pub fn send(&mut self, io: &Socket) -> usize {
-        #[cfg(feature = "sim")]
-        let Socket::Tcp(io) = io else { return 0 };
+        let Some(io) = io.as_plain() else { return 0 };
         let sent = splice(&self.reader, io, self.bytes).unwrap_or(0);
         self.bytes -= sent;
         sent
@@ -105,8 +103,7 @@ impl Pipe {
 
 /// The next bytes of a socket, which stay in it. Empty if there are none.
 pub fn peek<'b>(io: &Socket, buffer: &'b mut [u8]) -> &'b [u8] {
-    #[cfg(feature = "sim")]
-    let Socket::Tcp(io) = io else { return &[] };
+    let Some(io) = io.as_plain() else { return &[] };
     let peek = || Ok(rustix::net::recv(io, &mut *buffer, RecvFlags::PEEK)?.0);
     let len = io.try_io(Interest::READABLE, peek).unwrap_or(0);
     buffer.get(..len).unwrap_or_default()

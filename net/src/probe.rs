@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use routing::BackendAddr;
 
-use crate::client::{ClientError, Credentials, RedisClient, info_field, within};
+use crate::client::{ClientError, Credentials, info_field, within};
+use crate::connector::Connector;
 
 /// More than any server sends as `INFO`.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
@@ -49,8 +50,11 @@ pub async fn probe(
 ) -> Result<ProbeReport, ClientError> {
     let info = within(limit, async {
         let keepalive = Duration::ZERO;
-        let mut client =
-            RedisClient::connect(addr, credentials, keepalive, REPLY_BYTES_MAX).await?;
+        let mut client = Connector::new(addr)
+            .with_credentials(credentials)
+            .with_keepalive(keepalive)
+            .connect(REPLY_BYTES_MAX)
+            .await?;
         client.info("default").await
     });
     Ok(parse(&info.await?))

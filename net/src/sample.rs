@@ -8,7 +8,8 @@ use std::time::Duration;
 use resp::value::Value;
 use routing::BackendAddr;
 
-use crate::client::{ClientError, Credentials, RedisClient};
+use crate::client::{ClientError, Credentials};
+use crate::connector::Connector;
 use crate::probe::Database;
 
 /// Elements per SCAN. The server is busy with them for less than a millisecond.
@@ -34,7 +35,11 @@ pub async fn sample(
     mut visit: impl FnMut(&[u8]),
 ) -> Result<(), ClientError> {
     let keepalive = Duration::ZERO;
-    let mut client = RedisClient::connect(addr, credentials, keepalive, REPLY_BYTES_MAX).await?;
+    let mut client = Connector::new(addr)
+        .with_credentials(credentials)
+        .with_keepalive(keepalive)
+        .connect(REPLY_BYTES_MAX)
+        .await?;
     for database in databases {
         client.execute(&[b"SELECT", database.index.to_string().as_bytes()]).await?;
         let mut cursor = b"0".to_vec();

@@ -1,50 +1,135 @@
 //! The sockets of the proxy, to clients and to servers.
 //!
-//! A [`Socket`] is tokio's `TcpStream`. With the feature `sim` it can also be one end of a pipe in
-//! memory (`memory`), so that a simulation can run the real actors on a simulated network.
-//!
-//! To add TLS for servers, make [`Socket`] an enum of both streams and do the TLS handshake in
-//! [`connect`]; every connection to a server is opened there.
+//! [`Socket`] hides the kind of a connection: TCP, or with the feature `sim` one end of a pipe in memory (`memory`). A new
+//! kind is a new case of `Stream`. Optimizations that need the descriptor ask for it with `Socket::as_plain`, and each has a
+//! way without it.
 
-use std::io;
+use std::io::{self, IoSlice};
 use std::os::fd::{AsFd as _, OwnedFd};
+use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use routing::BackendAddr;
 use rustix::net::SendFlags;
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::Interest;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::coop::has_budget_remaining;
 
-#[cfg(feature = "sim")]
-pub use crate::memory::{AcceptedSocket, Socket};
-
 /// A connection.
-#[cfg(not(feature = "sim"))]
-pub type Socket = TcpStream;
+#[derive(Debug)]
+pub struct Socket(Stream<TcpStream>);
 
 /// An accepted connection that is being sent from the listener's thread to a worker's thread.
-#[cfg(not(feature = "sim"))]
-pub type AcceptedSocket = std::net::TcpStream;
+#[derive(Debug)]
+pub struct AcceptedSocket(Stream<std::net::TcpStream>);
+
+#[derive(Debug)]
+enum Stream<T> {
+    Tcp(T),
+    #[cfg(any(test, feature = "sim"))]
+    Memory(tokio::io::DuplexStream),
+}
+
+macro_rules! with_stream {
+    ($stream:expr, |$io:ident| $body:expr) => {
+        match $stream {
+            Stream::Tcp($io) => $body,
+            #[cfg(any(test, feature = "sim"))]
+            Stream::Memory($io) => $body,
+        }
+    };
+}
+
+impl Socket {
+    /// The TCP connection, if its bytes are those of the protocol.
+    #[inline]
+    #[cfg_attr(
+        not(any(test, feature = "sim")),
+        expect(clippy::unnecessary_wraps, reason = "other builds have other streams")
+    )]
+    pub(crate) fn as_plain(&self) -> Option<&TcpStream> {
+        match &self.0 {
+            Stream::Tcp(io) => Some(io),
+            #[cfg(any(test, feature = "sim"))]
+            Stream::Memory(_) => None,
+        }
+    }
+}
+
+impl From<TcpStream> for Socket {
+    fn from(io: TcpStream) -> Self {
+        Self(Stream::Tcp(io))
+    }
+}
+
+#[cfg(any(test, feature = "sim"))]
+impl From<tokio::io::DuplexStream> for AcceptedSocket {
+    fn from(io: tokio::io::DuplexStream) -> Self {
+        Self(Stream::Memory(io))
+    }
+}
+
+impl AsyncRead for Socket {
+    #[inline]
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        with_stream!(&mut self.get_mut().0, |io| Pin::new(io).poll_read(cx, buffer))
+    }
+}
+
+impl AsyncWrite for Socket {
+    #[inline]
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        with_stream!(&mut self.get_mut().0, |io| Pin::new(io).poll_write(cx, bytes))
+    }
+
+    #[inline]
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        with_stream!(&mut self.get_mut().0, |io| Pin::new(io).poll_write_vectored(cx, pieces))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        with_stream!(&self.0, |io| io.is_write_vectored())
+    }
+
+    #[inline]
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        with_stream!(&mut self.get_mut().0, |io| Pin::new(io).poll_flush(cx))
+    }
+
+    #[inline]
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        with_stream!(&mut self.get_mut().0, |io| Pin::new(io).poll_shutdown(cx))
+    }
+}
 
 /// Connects to a server. Host names are resolved at each call. A `keepalive` of zero disables TCP
 /// keepalive.
 ///
 /// # Errors
 /// Those of the operating system.
-pub async fn connect(addr: &BackendAddr, keepalive: Duration) -> io::Result<Socket> {
+pub(crate) async fn connect(addr: &BackendAddr, keepalive: Duration) -> io::Result<Socket> {
     #[cfg(feature = "sim")]
     if let Some(connecting) = crate::memory::connect(addr) {
         let refused = |_| io::ErrorKind::ConnectionRefused.into();
-        return connecting.await.map(Socket::Memory).map_err(refused);
+        return connecting.await.map(|io| Socket(Stream::Memory(io))).map_err(refused);
     }
     let io = TcpStream::connect((addr.host(), addr.port())).await?;
     configure(&io, keepalive)?;
-    #[cfg(feature = "sim")]
-    let io = Socket::Tcp(io);
-    Ok(io)
+    Ok(io.into())
 }
 
 /// Sets the options of every TCP connection: small writes are sent immediately, and keepalive
@@ -66,10 +151,7 @@ pub fn configure(io: &TcpStream, keepalive: Duration) -> io::Result<()> {
 /// # Errors
 /// Those of the operating system.
 pub fn hand_over(io: TcpStream) -> io::Result<AcceptedSocket> {
-    let io = io.into_std()?;
-    #[cfg(feature = "sim")]
-    let io = AcceptedSocket::Tcp(io);
-    Ok(io)
+    Ok(AcceptedSocket(Stream::Tcp(io.into_std()?)))
 }
 
 /// Returns a second descriptor of a connection, for another process or another session.
@@ -77,8 +159,7 @@ pub fn hand_over(io: TcpStream) -> io::Result<AcceptedSocket> {
 /// # Errors
 /// Those of the operating system.
 pub fn duplicate(io: &Socket) -> io::Result<OwnedFd> {
-    #[cfg(feature = "sim")]
-    let Socket::Tcp(io) = io else { return Err(io::ErrorKind::Unsupported.into()) };
+    let Some(io) = io.as_plain() else { return Err(io::ErrorKind::Unsupported.into()) };
     io.as_fd().try_clone_to_owned()
 }
 
@@ -88,15 +169,12 @@ pub fn duplicate(io: &Socket) -> io::Result<OwnedFd> {
 /// Those of the operating system.
 pub fn attach(socket: OwnedFd) -> io::Result<Socket> {
     let io = TcpStream::from_std(socket.into())?;
-    #[cfg(feature = "sim")]
-    let io = Socket::Tcp(io);
-    Ok(io)
+    Ok(io.into())
 }
 
 /// Waits until a read would return something: bytes, the end, or an error.
 pub fn poll_readable(io: &Socket, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-    #[cfg(feature = "sim")]
-    let Socket::Tcp(io) = io else { return Poll::Ready(Ok(())) };
+    let Some(io) = io.as_plain() else { return Poll::Ready(Ok(())) };
     io.poll_read_ready(cx)
 }
 
@@ -114,8 +192,7 @@ impl InputWatch {
     /// Whether a read may return something. If not, the task is woken when that changes.
     #[inline]
     pub fn is_readable(&mut self, io: &Socket, cx: &mut Context<'_>) -> bool {
-        #[cfg(feature = "sim")]
-        let Socket::Tcp(io) = io else { return true };
+        let Some(io) = io.as_plain() else { return true };
         if io.try_io(Interest::READABLE, || Ok(())).is_ok() {
             self.is_registered = false;
             return true;
@@ -138,8 +215,7 @@ impl InputWatch {
 /// Those of the operating system.
 #[inline(always)]
 pub fn write_now(io: &Socket, bytes: &[u8]) -> io::Result<usize> {
-    #[cfg(feature = "sim")]
-    let Socket::Tcp(io) = io else { return Ok(0) };
+    let Some(io) = io.as_plain() else { return Ok(0) };
     // Rust programs ignore SIGPIPE.
     match rustix::net::send(io, bytes, SendFlags::empty()) {
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => Ok(0),
@@ -152,11 +228,36 @@ pub fn write_now(io: &Socket, bytes: &[u8]) -> io::Result<usize> {
 /// # Errors
 /// Those of the operating system.
 pub fn adopt(accepted: AcceptedSocket) -> io::Result<Socket> {
-    #[cfg(not(feature = "sim"))]
-    return TcpStream::from_std(accepted);
-    #[cfg(feature = "sim")]
-    match accepted {
-        AcceptedSocket::Tcp(io) => TcpStream::from_std(io).map(Socket::Tcp),
-        AcceptedSocket::Memory(io) => Ok(Socket::Memory(io)),
+    match accepted.0 {
+        Stream::Tcp(io) => TcpStream::from_std(io).map(Socket::from),
+        #[cfg(any(test, feature = "sim"))]
+        Stream::Memory(io) => Ok(Socket(Stream::Memory(io))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+
+    use super::*;
+    use crate::pipe::{self, Pipes};
+
+    #[tokio::test]
+    async fn without_a_descriptor_all_bytes_use_ordinary_reads_and_writes() {
+        let (near, mut far) = duplex(64);
+        let mut socket = adopt(near.into()).unwrap();
+        far.write_all(b"in").await.unwrap();
+        let mut cx = Context::from_waker(Waker::noop());
+        assert!(InputWatch::default().is_readable(&socket, &mut cx));
+        assert!(poll_readable(&socket, &mut cx).is_ready());
+        assert!(Pipes::default().fill(&socket, 2).is_none());
+        assert!(pipe::peek(&socket, &mut [0; 2]).is_empty());
+        assert_eq!(write_now(&socket, b"no").unwrap(), 0);
+        assert_eq!(duplicate(&socket).unwrap_err().kind(), io::ErrorKind::Unsupported);
+        socket.write_all(b"ok").await.unwrap();
+        let read = [socket.read_u16().await.unwrap(), far.read_u16().await.unwrap()];
+        assert_eq!(read.map(u16::to_be_bytes), [*b"in", *b"ok"]);
     }
 }

@@ -10,6 +10,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use net::Connector;
 use net::client::{command_name, within};
 use net::probe::databases;
 use net::socket::Socket;
@@ -103,8 +104,11 @@ impl ServerConn {
     ) -> Result<Self, ServerError> {
         let connected = async {
             let keepalive = Duration::ZERO;
-            let mut client =
-                RedisClient::connect(addr, credentials, keepalive, REPLY_BYTES_MAX).await?;
+            let mut client = Connector::new(addr)
+                .with_credentials(credentials)
+                .with_keepalive(keepalive)
+                .connect(REPLY_BYTES_MAX)
+                .await?;
             if let Some(name) = name {
                 client.execute(&[b"CLIENT", b"SETNAME", name.as_bytes()]).await?;
             }

@@ -326,7 +326,7 @@ impl Ha {
             done = match fences::remove_all(&self.api, addrs, &self.log).await {
                 Ok(()) => self.api.promote(group, &replica).await,
                 Err(reason) => Err(ChangeError::Other(format!(
-                    "stale fences: {}; {reason}; see docs/switching/codis3.md#stale-fences",
+                    "stale fences: {}; {reason}; see docs/switching/codis1-2-reborn.md#stale-fences",
                     addrs.join(" ")
                 ))),
             };

@@ -15,6 +15,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use admin_api::http::url_of;
 use admin_api::http::{HttpClient, Method, send};
 use coordinator::codis3::{Dashboard, Paths, Stored};
 use coordinator::{
@@ -142,7 +143,7 @@ async fn answers(http: &HttpClient, dashboard: &Dashboard) -> bool {
         if question > 0 {
             sleep(QUESTION_PAUSE).await;
         }
-        let url = format!("http://{}/api/topom/model", dashboard.admin_addr);
+        let url = url_of(&dashboard.admin_addr, "/api/topom/model");
         let request = http.request(Method::GET, &url);
         let Ok(response) = send(request, Vec::new(), ANSWER_TIMEOUT).await else { continue };
         // Another program may listen at the address by now.

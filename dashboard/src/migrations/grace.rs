@@ -7,8 +7,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use config::FailoverMode;
+use net::ClientError;
+use net::Connector;
 use net::client::within;
-use net::{ClientError, socket};
 use routing::{BackendAddr, SlotId};
 use slog::debug;
 use tokio::time::sleep;
@@ -99,6 +100,6 @@ impl Migrations {
 
 /// The system of a blocked server still accepts connections, or lets them wait.
 async fn refuses_connections(addr: &BackendAddr) -> bool {
-    let connected = async { Ok(socket::connect(addr, Duration::ZERO).await?) };
+    let connected = async { Ok(Connector::new(addr).open().await?) };
     matches!(within(RENEWAL_PERIOD, connected).await, Err(ClientError::Io(_)))
 }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::{ActionState, Proxy};
-use net::RedisClient;
+use net::Connector;
 use net::client::within;
 use routing::BackendAddr;
 use tokio::task::JoinSet;
@@ -117,7 +117,7 @@ async fn is_stock(control: &Control, addr: &BackendAddr) -> Option<bool> {
     let asked = async {
         let credentials = &control.settings.credentials;
         let mut client =
-            RedisClient::connect(addr, credentials, Duration::ZERO, REPLY_BYTES_MAX).await?;
+            Connector::new(addr).with_credentials(credentials).connect(REPLY_BYTES_MAX).await?;
         client.execute(&[b"COMMAND", b"INFO", MOVE_COMMAND]).await
     };
     let reply = within(CHECK_TIMEOUT, asked).await.ok()?;

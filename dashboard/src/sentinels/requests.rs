@@ -8,9 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use net::Connector;
 use net::client::within;
 use net::sentinel::{Fields, addr_of, group_of, name_of, servers};
-use net::{ClientError, Credentials, RedisClient};
+use net::{ClientError, RedisClient};
 use routing::BackendAddr;
 use tokio::net::lookup_host;
 
@@ -215,7 +216,7 @@ async fn converse(
 
 async fn connect(sentinel: &str) -> Result<RedisClient, ClientError> {
     let addr: BackendAddr = sentinel.parse().map_err(|error| invalid_addr(&error))?;
-    RedisClient::connect(&addr, &Credentials::default(), Duration::ZERO, REPLY_BYTES_MAX).await
+    Connector::new(&addr).connect(REPLY_BYTES_MAX).await
 }
 
 /// An error with what to do.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::worker::{Settings, Shared};
+use net::Connector;
 use net::client::within;
 use net::{ClientError, RedisClient};
 use routing::{BackendAddr, SlotId};
@@ -151,7 +152,7 @@ impl Node {
             Some(client) => client,
             None => {
                 let credentials = settings.credentials_of(addr);
-                RedisClient::connect(addr, credentials, Duration::ZERO, REPLY_BYTES_MAX).await?
+                Connector::new(addr).with_credentials(credentials).connect(REPLY_BYTES_MAX).await?
             }
         };
         let mut slots = Vec::new();

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use actix_rt::task::JoinHandle;
 use actors::worker::{Lease, Settings, Shared};
+use net::Connector;
 use net::client::{info_field, within};
 use net::{ClientError, RedisClient};
 use routing::BackendAddr;
@@ -128,7 +129,9 @@ impl Node {
             Some(client) => client,
             None => {
                 let credentials = settings.credentials_of(&self.addr);
-                RedisClient::connect(&self.addr, credentials, Duration::ZERO, REPLY_BYTES_MAX)
+                Connector::new(&self.addr)
+                    .with_credentials(credentials)
+                    .connect(REPLY_BYTES_MAX)
                     .await?
             }
         };

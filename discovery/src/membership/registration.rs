@@ -13,8 +13,8 @@
 //!
 //! Invariants:
 //!
-//! * G-1: the node of a proxy that may be alive is never changed.
-//! * G-2: a proxy that finds another one at its address gives up before it touches the fence.
+//! * W-1: the node of a proxy that may be alive is never changed.
+//! * W-2: a proxy that finds another one at its address gives up before it touches the fence.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ impl MembershipTask {
             let node = session.retry_until_ok(async |c| c.read(&path).await).await;
             let Some(node) = node.filter(|node| node.stat.is_ours) else { continue };
             // Two proxies that register at the same time see each other here. The later one gives up
-            // (G-2).
+            // (W-2).
             let earlier = self.find_conflict(session, me, Some(node.stat.created)).await;
             let Some(conflict) = earlier else { break };
             let _ = session.coordinator.delete(&path, None).await;
@@ -200,7 +200,7 @@ impl MembershipTask {
         }
     }
 
-    /// Whether a proxy is our predecessor (G-1) and may be replaced. Only the first registration of a
+    /// Whether a proxy is our predecessor (W-1) and may be replaced. Only the first registration of a
     /// process may do that: otherwise two machines with the same name would replace each other forever.
     fn may_replace(&self, other: &Proxy) -> bool {
         !self.has_registered && self.incarnations.is_predecessor(other)

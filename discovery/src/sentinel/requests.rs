@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use net::Connector;
 use net::client::info_field;
 use net::{ClientError, Credentials, RedisClient};
 use routing::BackendAddr;
@@ -56,11 +57,11 @@ pub(super) async fn run_id(
     credentials: &Credentials,
 ) -> Result<String, ClientError> {
     let mut client =
-        RedisClient::connect(server, credentials, Duration::ZERO, REPLY_BYTES_MAX).await?;
+        Connector::new(server).with_credentials(credentials).connect(REPLY_BYTES_MAX).await?;
     let info = client.info("server").await?;
     Ok(info_field(&info, "run_id").unwrap_or_default().to_owned())
 }
 
 async fn connect(sentinel: &BackendAddr, keepalive: Duration) -> Result<RedisClient, ClientError> {
-    RedisClient::connect(sentinel, &Credentials::default(), keepalive, REPLY_BYTES_MAX).await
+    Connector::new(sentinel).with_keepalive(keepalive).connect(REPLY_BYTES_MAX).await
 }

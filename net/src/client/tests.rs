@@ -4,6 +4,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::connector::Connector;
 
 const REPLY_BYTES_MAX: usize = 1024;
 
@@ -32,7 +33,7 @@ async fn run<T>(
     let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
     let addr = listener.local_addr().unwrap().to_string().parse().unwrap();
     let server = tokio::spawn(serve(listener, replies.into(), piece));
-    let connected = RedisClient::connect(&addr, credentials, Duration::ZERO, REPLY_BYTES_MAX);
+    let connected = Connector::new(&addr).with_credentials(credentials).connect(REPLY_BYTES_MAX);
     let result = client(connected.await).await;
     (result, server.await.unwrap())
 }

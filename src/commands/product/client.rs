@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use admin_api::client::{ApiError, successful};
+use admin_api::http::url_of;
 use admin_api::http::{HttpClient, Method, Response, send};
 use admin_api::moves::{SCRIPTS_ADVICE, SCRIPTS_RISK};
 use admin_api::product::ProductReport;
@@ -89,7 +90,7 @@ impl<'a> Client<'a> {
         query: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<String> {
-        let request = self.http.request(method, &format!("http://{}{path}", self.addr));
+        let request = self.http.request(method, &url_of(self.addr, path));
         let mut request = request.query(&query).context("write the request")?;
         if let Some(login) = self.login {
             let (user, password) = login.split_once(':').unwrap_or((login, ""));

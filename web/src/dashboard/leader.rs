@@ -8,6 +8,7 @@ use actix_web::http::header::{AUTHORIZATION, HeaderName};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse, web};
 use admin_api::auth::PROOF_HEADER;
+use admin_api::http::url_of;
 use admin_api::http::{HttpClient, send};
 use dashboard::{DashboardRole, LastTerm, QueryOverview};
 use slog::debug;
@@ -49,7 +50,7 @@ pub(super) async fn pass_on(
         return Err(Refusal::new("the leader is changing: try again in some seconds"));
     }
     debug!(admin.log, "passing a request on"; "leader" => &leader.admin_addr);
-    let url = format!("http://{}{}", leader.admin_addr, request.uri());
+    let url = url_of(&leader.admin_addr, request.uri());
     let client = HttpClient::new(CONNECT_TIMEOUT);
     let passed = client.request(request.method().as_str().parse().unwrap_or_default(), &url);
     let mut passed = passed.insert_header((PASSED_ON, user(request)));

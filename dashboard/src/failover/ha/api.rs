@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use admin_api::auth::dashboard_xauth;
 use admin_api::client::{ApiError, successful};
+use admin_api::http::url_of;
 use admin_api::http::{HttpClient, Method, Response, excerpt, send};
 use coordinator::codis3::{Dashboard, Group, GroupServer, Proxy, Sentinels};
 use serde::Deserialize;
@@ -216,7 +217,7 @@ impl Api {
     pub(super) async fn promote(&self, group: u16, replica: &str) -> Result<(), ChangeError> {
         match &self.dashboard {
             OldDashboardClient::Codis2(addr) => {
-                let url = format!("http://{addr}/api/server_group/{group}/promote");
+                let url = url_of(addr, format!("/api/server_group/{group}/promote"));
                 self.change(Method::POST, &url, replica_form(group, replica)).await
             }
             OldDashboardClient::Codis3(_) => {
@@ -229,7 +230,7 @@ impl Api {
     pub(super) async fn add_replica(&self, group: u16, server: &str) -> Result<(), ChangeError> {
         match &self.dashboard {
             OldDashboardClient::Codis2(addr) => {
-                let url = format!("http://{addr}/api/server_group/{group}/addServer");
+                let url = url_of(addr, format!("/api/server_group/{group}/addServer"));
                 self.change(Method::PUT, &url, replica_form(group, server)).await
             }
             OldDashboardClient::Codis3(_) => {
@@ -248,7 +249,7 @@ impl Api {
     }
 
     fn url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.dashboard)
+        url_of(&self.dashboard, path)
     }
 
     /// An empty list may be `null`.

@@ -15,6 +15,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use coordinator::{Coordinator, CoordinatorError, Kind, Timeouts, connect};
+use net::Connector;
 use slog::{Logger, info, warn};
 use tokio::net::lookup_host;
 use tokio::time::{sleep, timeout};
@@ -86,7 +87,7 @@ async fn watch_in_session(
                 }
             } else if reported.insert(addr.clone()) {
                 warn!(log, "a stale fence blocks promotions, and its proxy may still run"; "proxy" => addr,
-                    "help" => "docs/switching/codis3.md#stale-fences");
+                    "help" => "docs/switching/codis1-2-reborn.md#stale-fences");
             }
         }
         sleep(READ_PERIOD).await;
@@ -110,7 +111,7 @@ async fn is_refused(addr: &str) -> bool {
     let Ok(resolved) = lookup_host(addr).await else { return false };
     for addr in resolved {
         let Ok(addr) = addr.to_string().parse() else { return false };
-        let connected = net::socket::connect(&addr, Duration::ZERO).await;
+        let connected = Connector::new(&addr).open().await;
         if !connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
             return false;
         }

@@ -1,0 +1,57 @@
+//! How a server is reached. Every connection to a server or a Sentinel is opened here.
+
+use std::io;
+use std::time::Duration;
+
+use routing::BackendAddr;
+
+use crate::client::{ClientError, Credentials, RedisClient};
+use crate::socket::{self, Socket};
+
+/// See the module.
+#[derive(Clone, Copy, Debug)]
+pub struct Connector<'a> {
+    addr: &'a BackendAddr,
+    credentials: Option<&'a Credentials>,
+    keepalive: Duration,
+}
+
+impl<'a> Connector<'a> {
+    /// Without credentials and TCP keepalive.
+    #[must_use]
+    pub fn new(addr: &'a BackendAddr) -> Self {
+        Self { addr, credentials: None, keepalive: Duration::ZERO }
+    }
+
+    /// Lets [`Self::connect`] authenticate.
+    #[must_use]
+    pub fn with_credentials(self, credentials: &'a Credentials) -> Self {
+        Self { credentials: Some(credentials), ..self }
+    }
+
+    /// Sets the period of TCP keepalive. Zero disables it.
+    #[must_use]
+    pub fn with_keepalive(self, keepalive: Duration) -> Self {
+        Self { keepalive, ..self }
+    }
+
+    /// Opens a connection, and sends nothing.
+    ///
+    /// # Errors
+    /// Those of the operating system.
+    pub async fn open(self) -> io::Result<Socket> {
+        socket::connect(self.addr, self.keepalive).await
+    }
+
+    /// Opens a connection for replies up to this size, and authenticates.
+    ///
+    /// # Errors
+    /// The server is not reachable or refuses the credentials.
+    pub async fn connect(self, reply_bytes_max: usize) -> Result<RedisClient, ClientError> {
+        let mut client = RedisClient::new(self.open().await?, reply_bytes_max);
+        if let Some(credentials) = self.credentials {
+            client.authenticate(credentials).await?;
+        }
+        Ok(client)
+    }
+}
