@@ -180,7 +180,7 @@ impl BackendConnActor {
         let conversion = (status.target.mode.protocol == Protocol::Resp3).then(Box::default);
         let tracking = Tracking::of(&worker, status.target.mode);
         Self {
-            id: worker.backends.id_of(&status.target.addr),
+            id: worker.stats.backends.id_of(&status.target.addr),
             checks_misses: config.checks_misses() && status.target.role == BackendRole::Replica,
             requests_max: config.backend_max_pipeline,
             worker,
@@ -258,7 +258,7 @@ impl Handler<CloseConn> for BackendConnActor {
 
     fn handle(&mut self, _: CloseConn, ctx: &mut Self::Context) {
         take_batches(self);
-        self.worker.scripts.forget(self.id);
+        self.worker.servers.scripts.forget(self.id);
         tracking::end_tracking(self);
         if self.io.take().is_some() {
             self.worker.counters.backend_conns.sub(1);
@@ -368,7 +368,7 @@ impl BackendConnActor {
         match flushed {
             Poll::Ready(Err(error)) => Err(Loss::Io(error)),
             Poll::Ready(Ok(())) => {
-                self.out.release(&mut self.worker.out_pool.borrow_mut());
+                self.out.release(&mut self.worker.io.out_pool.borrow_mut());
                 Ok(())
             }
             Poll::Pending => Ok(()),
@@ -381,14 +381,15 @@ impl BackendConnActor {
             requests: self.in_flight.len(),
             requests_max: self.requests_max,
             reply_bytes: self.in_flight.reply_bytes(),
-            first_bytes: self.worker.first_replies.bytes(),
+            first_bytes: self.worker.servers.first_replies.bytes(),
             is_writable: self.out.len() < config.backend_waiting_bytes_max,
         }
     }
 
     #[inline(always)]
     fn accept(&mut self, batch: ForwardBatch) {
-        let has_scripts = self.worker.is_cluster && batch.requests.iter().any(|it| it.is_script);
+        let has_scripts =
+            self.worker.servers.is_cluster && batch.requests.iter().any(|it| it.is_script);
         // ORDER: it may send a request, which must not follow ASKING or CLIENT CACHING.
         let has_transactions = has_scripts && uses_transactions(self);
         match batch.before {
@@ -396,7 +397,7 @@ impl BackendConnActor {
             Before::Caching => tracking::mark_next(self),
             Before::Scripts | Before::Asking => prepare_repeated(self, &batch, has_transactions),
         }
-        self.out.acquire(&mut self.worker.out_pool.borrow_mut());
+        self.out.acquire(&mut self.worker.io.out_pool.borrow_mut());
         if has_transactions {
             scripts::write(&batch.requests, &batch.data, &batch.parts, &mut self.out);
         } else {
@@ -405,8 +406,9 @@ impl BackendConnActor {
         self.expect_shapes(&batch);
         let now_us = self.worker.clock.now_us();
         let is_replica = self.status.target.role == BackendRole::Replica;
-        let may_be_rerouted = (is_replica || self.worker.is_cluster) && batch.may_be_rerouted();
-        let reply_bytes = batch.reply_bytes(self.worker.first_replies.bytes());
+        let may_be_rerouted =
+            (is_replica || self.worker.servers.is_cluster) && batch.may_be_rerouted();
+        let reply_bytes = batch.reply_bytes(self.worker.servers.first_replies.bytes());
         let mut run = Run::new(Some(batch.reply_to), batch.requests, now_us);
         run.reply_bytes = reply_bytes;
         run.has_transactions = has_transactions;

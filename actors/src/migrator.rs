@@ -2,7 +2,7 @@
 //!
 //! A migrating slot has a source, which may still have some of its keys, and a target, its primary.
 //! Before a request is sent to the target, the source must release its keys: it moves them, or replies
-//! that it does not have them. `docs/internals/key-migration.md` describes the rules (M-1 to M-6) and the
+//! that it does not have them. `docs/internals/key-migration.md` describes the rules (N-1 to N-6) and the
 //! commands for the servers.
 //!
 //! | message         | from             | effect                                                 |
@@ -279,7 +279,7 @@ impl MigratorActor {
     }
 
     /// Forwards the requests that can be executed now, beginning with the first ones for some keys
-    /// (M-3).
+    /// (N-3).
     fn advance(&mut self, keys: Keys) {
         let mut keys = keys.into_vec();
         while let Some(key) = keys.pop() {
@@ -300,7 +300,7 @@ impl MigratorActor {
         }
     }
 
-    /// INVARIANT M-1: the source has released every key of the request.
+    /// INVARIANT N-1: the source has released every key of the request.
     fn forward_to_target(&self, waiting: Waiting) {
         let Waiting { reply_to, mode, frame: data, request, migration, .. } = waiting;
         let before = if mode.is_marked { Before::Caching } else { Before::Nothing };
@@ -325,7 +325,7 @@ impl MigratorActor {
 
     /// Sends the commands and reports that the handled message has made possible.
     // ORDER: a drained slot is reported after its last request was forwarded, so that the fence of
-    // the round is put behind this request (M-5).
+    // the round is put behind this request (N-5).
     #[expect(clippy::disallowed_methods, reason = "BOUND: one per round")]
     fn finish_message(&mut self) {
         self.send_moves();

@@ -249,12 +249,12 @@ impl Handler<Tick> for RouterActor {
         self.load.tick();
         self.check_lease();
         self.fail_expired();
-        if self.worker.is_cluster {
+        if self.worker.servers.is_cluster {
             redirect::tick(self);
         }
         self.ticks = self.ticks.wrapping_add(1);
         if self.ticks.is_multiple_of(TICKS_PER_NOTICE) {
-            self.worker.idle_conns.close_idle();
+            self.worker.servers.idle_conns.close_idle();
             if let Some(writes) = &mut self.own_writes {
                 writes.remove_expired(self.worker.clock.now_ms());
             }
@@ -284,7 +284,7 @@ impl RouterActor {
             SlotRoute::Migrating(route) => self.migrate(batch, request, route),
             SlotRoute::Backends(route) => match &request.fan_out {
                 Some(keys)
-                    if self.worker.is_cluster
+                    if self.worker.servers.is_cluster
                         || !self.routes.are_same(keys.slots(), SlotRoute::Backends(route))
                         || split::needs_exists_by_key(&self.worker, keys) =>
                 {
@@ -352,7 +352,7 @@ impl RouterActor {
         while let Some(backend) = self.touched.pop() {
             let Some(pending) = self.pending.get_mut(backend.0) else { continue };
             // The list keeps its memory for the next batch.
-            let mut requests = self.worker.spares.forwarded.take_for_batch(pending.len());
+            let mut requests = self.worker.io.spares.forwarded.take_for_batch(pending.len());
             requests.extend_from_slice(pending);
             pending.clear();
             let mode = batch.mode;
@@ -367,7 +367,7 @@ impl RouterActor {
     /// Sends requests to a backend.
     #[inline(always)]
     fn send(&mut self, backend: BackendIndex, mode: ConnMode, batch: ForwardBatch) {
-        // Requests of one batch have one class (E-1).
+        // Requests of one batch have one class.
         let class = batch.requests.first().map_or(ReplyClass::Small, |first| first.reply.class());
         match self.conn(backend, mode, class) {
             Some(conn) => conn.batches.send(batch),

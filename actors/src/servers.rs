@@ -139,7 +139,12 @@ impl Servers {
             })
             .collect();
         let (reply_to, answers) = Answers::collect(requests.len(), self.answer_limits());
-        self.worker.batches.send(RouteBatch { reply_to, mode, data: Bytes::from(data), requests });
+        self.worker.io.batches.send(RouteBatch {
+            reply_to,
+            mode,
+            data: Bytes::from(data),
+            requests,
+        });
         answers.await
     }
 
@@ -160,7 +165,7 @@ impl Servers {
         let request_len = u32::try_from(request.len()).unwrap_or(u32::MAX);
         let commands = &self.worker.commands;
         let command = self.worker.with_args(&request, |args| commands.lookup(args.get(0)?));
-        self.worker.batches.send(RouteBatch {
+        self.worker.io.batches.send(RouteBatch {
             reply_to,
             mode,
             data: request,
@@ -228,7 +233,7 @@ impl Servers {
     /// a moment, in which the slots are queried.
     pub(crate) async fn is_redirected(&self, reply: &[u8]) -> bool {
         let refusal = reply.strip_prefix(DISCARDED).or_else(|| reply.strip_prefix(b"-"));
-        let is_redirected = self.worker.is_cluster
+        let is_redirected = self.worker.servers.is_cluster
             && refusal.is_some_and(|text| REDIRECTIONS.iter().any(|code| text.starts_with(code)));
         if is_redirected {
             self.worker.shared.redirects.suspect();
@@ -240,7 +245,9 @@ impl Servers {
     /// If a reply says that a primary of a Redis Cluster has become a replica, waits until the servers differ from `list`. Returns
     /// whether they do.
     pub(crate) async fn follow_failover(&self, list: &ServerList, reply: &[u8]) -> bool {
-        if !self.worker.is_cluster || !REPLICA_ERRORS.iter().any(|text| reply.starts_with(text)) {
+        if !self.worker.servers.is_cluster
+            || !REPLICA_ERRORS.iter().any(|text| reply.starts_with(text))
+        {
             return false;
         }
         for _ in 0..FAILOVER_TRIES_MAX {

@@ -1,14 +1,14 @@
 //! The connection of one client: reads requests and writes their replies in order.
 //!
 //! ```text
-//! socket ─► pump: read ─► requests: frame, plan ─┬─ commands: run ───► window ─► out ─► socket
+//! socket ─► pump: read ─► entry: frame, stages ──┬─ commands: run ───► window ─► out ─► socket
 //!                                                ├─ error ───────────►   ▲
 //!                                                └─ RouteBatch ─► router ... Reply
 //! ```
 //!
 //! A session has three parts:
 //!
-//! * the connection: this actor with its socket, buffers and window (`pump`, `requests`, `replies`, `window`);
+//! * the connection: this actor with its socket, buffers and window (`pump`, `entry`, `replies`, `window`);
 //! * [`ClientState`]: what the client has set, such as the database and the protocol version. It
 //!   never reaches a backend connection, because clients share those;
 //! * the commands that the proxy answers itself (`commands`): functions over the client's state and
@@ -78,6 +78,7 @@ use crate::subscribers::Subscribers;
 use crate::supervisor::{SessionEnded, SupervisorActor};
 use crate::worker::{BufferGauge, ClientSlot, Worker};
 use client_state::ClientState;
+use entry::state::StageState;
 use joined_replies::JoinedReplies;
 use large_requests::LargeRequests;
 use pushes::Pushes;
@@ -121,6 +122,21 @@ enum Phase {
     Lingering,
 }
 
+/// What the client has sent, before it becomes requests.
+struct Input {
+    watch: InputWatch,
+    /// Whether the client has closed its side of the connection.
+    is_half_closed: bool,
+    framer: RequestFramer,
+    /// The beginning of an incomplete request.
+    partial: BytesMut,
+    /// The least number of bytes that `partial` lacks.
+    missing: usize,
+    large: LargeRequests,
+    /// Complete requests that wait for room in the window.
+    stalled: Bytes,
+}
+
 /// See the module.
 pub struct SessionActor {
     worker: Rc<Worker>,
@@ -129,24 +145,9 @@ pub struct SessionActor {
     /// Counts the client until the session is dropped.
     slot: ClientSlot,
     io: Socket,
-    input_watch: InputWatch,
     phase: Phase,
-    /// Whether the client has closed its side of the connection.
-    is_half_closed: bool,
-    /// Whether the next request waits for the replies to all earlier ones.
-    waits_for_replies: bool,
-    /// Only with a Redis Cluster.
-    keys_in_flight: Option<Box<key_order::KeysInFlight>>,
-    /// Only used with replicas of a Redis Cluster.
-    reads_in_flight: replica_reads::ReadsInFlight,
-    framer: RequestFramer,
-    /// The beginning of an incomplete request.
-    input: BytesMut,
-    /// The least number of bytes that `input` lacks.
-    input_missing: usize,
-    large: LargeRequests,
-    /// Complete requests that wait for room in the window.
-    stalled: Bytes,
+    input: Input,
+    stages: StageState,
     window: ReplyWindow,
     reply_sizes: ReplySizes,
     out: OutBuffer,
@@ -154,8 +155,6 @@ pub struct SessionActor {
     close_reason: CloseReason,
     /// The command that is cancelled if the client disconnects.
     cancellable: Option<AbortHandle>,
-    /// An EVALSHA that is repeated if the server does not have the script.
-    sent_script: Option<Box<entry::evalsha::Sent>>,
     replica_link: Option<Box<replica_link::ReplicaLink>>,
     /// The requests whose cost is measured for the hot keys.
     measured: hot_keys::MeasuredRequests,
@@ -200,7 +199,17 @@ impl SessionActor {
         let limits = authentication::request_limits(settings, client.is_authenticated());
         let window = ReplyWindow::new(settings.window_limits());
         Self {
-            framer: RequestFramer::new(limits),
+            input: Input {
+                watch: InputWatch::default(),
+                is_half_closed: false,
+                framer: RequestFramer::new(limits),
+                partial: BytesMut::new(),
+                missing: 0,
+                large: LargeRequests::default(),
+                stalled: Bytes::new(),
+            },
+            stages: StageState::default(),
+            phase: Phase::Open,
             window: window.expanding(worker.value_codec.clone()),
             reply_sizes: ReplySizes::default(),
             client,
@@ -208,21 +217,10 @@ impl SessionActor {
             links,
             slot,
             io,
-            input_watch: InputWatch::default(),
-            phase: Phase::Open,
-            is_half_closed: false,
-            waits_for_replies: false,
-            keys_in_flight: None,
-            reads_in_flight: replica_reads::ReadsInFlight::default(),
-            input: BytesMut::new(),
-            input_missing: 0,
-            large: LargeRequests::default(),
-            stalled: Bytes::new(),
             out: OutBuffer::default(),
             pushes: Pushes::default(),
             close_reason: CloseReason::ByClient,
             cancellable: None,
-            sent_script: None,
             replica_link: None,
             measured: hot_keys::MeasuredRequests::new(),
             successor: None,
@@ -291,7 +289,7 @@ impl Handler<DrainSession> for SessionActor {
         } else if matches!(self.phase, Phase::Open | Phase::Holding | Phase::Leaving) {
             self.close_reason = CloseReason::Shutdown;
             self.phase = Phase::Draining;
-            self.stalled = Bytes::new();
+            self.input.stalled = Bytes::new();
         }
     }
 }
@@ -316,7 +314,7 @@ impl SessionActor {
         let record = &self.client.record;
         record.in_flight.set(self.window.len());
         // While complete requests wait, the session does not read the rest of the next one.
-        record.is_partial.set(!self.input.is_empty() && self.stalled.is_empty());
+        record.is_partial.set(!self.input.partial.is_empty() && self.input.stalled.is_empty());
         if record.unsent_bytes.replace(self.out.len()) == 0 {
             record.write_ms.set(self.worker.clock.now_ms());
         }
@@ -324,7 +322,8 @@ impl SessionActor {
             return Err(CloseReason::OutputLimit);
         }
         // Requests in flight count until their reply, because their bytes may wait for a backend.
-        let requests = self.input.len() + self.stalled.len() + self.window.request_bytes();
+        let requests =
+            self.input.partial.len() + self.input.stalled.len() + self.window.request_bytes();
         record.request_bytes.set(requests);
         record.queued.set(self.client.transaction.len());
         let requests = requests

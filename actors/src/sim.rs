@@ -29,6 +29,6 @@ pub fn add_client(
     };
     let id = shared.next_client_id.fetch_add(1, Ordering::Relaxed);
     let slot = ClientSlot::take(counters);
-    let io = AcceptedSocket::Memory(io);
+    let io = AcceptedSocket::from(io);
     supervisor.do_send(NewClient { io, peer, local: shared.listen, id, slot, handed: None });
 }

@@ -195,7 +195,7 @@ impl Workers {
     pub fn readiness(&self) -> impl Future<Output = Vec<Finding>> + 'static {
         let answers = self.ask(|supervisor| {
             let worker = supervisor.worker();
-            worker.readiness.borrow().findings(&worker.commands)
+            worker.stats.readiness.borrow().findings(&worker.commands)
         });
         let scripts = readiness::scripts(self.shared.script_calls());
         async move { readiness::joined(answers.await.into_iter().flatten().chain(scripts)) }

@@ -107,7 +107,7 @@ impl Subscribers {
 
     /// Opens and closes connections when slots get other servers, until there are no topics.
     async fn follow_slots(self: Rc<Self>) {
-        let mut table = self.worker.servers.subscribe();
+        let mut table = self.worker.servers.with_slots.subscribe();
         let mut nodes = self.worker.shared.redirects.primaries.subscribe();
         // The table may have changed since the first connections were opened.
         let mut is_changed = true;
@@ -116,7 +116,7 @@ impl Subscribers {
             let servers = self.servers(has_all_nodes);
             if self.connect(&servers) || is_changed {
                 for conn in &self.state.borrow().conns {
-                    conn.link.add(Change::Slots(self.worker.slot_owners.layout()));
+                    conn.link.add(Change::Slots(self.worker.servers.slot_owners.layout()));
                 }
             }
             if self.close_unused(&servers) {
@@ -138,7 +138,7 @@ impl Subscribers {
 
     /// The servers that have slots, and optionally the other primaries of a Redis Cluster.
     fn servers(&self, has_all_nodes: bool) -> Vec<BackendAddr> {
-        let mut servers = self.worker.servers.borrow().clone();
+        let mut servers = self.worker.servers.with_slots.borrow().clone();
         if has_all_nodes {
             let nodes = self.worker.shared.redirects.primaries.borrow();
             let others: Vec<_> = nodes.values().filter(|it| !servers.contains(it)).collect();
@@ -150,7 +150,7 @@ impl Subscribers {
     /// Opens the missing connections. Returns whether they replace others.
     fn connect(self: &Rc<Self>, servers: &[BackendAddr]) -> bool {
         let (worker, conns) = (&self.worker, &mut self.state.borrow_mut().conns);
-        let with_slots = worker.servers.borrow();
+        let with_slots = worker.servers.with_slots.borrow();
         for conn in conns.iter() {
             if worker.shared.redirects.demotions.of(&conn.addr).is_outdated(conn.opened) {
                 conn.link.is_outdated.set(true);
@@ -173,7 +173,7 @@ impl Subscribers {
         for conn in &new {
             conn.link.replaced_in.take();
         }
-        let is_succession = !old.is_empty() && !new.is_empty() && !worker.is_cluster;
+        let is_succession = !old.is_empty() && !new.is_empty() && !worker.servers.is_cluster;
         if is_succession {
             let succession =
                 Rc::new(Succession::new(new.iter().map(|it| it.addr.clone()).collect()));

@@ -353,7 +353,7 @@ impl SupervisorActor {
         }
         if self.ticks.is_multiple_of(TICKS_PER_REPORT) {
             self.report_hot_keys();
-            self.worker.pipes.close_empty();
+            self.worker.io.pipes.close_empty();
             self.worker.counters.busy.set(self.cpu.read());
         }
         if self.ticks.is_multiple_of(TICKS_PER_SWEEP) {
@@ -365,7 +365,7 @@ impl SupervisorActor {
 
     /// Adds the requests since the last call to the hot keys of the proxy.
     pub(crate) fn report_hot_keys(&self) {
-        let found = self.worker.sampler.borrow_mut().take();
+        let found = self.worker.stats.sampler.borrow_mut().take();
         self.worker.shared.hot_keys.add(self.worker.index, &found);
     }
 
@@ -470,7 +470,7 @@ impl SupervisorActor {
 
     /// The slow requests of the worker.
     pub(crate) fn slow_log(&self) -> RefMut<'_, SlowLog> {
-        self.worker.slow_log.borrow_mut()
+        self.worker.stats.slow_log.borrow_mut()
     }
 
     fn matching<'s>(&'s self, filter: &'s ClientFilter) -> impl Iterator<Item = &'s Client> {

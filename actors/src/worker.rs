@@ -16,6 +16,7 @@ pub(crate) mod log_limit;
 mod pause;
 mod replica_leases;
 mod spares;
+mod subjects;
 mod thresholds;
 
 use std::cell::{Cell, RefCell};
@@ -29,36 +30,26 @@ use std::time::{Duration, SystemTime};
 use actix::Message;
 use command::{Args, CommandRules, CommandTable};
 use config::{Compression, Config, CrossSlot};
-use hot_keys::Sampler;
 use net::Credentials;
-use net::pipe::Pipes;
 use resp::request::{Framed, RequestFramer, RequestLimits};
 use routing::{BackendAddr, KeySpace};
 use slog::Logger;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::auth::failed_logins::FailedLogins;
 use crate::auth::users::ClientUsers;
 use crate::hot_keys::HotKeys;
-use crate::io::local_queue::LocalQueue;
-use crate::io::{ReadArena, WriteTimer};
-use crate::message::expected_reply::FirstReplies;
-use crate::message::route_batch::RouteBatch;
 use crate::migrator::MoveTurns;
 use crate::redirects::Redirects;
 use crate::replication::connected::Replicas;
-use crate::scripts::{LoadedScripts, ScriptStore};
+use crate::scripts::ScriptStore;
 use crate::servers::busy_servers::BusyServers;
 use crate::servers::expected_primaries::ExpectedPrimaries;
-use crate::servers::idle_conns::IdleConns;
-use crate::servers::slot_owners::SlotOwners;
 use crate::session::blocked_clients::BlockedClients;
 use crate::session::dialect_rules::dialect_of;
 use crate::session::entry::forwarded_commands::ForwardedCommands;
 use crate::session::window::WindowLimits;
 use crate::stats::monitors::Monitors;
-use crate::stats::readiness::Readiness;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 use crate::subscribers::totals::Totals;
 use crate::tracking::TrackingClients;
@@ -70,6 +61,7 @@ pub use self::counters::{CommandCounters, WorkerCounters};
 pub use self::lifecycle::Lifecycle;
 pub(crate) use self::pause::{Pause, PauseOrder};
 pub use self::replica_leases::ReplicaLeases;
+use self::subjects::{WorkerIo, WorkerServers, WorkerStats};
 pub use self::thresholds::Thresholds;
 pub use crate::worker::lease::Lease;
 
@@ -318,42 +310,16 @@ pub(crate) struct Worker {
     pub(crate) commands: Arc<CommandTable>,
     pub(crate) counters: Arc<WorkerCounters>,
     pub(crate) clock: Clock,
-    pub(crate) arena: RefCell<ReadArena>,
-    pub(crate) pipes: Pipes,
-    pub(crate) out_pool: RefCell<OutPool>,
-    pub(crate) spares: spares::Spares,
-    /// Ends the delays of writes to clients.
-    pub(crate) write_timer: WriteTimer,
-    /// The buffer for the positions of the arguments of a request.
-    pub(crate) spans: RefCell<Vec<resp::request::Span>>,
     pub(crate) forwarded: ForwardedCommands,
-    /// Requests for the router.
-    pub(crate) batches: LocalQueue<RouteBatch>,
-    pub(crate) backends: BackendNames,
-    pub(crate) slow_log: RefCell<SlowLog>,
     pub(crate) failed_logins: FailedLogins,
     pub(crate) log: Logger,
-    pub(crate) first_replies: FirstReplies,
-    /// All slots are on one server, and none migrates. False with `cross_slot = "strict"`.
-    pub(crate) has_one_server: Cell<bool>,
-    /// The servers are the nodes of a Redis Cluster.
-    pub(crate) is_cluster: bool,
-    /// Idle connections for single clients.
-    pub(crate) idle_conns: IdleConns,
-    /// The servers that have slots. The router updates them.
-    pub(crate) servers: watch::Sender<Vec<BackendAddr>>,
-    pub(crate) scripts: LoadedScripts,
     /// `None` if values are not compressed.
     pub(crate) value_codec: Option<Rc<ValueCodec>>,
-    pub(crate) slot_owners: SlotOwners,
     pub(crate) tracking: TrackingClients,
-    /// Requests that take at least this time are slow, in microseconds; `u32::MAX`: none is.
-    pub(crate) slow_us: Cell<u32>,
     pub(crate) pause: Rc<Pause>,
-    /// Counts requests for the hot keys.
-    pub(crate) sampler: RefCell<Sampler>,
-    /// Commands that would fail with several servers.
-    pub(crate) readiness: RefCell<Readiness>,
+    pub(crate) io: WorkerIo,
+    pub(crate) stats: WorkerStats,
+    pub(crate) servers: WorkerServers,
 }
 
 impl Worker {
@@ -369,31 +335,24 @@ impl Worker {
             commands: Arc::clone(&shared.commands),
             counters,
             clock: Clock::since(shared.started),
-            arena: RefCell::default(),
-            pipes: Pipes::default(),
-            out_pool: RefCell::default(),
-            spares: spares::Spares::default(),
-            write_timer: WriteTimer::default(),
-            spans: RefCell::default(),
             forwarded: ForwardedCommands::default(),
-            batches: LocalQueue::default(),
-            backends: BackendNames::default(),
-            slow_log: RefCell::new(slow_log),
             failed_logins: FailedLogins::default(),
             log,
-            first_replies: FirstReplies::default(),
-            has_one_server: Cell::default(),
-            is_cluster: !shared.settings.config.cluster.is_empty(),
-            idle_conns: IdleConns::default(),
-            servers: watch::Sender::default(),
-            scripts: LoadedScripts::default(),
             value_codec,
-            slot_owners: SlotOwners::default(),
             tracking: TrackingClients::default(),
-            slow_us: Cell::new(shared.thresholds.slow_us()),
             pause: Rc::default(),
-            sampler: RefCell::default(),
-            readiness: RefCell::default(),
+            io: WorkerIo::default(),
+            stats: WorkerStats {
+                backends: BackendNames::default(),
+                slow_log: RefCell::new(slow_log),
+                slow_us: Cell::new(shared.thresholds.slow_us()),
+                sampler: RefCell::default(),
+                readiness: RefCell::default(),
+            },
+            servers: WorkerServers {
+                is_cluster: !shared.settings.config.cluster.is_empty(),
+                ..WorkerServers::default()
+            },
             shared,
         }
     }
@@ -401,8 +360,8 @@ impl Worker {
     /// Uses the current [`Thresholds`].
     pub(crate) fn update_thresholds(&self) {
         let thresholds = &self.shared.thresholds;
-        self.slow_us.set(thresholds.slow_us());
-        self.slow_log.borrow_mut().limit(thresholds.slow_log_len(), thresholds.latency_ms());
+        self.stats.slow_us.set(thresholds.slow_us());
+        self.stats.slow_log.borrow_mut().limit(thresholds.slow_log_len(), thresholds.latency_ms());
     }
 
     /// Parses a request again that was framed before, and calls `read` with its arguments.
@@ -411,12 +370,12 @@ impl Worker {
         frame: &[u8],
         read: impl FnOnce(&Args<'_>) -> T,
     ) -> Option<T> {
-        let mut spans = self.spans.take();
+        let mut spans = self.io.spans.take();
         let mut framer = RequestFramer::new(self.settings.request_limits());
         let framed = framer.next(frame, &mut spans);
         let is_request = matches!(framed, Ok(Framed::Request { .. }));
         let result = is_request.then(|| read(&Args::new(frame, &spans)));
-        self.spans.replace(spans);
+        self.io.spans.replace(spans);
         result
     }
 }

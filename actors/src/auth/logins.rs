@@ -148,7 +148,7 @@ impl Logins {
         let mut request = Vec::new();
         resp::encode::request(&mut request, &[b"ACL", b"GETUSER", user.as_bytes()]);
         let (request, mut running) = (Bytes::from(request), JoinSet::new());
-        let addrs = self.worker.servers.borrow().clone();
+        let addrs = self.worker.servers.with_slots.borrow().clone();
         for (index, addr) in addrs.into_iter().enumerate() {
             let (servers, request) = (self.servers.clone(), request.clone());
             running.spawn_local(async move {

@@ -92,14 +92,14 @@ impl DryRun {
         let (command, keys) = (commands.plan(args).command, commands.request_keys(args));
         let mut servers = Vec::new();
         for key in &keys {
-            let owner = worker.slot_owners.of(commands.key_space().slot_of(key));
-            let addr = owner.and_then(|id| worker.backends.addr_of(id));
+            let owner = worker.servers.slot_owners.of(commands.key_space().slot_of(key));
+            let addr = owner.and_then(|id| worker.stats.backends.addr_of(id));
             servers.extend(addr.filter(|addr| !servers.contains(addr)));
         }
         if let Some(Policy::Local(LocalCommand::AllServers(_) | LocalCommand::Operator(_))) =
             command.map(Command::policy)
         {
-            servers.clone_from(&worker.servers.borrow());
+            servers.clone_from(&worker.servers.with_slots.borrow());
         }
         let (name, scope) = match command {
             Some(command) => (command.name().as_bytes(), required_scope(command, args)),

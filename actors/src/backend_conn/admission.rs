@@ -50,7 +50,7 @@ impl Admission {
 }
 
 impl ForwardBatch {
-    /// The class of its requests. All have the same one (E-1).
+    /// The class of its requests. All have the same one.
     pub(super) fn class(&self) -> ReplyClass {
         self.requests.first().map_or(ReplyClass::Small, |first| first.reply.class())
     }

@@ -33,7 +33,7 @@ impl BackendConnActor {
         let shared = Arc::clone(&self.worker.shared);
         self.primary_changes = shared.expected_primaries.changes();
         let tracking = self.tracking.as_ref().map(|tracking| tracking.options());
-        let is_cluster = self.worker.is_cluster;
+        let is_cluster = self.worker.servers.is_cluster;
         actix_rt::spawn(async move {
             let (settings, expected) = (&shared.settings, &shared.expected_primaries);
             let credentials = settings.credentials_of(&target.addr);

@@ -12,6 +12,7 @@
 use std::time::Duration;
 
 use command::Protocol;
+use net::Connector;
 use net::client::check_replica;
 use net::{ClientError, Credentials, RedisClient, Socket};
 use resp::value::Value;
@@ -76,8 +77,11 @@ pub(crate) async fn open(
     credentials: &Credentials,
     keepalive: Duration,
 ) -> Result<(RedisClient, bool), ClientError> {
-    let mut client =
-        RedisClient::connect(&target.addr, credentials, keepalive, REPLY_BYTES_MAX).await?;
+    let mut client = Connector::new(&target.addr)
+        .with_credentials(credentials)
+        .with_keepalive(keepalive)
+        .connect(REPLY_BYTES_MAX)
+        .await?;
     // Redis 5 and the servers of Codis do not know HELLO.
     let is_converting = target.mode.protocol == Protocol::Resp3
         && client.request(&[b"HELLO", b"3"]).await?.as_error().is_some();

@@ -56,7 +56,7 @@ impl BackendConnActor {
         self.io = None;
         end_tracking(self);
         // The server may have restarted without its scripts.
-        self.worker.scripts.forget(self.id);
+        self.worker.servers.scripts.forget(self.id);
         suspect_slots(&self.worker);
         self.fail_written(loss.to_failure());
         self.schedule_attempt(ctx);
@@ -183,14 +183,14 @@ pub(super) fn check_demotion(conn: &mut BackendConnActor) {
     let demotion = conn.worker.shared.redirects.demotions.of(&target.addr);
     conn.status.is_demoted.set(demotion.is_replica);
     if conn.io.is_some() && !conn.is_outdated && demotion.is_outdated(conn.attempted) {
-        conn.worker.idle_conns.close_all(&target.addr);
+        conn.worker.servers.idle_conns.close_all(&target.addr);
         (conn.is_outdated, conn.requests_max) = (true, 0);
     }
 }
 
 /// Another node of a cluster may have the slots of this backend.
 pub(super) fn suspect_slots(worker: &Worker) {
-    if worker.is_cluster {
+    if worker.servers.is_cluster {
         worker.shared.redirects.suspect();
     }
 }

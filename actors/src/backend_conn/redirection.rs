@@ -108,7 +108,7 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     ConnStatus::count(&conn.status.errors_total, 1);
     conn.worker.counters.backend_errors_total.add(1);
     if reply.starts_with(b"-NOSCRIPT ") {
-        conn.worker.scripts.note_missing(conn.id, conn.worker.clock.now_ms());
+        conn.worker.servers.scripts.note_missing(conn.id, conn.worker.clock.now_ms());
     }
     note_demotion(conn, reply);
     let is_refused = conn.note_replica_refusal(reply);
@@ -117,7 +117,7 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         return Some(Elsewhere::Primary);
     }
     let origin = conn.replies.stage.origin();
-    if !conn.worker.is_cluster || origin == Some(Origin::Script) {
+    if !conn.worker.servers.is_cluster || origin == Some(Origin::Script) {
         return None;
     }
     let is_transaction = origin.is_some_and(|origin| scripts::refuses_transaction(origin, reply));
@@ -279,7 +279,7 @@ fn load_scripts(conn: &mut BackendConnActor, batch: &ForwardBatch) {
     for request in &batch.requests {
         let known = worker.with_args(request.bytes(&batch.data, &batch.parts), |args| {
             worker.commands.lookup(args.get(0)?).filter(|it| it.policy() == Policy::EvalSha)?;
-            Some(worker.scripts.check(&worker.shared.scripts, Some(conn.id), args.get(1)?))
+            Some(worker.servers.scripts.check(&worker.shared.scripts, Some(conn.id), args.get(1)?))
         });
         if let Some(Known::Missing(script)) = known.flatten() {
             conn.send_own(&load_request(&script), worker.clock.now_ms());

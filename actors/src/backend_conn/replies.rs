@@ -101,7 +101,7 @@ impl BackendConnActor {
                 return Ok(());
             };
             let data = {
-                let mut arena = self.worker.arena.borrow_mut();
+                let mut arena = self.worker.io.arena.borrow_mut();
                 let buffer = arena.begin(&self.replies.carried);
                 match poll_read_buf(Pin::new(io), cx, buffer) {
                     Poll::Ready(Ok(count)) if count > 0 => arena.take(),
@@ -367,7 +367,7 @@ fn take_short(
     if collected.replies.is_empty() {
         collected.start = start;
         if requests.len() > 1 {
-            collected.replies = conn.worker.spares.replies.take_for_batch(requests.len());
+            collected.replies = conn.worker.io.spares.replies.take_for_batch(requests.len());
         }
     }
     let (mut rest, mut count) = (data.get(start..).unwrap_or_default(), 0);
@@ -392,7 +392,7 @@ fn take_short(
     conn.backoff.reset();
     ConnStatus::count(&conn.status.replies_total, count);
     if let Some(run) = conn.in_flight.answer(count) {
-        conn.worker.spares.forwarded.put_from_batch(run.requests);
+        conn.worker.io.spares.forwarded.put_from_batch(run.requests);
     }
     collected.end - start
 }

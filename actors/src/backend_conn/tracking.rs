@@ -176,7 +176,7 @@ impl Handler<ChangeTracking> for BackendConnActor {
             return;
         }
         let request = change.0.request(tracking.reader_id);
-        self.out.acquire(&mut self.worker.out_pool.borrow_mut());
+        self.out.acquire(&mut self.worker.io.out_pool.borrow_mut());
         self.send_own(&request, self.worker.clock.now_ms());
     }
 }

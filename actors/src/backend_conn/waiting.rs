@@ -1,7 +1,7 @@
 //! Batches that wait because of the limits of requests in flight.
 //!
 //! There are two queues, so that batches with small replies never wait for the budget of reply bytes.
-//! The batches of a session are in one queue at a time (E-1), so its requests keep their order.
+//! The batches of a session are in one queue at a time, so its requests keep their order.
 //!
 //! Pure. Bounds: `requests_max` requests and `bytes_max` bytes in both queues together. Beyond them
 //! `push` returns the batch, and its requests are refused.

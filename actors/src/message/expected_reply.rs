@@ -10,7 +10,7 @@
 //! | `Medium` | shared                 | while the expected replies fit into a limit in bytes    |
 //! | `Large`  | for large replies      | likewise                                                |
 //!
-//! INVARIANT E-1: all requests in flight of a session have the same class. Otherwise a later request
+//! INVARIANT X-1: all requests in flight of a session have the same class. Otherwise a later request
 //! could overtake an earlier one. `session::reply_sizes` changes the class only when no request is in
 //! flight.
 

@@ -116,7 +116,7 @@ impl MigratorActor {
         }
     }
 
-    /// INVARIANT M-6: a request fails if its key is being moved for too long.
+    /// INVARIANT N-6: a request fails if its key is being moved for too long.
     fn retry_exec(&mut self, id: EntryId, ctx: &mut Context<Self>) {
         let Some(waiting) = self.queues.payload_mut(id) else {
             return;

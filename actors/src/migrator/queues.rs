@@ -12,7 +12,7 @@
 //!
 //! Pure. Bounds: the windows of the sessions bound the requests.
 //!
-//! Invariants: M-3 requests that share a key are removed in the order of entry. K-1 a request is in the
+//! Invariants: N-3 requests that share a key are removed in the order of entry. Q-1 a request is in the
 //! queue of each of its keys once, and in no other.
 
 use std::collections::hash_map::{Entry as MapEntry, HashMap};
@@ -127,7 +127,7 @@ impl<P> KeyQueues<P> {
         }
     }
 
-    /// Whether a request is the first one for all its keys (M-3).
+    /// Whether a request is the first one for all its keys (N-3).
     pub(super) fn is_first(&self, id: EntryId) -> bool {
         self.keys(id)
             .iter()

@@ -90,7 +90,7 @@ impl MigratorActor {
     }
 
     /// Whether a source has released all these keys, and no earlier request for any of them waits for
-    /// its capabilities (M-3). Such keys are served while the source is not reachable.
+    /// its capabilities (N-3). Such keys are served while the source is not reachable.
     pub(super) fn has_released_all(&self, keys: &Keys, source: &BackendAddr) -> bool {
         let earlier = self.sources.get(source).map(Source::waiting_keys);
         keys.iter().all(|key| self.released.contains(key))
@@ -245,7 +245,7 @@ impl MigratorActor {
         }
     }
 
-    /// Handles a command that gets no reply. Whether the source has executed it is not known (M-1).
+    /// Handles a command that gets no reply. Whether the source has executed it is not known (N-1).
     pub(super) fn take_failure(&mut self, number: u32, failure: RequestFailure) {
         match self.commands.remove(&number) {
             Some(SourceCommand::Capabilities(source)) => {

@@ -17,8 +17,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use net::ClientError;
+use net::Connector;
 use net::client::{info_field, within};
-use net::{ClientError, RedisClient};
 use routing::BackendAddr;
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
@@ -38,7 +39,7 @@ pub(crate) fn note_reply(worker: &Rc<Worker>, addr: &BackendAddr, reply: &[u8]) 
         return;
     }
     let redirects = &worker.shared.redirects;
-    if worker.is_cluster {
+    if worker.servers.is_cluster {
         // Only requests without keys are not redirected.
         return redirects.suspect();
     }
@@ -59,7 +60,7 @@ fn is_refusal_of_replica(reply: &[u8]) -> bool {
 /// Checks an address until it leads to a primary, or has no slots any more.
 async fn check(worker: Rc<Worker>, addr: BackendAddr) {
     let (demotions, mut replica_answers) = (&worker.shared.redirects.demotions, 0_u64);
-    while worker.servers.borrow().contains(&addr) {
+    while worker.servers.with_slots.borrow().contains(&addr) {
         let answer = match is_replica(&worker, &addr).await {
             // Not every user may execute INFO.
             Err(ClientError::Refused { command, .. }) if command.starts_with("INFO") => Ok(false),
@@ -94,7 +95,7 @@ async fn check(worker: Rc<Worker>, addr: BackendAddr) {
 pub(crate) async fn is_replica(worker: &Worker, addr: &BackendAddr) -> Result<bool, ClientError> {
     let credentials = worker.settings.credentials_of(addr);
     let asked = async {
-        let client = RedisClient::connect(addr, credentials, Duration::ZERO, REPLY_BYTES_MAX);
+        let client = Connector::new(addr).with_credentials(credentials).connect(REPLY_BYTES_MAX);
         client.await?.info("replication").await
     };
     let info = within(worker.settings.config.backend_connect_timeout, asked).await?;

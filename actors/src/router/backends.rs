@@ -128,7 +128,7 @@ impl Backends {
             return None;
         }
         let open = |target: Target| {
-            let has_lease = worker.is_cluster && target.role == BackendRole::Replica;
+            let has_lease = worker.servers.is_cluster && target.role == BackendRole::Replica;
             let lease = has_lease.then(|| worker.shared.replica_leases.of(&target.addr));
             let status = Rc::new(ConnStatus::new(target).with_lease(lease));
             let batches = Rc::new(LocalQueue::default());

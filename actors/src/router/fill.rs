@@ -12,8 +12,8 @@
 //! known to be down, the round does not wait for it: `CutOff` closes its connections, which resolves
 //! the fence.
 //!
-//! Invariants: F-1 a `PrepareFill` is answered only when every forwarded request of its slots has a
-//! reply or an error. F-2 a message with another epoch than the current round is ignored.
+//! Invariants: U-1 a `PrepareFill` is answered only when every forwarded request of its slots has a
+//! reply or an error. U-2 a message with another epoch than the current round is ignored.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -83,7 +83,7 @@ impl Handler<PrepareFill> for RouterActor {
         if prepare.epoch > self.table.epoch() {
             // The abort of the previous round may not have arrived yet. Its slots are routed again
             // first: `backends_of` finds no backends for held slots, so the fence would not wait for
-            // their requests in flight (F-1).
+            // their requests in flight (U-1).
             if self.filling.take().is_some() {
                 self.install();
             }
@@ -92,12 +92,12 @@ impl Handler<PrepareFill> for RouterActor {
             for slot in prepare.slots.iter() {
                 self.routes.hold(*slot);
             }
-            self.worker.slot_owners.hold(&prepare.slots);
+            self.worker.servers.slot_owners.hold(&prepare.slots);
             self.backends.put_fence(&backends, &token);
             self.reservations.put_fence(&prepare.slots, &token);
             self.filling = Some(Filling { epoch: prepare.epoch, backends, cut: None });
         }
-        // INVARIANT F-1: the fence resolves when no connection holds a token.
+        // INVARIANT U-1: the fence resolves when no connection holds a token.
         drop(token);
         Box::pin(async move {
             let _ = resolved.await;
@@ -109,7 +109,7 @@ impl Handler<CommitFill> for RouterActor {
     type Result = ();
 
     fn handle(&mut self, commit: CommitFill, _ctx: &mut Self::Context) {
-        // INVARIANT F-2.
+        // INVARIANT U-2.
         if !is_current(self.filling.as_ref(), commit.epoch) {
             debug!(self.worker.log, "commit of an earlier round ignored"; "epoch" => commit.epoch);
             return;
@@ -126,7 +126,7 @@ impl Handler<CutOff> for RouterActor {
     type Result = ();
 
     fn handle(&mut self, cut: CutOff, _ctx: &mut Self::Context) {
-        // INVARIANT F-2.
+        // INVARIANT U-2.
         if let Some(filling) = self.filling.as_mut().filter(|round| round.epoch == cut.epoch) {
             self.backends.cut_off(&filling.backends, cut.only.as_deref());
             self.reservations.cut_off(cut.only.as_deref());
@@ -148,9 +148,9 @@ impl Handler<AbortFill> for RouterActor {
 
 impl RouterActor {
     /// Called when the migrator has no request of the round's slots. The fence is put behind the
-    /// requests that it has sent (M-5).
+    /// requests that it has sent (N-5).
     pub(super) fn continue_draining(&mut self, epoch: u64, token: &FenceToken) {
-        // INVARIANT F-2.
+        // INVARIANT U-2.
         let Some(filling) = self.filling.as_ref().filter(|round| round.epoch == epoch) else {
             return;
         };

@@ -28,7 +28,7 @@ impl ActorFuture<RouterActor> for TakeBatches {
         _ctx: &mut Context<RouterActor>,
         cx: &mut TaskContext<'_>,
     ) -> Poll<()> {
-        router.worker.batches.register(cx);
+        router.worker.io.batches.register(cx);
         take_batches(router);
         Poll::Pending
     }
@@ -37,7 +37,7 @@ impl ActorFuture<RouterActor> for TakeBatches {
 /// Routes all batches that wait. Handlers call it if their message must not overtake earlier requests.
 pub(super) fn take_batches(router: &mut RouterActor) {
     let mut batches = std::mem::take(&mut router.batches);
-    router.worker.batches.take(&mut batches);
+    router.worker.io.batches.take(&mut batches);
     for batch in batches.drain(..) {
         route_batch(router, batch);
     }
@@ -82,7 +82,7 @@ fn route_requests(router: &mut RouterActor, mut batch: RouteBatch) {
             is_plain = is_direct(router);
         }
     }
-    router.worker.spares.routed.put_from_batch(batch.requests);
+    router.worker.io.spares.routed.put_from_batch(batch.requests);
     router.finish(context);
 }
 

@@ -105,7 +105,7 @@ impl RouterActor {
         }
     }
 
-    /// Makes a round wait for the migrator if any of the slots migrates (M-5).
+    /// Makes a round wait for the migrator if any of the slots migrates (N-5).
     #[expect(clippy::disallowed_methods, reason = "BOUND: one message per round")]
     pub(super) fn drain_moving(&mut self, epoch: u64, slots: &Arc<[SlotId]>, token: &FenceToken) {
         let is_any = slots.iter().any(|slot| self.table.assignment(*slot).is_migrating());

@@ -2,7 +2,7 @@
 //!
 //! A transaction or a blocking command uses a connection of its own, so the fence of a fill does not
 //! see its requests. Its reservation takes the place of a request in flight: a round that changes the
-//! slot waits until the reservation is dropped (F-1). The holder is notified by [`Recall`], because a
+//! slot waits until the reservation is dropped (U-1). The holder is notified by [`Recall`], because a
 //! blocking command could otherwise delay the round.
 //!
 //! Bounds: one reservation per client.

@@ -61,7 +61,7 @@ impl RouterActor {
         }
     }
 
-    /// INVARIANT R-2, F-1: a key is only sent to the primary of its slot, and not while the slot is
+    /// INVARIANT R-2, U-1: a key is only sent to the primary of its slot, and not while the slot is
     /// held.
     fn retry_route_of_slots(&self, slots: impl Iterator<Item = SlotId>) -> RetryRoute {
         let mut found: Option<RetryRoute> = None;

@@ -37,11 +37,11 @@ pub(super) fn publish_table(router: &mut RouterActor) {
     }
     router.server_list = servers;
     // A node of a Redis Cluster refuses requests with several slots, even if it has all of them.
-    let is_strict = worker.commands.is_strict() || worker.is_cluster;
-    worker.has_one_server.set(!is_strict && table.only_server().is_some());
+    let is_strict = worker.commands.is_strict() || worker.servers.is_cluster;
+    worker.servers.has_one_server.set(!is_strict && table.only_server().is_some());
     let primaries = table.assignments().map(|(_, slot)| slot.primary.as_ref());
-    worker.slot_owners.set(primaries, &worker.backends);
-    worker.slot_owners.set_layout(router.server_list.layout.clone());
+    worker.servers.slot_owners.set(primaries, &worker.stats.backends);
+    worker.servers.slot_owners.set_layout(router.server_list.layout.clone());
     // ORDER: the subscribers use the owners of the slots.
-    worker.servers.send_replace(router.server_list.all());
+    worker.servers.with_slots.send_replace(router.server_list.all());
 }

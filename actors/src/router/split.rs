@@ -26,7 +26,7 @@ impl RouterActor {
         request: &RouteRequest,
         keys: &FanOutRequest,
     ) {
-        let (routes, is_cluster) = (&self.routes, self.worker.is_cluster);
+        let (routes, is_cluster) = (&self.routes, self.worker.servers.is_cluster);
         let is_split_by_key = |slot| match routes.of_slot(slot) {
             SlotRoute::Migrating(route) => routes.is_split_by_key(route),
             _ => false,
@@ -72,7 +72,7 @@ impl RouterActor {
     }
 
     /// Forwards a request that cannot be split, if all its slots have the same primary and none of
-    /// them migrates. A fill of any of these slots waits until the primary has replied (F-1).
+    /// them migrates. A fill of any of these slots waits until the primary has replied (U-1).
     fn forward_whole(
         &mut self,
         batch: &mut BatchContext,

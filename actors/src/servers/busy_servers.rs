@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use net::Connector;
 use net::client::within;
 use net::{ClientError, Credentials, RedisClient};
 use routing::BackendAddr;
@@ -141,7 +142,8 @@ pub(crate) fn check(
     let (busy_servers, addr) = (Arc::clone(busy_servers), addr.clone());
     let credentials = credentials.clone();
     actix_rt::spawn(async move {
-        let connecting = RedisClient::connect(&addr, &credentials, Duration::ZERO, REPLY_BYTES_MAX);
+        let connecting =
+            Connector::new(&addr).with_credentials(&credentials).connect(REPLY_BYTES_MAX);
         if let Ok(mut client) = within(ANSWER_TIMEOUT, connecting).await {
             while let Ok(Some(refusal)) = within(ANSWER_TIMEOUT, refusal(&mut client)).await {
                 busy_servers.update(&addr, Some(refusal));

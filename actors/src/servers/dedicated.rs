@@ -73,7 +73,7 @@ impl DedicatedConn {
         let limit = worker.settings.config.backend_connect_timeout;
         // Another connection, also of another worker, may have found that the server has become a replica.
         let demotion = worker.shared.redirects.demotions.of(&key.0);
-        let idle = std::iter::from_fn(|| worker.idle_conns.take(&key))
+        let idle = std::iter::from_fn(|| worker.servers.idle_conns.take(&key))
             .find(|conn| !demotion.is_outdated(conn.opened));
         let conn = match idle {
             Some(conn) => conn,
@@ -85,7 +85,7 @@ impl DedicatedConn {
     /// The node of a Redis Cluster to which the reserved one has redirected a request or a transaction with ASK.
     pub(crate) fn importing_node(&self, reply: &[u8], slots: &[SlotId]) -> Option<BackendAddr> {
         let refusal = reply.strip_prefix(DISCARDED).or_else(|| reply.strip_prefix(b"-"))?;
-        if !self.worker.is_cluster || self.is_importing() {
+        if !self.worker.servers.is_cluster || self.is_importing() {
             return None;
         }
         match Redirection::parse(&[b"-", refusal].concat(), *slots.first()?, &self.key.0)? {
@@ -100,7 +100,7 @@ impl DedicatedConn {
     pub(crate) async fn follow_ask(self, node: BackendAddr) -> Result<Self, RequestFailure> {
         let Self { worker, key, conn, reservation, .. } = self;
         let mode = key.1;
-        worker.idle_conns.put(key, conn);
+        worker.servers.idle_conns.put(key, conn);
         Self::open_to(worker, (node, mode), reservation).await
     }
 
@@ -137,7 +137,7 @@ impl DedicatedConn {
         };
         if is_of_replica(&reply) {
             self.is_demoted = true;
-            self.worker.idle_conns.close_all(&self.key.0);
+            self.worker.servers.idle_conns.close_all(&self.key.0);
             demotions::note_reply(&self.worker, &self.key.0, &reply);
         }
         Ok(reply)
@@ -231,7 +231,7 @@ impl DedicatedConn {
     /// keys and without pending replies.
     pub(crate) fn release(self) {
         if !self.is_demoted {
-            self.worker.idle_conns.put(self.key, self.conn);
+            self.worker.servers.idle_conns.put(self.key, self.conn);
         }
     }
 }
@@ -283,7 +283,7 @@ pub(super) async fn open_conn(
             Ok(OpenConn { client, opened, is_converting, id: None })
         }
         Err(error) => {
-            if let Some(failures) = worker.idle_conns.record_failure(addr) {
+            if let Some(failures) = worker.servers.idle_conns.record_failure(addr) {
                 slog::warn!(worker.log, "cannot open a connection for one client";
                     "backend" => %addr, "error" => %error, "failures" => failures);
             }

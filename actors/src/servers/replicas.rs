@@ -51,7 +51,7 @@ impl Servers {
         let mut owners: Vec<(BackendId, Vec<SlotId>)> = Vec::new();
         for slot in self.worker.commands.key_space().slots() {
             // A slot without a server has no keys.
-            let Some(owner) = self.worker.slot_owners.of(slot) else { continue };
+            let Some(owner) = self.worker.servers.slot_owners.of(slot) else { continue };
             match owners.iter_mut().find(|(known, _)| *known == owner) {
                 Some((_, slots)) => slots.push(slot),
                 None => owners.push((owner, vec![slot])),

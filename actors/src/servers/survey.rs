@@ -44,7 +44,7 @@ pub(crate) enum SurveyError {
 /// As [`survey`].
 pub(crate) async fn recent_survey(servers: &Servers) -> Result<ServerList, SurveyError> {
     let table = servers.list().await.map_err(SurveyError::Proxy)?;
-    if !servers.worker.is_cluster {
+    if !servers.worker.servers.is_cluster {
         return Ok(table);
     }
     match servers.worker.shared.redirects.recent_survey() {
@@ -61,7 +61,7 @@ pub(crate) async fn survey(servers: &Servers) -> Result<ServerList, SurveyError>
     let (redirects, mut pauses) = (&servers.worker.shared.redirects, 0);
     loop {
         let table = servers.list().await.map_err(SurveyError::Proxy)?;
-        if !servers.worker.is_cluster || table.primaries.is_empty() {
+        if !servers.worker.servers.is_cluster || table.primaries.is_empty() {
             return Ok(table);
         }
         match ask_nodes(servers, table.primaries.clone()).await {

@@ -216,16 +216,6 @@ impl ClientState {
         };
     }
 
-    /// Whether the client has no state that affects requests, except those with a special command.
-    pub(super) fn only_sends_requests(&self) -> bool {
-        self.auth == AuthState::ProxyUser
-            && self.reply_mode == ReplyMode::On
-            && !self.is_marked
-            && !self.transaction.is_open()
-            && !self.refused.is_open()
-            && !self.record.topics.get().is_any()
-    }
-
     /// Whether the client must not read from replicas at the moment.
     #[inline]
     pub(super) fn reads_from_primaries(&self, now_ms: u64) -> bool {

@@ -1,12 +1,146 @@
-//! How requests enter a session.
+//! How requests enter a session: every request passes the [`Stage`]s of this file in their order.
+//!
+//! ```text
+//! requests.rs: frame ─┬─► compression ─► stages ─► reply, transaction or batch
+//!                     └─► forwarding.rs: the fast path, for known commands with one key ─► batch
+//! ```
+//!
+//! A client only uses the fast path while every stage allows it. So a new check is a new stage, and cannot be skipped by
+//! mistake. `integration/tests/clients/entry_paths.rs` sends the same pipelines through both paths.
 
 pub(super) mod compression;
 pub(super) mod evalsha;
+mod execution;
 pub(crate) mod forwarded_commands;
-pub(super) mod forwarding;
+mod forwarding;
 pub(super) mod holding;
-pub(super) mod named_backend;
-pub(super) mod permissions;
-pub(super) mod planning;
+mod named_backend;
+mod permissions;
+mod planning;
 pub(super) mod queueing;
+mod refusals;
 pub(super) mod requests;
+pub(super) mod state;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use command::{Args, CommandTable, Planned};
+use resp::request::Span;
+
+use super::SessionActor;
+use super::window::Tag;
+use crate::message::reply::Ticket;
+use crate::stats::readiness::Reason;
+use requests::Batch;
+
+macro_rules! stages {
+    ($($stage:ty),+ $(,)?) => {
+        /// Returns false if the request has to wait.
+        #[inline]
+        fn pass_stages(session: &mut SessionActor, request: &mut Request<'_>) -> bool {
+            $(match <$stage>::run(session, request) {
+                Outcome::Continue => {}
+                Outcome::Wait => return false,
+                Outcome::Answered => return true,
+            })+
+            true
+        }
+
+        /// Whether the next requests of a client may use the fast path.
+        #[inline]
+        fn may_skip_stages(session: &SessionActor) -> bool {
+            compression::may_skip(session) $(&& <$stage>::may_skip(session))+
+        }
+    };
+}
+
+stages! {
+    // A request that waits passes these again.
+    planning::FinalPlan,
+    holding::ClientPause,
+    holding::EarlierReplies,
+    permissions::PermissionCheck,
+    // From here on, a request passes each stage once, and cannot wait.
+    execution::Statistics,
+    refusals::HttpRefusal,
+    execution::WindowEntry,
+    refusals::PasswordRefusal,
+    permissions::PermissionRefusal,
+    refusals::SubscriberRefusal,
+    queueing::TransactionQueue,
+    queueing::TransactionRefusal,
+    execution::Execution,
+}
+
+/// A step that every request passes.
+trait Stage {
+    /// Whether [`Self::run`] would do nothing that the fast path does not do, for each request with one key whose command
+    /// is only forwarded. Such requests must not change the result.
+    fn may_skip(session: &SessionActor) -> bool;
+
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome;
+}
+
+/// What happens after a stage.
+enum Outcome {
+    /// The next stage gets the request.
+    Continue,
+    /// The request stays in the input, and begins again later. Only before it has entered the window.
+    Wait,
+    /// It is answered, queued or sent.
+    Answered,
+}
+
+impl Outcome {
+    fn wait_if(must_wait: bool) -> Self {
+        if must_wait { Self::Wait } else { Self::Continue }
+    }
+}
+
+/// A request on its way through the stages.
+struct Request<'r> {
+    commands: &'r Arc<CommandTable>,
+    /// The data of the batch.
+    data: &'r [u8],
+    /// Its position in `data`.
+    frame: Range<usize>,
+    /// That of the request for the server, usually the same.
+    sent: Range<usize>,
+    args: Args<'r>,
+    planned: Planned<'r>,
+    /// Why it would fail with several servers.
+    unready: Option<Reason>,
+    /// It becomes part of a transaction.
+    is_queued: bool,
+    /// Its place in the window, which it takes in [`execution::WindowEntry`].
+    ticket: Ticket,
+    tag: Tag,
+    batch: &'r mut Batch,
+}
+
+/// Lets a request pass the stages. Returns false if it has to wait.
+fn enter(
+    session: &mut SessionActor,
+    commands: &Arc<CommandTable>,
+    data: &[u8],
+    (frame, sent): (Range<usize>, Range<usize>),
+    spans: &[Span],
+    batch: &mut Batch,
+) -> bool {
+    let args = Args::new(data.get(frame.clone()).unwrap_or_default(), spans);
+    let mut request = Request {
+        planned: named_backend::plan(commands.plan(&args), &args, commands.dialect()),
+        unready: None,
+        is_queued: false,
+        ticket: session.window.next_ticket(),
+        tag: Tag::default(),
+        commands,
+        data,
+        frame,
+        sent,
+        args,
+        batch,
+    };
+    pass_stages(session, &mut request)
+}

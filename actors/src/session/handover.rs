@@ -108,7 +108,7 @@ pub(super) fn advance(
 /// Makes a blocking command that has taken nothing the next request.
 fn restore_withdrawn(session: &mut SessionActor) {
     if let Some(request) = session.client.blocking.as_ref().and_then(|it| it.take_withdrawn()) {
-        session.stalled = [&request[..], &session.stalled].concat().into();
+        session.input.stalled = [&request[..], &session.input.stalled].concat().into();
         session.client.repeat_request();
     }
 }
@@ -121,7 +121,7 @@ fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
         CloseReason::Shutdown
     })?;
     let state = session.client.to_handed(&session.links.logins, session.worker.clock.now_ms());
-    let unread = [&session.stalled[..], &session.input].concat().into();
+    let unread = [&session.input.stalled[..], &session.input.partial].concat().into();
     Ok(HandedClient { socket, state, unread, subscriber: None })
 }
 
@@ -231,8 +231,9 @@ impl SessionActor {
             self.client.log_in(login, &self.links.logins);
         }
         let is_authenticated = self.client.is_authenticated();
-        self.framer = RequestFramer::new(request_limits(&self.worker.settings, is_authenticated));
-        self.stalled = unread;
+        self.input.framer =
+            RequestFramer::new(request_limits(&self.worker.settings, is_authenticated));
+        self.input.stalled = unread;
         arrived
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn count_local(
     ticket: Ticket,
     len: u32,
 ) {
-    if has_keys(local) && session.worker.sampler.borrow_mut().is_due() {
+    if has_keys(local) && session.worker.stats.sampler.borrow_mut().is_due() {
         count(session, command, args, ticket, len);
     }
 }
@@ -98,7 +98,7 @@ pub(super) fn count_queued(
     len: usize,
 ) {
     let is_counted = !matches!(planned.plan, Plan::Local(local) if !has_keys(local));
-    if is_counted && session.worker.sampler.borrow_mut().is_due() {
+    if is_counted && session.worker.stats.sampler.borrow_mut().is_due() {
         count(session, planned.command, args, ticket, u32::try_from(len).unwrap_or(u32::MAX));
         measure_local(session, ticket, 0);
     }
@@ -119,7 +119,8 @@ pub(super) fn count_key(
     (ticket, len, keys): (Ticket, u32, u32),
 ) {
     let (worker, hit) = (&session.worker, hit(command, slot));
-    let Some(request) = worker.sampler.borrow_mut().record(key, hit, worker.clock.now_ms()) else {
+    let Some(request) = worker.stats.sampler.borrow_mut().record(key, hit, worker.clock.now_ms())
+    else {
         return;
     };
     let cost = Cost { bytes: len.into(), server_us: 0 };
@@ -147,7 +148,7 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
     let place = |ticket: Ticket| ticket.number().wrapping_sub(first.ticket.number());
     // The requests of a batch have run one after the other.
     let batch_us = u64::from(stamps.read_us.wrapping_sub(stamps.written_us));
-    let (window, mut sampler) = (&session.window, session.worker.sampler.borrow_mut());
+    let (window, mut sampler) = (&session.window, session.worker.stats.sampler.borrow_mut());
     session.measured.retain(|measured| {
         let mut is_complete = window.is_sent(measured.ticket);
         let start = replies.partition_point(|reply| place(reply.ticket) < place(measured.ticket));
@@ -170,7 +171,7 @@ pub(super) fn measure(session: &mut SessionActor, replies: &[ReplySpan], stamps:
 /// Adds the cost of a request with a reply of the proxy, if it is measured. Its time is left out: it may have been blocked.
 #[cold]
 pub(super) fn measure_local(session: &mut SessionActor, ticket: Ticket, reply_len: usize) {
-    let mut sampler = session.worker.sampler.borrow_mut();
+    let mut sampler = session.worker.stats.sampler.borrow_mut();
     session.measured.retain(|measured| {
         let is_complete = measured.ticket == ticket;
         if is_complete {

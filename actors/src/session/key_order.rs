@@ -12,19 +12,15 @@
 //!
 //! Bounds: [`KEYS_MAX`] keys. Then the next request waits.
 
-use std::collections::HashMap;
 use std::hash::BuildHasher;
 
 use command::{Args, CommandTable, Plan, Planned};
 
+use super::entry::state::KeysInFlight;
 use super::{SessionActor, replica_reads};
 
 /// The most keys of a client that are tracked.
 const KEYS_MAX: usize = 4096;
-
-/// The keys of requests that must not be overtaken. For the hash of each key: the hash of all keys of its request.
-#[derive(Default)]
-pub(super) struct KeysInFlight(HashMap<u64, u64>);
 
 impl KeysInFlight {
     fn hash_of_all(&self, keys: &[&[u8]]) -> u64 {
@@ -67,7 +63,7 @@ pub(super) fn must_wait(
         return true;
     }
     if session.window.is_empty() {
-        session.keys_in_flight = None;
+        session.stages.keys_in_flight = None;
     }
     let may_share_slot = match &planned.plan {
         Plan::Forward { .. } | Plan::EvalSha { .. } => {
@@ -78,11 +74,11 @@ pub(super) fn must_wait(
             return false;
         }
     };
-    if !is_strict && !may_share_slot && session.keys_in_flight.is_none() {
+    if !is_strict && !may_share_slot && session.stages.keys_in_flight.is_none() {
         return false;
     }
     let keys = commands.request_keys(args);
-    let earlier = &mut session.keys_in_flight;
+    let earlier = &mut session.stages.keys_in_flight;
     if earlier.as_ref().is_some_and(|earlier| earlier.may_be_overtaken_by(&keys, is_strict)) {
         return true;
     }
@@ -95,8 +91,8 @@ pub(super) fn must_wait(
 /// Whether requests with one key need no call of [`must_wait`].
 #[inline]
 pub(super) fn allows_single_keys(session: &SessionActor) -> bool {
-    !session.worker.is_cluster
-        || (session.keys_in_flight.is_none()
+    !session.worker.servers.is_cluster
+        || (session.stages.keys_in_flight.is_none()
             && !session.worker.settings.config.cluster_strict_order)
 }
 

@@ -120,7 +120,7 @@ impl SessionActor {
     }
 
     fn flush(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
-        let timer = &self.worker.write_timer;
+        let timer = &self.worker.io.write_timer;
         if self.joined.waits(is_within_read(&self.window), self.out.len(), timer, cx) {
             return Ok(());
         }
@@ -144,15 +144,15 @@ impl SessionActor {
             Poll::Ready(Ok(())) if is_expanding => {
                 continue_expanding(&mut self.window, &mut self.out);
                 let expanded = take_largest_expanded(&mut self.window);
-                self.reply_sizes.update_with_expanded(expanded, &self.worker.first_replies);
+                self.reply_sizes.update_with_expanded(expanded, &self.worker.servers.first_replies);
                 replies::write_pushes(self);
                 cx.waker().wake_by_ref();
                 Ok(())
             }
             Poll::Ready(Ok(())) => {
-                self.out.release(&mut self.worker.out_pool.borrow_mut());
+                self.out.release(&mut self.worker.io.out_pool.borrow_mut());
                 if self.window.is_empty() {
-                    self.window.shrink(&self.worker.spares.window);
+                    self.window.shrink(&self.worker.io.spares.window);
                 }
                 Ok(())
             }
@@ -173,7 +173,7 @@ impl SessionActor {
         self.phase == Phase::Open
             && output < output_max
             && (self.window.is_empty()
-                || (!self.waits_for_replies
+                || (!self.stages.waits_for_replies
                     && self.window.has_room()
                     && self.reply_sizes.has_room(self.window.maybe_large(), output, output_max)))
     }
@@ -183,16 +183,16 @@ impl SessionActor {
             if !self.may_enter() {
                 return self.watch_blocked_client(cx);
             }
-            if !self.stalled.is_empty() {
-                let data = std::mem::take(&mut self.stalled);
+            if !self.input.stalled.is_empty() {
+                let data = std::mem::take(&mut self.input.stalled);
                 self.take_requests(data);
                 continue;
             }
-            if self.is_half_closed {
+            if self.input.is_half_closed {
                 self.phase = Phase::Draining;
                 return Ok(());
             }
-            if !self.input_watch.is_readable(&self.io, cx) {
+            if !self.input.watch.is_readable(&self.io, cx) {
                 return Ok(());
             }
             match self.poll_read(cx) {
@@ -210,16 +210,16 @@ impl SessionActor {
     /// Reads ahead while a command runs that ends if the client disconnects.
     #[cold]
     fn watch_blocked_client(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
-        while self.cancellable.is_some() && self.stalled.len() < BLOCKED_READ_AHEAD_BYTES {
-            self.input_watch = InputWatch::default();
-            let mut ahead = BytesMut::from(&self.stalled[..]);
-            ahead.extend_from_slice(&self.input);
+        while self.cancellable.is_some() && self.input.stalled.len() < BLOCKED_READ_AHEAD_BYTES {
+            self.input.watch = InputWatch::default();
+            let mut ahead = BytesMut::from(&self.input.stalled[..]);
+            ahead.extend_from_slice(&self.input.partial);
             match poll_read_buf(Pin::new(&mut self.io), cx, &mut ahead) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(count)) if count > 0 => {
-                    self.stalled = ahead.freeze();
-                    self.input = BytesMut::new();
-                    self.input_missing = 0;
+                    self.input.stalled = ahead.freeze();
+                    self.input.partial = BytesMut::new();
+                    self.input.missing = 0;
                     self.client.record.read_ms.set(self.worker.clock.now_ms());
                 }
                 Poll::Ready(_) => return Err(CloseReason::ByClient),
@@ -232,17 +232,18 @@ impl SessionActor {
     /// own buffer. Returns the bytes from the start of a request on, or `None` while a large request
     /// is incomplete.
     fn poll_read(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<Option<Bytes>, CloseReason>> {
-        let is_large = self.input.len() + self.input_missing > LARGE_REQUEST_BYTES;
+        let is_large = self.input.partial.len() + self.input.missing > LARGE_REQUEST_BYTES;
         let io = Pin::new(&mut self.io);
         let (read, data) = if is_large {
-            self.large.reserve(&mut self.input, self.input_missing);
-            (poll_read_buf(io, cx, &mut self.input), None)
+            self.input.large.reserve(&mut self.input.partial, self.input.missing);
+            (poll_read_buf(io, cx, &mut self.input.partial), None)
         } else {
-            let mut arena = self.worker.arena.borrow_mut();
-            let mut buffer = arena.begin(&self.input).limit(self.large.read_bytes_max());
+            let mut arena = self.worker.io.arena.borrow_mut();
+            let mut buffer =
+                arena.begin(&self.input.partial).limit(self.input.large.read_bytes_max());
             let read = poll_read_buf(io, cx, &mut buffer);
             let is_some = matches!(read, Poll::Ready(Ok(count)) if count > 0);
-            let data = is_some.then(|| take_read(&mut arena, &self.framer));
+            let data = is_some.then(|| take_read(&mut arena, &self.input.framer));
             if data.is_none() {
                 arena.discard();
             }
@@ -252,33 +253,34 @@ impl SessionActor {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Err(_)) => return Poll::Ready(Err(CloseReason::ByClient)),
             Poll::Ready(Ok(0)) => {
-                self.is_half_closed = true;
+                self.input.is_half_closed = true;
                 return Poll::Ready(Ok(None));
             }
             Poll::Ready(Ok(count)) => {
                 self.worker.clock.refresh();
                 self.worker.counters.client_bytes_in.add(count as u64);
                 self.client.record.read_ms.set(self.worker.clock.now_ms());
-                self.input_missing = self.input_missing.saturating_sub(count);
+                self.input.missing = self.input.missing.saturating_sub(count);
             }
         }
         if let Some((data, begun)) = data {
-            self.large.note_read(data.len());
+            self.input.large.note_read(data.len());
             if let Some(begun) = begun {
-                (self.input, self.input_missing) = begun;
-            } else if self.input.capacity() > 0 {
-                self.input = BytesMut::new();
+                (self.input.partial, self.input.missing) = begun;
+            } else if self.input.partial.capacity() > 0 {
+                self.input.partial = BytesMut::new();
             }
             return Poll::Ready(Ok(Some(data)));
         }
-        if self.input_missing == 0 {
-            self.input_missing = self.large.missing(&self.input, &mut self.framer);
+        if self.input.missing == 0 {
+            self.input.missing =
+                self.input.large.missing(&self.input.partial, &mut self.input.framer);
         }
-        if self.input_missing > 0 {
+        if self.input.missing > 0 {
             self.account()?;
             return Poll::Ready(Ok(None));
         }
-        Poll::Ready(Ok(Some(std::mem::take(&mut self.input).freeze())))
+        Poll::Ready(Ok(Some(std::mem::take(&mut self.input.partial).freeze())))
     }
 
     /// Closes the connection after all replies are written. If the client has not closed its side,
@@ -286,7 +288,7 @@ impl SessionActor {
     #[cold]
     fn finish(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         let is_shut = Pin::new(&mut self.io).poll_shutdown(cx);
-        if self.is_half_closed || !matches!(is_shut, Poll::Ready(Ok(()))) {
+        if self.input.is_half_closed || !matches!(is_shut, Poll::Ready(Ok(()))) {
             return Err(CloseReason::ByClient);
         }
         self.phase = Phase::Lingering;
@@ -298,7 +300,7 @@ impl SessionActor {
     #[cold]
     fn discard_input(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         for _ in 0..READS_PER_TURN {
-            let mut arena = self.worker.arena.borrow_mut();
+            let mut arena = self.worker.io.arena.borrow_mut();
             let read = poll_read_buf(Pin::new(&mut self.io), cx, arena.begin(&[]));
             arena.discard();
             match read {
@@ -335,17 +337,17 @@ fn count_answered(session: &mut SessionActor) {
 #[cold]
 fn log_slow(recorder: &mut SlowRecorder, worker: &Worker, record: &ClientRecord, now_us: u32) {
     let client_name = record.name.borrow();
-    let mut log = worker.slow_log.borrow_mut();
+    let mut log = worker.stats.slow_log.borrow_mut();
     let unix_s = slow_log::unix_s();
     // The limit at the end of the request applies, as in Redis: CONFIG SET may have changed it.
-    let slow_us = worker.slow_us.get();
+    let slow_us = worker.stats.slow_us.get();
     recorder.drain_slow(|request, kept| {
         let parts = Parts::of(request.tag.entered_us, request.stamps, now_us);
         if slow_us == u32::MAX || parts.total_us() < slow_us {
             return;
         }
         worker.counters.slow.count(parts);
-        let backend = request.stamps.backend.and_then(|id| worker.backends.addr_of(id));
+        let backend = request.stamps.backend.and_then(|id| worker.stats.backends.addr_of(id));
         let slow = Slow { parts, kept, peer: record.peer, client_name: &client_name, backend };
         log.add(worker.shared.next_slow_id(), unix_s, &slow);
     });

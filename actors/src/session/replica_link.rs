@@ -173,8 +173,8 @@ pub(super) fn begin(session: &mut SessionActor) {
     let Some(mut link) = session.client.new_link.take().and_then(|new| new.take()) else {
         return;
     };
-    link.from_client.extend_from_slice(&std::mem::take(&mut session.stalled));
-    link.from_client.extend_from_slice(&std::mem::take(&mut session.input));
+    link.from_client.extend_from_slice(&std::mem::take(&mut session.input.stalled));
+    link.from_client.extend_from_slice(&std::mem::take(&mut session.input.partial));
     // As a client with a blocking command, it has no time limits.
     session.client.record.in_flight.set(1);
     session.client.record.runs_alone.set(true);

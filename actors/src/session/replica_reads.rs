@@ -12,6 +12,7 @@ use routing::SlotId;
 use smallvec::{SmallVec, smallvec};
 
 use super::SessionActor;
+use super::entry::state::ReadsInFlight;
 
 /// The most slots of a client's reads that are tracked.
 const READS_MAX: usize = 2048;
@@ -19,10 +20,6 @@ const READS_MAX: usize = 2048;
 /// The most arguments of a read on a replica. The reply to a longer one can be passed on before it is complete, also if all its
 /// values are empty.
 const ARGS_MAX: usize = 1024;
-
-/// The slots of the reads since the window was empty.
-#[derive(Default)]
-pub(super) struct ReadsInFlight(SmallVec<[SlotId; 8]>);
 
 impl ReadsInFlight {
     fn add(&mut self, slots: &[SlotId]) {
@@ -59,13 +56,13 @@ pub(super) fn must_wait_for_slots(
     access: Access,
 ) -> bool {
     if session.window.is_empty() {
-        session.reads_in_flight = ReadsInFlight::default();
+        session.stages.reads_in_flight = ReadsInFlight::default();
     }
     if access == Access::Read {
-        session.reads_in_flight.add(slots);
+        session.stages.reads_in_flight.add(slots);
         return false;
     }
-    session.reads_in_flight.may_see_write_to(slots)
+    session.stages.reads_in_flight.may_see_write_to(slots)
 }
 
 /// Whether a read must not use a replica. CLIENT CACHING would not be repeated with it.

@@ -19,7 +19,7 @@ pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> 
         match session.client.replies.pop() {
             Some(Reply::Batch(batch)) => {
                 take_batch(session, &batch);
-                session.worker.spares.replies.put_from_batch(batch.replies);
+                session.worker.io.spares.replies.put_from_batch(batch.replies);
             }
             Some(Reply::Mail) => has_mail = true,
             Some(reply) => take(session, reply)?,
@@ -35,7 +35,7 @@ pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> 
 pub(super) fn write_pushes(session: &mut SessionActor) {
     if session.pushes.can_write() && !session.window.is_within_reply() {
         session.pushes.repeat(&session.client.record, |ticket| session.window.is_sent(ticket));
-        session.out.acquire(&mut session.worker.out_pool.borrow_mut());
+        session.out.acquire(&mut session.worker.io.out_pool.borrow_mut());
         session.pushes.write(session.client.record.protocol.get(), &mut session.out);
     }
 }
@@ -94,17 +94,17 @@ fn take(session: &mut SessionActor, reply: Reply) -> Result<(), CloseReason> {
 
 #[inline(always)]
 fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
-    if session.sent_script.is_some() && evalsha::repeat(session, batch) {
+    if session.stages.sent_script.is_some() && evalsha::repeat(session, batch) {
         return;
     }
-    session.out.acquire(&mut session.worker.out_pool.borrow_mut());
+    session.out.acquire(&mut session.worker.io.out_pool.borrow_mut());
     let maybe_large = session.window.maybe_large();
     session.window.settle_batch(batch, &mut session.out);
     if !session.measured.is_empty() {
         hot_keys::measure(session, &batch.replies, batch.stamps);
     }
     let has_maybe_large = session.window.maybe_large() < maybe_large;
-    let first_replies = &session.worker.first_replies;
+    let first_replies = &session.worker.servers.first_replies;
     session.reply_sizes.update(batch, has_maybe_large, first_replies);
     let expanded = take_largest_expanded(&mut session.window);
     session.reply_sizes.update_with_expanded(expanded, first_replies);
@@ -117,9 +117,10 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
     let PipedReply { mut pipe, span, missing, stamps } = piped;
     let is_next = session.out.is_empty()
         && is_next_unchanged(&session.window, span.ticket)
-        && session.sent_script.is_none();
+        && session.stages.sent_script.is_none();
     let sent = if is_next { pipe.send(&session.io) } else { 0 };
-    let data = Bytes::from(session.worker.pipes.drain(pipe).map_err(|_| CloseReason::BrokenReply)?);
+    let data =
+        Bytes::from(session.worker.io.pipes.drain(pipe).map_err(|_| CloseReason::BrokenReply)?);
     if sent == 0 {
         take_batch(session, &ReplyBatch { data, replies: smallvec![span], stamps });
         return Ok(());
@@ -130,7 +131,11 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
     session.window.stamp(stamps);
     session.window.settle(span.ticket, span.part, piece, &data, 0..data.len(), &mut session.out);
     let worker = &session.worker;
-    session.reply_sizes.update_with_piece(span.len as usize, missing, &worker.first_replies);
+    session.reply_sizes.update_with_piece(
+        span.len as usize,
+        missing,
+        &worker.servers.first_replies,
+    );
     worker.counters.client_bytes_out.add(sent as u64);
     session.client.record.progress_ms.set(worker.clock.now_ms());
     Ok(())

@@ -13,7 +13,7 @@
 //! Requests whose replies are always small (`Command::may_have_large_reply`) do not count.
 //!
 //! Pure. Bounds: [`SMALL_REQUESTS_MAX`] requests while replies are small; otherwise the limit of the
-//! session's output, or one request. Upholds E-1 (`expected_reply`).
+//! session's output, or one request. Upholds X-1 (`expected_reply`).
 
 use crate::message::expected_reply::{ExpectedReply, FirstReplies, ReplyClass};
 use crate::message::reply::{Piece, ReplyBatch};
@@ -95,7 +95,7 @@ impl ReplySizes {
     }
 
     fn has_room_in_bytes(&self, in_flight: usize, output: usize, bytes_max: usize) -> bool {
-        // INVARIANT E-1: the class changes only when no request is in flight.
+        // INVARIANT X-1: the class changes only when no request is in flight.
         if self.class != self.next_class || in_flight >= SMALL_REQUESTS_MAX {
             return false;
         }

@@ -30,12 +30,12 @@ impl Handler<Suspend> for SessionActor {
 fn may_suspend(session: &SessionActor) -> bool {
     let client = &session.client;
     session.phase == Phase::Open
-        && !session.is_half_closed
+        && !session.input.is_half_closed
         && session.successor.is_none()
         && session.window.is_empty()
         && session.out.is_empty()
-        && session.input.is_empty()
-        && session.stalled.is_empty()
+        && session.input.partial.is_empty()
+        && session.input.stalled.is_empty()
         && client.is_authenticated()
         && client.handed_replies() == HandedReplies::All
         && !client.reads_from_primaries(session.worker.clock.now_ms())

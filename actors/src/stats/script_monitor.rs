@@ -14,6 +14,7 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use bytes::Bytes;
+use net::Connector;
 use net::client::within;
 use net::{ClientError, RedisClient};
 use routing::BackendAddr;
@@ -55,16 +56,17 @@ impl ScriptMonitor {
 
     /// Connects to the servers that have slots, as far as they allow it.
     pub(crate) async fn connect(&mut self) {
-        let mut addrs = self.worker.servers.borrow().clone();
+        let mut addrs = self.worker.servers.with_slots.borrow().clone();
         self.conns.retain(|(addr, _)| addrs.contains(addr));
         addrs.retain(|addr| self.conns.iter().all(|(known, _)| known != addr));
         let mut running = JoinSet::new();
         for addr in addrs {
             let credentials = self.worker.settings.credentials_of(&addr).clone();
             running.spawn_local(within(SERVER_TIMEOUT, async move {
-                let mut conn =
-                    RedisClient::connect(&addr, &credentials, Duration::ZERO, ROUND_BYTES_MAX)
-                        .await?;
+                let mut conn = Connector::new(&addr)
+                    .with_credentials(&credentials)
+                    .connect(ROUND_BYTES_MAX)
+                    .await?;
                 conn.execute(&[b"MONITOR"]).await?;
                 Ok((addr, conn))
             }));

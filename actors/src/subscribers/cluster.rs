@@ -33,13 +33,13 @@ const NOTIFICATIONS: [&[u8]; 6] = [
 impl Subscribers {
     /// Whether a topic has to be subscribed on this server.
     pub(super) fn needs(&self, topic: &Topic, server: BackendId) -> bool {
-        if !self.worker.is_cluster {
+        if !self.worker.servers.is_cluster {
             return true;
         }
         match topic.kind {
             TopicKind::SlotChannel => {
                 let slot = KeySpace::Cluster.slot_of(&topic.name);
-                self.worker.slot_owners.of(slot) == Some(server)
+                self.worker.servers.slot_owners.of(slot) == Some(server)
             }
             TopicKind::Channel | TopicKind::Pattern => {
                 self.source.get() == Some(server) || may_be_notification(&topic.name)
@@ -55,7 +55,8 @@ impl Subscribers {
     /// Whether some of these topics need a subscription on every primary, also on those without slots. Then the slots are
     /// queried, so that new primaries and those that have become replicas are soon known.
     pub(super) fn needs_all_nodes<'t>(&self, mut topics: impl Iterator<Item = &'t Topic>) -> bool {
-        let needs_all = self.worker.is_cluster && topics.any(|it| may_be_notification(&it.name));
+        let needs_all =
+            self.worker.servers.is_cluster && topics.any(|it| may_be_notification(&it.name));
         if needs_all {
             self.worker.shared.redirects.suspect();
         }
@@ -64,7 +65,7 @@ impl Subscribers {
 
     /// Chooses another source if the current one is not usable any more.
     pub(super) fn choose_source(&self) {
-        if !self.worker.is_cluster {
+        if !self.worker.servers.is_cluster {
             return;
         }
         let state = self.state.borrow();
@@ -84,7 +85,7 @@ impl Subscribers {
 
     /// Subscribes and unsubscribes where it is necessary since slots have changed.
     pub(super) fn update_conns(&self, state: &State) {
-        if self.worker.is_cluster {
+        if self.worker.servers.is_cluster {
             state.conns.iter().for_each(|conn| conn.link.add(Change::Update));
         }
     }

@@ -53,8 +53,8 @@ impl<'s> Filter<'s> {
             subscribers,
             link,
             addr,
-            id: worker.backends.id_of(addr),
-            layout: worker.slot_owners.layout(),
+            id: worker.stats.backends.id_of(addr),
+            layout: worker.servers.slot_owners.layout(),
             replaced_in: link.replaced_in.borrow().clone(),
             is_replica: false,
             view: None,
@@ -73,7 +73,7 @@ impl<'s> Filter<'s> {
 
     /// Whether the decision about a message requires [`Self::ask`] first.
     pub(super) fn must_ask(&self, message: &Message<'_>) -> bool {
-        if !self.subscribers.worker.is_cluster {
+        if !self.subscribers.worker.servers.is_cluster {
             return self.replaced_in.is_some() && !self.is_replica();
         }
         self.slot_of(message).is_some_and(|slot| {
@@ -85,7 +85,7 @@ impl<'s> Filter<'s> {
     /// Asks the server for its slots or its role. The answer applies to all messages that have arrived before.
     pub(super) async fn ask(&mut self) {
         let worker = &self.subscribers.worker;
-        if worker.is_cluster {
+        if worker.servers.is_cluster {
             self.view = within(ANSWER_TIMEOUT, self.ask_node()).await.ok().flatten();
             self.is_view_current = true;
         } else {
@@ -108,7 +108,7 @@ impl<'s> Filter<'s> {
     /// Whether clients get a message. `encoded` is the whole message.
     pub(super) fn accepts(&self, message: &Message<'_>, encoded: &[u8]) -> bool {
         let (worker, slot) = (&self.subscribers.worker, self.slot_of(message));
-        if worker.is_cluster {
+        if worker.servers.is_cluster {
             return match (slot, &self.view) {
                 (Some(slot), _) if self.has_in_table(slot) => true,
                 // A node that has become a replica repeats the notifications of its primary.
@@ -123,7 +123,7 @@ impl<'s> Filter<'s> {
         if let Some(succession) = self.replaced_in.as_ref().filter(|_| self.is_replica()) {
             let successors = &succession.successors;
             let is_served =
-                |slot| successors.iter().any(|it| worker.slot_owners.may_serve(it, slot));
+                |slot| successors.iter().any(|it| worker.servers.slot_owners.may_serve(it, slot));
             return slot.is_none_or(is_served) && succession.is_first(Side::Old, encoded);
         }
         let succession = self.link.successor_in.borrow().upgrade();
@@ -146,11 +146,11 @@ impl<'s> Filter<'s> {
     /// Whether the current slot table lets the server serve a slot.
     fn has_in_table(&self, slot: SlotId) -> bool {
         let worker = &self.subscribers.worker;
-        if worker.is_cluster {
+        if worker.servers.is_cluster {
             // A node is asked instead of accepting its messages for all held slots.
-            return worker.slot_owners.of(slot) == Some(self.id);
+            return worker.servers.slot_owners.of(slot) == Some(self.id);
         }
-        worker.slot_owners.may_serve(self.addr, slot)
+        worker.servers.slot_owners.may_serve(self.addr, slot)
     }
 
     /// Whether the server has lost a slot so recently that the message may be older.

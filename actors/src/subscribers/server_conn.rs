@@ -107,7 +107,7 @@ pub(super) struct ServerConn {
 
 impl ServerConn {
     pub(super) fn open(subscribers: &Rc<Subscribers>, addr: BackendAddr) -> Self {
-        let (id, link) = (subscribers.worker.backends.id_of(&addr), Rc::<Link>::default());
+        let (id, link) = (subscribers.worker.stats.backends.id_of(&addr), Rc::<Link>::default());
         let task = run(Rc::clone(subscribers), addr.clone(), Rc::clone(&link));
         let task = actix_rt::spawn(task).abort_handle();
         Self { addr, id, link, unused_since: Cell::default(), opened: Instant::now(), task }
@@ -133,7 +133,7 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
                 subscribers.choose_source();
                 let mut conn = Conn {
                     subscribers: &subscribers,
-                    id: worker.backends.id_of(&addr),
+                    id: worker.stats.backends.id_of(&addr),
                     filter: Filter::new(&subscribers, &link, &addr),
                     client,
                     expected: VecDeque::new(),
@@ -238,7 +238,7 @@ impl Conn<'_> {
 
     fn subscribe(&mut self, requests: &mut Vec<u8>, topic: Topic, confirmed: Option<Confirmed>) {
         resp::encode::request(requests, &[topic.kind.subscribe().as_bytes(), &topic.name]);
-        if self.subscribers.worker.is_cluster {
+        if self.subscribers.worker.servers.is_cluster {
             self.topics.insert(topic.clone());
         }
         self.expected.push_back(Expected::Subscribed(topic, confirmed));
@@ -317,7 +317,7 @@ impl Conn<'_> {
         let error = reply
             .strip_prefix(b"-")
             .map(|error| -> Box<str> { String::from_utf8_lossy(error).trim_end().into() });
-        if self.subscribers.worker.is_cluster
+        if self.subscribers.worker.servers.is_cluster
             && error.as_ref().is_some_and(|error| error.starts_with("MOVED "))
         {
             // Dropping `confirmed` means that the subscription follows later.

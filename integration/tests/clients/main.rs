@@ -15,6 +15,7 @@ mod compression;
 mod credentials;
 mod dialects;
 mod disorder;
+mod entry_paths;
 mod failures;
 mod fan_out;
 mod first_start;

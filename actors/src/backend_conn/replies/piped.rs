@@ -32,7 +32,7 @@ pub(super) fn pass_on(conn: &mut BackendConnActor) -> Option<()> {
         true => conn.replies.framer.bytes_to_end().filter(|_| !conn.replies.is_push)?,
         false => large_len(peek(io, &mut [0; 16]))?,
     };
-    let pipe = conn.worker.pipes.fill(io, remaining.min(PIECE_BYTES_MAX))?;
+    let pipe = conn.worker.io.pipes.fill(io, remaining.min(PIECE_BYTES_MAX))?;
     let missing = remaining - pipe.bytes();
     let piece = match (missing, is_begun) {
         (0, false) => Piece::Whole,

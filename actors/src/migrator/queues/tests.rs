@@ -88,7 +88,7 @@ proptest! {
                         queues.is_first(*id) && queues.are_keys_released(*id)
                     }) {
                         let (id, own) = model.remove(place);
-                        // INVARIANT M-3: no earlier request shares a key with it.
+                        // INVARIANT N-3: no earlier request shares a key with it.
                         let is_blocked = model[..place]
                             .iter()
                             .any(|(_, keys)| keys.iter().any(|key| own.contains(key)));
@@ -101,7 +101,7 @@ proptest! {
                     }
                 }
             }
-            // INVARIANT K-1.
+            // INVARIANT Q-1.
             for (id, own) in &model {
                 prop_assert_eq!(queues.keys(*id), own.as_slice());
                 for key in own {

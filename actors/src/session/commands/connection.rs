@@ -21,7 +21,7 @@ pub(super) fn ping(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         return tracking::ping(call);
     }
     if call.worker.shared.busy_servers.is_any()
-        && let servers = call.worker.servers.borrow()
+        && let servers = call.worker.servers.with_slots.borrow()
         && let Some(refusal) = call.worker.shared.busy_servers.refusal_of_all(&servers)
     {
         return reply.error(&refusal);

@@ -90,8 +90,8 @@ fn logarithmic_counter(requests: f64) -> usize {
 
 fn write_key(worker: &Worker, hot: &HotKeyRate, reply: &mut ReplyWriter<'_>) {
     let slot = worker.commands.key_space().slot(hot.slot);
-    let server = slot.and_then(|slot: SlotId| worker.slot_owners.of(slot));
-    let server = server.and_then(|server| worker.backends.addr_of(server));
+    let server = slot.and_then(|slot: SlotId| worker.servers.slot_owners.of(slot));
+    let server = server.and_then(|server| worker.stats.backends.addr_of(server));
     reply.map(7);
     reply.bulk(b"key");
     reply.bulk(&hot.key.name());

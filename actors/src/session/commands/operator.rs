@@ -91,7 +91,7 @@ fn error(failure: RequestFailure, format: ReplyFormat) -> Bytes {
 
 /// SYNC and related commands: see `session/replica_link.rs`.
 fn replicate(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
-    if call.worker.is_cluster {
+    if call.worker.servers.is_cluster {
         // The nodes exchange slots without notifying the proxy.
         let command = call.command.name().into();
         return Rejection::Refused { command, refusal: RefusalReason::OneServer }

@@ -104,7 +104,7 @@ fn explanation(call: &Call<'_>, args: &Args<'_>) -> Explanation {
     let commands = &call.worker.commands;
     let mut planned = commands.plan(args);
     let reason = Reason::of(&planned.plan);
-    if call.worker.has_one_server.get() {
+    if call.worker.servers.has_one_server.get() {
         planned = commands.plan_on_one_server(planned, args);
     }
     let key_space = commands.key_space();

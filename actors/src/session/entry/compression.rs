@@ -11,8 +11,14 @@ use super::requests::Batch;
 use crate::session::SessionActor;
 use crate::value_codec::ValueCodec;
 
+/// Whether no request has to be changed.
+#[inline]
+pub(super) fn may_skip(session: &SessionActor) -> bool {
+    session.worker.value_codec.is_none()
+}
+
 impl SessionActor {
-    /// Enters one request as [`Self::enter`] does, after compressing its values if that is enabled.
+    /// Lets one request pass the stages, after compressing its values if that is enabled.
     #[inline]
     pub(in crate::session) fn enter_stored(
         &mut self,
@@ -23,15 +29,15 @@ impl SessionActor {
         batch: &mut Batch,
     ) -> bool {
         match self.worker.value_codec.clone() {
-            None => self.enter(commands, data, (frame.clone(), frame), spans, batch),
+            None => super::enter(self, commands, data, (frame.clone(), frame), spans, batch),
             Some(codec) => enter(self, &codec, commands, (data, frame), spans, batch),
         }
     }
 }
 
-/// Enters a request as `SessionActor::enter` does, with compressed values.
+/// Lets a request pass the stages, with compressed values.
 #[cold]
-pub(in crate::session) fn enter(
+fn enter(
     session: &mut SessionActor,
     codec: &ValueCodec,
     commands: &Arc<CommandTable>,
@@ -42,7 +48,7 @@ pub(in crate::session) fn enter(
     let change = codec.prepare(&Args::new(data.get(frame.clone()).unwrap_or_default(), spans));
     let (next, queued) = (session.window.next_ticket(), session.client.transaction.requests_len());
     let has_entered = match change.request {
-        None => session.enter(commands, data, (frame.clone(), frame), spans, batch),
+        None => super::enter(session, commands, data, (frame.clone(), frame), spans, batch),
         Some((request, changed_spans)) => {
             // Statistics, permissions and errors are those of the command that the client has sent.
             let (request, frames, spans) = match data.get(frame).filter(|_| change.is_replaced) {
@@ -59,7 +65,7 @@ pub(in crate::session) fn enter(
             // ORDER: earlier requests are sent first.
             session.route(batch);
             let mut own = Batch::new(&request);
-            let has_entered = session.enter(commands, &request, frames, spans, &mut own);
+            let has_entered = super::enter(session, commands, &request, frames, spans, &mut own);
             session.route(&mut own);
             has_entered
         }

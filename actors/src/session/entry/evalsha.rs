@@ -10,26 +10,17 @@
 //!
 //! Bounds: a session keeps at most one EVALSHA, until the next replies arrive.
 
-use bytes::Bytes;
 use command::{Access, Args};
-use routing::SlotId;
 
 use super::requests::{Batch, as_u32};
-use crate::message::reply::{Piece, ReplyBatch, Ticket};
+use super::state::Sent;
+use crate::message::reply::{Piece, ReplyBatch};
 use crate::message::route_batch::RouteRequest;
 use crate::scripts::{Known, load_request};
 use crate::servers::Servers;
 use crate::session::SessionActor;
 use crate::session::commands::OnDisconnect;
 use crate::session::window::Tag;
-
-/// An EVALSHA in flight.
-pub(in crate::session) struct Sent {
-    ticket: Ticket,
-    slot: SlotId,
-    frame: Bytes,
-    script: Bytes,
-}
 
 /// Sends the script before an EVALSHA that is about to be added to the batch, if the server may not have
 /// it. The client does not receive the reply.
@@ -42,14 +33,14 @@ pub(in crate::session) fn prepare(
 ) {
     let digest = args.get(1).unwrap_or_default();
     let (worker, slot) = (&session.worker, evalsha.slot);
-    let owner = worker.slot_owners.of(slot);
-    let script = match worker.scripts.check(&worker.shared.scripts, owner, digest) {
+    let owner = worker.servers.slot_owners.of(slot);
+    let script = match worker.servers.scripts.check(&worker.shared.scripts, owner, digest) {
         Known::Nothing => return,
         Known::Loaded(script) => {
             let start = evalsha.start as usize;
             let frame = batch.data.slice(start..start + evalsha.len as usize);
             let sent = Sent { ticket: evalsha.ticket, slot, frame, script };
-            session.sent_script = Some(Box::new(sent));
+            session.stages.sent_script = Some(Box::new(sent));
             return;
         }
         Known::Missing(script) => script,
@@ -77,7 +68,7 @@ pub(in crate::session) fn prepare(
 /// must pass them on.
 #[cold]
 pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch) -> bool {
-    let (Some(sent), [reply]) = (session.sent_script.take(), &batch.replies[..]) else {
+    let (Some(sent), [reply]) = (session.stages.sent_script.take(), &batch.replies[..]) else {
         return false;
     };
     let is_missing = reply.ticket == sent.ticket
@@ -88,7 +79,7 @@ pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch)
     }
     let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
     // ORDER: later requests are executed after it.
-    session.waits_for_replies = true;
+    session.stages.waits_for_replies = true;
     let Sent { ticket, slot, frame, script } = *sent;
     let repeated = Box::pin(async move {
         servers.forward(slot, Access::Write, load_request(&script)).await;

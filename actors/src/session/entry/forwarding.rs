@@ -1,11 +1,11 @@
 //! Enters requests that only have to be forwarded, as most requests of most clients do.
 //!
-//! [`SessionActor::enter`] checks the state of the client and of the worker for each request. For most
+//! The stages check the state of the client and of the worker for each request. For most
 //! clients no check applies, and most requests have a command that the worker has forwarded before
 //! (`forwarded_commands`). So this module checks the state once per read, and the command once per series of
 //! requests with the same command.
 //!
-//! It stops at the first request that needs more, which `SessionActor::enter` handles.
+//! It stops at the first request that needs more, which passes the stages.
 
 use std::rc::Rc;
 
@@ -16,7 +16,7 @@ use smallvec::SmallVec;
 use super::requests::{Batch, as_u32};
 use crate::message::route_batch::RouteRequest;
 use crate::session::window::Tag;
-use crate::session::{SessionActor, hot_keys, key_order, replica_reads};
+use crate::session::{SessionActor, hot_keys, replica_reads};
 use crate::stats::slow_log::wrapped;
 use crate::worker::Worker;
 
@@ -30,11 +30,11 @@ pub(in crate::session) fn enter(
     batch: &mut Batch,
     mut position: usize,
 ) -> usize {
-    if !is_possible(session) {
+    if !super::may_skip_stages(session) {
         return position;
     }
     let worker = Rc::clone(&session.worker);
-    let mut spans = worker.spans.borrow_mut();
+    let mut spans = worker.io.spans.borrow_mut();
     while position < batch.data.len()
         && let Some(end) = enter_series(session, &worker, batch, position, &mut spans)
     {
@@ -58,7 +58,7 @@ fn enter_series(
     // Requests that are forwarded do not change it.
     let output = session.output_bytes();
     let command = worker.commands.get(known.command).filter(|_| session.may_enter_with(output))?;
-    let mut len = session.framer.next_like(&known.beginning, rest, spans)?;
+    let mut len = session.input.framer.next_like(&known.beginning, rest, spans)?;
     if len < rest.len() && requests.is_empty() {
         *requests = reserve(session, len, rest.len());
     }
@@ -67,7 +67,7 @@ fn enter_series(
     let access = session.client.access(command.access(), worker.clock.now_ms());
     let reply = session.reply_sizes.expected(tag.may_be_large);
     let (key_space, mut count) = (worker.commands.key_space(), 0);
-    let orders_reads = worker.is_cluster && worker.settings.config.uses_cluster_replicas();
+    let orders_reads = worker.servers.is_cluster && worker.settings.config.uses_cluster_replicas();
     loop {
         let (start, bytes) = (as_u32(position), as_u32(len));
         let args = Args::new(rest, spans);
@@ -78,7 +78,7 @@ fn enter_series(
         }
         let ticket = session.window.enter(bytes, false, tag);
         session.window.record(data, position..position + len, &args, command);
-        if worker.sampler.borrow_mut().is_due() {
+        if worker.stats.sampler.borrow_mut().is_due() {
             hot_keys::count_key(session, Some(command), (key, slot), (ticket, bytes, 1));
         }
         requests.push(RouteRequest {
@@ -95,7 +95,7 @@ fn enter_series(
         count += 1;
         position += len;
         rest = rest.get(len..).unwrap_or_default();
-        match session.framer.next_like(&known.beginning, rest, spans) {
+        match session.input.framer.next_like(&known.beginning, rest, spans) {
             Some(next) if session.may_enter_with(output) => len = next,
             _ => break,
         }
@@ -112,17 +112,6 @@ pub(in crate::session) fn reserve(
     bytes: usize,
 ) -> SmallVec<[RouteRequest; 1]> {
     let expected = bytes.div_ceil(first_bytes.max(1)).min(RESERVED_MAX);
-    session.window.reserve(expected, &session.worker.spares.window);
-    session.worker.spares.routed.take_for_batch(expected)
-}
-
-/// Whether no check of the general case applies.
-#[inline]
-pub(in crate::session) fn is_possible(session: &SessionActor) -> bool {
-    let worker = &session.worker;
-    session.client.only_sends_requests()
-        && key_order::allows_single_keys(session)
-        && worker.value_codec.is_none()
-        && !worker.pause.is_active()
-        && !worker.shared.monitors.is_any()
+    session.window.reserve(expected, &session.worker.io.spares.window);
+    session.worker.io.spares.routed.take_for_batch(expected)
 }

@@ -20,18 +20,59 @@ use resp::value::Value;
 use slog::{Logger, warn};
 use tokio::time::timeout;
 
+use super::{Outcome, Request, Stage};
 use crate::message::reply::Reply;
 use crate::servers::Servers;
 use crate::session::commands::ANSWER_TIMEOUT;
-use crate::session::{Phase, SessionActor, authentication};
+use crate::session::{Phase, SessionActor, authentication, key_order};
+
+/// Holds requests during CLIENT PAUSE.
+pub(super) struct ClientPause;
+
+impl Stage for ClientPause {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        !session.worker.pause.is_active()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        Outcome::wait_if(
+            !Self::may_skip(session) && pause_before(session, &request.planned, &request.args),
+        )
+    }
+}
+
+/// Holds a request that must not overtake earlier ones, until their replies have arrived.
+pub(super) struct EarlierReplies;
+
+impl Stage for EarlierReplies {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        key_order::allows_single_keys(session)
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        let Request { commands, planned, args, .. } = &*request;
+        let must_wait = !request.is_queued
+            && match planned.plan {
+                Plan::Local(local) => local.runs_alone() && !session.window.is_empty(),
+                _ => {
+                    session.worker.servers.is_cluster
+                        && key_order::must_wait(session, commands, planned, args)
+                }
+            };
+        if must_wait {
+            session.stages.waits_for_replies = true;
+        }
+        Outcome::wait_if(must_wait)
+    }
+}
 
 /// Whether a request has to wait because of CLIENT PAUSE.
 #[cold]
-pub(in crate::session) fn pause_before(
-    session: &mut SessionActor,
-    planned: &Planned<'_>,
-    args: &Args<'_>,
-) -> bool {
+fn pause_before(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let Some(order) = session.worker.pause.current() else {
         return false;
     };

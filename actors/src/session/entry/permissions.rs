@@ -1,11 +1,11 @@
 //! Holds back the logins and the requests of ACL users until the servers have checked them (ADR 13).
 //!
 //! ```text
-//! request ─► must_wait: true ─► task: ACL GETUSER or ACL DRYRUN ─► Resume
-//!         ─► the same request again ─► must_wait: false ─► refuse, or execute as for any client
+//! request ─► PermissionCheck: wait ─► task: ACL GETUSER or ACL DRYRUN ─► Resume
+//!         ─► the same request again ─► PermissionCheck: continue ─► PermissionRefusal, or execute as for any client
 //! ```
 //!
-//! Every request of such a client passes [`must_wait`] before it is queued, answered or forwarded. So no command
+//! Every request of such a client passes [`PermissionCheck`] before it is queued, answered or forwarded. So no command
 //! needs a check of its own.
 //!
 //! Bounds: one check per client at a time. The session reads no requests meanwhile.
@@ -18,6 +18,7 @@ use command::{Args, Command, LocalCommand, Plan, Planned, TransactionCommand};
 use resp::request::{Framed, RequestFramer};
 use tokio::time::Instant;
 
+use super::{Outcome, Request, Stage};
 use crate::auth::logins::{Login, LoginStatus, is_acl_user};
 use crate::auth::users::acl_log::AclEvent;
 use crate::auth::users::rules::PasswordHash;
@@ -38,16 +39,43 @@ const VERDICT_AGE_MAX: Duration = Duration::from_millis(250);
 
 const EXEC: Plan = Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec));
 
-/// Whether a request has to wait for its check. Otherwise it must enter the window now, because a verdict is only
-/// valid for one request.
-#[inline]
-pub(in crate::session) fn must_wait(
-    session: &mut SessionActor,
-    planned: &Planned<'_>,
-    args: &Args<'_>,
-) -> bool {
-    let is_login = matches!(planned.plan, Plan::Local(LocalCommand::Auth | LocalCommand::Hello));
-    (is_login || session.client.is_acl_user()) && check(session, planned, args)
+/// Holds a request until it is checked. No later stage may hold it, because a verdict is only valid for one request.
+pub(super) struct PermissionCheck;
+
+impl Stage for PermissionCheck {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        !session.client.is_acl_user()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        let Request { planned, args, .. } = &*request;
+        let is_login =
+            matches!(planned.plan, Plan::Local(LocalCommand::Auth | LocalCommand::Hello));
+        Outcome::wait_if(
+            (is_login || session.client.is_acl_user()) && check(session, planned, args),
+        )
+    }
+}
+
+/// Answers a request that its check has denied.
+pub(super) struct PermissionRefusal;
+
+impl Stage for PermissionRefusal {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        PermissionCheck::may_skip(session)
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if !session.client.is_denied() {
+            return Outcome::Continue;
+        }
+        refuse(session, &request.planned, request.ticket);
+        Outcome::Answered
+    }
 }
 
 #[cold]
@@ -161,11 +189,7 @@ fn hold(session: &mut SessionActor, verdict: impl Future<Output = Verdict> + 'st
 
 /// Answers a request that was denied.
 #[cold]
-pub(in crate::session) fn refuse(
-    session: &mut SessionActor,
-    planned: &Planned<'_>,
-    ticket: Ticket,
-) {
+fn refuse(session: &mut SessionActor, planned: &Planned<'_>, ticket: Ticket) {
     let (client, worker) = (&mut session.client, &session.worker);
     let Some(Verdict::Denied(mut denial)) = client.verdict.take().map(|verdict| *verdict) else {
         return;

@@ -1,6 +1,7 @@
 //! Plans requests again whose first plan depends on the servers: those that work only because one server
 //! has all slots, and commands that only some servers have. Also comparisons with values that are never compressed.
 
+use std::mem::replace;
 use std::sync::Arc;
 
 use command::Rejection::{Refused, UnknownCommand, UnknownSubcommand};
@@ -8,12 +9,40 @@ use command::{Args, CommandTable, Plan, Planned, RefusalReason, compared_value};
 use config::CrossSlot;
 
 use super::holding::learn_before;
+use super::{Outcome, Request, Stage};
 use crate::session::SessionActor;
 use crate::stats::readiness::{Reason, is_whole};
 
+/// Completes the plan of a request.
+pub(super) struct FinalPlan;
+
+impl Stage for FinalPlan {
+    /// The plan for one key does not depend on the servers.
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if may_change(&request.planned.plan) {
+            let first = Planned {
+                plan: replace(&mut request.planned.plan, Plan::NamedBackend),
+                ..request.planned
+            };
+            let Some(changed) = plan_again(session, request.commands, first, &request.args) else {
+                return Outcome::Wait;
+            };
+            (request.planned, request.unready) = changed;
+        }
+        request.is_queued = session.client.transaction.queues(&request.planned);
+        Outcome::Continue
+    }
+}
+
 /// Whether a plan may depend on the servers.
 #[inline]
-pub(in crate::session) fn may_change(plan: &Plan) -> bool {
+fn may_change(plan: &Plan) -> bool {
     match plan {
         Plan::Reject(_) => true,
         Plan::FanOut(keys) => is_whole(keys),
@@ -24,7 +53,7 @@ pub(in crate::session) fn may_change(plan: &Plan) -> bool {
 /// Returns the final plan of a request, with the reason if it would fail with several servers. `None` if the
 /// request has to wait for its plan.
 #[cold]
-pub(in crate::session) fn plan_again<'t>(
+fn plan_again<'t>(
     session: &mut SessionActor,
     commands: &'t Arc<CommandTable>,
     planned: Planned<'t>,
@@ -42,7 +71,7 @@ pub(in crate::session) fn plan_again<'t>(
         return Some((commands.plan_uncompressed(planned, args), None));
     }
     let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
-    if !session.worker.has_one_server.get() {
+    if !session.worker.servers.has_one_server.get() {
         return Some((if merges { commands.plan_merged(planned, args) } else { planned }, None));
     }
     let is_merged = merges && commands.can_merge(&planned, args);
@@ -60,6 +89,6 @@ pub(in crate::session) fn note_unready(
 ) {
     let (worker, client) = (&session.worker, &session.client);
     if client.is_allowed() {
-        worker.readiness.borrow_mut().note(&worker.commands, planned.command, reason, args);
+        worker.stats.readiness.borrow_mut().note(&worker.commands, planned.command, reason, args);
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use command::{Args, Command, CommandId, CommandTable, LocalCommand, Plan, Planned};
 use routing::SlotId;
 
+use super::{Outcome, Request, Stage};
 use crate::message::client_error::{CloseReason, text};
 use crate::message::reply::Ticket;
 use crate::servers::Servers;
@@ -19,9 +20,53 @@ use crate::worker::Worker;
 
 const QUEUED: &[u8] = b"+QUEUED\r\n";
 
+/// Queues the requests between MULTI and EXEC.
+pub(super) struct TransactionQueue;
+
+impl Stage for TransactionQueue {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        !session.client.transaction.is_open()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if !request.is_queued {
+            return Outcome::Continue;
+        }
+        let frame = request.data.get(request.sent.clone()).unwrap_or_default();
+        queue(session, request.commands, request.ticket, &request.planned, &request.args, frame);
+        Outcome::Answered
+    }
+}
+
+/// Answers the requests after a MULTI that was refused, in dialects without transactions.
+pub(super) struct TransactionRefusal;
+
+impl Stage for TransactionRefusal {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        !session.client.refused.is_open()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if !Self::may_skip(session)
+            && let is_pipelined = (session.window.len() > 1 || !session.out.is_empty())
+            && let now_ms = session.worker.clock.now_ms()
+            && let Some(reply) =
+                session.client.refused.intercept(&request.planned, is_pipelined, now_ms)
+        {
+            reply_in_transaction(session, request.ticket, request.tag.command, reply);
+            return Outcome::Answered;
+        }
+        Outcome::Continue
+    }
+}
+
 /// Queues a request of a transaction.
 #[cold]
-pub(in crate::session) fn queue(
+fn queue(
     session: &mut SessionActor,
     commands: &Arc<CommandTable>,
     ticket: Ticket,
@@ -30,7 +75,7 @@ pub(in crate::session) fn queue(
     frame: &[u8],
 ) {
     let limits = QueueLimits {
-        has_one_server: session.worker.has_one_server.get(),
+        has_one_server: session.worker.servers.has_one_server.get(),
         databases: match DialectRules::of(commands.dialect()).databases {
             Databases::Many => session.worker.settings.databases(),
             Databases::One | Databases::Ignored => 0,
@@ -49,7 +94,7 @@ pub(in crate::session) fn queue(
     }
     let queued = session.client.transaction.queue(commands, planned, args, frame, limits);
     if let Ok(Some(reason)) = &queued {
-        session.worker.readiness.borrow_mut().note(commands, planned.command, *reason, args);
+        session.worker.stats.readiness.borrow_mut().note(commands, planned.command, *reason, args);
     }
     if queued.is_ok() {
         hot_keys::count_queued(session, planned, args, ticket, frame.len());
@@ -84,7 +129,7 @@ pub(in crate::session) fn refusal_of_slot(
     if !worker.shared.busy_servers.is_any() {
         return None;
     }
-    let server = worker.backends.addr_of(worker.slot_owners.of(*slot?)?)?;
+    let server = worker.stats.backends.addr_of(worker.servers.slot_owners.of(*slot?)?)?;
     worker.shared.busy_servers.refusal_of(&server)
 }
 
@@ -118,7 +163,7 @@ pub(in crate::session) fn record_exec(
     }
 }
 
-pub(in crate::session) fn reply_in_transaction(
+fn reply_in_transaction(
     session: &mut SessionActor,
     ticket: Ticket,
     command: Option<CommandId>,

@@ -79,7 +79,7 @@ fn a_large_reply_reduces_the_requests_in_flight_with_its_first_piece() {
     let mut pieces = pieces(1 << 20, 1 << 16).into_iter();
     sizes.update(&pieces.next().unwrap(), false, &FirstReplies::default());
     assert_eq!(allowance(&sizes), 1);
-    // The class of the requests in flight does not change (E-1).
+    // The class of the requests in flight does not change.
     assert_eq!(sizes.expected(true).class(), ReplyClass::Small);
     exchange(&mut sizes, pieces);
     assert_eq!(sizes.expected(true).class(), ReplyClass::Large);

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use net::Connector;
 use net::client::within;
 use net::{ClientError, Credentials, RedisClient};
 use routing::{BackendAddr, SlotTable};
@@ -145,7 +146,7 @@ async fn ask(
         return Ok((client, text));
     }
     let mut client =
-        RedisClient::connect(addr, credentials, Duration::ZERO, INFO_BYTES_MAX).await?;
+        Connector::new(addr).with_credentials(credentials).connect(INFO_BYTES_MAX).await?;
     let text = client.info("default").await?;
     Ok((client, text))
 }

@@ -161,7 +161,7 @@ pub(crate) async fn arrive(
 fn describe(client: &ClientTopics) -> Result<HandedSubscriptions, &'static str> {
     let (subscribers, worker) = (&client.subscribers, &client.subscribers.worker);
     let has_slot_markers = worker.shared.is_redis_at_least(SLOT_CHANNELS_SINCE);
-    if worker.is_cluster && !has_slot_markers {
+    if worker.servers.is_cluster && !has_slot_markers {
         return Err("the cluster has no shard channels");
     }
     if client.bytes() + client.len() > TOPIC_BYTES_MAX {
@@ -171,14 +171,14 @@ fn describe(client: &ClientTopics) -> Result<HandedSubscriptions, &'static str> 
     let mut markers = Vec::new();
     for conn in &subscribers.state.borrow().conns {
         if conn.link.is_down.get()
-            || !worker.servers.borrow().contains(&conn.addr)
+            || !worker.servers.with_slots.borrow().contains(&conn.addr)
             || !client.active.iter().any(|topic| subscribers.needs(topic, conn.id))
         {
             continue;
         }
         let is_on_server = |tag: &String| {
             let slot = KeySpace::Cluster.slot_of(tag.as_bytes());
-            !worker.is_cluster || worker.slot_owners.of(slot) == Some(conn.id)
+            !worker.servers.is_cluster || worker.servers.slot_owners.of(slot) == Some(conn.id)
         };
         let tag = (0..TAGS_MAX).map(|tag| tag.to_string()).find(is_on_server);
         let channel = format!("{name}:{{{}}}", tag.ok_or("a node has no slots")?);
@@ -188,20 +188,22 @@ fn describe(client: &ClientTopics) -> Result<HandedSubscriptions, &'static str> 
         client.of_kind(kind).iter().map(|topic| topic.name.to_vec()).collect()
     };
     let has_source = client.active.iter().any(|topic| topic.kind != TopicKind::SlotChannel);
-    let source = subscribers.source.get().filter(|_| worker.is_cluster && has_source);
+    let source = subscribers.source.get().filter(|_| worker.servers.is_cluster && has_source);
     Ok(HandedSubscriptions {
         channels: names(TopicKind::Channel),
         patterns: names(TopicKind::Pattern),
         slot_channels: names(TopicKind::SlotChannel),
         markers,
         has_slot_markers,
-        source: source.and_then(|id| worker.backends.addr_of(id)).map(|addr| addr.to_string()),
+        source: source
+            .and_then(|id| worker.stats.backends.addr_of(id))
+            .map(|addr| addr.to_string()),
         worker: worker.index,
     })
 }
 
 fn id_of(subscribers: &Subscribers, addr: &str) -> Option<BackendId> {
-    addr.parse::<BackendAddr>().ok().map(|addr| subscribers.worker.backends.id_of(&addr))
+    addr.parse::<BackendAddr>().ok().map(|addr| subscribers.worker.stats.backends.id_of(&addr))
 }
 
 impl Switch {
@@ -264,7 +266,7 @@ impl Switch {
             let name: &[u8] = if is_of_slot { b"SPUBLISH" } else { b"PUBLISH" };
             let mut request = Vec::new();
             resp::encode::request(&mut request, &[name, &topic.name, text]);
-            if let Some(addr) = self.subscribers.worker.backends.addr_of(*server) {
+            if let Some(addr) = self.subscribers.worker.stats.backends.addr_of(*server) {
                 send(addr, Bytes::from(request)).await;
             }
         }

@@ -187,7 +187,7 @@ pub(super) fn flush(call: &mut Call<'_>) {
 }
 
 pub(super) fn swap_db(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
-    if !call.worker.has_one_server.get() {
+    if !call.worker.servers.has_one_server.get() {
         return reply.error(SEVERAL_SERVERS);
     }
     let (servers, request) = (call.servers(), call.request());

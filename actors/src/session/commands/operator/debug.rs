@@ -69,7 +69,7 @@ pub(super) fn debug(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
             );
         }
     };
-    let has_one_server = call.worker.has_one_server.get();
+    let has_one_server = call.worker.servers.has_one_server.get();
     if target == Target::AllServers || has_one_server {
         return all_servers(call);
     }

@@ -1,0 +1,93 @@
+//! The stages that refuse requests because of the protocol or the state of their client.
+
+use command::Command;
+use slog::info;
+
+use super::execution::is_exec;
+use super::{Outcome, Request, Stage};
+use crate::message::client_error::{CloseReason, text};
+use crate::session::dialect_rules::{DialectRules, Unauthenticated};
+use crate::session::pushes::refusal_for_subscriber;
+use crate::session::{SessionActor, authentication};
+use crate::stats::reject_reason::RejectReason;
+
+/// Closes the connection without a reply, as Redis does: a web page can make the browser of its visitor send
+/// HTTP requests to the proxy, and nothing in them may be executed.
+pub(super) struct HttpRefusal;
+
+impl Stage for HttpRefusal {
+    /// Such requests have no known command.
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if request.planned.command.is_some() || !authentication::is_http(&request.args) {
+            return Outcome::Continue;
+        }
+        session.worker.counters.count_rejected(RejectReason::Http, None);
+        info!(session.worker.log, "client closed: it sent an HTTP request";
+            "session" => session.client.record.id, "peer" => %session.client.record.peer);
+        session.drain(CloseReason::Http);
+        Outcome::Answered
+    }
+}
+
+/// Refuses the requests of a client that has not authenticated.
+pub(super) struct PasswordRefusal;
+
+impl Stage for PasswordRefusal {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        session.client.is_authenticated()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if Self::may_skip(session) {
+            return Outcome::Continue;
+        }
+        let (planned, rules) = (&request.planned, DialectRules::of(request.commands.dialect()));
+        if !authentication::is_required(planned, rules) {
+            return Outcome::Continue;
+        }
+        session
+            .worker
+            .counters
+            .count_rejected(RejectReason::NoPassword, planned.command.map(Command::id));
+        session.reply(request.ticket, |reply| match is_exec(&planned.plan) {
+            true => reply.error(&[text::EXEC_REFUSED, text::NO_AUTH].concat()),
+            false => reply.error(text::NO_AUTH),
+        });
+        if rules.unauthenticated == Unauthenticated::Closed {
+            session.drain(CloseReason::AfterReply);
+        }
+        Outcome::Answered
+    }
+}
+
+/// Refuses what a client may not send while it has subscriptions.
+pub(super) struct SubscriberRefusal;
+
+impl Stage for SubscriberRefusal {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        !session.client.record.topics.get().is_any()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if !Self::may_skip(session)
+            && let Some(error) =
+                refusal_for_subscriber(&request.planned, session.client.record.protocol.get())
+        {
+            let command = request.planned.command.map(Command::id);
+            session.worker.counters.count_rejected(RejectReason::Subscriber, command);
+            session.reply(request.ticket, |reply| reply.error(&error));
+            return Outcome::Answered;
+        }
+        Outcome::Continue
+    }
+}

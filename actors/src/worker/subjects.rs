@@ -1,0 +1,62 @@
+//! The state of a worker for the subjects `io`, `stats` and `servers`.
+
+use std::cell::{Cell, RefCell};
+
+use hot_keys::Sampler;
+use net::pipe::Pipes;
+use routing::BackendAddr;
+use tokio::sync::watch;
+
+use super::{OutPool, spares};
+use crate::io::local_queue::LocalQueue;
+use crate::io::{ReadArena, WriteTimer};
+use crate::message::expected_reply::FirstReplies;
+use crate::message::route_batch::RouteBatch;
+use crate::scripts::LoadedScripts;
+use crate::servers::idle_conns::IdleConns;
+use crate::servers::slot_owners::SlotOwners;
+use crate::stats::readiness::Readiness;
+use crate::stats::slow_log::{BackendNames, SlowLog};
+
+/// Buffers and queues.
+#[derive(Default)]
+pub(crate) struct WorkerIo {
+    pub(crate) arena: RefCell<ReadArena>,
+    pub(crate) pipes: Pipes,
+    pub(crate) out_pool: RefCell<OutPool>,
+    pub(crate) spares: spares::Spares,
+    /// Ends the delays of writes to clients.
+    pub(crate) write_timer: WriteTimer,
+    /// The buffer for the positions of the arguments of a request.
+    pub(crate) spans: RefCell<Vec<resp::request::Span>>,
+    /// Requests for the router.
+    pub(crate) batches: LocalQueue<RouteBatch>,
+}
+
+/// What is recorded about requests, besides the counters.
+pub(crate) struct WorkerStats {
+    pub(crate) backends: BackendNames,
+    pub(crate) slow_log: RefCell<SlowLog>,
+    /// Requests that take at least this time are slow, in microseconds; `u32::MAX`: none is.
+    pub(crate) slow_us: Cell<u32>,
+    /// Counts requests for the hot keys.
+    pub(crate) sampler: RefCell<Sampler>,
+    /// Commands that would fail with several servers.
+    pub(crate) readiness: RefCell<Readiness>,
+}
+
+/// What is known about the servers outside of the router.
+#[derive(Default)]
+pub(crate) struct WorkerServers {
+    pub(crate) first_replies: FirstReplies,
+    /// All slots are on one server, and none migrates. False with `cross_slot = "strict"`.
+    pub(crate) has_one_server: Cell<bool>,
+    /// The servers are the nodes of a Redis Cluster.
+    pub(crate) is_cluster: bool,
+    /// Idle connections for single clients.
+    pub(crate) idle_conns: IdleConns,
+    /// The servers that have slots. The router updates them.
+    pub(crate) with_slots: watch::Sender<Vec<BackendAddr>>,
+    pub(crate) scripts: LoadedScripts,
+    pub(crate) slot_owners: SlotOwners,
+}
