@@ -8,6 +8,8 @@ mod backups;
 mod dashboard;
 mod ha;
 mod product;
+#[cfg(test)]
+mod tests;
 mod values;
 
 use std::path::PathBuf;

@@ -24,8 +24,9 @@ Examples:
 /// Inspect and control a running proxy, or a whole product
 ///
 /// Sends a request to the admin API of a proxy, of Keyway or of Codis 3.2. The commands `status`, `events`,
-/// `group`, `promote`, `maintenance`, `drill`, `migrate`, `rebalance`, `migrations`, `proxies` and `sentinels`
-/// need a dashboard. The exit status is 0 on success and 1 if the proxy refused the request or could not be
+/// `group`, `promote`, `maintenance`, `drill`, `assign`, `migrate`, `rebalance`, `migrations`, `proxies`, `sentinels`,
+/// `backup`, `restore` and `recover` need a dashboard.
+/// The exit status is 0 on success and 1 if the proxy refused the request or could not be
 /// reached. `slots move --wait` also exits with 3 if it skipped large keys or the target evicted keys, and with 4
 /// if the move was cancelled.
 #[derive(Args)]

@@ -118,21 +118,21 @@ const INTRODUCTION: &str = "\
 
 How the proxy handles each command:
 
-* **forwarded**: the request is sent unchanged to the backend of its slot. All keys must be in the same slot, for example because
-  they have the same hash tag (`{user1}:name`, `{user1}:mail`). Otherwise the reply is a `CROSSSLOT` error.
+* **forwarded**: the request is sent unchanged to the backend of its slot. With several servers, all keys must be in the same slot, for
+  example because they have the same hash tag (`{user1}:name`, `{user1}:mail`). Otherwise the reply is a `CROSSSLOT` error.
 * **split**: the keys can be in any slots. A request for several backends is not atomic. If one backend fails, the whole reply is an
   error. For writes, the error text then mentions that other parts of the request may have been executed.
-* **forwarded to the given slot or backend**: commands of Codis, see [../switching/codis3.md](../switching/codis3.md).
-* **on its own connection**: the command can block, so no other client shares the connection. See [../clients/transactions.md](../clients/transactions.md).
-* **sent to all servers**: commands such as SCAN, FLUSHALL, SCRIPT LOAD and WAIT, see [../clients/all-servers.md](../clients/all-servers.md).
-* **answered by the proxy**: the reply does not come from a single backend. For subscriptions, see [../clients/pubsub.md](../clients/pubsub.md).
+* **forwarded to the given slot or backend**: commands of Codis, see [codis.md](codis.md#commands-of-codis).
+* **on its own connection**: the command can block, so no other client shares the connection. See [transactions.md](../clients/transactions.md).
+* **sent to all servers**: commands such as SCAN, FLUSHALL, SCRIPT LOAD and WAIT, see [all-servers.md](../clients/all-servers.md).
+* **answered by the proxy**: the reply does not come from a single backend. For subscriptions, see [pubsub.md](../clients/pubsub.md).
 * **refused**: the reply is an error with the reason.
 
 Commands that are not listed, such as those of modules, are [learned](#other-commands) from the servers. The setting `refused_commands`
 [refuses any command](#refusing-commands).
 
 With `compat = \"codis\"` and the other Codis dialects, forwarded commands can have keys in several slots if one server has all of them.
-See [../switching/codis3.md](../switching/codis3.md#keys-in-several-slots).
+See [codis3.md](../switching/codis3.md#keys-in-several-slots).
 
 ## RESP3
 
@@ -146,7 +146,7 @@ only nulls are converted.
 ## Transactions and blocking commands
 
 MULTI, WATCH and blocking commands such as BLPOP run on a connection to the server that belongs to the client for that time. A transaction is
-executed as one unit. With several servers, all of its keys must be in one slot. See [../clients/transactions.md](../clients/transactions.md).
+executed as one unit. With several servers, all of its keys must be in one slot. See [transactions.md](../clients/transactions.md).
 
 In a transaction, the proxy refuses AUTH, HELLO, SUBSCRIBE and UNSUBSCRIBE. With several servers, the commands that concern all of them, such as
 DBSIZE, must be at its end.
@@ -169,7 +169,7 @@ PFCOUNT and XREAD without BLOCK, and of SORT with BY and GET patterns. Limits:
 * The whole values are transferred to the proxy, up to 64 MB for one request. A request with larger ones fails.
 * MSETNX, RENAME, all commands that store a result, and transactions still need their keys on one server.
 
-`PROXY READINESS` lists the commands that work only because there is one server. See [../clients/keys-and-slots.md](../clients/keys-and-slots.md).
+`PROXY READINESS` lists the commands that work only because there is one server. See [keys-and-slots.md](../clients/keys-and-slots.md).
 
 ## Newer commands
 

@@ -12,6 +12,7 @@
 //! | `manifests` | dependencies between crates, lints, licenses                            |
 //! | `documents` | settings, routes, fields and commands that must be documented           |
 //! | `links`     | links, the index and the length of the manual                           |
+//! | `invariants` | the numbers of invariants                                              |
 //!
 //! A rule is a function that checks a file or the whole tree, and has a test with a bad example.
 //! `tidy-allow.txt` lists exceptions (`allow`), and may only shrink.
@@ -21,6 +22,7 @@ mod code;
 mod cycles;
 mod documents;
 mod files;
+mod invariants;
 mod links;
 mod manifests;
 mod messages;
@@ -95,6 +97,7 @@ fn check(root: &Path) -> Result<Vec<Finding>> {
     findings.extend(manifests::check(&tree)?);
     findings.extend(documents::check(&tree)?);
     findings.extend(links::check(&tree, &|path| root.join(path).exists()));
+    findings.extend(invariants::check(tree.texts()));
     let allowed = tree.text(allow::PATH).context("read the allow list")?;
     Ok(allow::apply(allowed, findings))
 }

@@ -8,7 +8,8 @@ use super::source::Source;
 use super::source::Token;
 
 /// Crates without I/O, clocks and actors.
-const PURE: [&str; 5] = ["resp", "rdb", "command", "routing", "samaritan"];
+const PURE: [&str; 7] =
+    ["resp", "rdb", "command", "routing", "samaritan", "compression", "hot_keys"];
 
 /// What these crates must not use.
 const IMPURE: [&[&str]; 7] = [
@@ -35,14 +36,17 @@ const STARTERS: [&str; 6] = [
 const START_FUNCTIONS: [&str; 4] = ["start", "start_default", "start_in_arbiter", "create"];
 
 /// The crates of the proxy itself, without tests and tools.
-const PRODUCT: [&str; 15] = [
+const PRODUCT: [&str; 18] = [
     "src",
     "actors",
     "admin_api",
     "command",
+    "compression",
     "config",
     "coordinator",
+    "dashboard",
     "discovery",
+    "hot_keys",
     "mover",
     "net",
     "rdb",
