@@ -10,19 +10,19 @@ use crate::message::reply::Ticket;
 
 /// What the stages remember between requests.
 #[derive(Default)]
-pub(in crate::session) struct StageState {
+pub(crate) struct StageState {
     /// Whether the next request waits for the replies to all earlier ones.
-    pub(in crate::session) waits_for_replies: bool,
+    pub(crate) waits_for_replies: bool,
     /// Only with a Redis Cluster.
-    pub(in crate::session) keys_in_flight: Option<Box<KeysInFlight>>,
+    pub(crate) keys_in_flight: Option<Box<KeysInFlight>>,
     /// Only used with replicas of a Redis Cluster.
-    pub(in crate::session) reads_in_flight: ReadsInFlight,
+    pub(crate) reads_in_flight: ReadsInFlight,
     /// An EVALSHA that is repeated if the server does not have the script.
-    pub(in crate::session) sent_script: Option<Box<Sent>>,
+    pub(crate) sent_script: Option<Box<Sent>>,
 }
 
 /// An EVALSHA in flight.
-pub(in crate::session) struct Sent {
+pub(crate) struct Sent {
     pub(super) ticket: Ticket,
     pub(super) slot: SlotId,
     pub(super) frame: Bytes,
@@ -31,8 +31,8 @@ pub(in crate::session) struct Sent {
 
 /// The keys of requests that must not be overtaken. For the hash of each key: the hash of all keys of its request.
 #[derive(Default)]
-pub(in crate::session) struct KeysInFlight(pub(in crate::session) HashMap<u64, u64>);
+pub(crate) struct KeysInFlight(pub(crate) HashMap<u64, u64>);
 
 /// The slots of the reads since the window was empty.
 #[derive(Default)]
-pub(in crate::session) struct ReadsInFlight(pub(in crate::session) SmallVec<[SlotId; 8]>);
+pub(crate) struct ReadsInFlight(pub(crate) SmallVec<[SlotId; 8]>);
