@@ -168,8 +168,8 @@ scrape_configs:
       - targets: [\"127.0.0.1:11080\"]
 ```
 
-There is a Grafana dashboard in [grafana/keyway.json](grafana/keyway.json) and there are alert rules in
-[prometheus/alerts.yml](prometheus/alerts.yml). Both expect the job name `keyway`.
+There is a Grafana dashboard in [grafana/keyway.json](../grafana/keyway.json) and there are alert rules in
+[prometheus/alerts.yml](../prometheus/alerts.yml). Both expect the job name `keyway`.
 
 * Counters start at zero when the process starts. The counters of a backend also restart when its last connection is closed.
 * The bounds of histograms double from 16 µs to 16.8 s. `backend` is the address in the slot table.
@@ -200,7 +200,7 @@ scrape_configs:
       - targets: [\"127.0.0.1:18080\"]
 ```
 
-There is a Grafana dashboard in [grafana/keyway-product.json](grafana/keyway-product.json) and there are alert rules in
-[prometheus/product-alerts.yml](prometheus/product-alerts.yml).
+There is a Grafana dashboard in [grafana/keyway-product.json](../grafana/keyway-product.json) and there are alert rules in
+[prometheus/product-alerts.yml](../prometheus/product-alerts.yml).
 
 ";
