@@ -103,7 +103,9 @@ fn slotsscan_is_sent_to_the_primary_of_the_slot() {
         assert_eq!(client.text(&["SLOTSSCAN", "1023", "0", "COUNT", "7"]), SLOTSSCAN_REPLY);
     }
     assert_eq!(seen(&primary), vec!["0 SLOTSSCAN 1023 0 COUNT 7"; 20]);
-    assert_eq!(seen(&replica), Vec::<String>::new());
+    // Each connection to a replica asks for its role first.
+    let requests = seen(&replica);
+    assert!(requests.iter().all(|request| request == "0 INFO replication"), "{requests:?}");
     for (slot, fault) in [
         ("9999", "out of range"),
         ("1024", "out of range"),

@@ -28,6 +28,9 @@ const SESSION_OVER: &str = "the session with the coordinator is over";
 const NOT_REGISTERED: &str = "the proxy is not registered with the coordinator";
 const REGISTERED: &str = "registered with the coordinator";
 
+/// Logged when the proxy watches its node. An earlier outage would fail that request.
+const WATCHING: &str = "registered with the coordinator";
+
 /// Options for a proxy that registers in the coordinator at this address, with a short session
 /// timeout.
 fn options(kind: &str, coordinator: impl Display, server: &RedisServer) -> ProxyOptions {
@@ -212,6 +215,7 @@ fn the_node_is_deleted_before_the_listener_closes() {
         .allow_log(SESSION_OVER)
         .start();
     wait_registered(&client, &proxy, DEADLINE);
+    proxy.wait_logged(WATCHING);
     gate.freeze();
     proxy.request_stop();
     proxy.wait_logged("shutting down, finishing requests in flight");
@@ -285,6 +289,7 @@ fn the_registration_survives_a_restart_of_zookeeper() {
     let proxy = patient("zookeeper", zookeeper.addr(), &server, "30s").start();
     let client = zookeeper.client();
     let before = wait_registered(&client, &proxy, DEADLINE);
+    proxy.wait_logged(WATCHING);
     zookeeper.kill();
     wait_contact(&proxy, "disconnected");
     assert_serves(&proxy);
@@ -303,6 +308,7 @@ fn the_registration_survives_a_leader_election() {
     let client = ensemble.client();
     let mut proxy = patient("zookeeper", ensemble.addrs(), &server, "30s").start();
     let before = wait_registered(&client, &proxy, DEADLINE);
+    proxy.wait_logged(WATCHING);
     let _ = ensemble.kill_leader();
     assert_serves(&proxy);
     assert_eq!(wait_registered(&client, &proxy, DEADLINE).stat, before.stat);
