@@ -239,6 +239,8 @@ async fn clean_up_early(parts: &[CopyPart]) {
     for part in parts.iter().filter(|_| has_defect(CopyDefect::EarlyCleanUp)) {
         if let Ok(leftovers) = transfer::Leftovers::connect(part.transfer.clone()).await {
             let _ = leftovers.delete(&part.transfer.request().slots).await;
+            // The coordinator is slow, so that many faults occur before the switch is stored.
+            sleep(std::time::Duration::from_secs(5)).await;
         }
     }
 }
