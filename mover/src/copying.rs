@@ -22,9 +22,9 @@ use transfer::{Leftovers, SlotCopy, check_clients};
 
 use crate::accept::ask_readiness;
 use crate::engine::{note_error, save};
-use crate::lock;
 use crate::steps::{Named, ask_tables, proxies, with_batch};
 use crate::work::Work;
+use crate::{direction, lock};
 
 /// How often a copy checks for a cancel that it may have missed.
 const CANCEL_CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -174,12 +174,8 @@ fn check_source(work: &Work, tables: &[Vec<SlotForm>]) -> Result<(), String> {
 
 /// The slots of the batch that belong to moves of other proxies.
 async fn moved_by_others(work: &Work, proxies: &[Named]) -> Result<SlotSet, String> {
-    let mut slots = Vec::new();
-    for (_, proxy) in proxies.iter().skip(1) {
-        let state = proxy.mover().await.map_err(|error| format!("{}: {error}", proxy.name()))?;
-        slots.extend(state.moving.iter().filter(|slot| work.slots.contains(*slot)));
-    }
-    Ok(SlotSet::of(slots))
+    let moving = direction::moving(proxies.get(1..).unwrap_or_default()).await?;
+    Ok(SlotSet::of(moving.iter().filter(|slot| work.slots.contains(*slot)).collect()))
 }
 
 /// Deletes the keys of the slots on the server that does not serve them. A cancelled move gives up if that fails.

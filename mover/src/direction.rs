@@ -108,7 +108,7 @@ fn direction(form: &SlotForm) -> Option<Direction> {
 }
 
 /// The slots of all open moves of some proxies.
-async fn moving(proxies: &[Named]) -> Result<SlotSet, String> {
+pub(crate) async fn moving(proxies: &[Named]) -> Result<SlotSet, String> {
     let mut moving = Vec::new();
     for (_, proxy) in proxies {
         let state = proxy.mover().await.map_err(|error| format!("{}: {error}", proxy.name()))?;

@@ -199,7 +199,8 @@ fn described_by_table<'a>(
         _ => {}
     }
     let (effect, fields) = (effect(command, args), fields(command.name(), args));
-    let growth = Growth::of(command.name(), args, used.iter().any(|key| !key.is_written));
+    let growth =
+        Growth::of(command.name(), || number(args, 2), used.iter().any(|key| !key.is_written));
     Some(vec![Change { database, request: request.into(), keys, effect, fields, growth }])
 }
 

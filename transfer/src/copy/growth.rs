@@ -4,8 +4,6 @@
 
 use std::ops::AddAssign;
 
-use command::Args;
-
 /// The guess for a value that is computed from other keys, or whose size is not known.
 const UNKNOWN_BYTES: u64 = 64 << 20;
 
@@ -24,9 +22,8 @@ impl Growth {
     /// Of a request that is not described.
     pub(super) const UNKNOWN: Self = Self { named: 0, guessed: UNKNOWN_BYTES };
 
-    /// Of a request with this command. `reads_keys`: it has keys that it does not write.
-    pub(super) fn of(name: &str, args: &Args<'_>, reads_keys: bool) -> Self {
-        let offset = || std::str::from_utf8(args.get(2)?).ok()?.parse::<u64>().ok();
+    /// Of a request with this command. `offset`: its third argument as a number. `reads_keys`: it has keys that it does not write.
+    pub(super) fn of(name: &str, offset: impl FnOnce() -> Option<u64>, reads_keys: bool) -> Self {
         let named = |bytes: Option<u64>| Self { named: bytes.unwrap_or(0), guessed: 0 };
         match name {
             "setbit" => named(offset().map(|bits| bits / 8)),
