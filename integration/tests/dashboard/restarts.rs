@@ -156,8 +156,9 @@ fn loss_is_reported(group: &mut Group<'_>) {
     (0..group.servers.len()).for_each(|server| group.restart_empty(server));
     group.wait("the loss is a problem", |report| report.has("lost_data"));
     assert_eq!(group.metric("keyway_product_restart_lost_keys"), Some(OLD_KEYS));
-    let events = group.events();
-    assert!(events.iter().any(|event| event.contains(&format!("{OLD_KEYS} keys"))), "{events:?}");
+    // The problem is shown at once, the event when the loss has been stored.
+    let amount = format!("{OLD_KEYS} keys");
+    group.wait("the loss is an event", |_| group.events().iter().any(|one| one.contains(&amount)));
     group.wait("clients are served", |_| group.is_served());
 }
 
