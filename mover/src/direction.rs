@@ -126,7 +126,7 @@ async fn conflict_of(
     let others = work.run.record.borrow().request.proxies.clone();
     let proxies = proxies(&work.moves, &others);
     let tables = ask_tables(&proxies).await?;
-    drop_superseded(work, &tables).await;
+    drop_superseded(work, &tables, &SlotSet::default()).await;
     let is_own = |slot| own.contains(slot);
     let key_space = work.moves.key_space;
     if conflict(key_space, &tables, &SlotSet::default(), is_own, new).is_none() {
@@ -137,8 +137,8 @@ async fn conflict_of(
 
 /// Removes slots from the pending batches of a move that migrate to another server. A newer move has
 /// changed them while this proxy was away. They would otherwise belong to this move, which waits for
-/// them, and no other move could finish them.
-async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>]) {
+/// them, and no other move could finish them. The slots in `taken` are removed as well.
+async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>], taken: &SlotSet) {
     let mut dropped = Vec::new();
     {
         let mut record = work.run.record.borrow_mut();
@@ -156,7 +156,7 @@ async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>]) {
         let mut ended = Vec::new();
         for batch in record.batches.iter_mut().filter(is_pending) {
             let (old, rest): (Vec<_>, Vec<_>) =
-                batch.slots.iter().partition(|slot| is_superseded(*slot));
+                batch.slots.iter().partition(|slot| taken.contains(*slot) || is_superseded(*slot));
             if old.is_empty() {
                 continue;
             }
@@ -169,10 +169,19 @@ async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>]) {
         record.batches.extend(ended);
     }
     if !dropped.is_empty() {
-        warn!(work.log, "slots are not moved, because a newer move has migrated them";
+        warn!(work.log, "slots are not moved, because another move has them";
             "slots" => %SlotSet::of(dropped));
         save(&work.moves).await;
     }
+}
+
+/// Leaves slots to the moves that other proxies have accepted while this one was away. No slot is copied that two moves
+/// have, so they would wait for each other.
+async fn yield_to_others(work: &Work) -> Result<(), String> {
+    let proxies = proxies(&work.moves, &work.run.record.borrow().request.proxies);
+    let taken = moving(proxies.get(1..).unwrap_or_default()).await?;
+    drop_superseded(work, &ask_tables(&proxies).await?, &taken).await;
+    Ok(())
 }
 
 /// Whether a batch may start now. If not, waits a moment and reports the reason.
@@ -180,7 +189,9 @@ pub(crate) async fn is_free(work: &Work) -> Result<bool, String> {
     let reason = match overtaking(work) {
         Some(id) => Some(format!("move {id} of this proxy, which runs first")),
         // A copy blocks no server.
-        None if with_batch(work, |batch| batch.is_copy) == Some(true) => None,
+        None if with_batch(work, |batch| batch.is_copy) == Some(true) => {
+            yield_to_others(work).await.map(|()| None)?
+        }
         None => {
             let new = Direction { source: work.source.clone(), target: work.target.clone() };
             conflict_of(work, &work.slots, &new).await?.map(|conflict| conflict.to_string())

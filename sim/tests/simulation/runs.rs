@@ -345,6 +345,11 @@ fn rules_hold_while_proxies_copy_slots() {
 }
 
 #[test]
+fn copies_of_two_proxies_do_not_wait_for_each_other() {
+    movers::run_copies(4000, Course::MoverReturns, None).expect_clean();
+}
+
+#[test]
 fn rules_hold_while_dashboards_copy_slots() {
     for course in [Faults::Quiet, Faults::Leaders, Faults::Delays, Faults::All] {
         run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run_copies(seed, course, None));
