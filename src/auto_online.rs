@@ -82,13 +82,14 @@ pub(crate) enum Source {
 
 impl Source {
     /// The source in the command line, if any.
-    pub(crate) fn of(args: &ProxyArgs) -> Option<Self> {
+    pub(crate) fn of(args: &ProxyArgs, config: &config::Config) -> Option<Self> {
         if let Some(addr) = &args.dashboard {
-            return Some(Self::Dashboard(addr.to_string()));
+            return Some(Self::Dashboard(addr.with_tls(false).to_string()));
         }
         let stored = &args.stored_dashboard;
         let coordinator = |kind, addrs: &Option<String>, auth: &Option<String>| {
-            let credentials = auth.clone().map(Secret::new);
+            let configured = Some(config.coordinator_auth.clone()).filter(|auth| !auth.is_empty());
+            let credentials = auth.clone().map(Secret::new).or(configured);
             addrs.clone().map(|addrs| Self::Coordinator { kind, addrs, credentials })
         };
         let filesystem = args.filesystem.clone().map(Self::Filesystem);

@@ -37,6 +37,7 @@ pub(crate) struct Banner<'a> {
     pub(crate) listen: SocketAddr,
     pub(crate) admin: SocketAddr,
     pub(crate) workers: usize,
+    pub(crate) is_tls_only: bool,
     pub(crate) table: &'a SlotTable,
     pub(crate) backends: &'a [Probed],
     /// Servers without slots.
@@ -54,19 +55,21 @@ pub(crate) fn print(banner: &Banner<'_>) {
 }
 
 fn compose(banner: &Banner<'_>) -> String {
-    let Banner { listen, admin, workers, table, backends, unused, origin, state_dir } = *banner;
+    let Banner { listen, admin, workers, table, backends, unused, origin, state_dir, is_tls_only } =
+        *banner;
     let mut text = String::new();
     let threads = if workers == 1 { "worker" } else { "workers" };
     let _ = writeln!(text, "\n  keyway {}  ·  {workers} {threads}\n", env!("CARGO_PKG_VERSION"));
     let (client, others) = reachable(listen);
     let _ = writeln!(
         text,
-        "  clients  {client}{others}    redis-cli -h {} -p {}",
+        "  clients  {client}{others}    redis-cli{} -h {} -p {}",
+        if is_tls_only { " --tls" } else { "" },
         client.ip(),
         client.port()
     );
     let (admin, others) = reachable(admin);
-    let _ = writeln!(text, "  admin    http://{admin}/{others}\n");
+    let _ = writeln!(text, "  admin    {}{others}\n", admin_api::http::url_of(admin, "/"));
     for (addr, report) in backends {
         let slots = table.assignments().filter(|(_, a)| a.primary.as_ref() == Some(addr)).count();
         let what = match report {
@@ -126,6 +129,7 @@ mod tests {
 
     fn banner<'a>(table: &'a SlotTable, origin: Origin) -> Banner<'a> {
         Banner {
+            is_tls_only: false,
             listen: "127.0.0.1:19000".parse().unwrap(),
             admin: "127.0.0.1:11080".parse().unwrap(),
             workers: 2,

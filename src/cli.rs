@@ -10,6 +10,7 @@ mod ha;
 mod product;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod values;
 
 use std::path::PathBuf;
@@ -26,6 +27,7 @@ pub(crate) use ha::HaArgs;
 pub(crate) use product::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
+pub(crate) use tls::TlsArgs;
 
 const STYLES: Styles = Styles::styled()
     .header(AnsiColor::Green.on_default().bold())
@@ -85,6 +87,10 @@ pub(crate) enum Command {
         #[arg(long, conflicts_with = "topology")]
         dashboard: bool,
     },
+    /// Hash the password of a user of a dashboard
+    ///
+    /// Reads one line from standard input. The result can replace the password in the setting `users`.
+    HashPassword,
     /// Describe the metrics of a proxy
     ///
     /// The admin API of a running proxy provides them to Prometheus at /metrics.
@@ -135,7 +141,8 @@ pub(crate) struct ProxyArgs {
     #[arg(
         value_name = "SERVER",
         help = "Servers, over which the slots are distributed evenly: host:port or\n\
-                redis://[user:password@]host[:port][/database]. Other users of the machine can see\n\
+                redis://[user:password@]host[:port][/database], with TLS rediss://, or the path of a\n\
+                Unix socket. Other users of the machine can see\n\
                 passwords given here: prefer the setting `servers` or KEYWAY_SERVERS"
     )]
     pub(crate) servers: Vec<String>,

@@ -7,6 +7,7 @@ mod completions;
 mod dashboard;
 mod default_config;
 mod ha;
+mod hash_password;
 mod import;
 mod man;
 mod metrics;
@@ -25,7 +26,8 @@ pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
         Some(Command::Proxy(args)) => proxy::run(&args),
         Some(Command::Dashboard(args)) => dashboard::run(&args),
         Some(Command::Ha(args)) => ha::run(&args),
-        Some(Command::Admin(args)) => admin::run(&args),
+        Some(Command::Admin(args)) => admin::run(*args),
+        Some(Command::HashPassword) => hash_password::run(),
         Some(Command::Check { file, topology, dashboard }) => {
             check::run(&file, topology.as_deref(), dashboard)
         }

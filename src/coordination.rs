@@ -135,7 +135,7 @@ fn member(
         shared: Arc::clone(shared),
         topology: topology.clone(),
         connect: connect_to_product(config),
-        addr: advertised(&config.host_proxy, &config.proxy_addr, shared.listen.port()),
+        addr: advertised(&config.host_proxy, config.listen_addr(), shared.listen.port()),
         debug_var_addr: advertised(&config.host_admin, &config.admin_addr, admin.port()),
         // `localhost` does not identify a machine.
         is_own_host: config.host_proxy.is_empty() && !hostname.starts_with("localhost"),

@@ -31,6 +31,7 @@ use crate::logging::{LevelHandle, LogFile};
 use crate::notify::{READY, STOPPING, notify};
 use crate::pidfile::PidFile;
 use crate::proxy::{Signals, log_panics, start_process_tasks};
+use crate::security::Security;
 use crate::sockets::bind;
 use crate::state_path::default_directory;
 
@@ -40,6 +41,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs the dashboard until it is stopped.
 pub(crate) fn run(
     config: &DashboardConfig,
+    security: Security,
     pidfile: Option<&Path>,
     log: &Logger,
     level: LevelHandle,
@@ -48,12 +50,13 @@ pub(crate) fn run(
     log_panics(log.clone());
     crate::runtime::block_on(async {
         start_process_tasks(log_file, log)?;
-        serve(config, pidfile, log, level).await
+        serve(config, security, pidfile, log, level).await
     })
 }
 
 async fn serve(
     config: &DashboardConfig,
+    security: Security,
     pidfile: Option<&Path>,
     log: &Logger,
     level: LevelHandle,
@@ -64,7 +67,7 @@ async fn serve(
     let addr = listener.local_addr()?;
     let _pidfile = pidfile.map(PidFile::create).transpose()?;
     let model = model(config, addr).await?;
-    let settings = settings(config, model.clone());
+    let settings = settings(config, model.clone(), &security);
     let proxy_password = settings.proxy_password.clone();
     let dashboard = DashboardActor::new(settings, place.clone(), log.clone())?.start();
     let stop = Arc::new(Notify::new());
@@ -79,6 +82,8 @@ async fn serve(
         hosts: config.admin_hosts.clone(),
         set_log_level: Arc::new(move |to| level.set(to)),
         stop: Arc::clone(&stop),
+        files: security.files,
+        audit: security.audit,
         log: log.clone(),
     };
     let server = serve_dashboard(listener.into_std()?, admin, limits::admin_connections_max()?);
@@ -146,11 +151,12 @@ async fn model(config: &DashboardConfig, addr: SocketAddr) -> anyhow::Result<Das
     })
 }
 
-fn settings(config: &DashboardConfig, model: Dashboard) -> DashboardSettings {
+fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> DashboardSettings {
     let passwords = [&config.proxy_auth, &config.product_auth];
     let password = passwords.into_iter().find(|password| !password.is_empty());
     DashboardSettings {
         model,
+        files: security.files.clone(),
         proxy_password: password.cloned().unwrap_or_default(),
         credentials: Credentials {
             user: config.product_user.clone(),

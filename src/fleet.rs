@@ -60,7 +60,10 @@ impl AdminFleet {
         let password = config.admin_passwords().first().copied().cloned().unwrap_or_default();
         let product = Rc::new(Product { name: config.product_name.clone(), password });
         let own = HttpProxy {
-            client: ProxyClient::new(http.clone(), &reachable(admin).to_string()),
+            client: ProxyClient::new(
+                HttpClient::for_itself(CONNECT_TIMEOUT),
+                &reachable(admin).to_string(),
+            ),
             name: "this proxy".to_owned(),
             xauth: identity.xauth().cloned(),
             product: Rc::clone(&product),

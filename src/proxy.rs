@@ -19,7 +19,6 @@ use config::{Config, LogFormat};
 use discovery::cluster;
 use routing::SlotTable;
 use slog::{Logger, crit, info, warn};
-use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout};
 use web::Identity;
@@ -35,8 +34,9 @@ use crate::pidfile::PidFile;
 use crate::replacement::new::OldProcess;
 use crate::replacement::old::{Handed, Successor};
 use crate::replacement::{Progress, spawn};
+use crate::security::Security;
 use crate::slots::{Slots, Source as SlotsSource};
-use crate::sockets::{bind, client_socket};
+use crate::sockets::{Listeners, client_socket};
 use crate::start::{Start, primaries};
 use crate::stray_keys;
 use crate::wiring::{AdminParts, Launch, Online, Proxy};
@@ -50,7 +50,7 @@ const FIRST_SLOTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs the proxy until it is shut down or replaced.
 pub(crate) fn run(
     config: Config,
-    slots: Slots,
+    inputs: (Slots, Security),
     dashboard: Option<Source>,
     replaces: bool,
     log: Logger,
@@ -65,7 +65,7 @@ pub(crate) fn run(
             false => None,
         };
         let host = Host::Single { dashboard, old, progress: progress.clone() };
-        Box::pin(serve(config, slots, host, log, level)).await?;
+        Box::pin(serve(config, inputs, host, log, level)).await?;
         Ok(progress)
     })
 }
@@ -87,7 +87,7 @@ pub(crate) fn start_process_tasks(
 /// Runs a proxy in the current actix system until it is shut down.
 pub(crate) async fn serve(
     config: Config,
-    slots: Slots,
+    (slots, security): (Slots, Security),
     host: Host,
     log: Logger,
     log_level: LevelHandle,
@@ -96,20 +96,18 @@ pub(crate) async fn serve(
     let (dashboard, mut old, sockets, host) = host.parts();
     // Without slots, the proxy waits for a dashboard.
     let (source, is_managed) = (slots.source(), slots.source() == SlotsSource::Dashboard);
-    let (mut settings, given) = slots.apply(config)?;
+    let (mut settings, given) = slots.apply(config, security)?;
     let (mut start, backends) =
         choose_slots(&settings, source, given, old.as_mut(), host.as_ref(), &log).await?;
     settings.redis_version = lowest_version(&backends);
     let config = settings.config.clone();
-    let (client_listener, admin_listener) = listeners(&config, old.as_ref(), sockets).await?;
+    let listeners = Listeners::open(&config, old.as_ref(), sockets, &log).await?;
     let mut _pidfile = create_pidfile(&config, old.as_ref())?;
-    let (client_addr, admin_addr) = (client_listener.local_addr()?, admin_listener.local_addr()?);
-    let handed = host.is_none().then(|| {
-        let (state, old) = (start.state.as_ref(), old.as_ref());
-        Handed::duplicate(&client_listener, &config, &admin_listener, state, old, &log)
-    });
-    let handed = handed.transpose()?;
-    let client_socket = client_socket(client_listener, client_addr, &config, host.as_ref())?;
+    let (client_addr, admin_addr) = listeners.addrs()?;
+    let duplicate =
+        || Handed::duplicate(&listeners, &config, start.state.as_ref(), old.as_ref(), &log);
+    let handed = host.is_none().then(duplicate).transpose()?;
+    let clients = client_socket(listeners.clients, client_addr, &config, host.as_ref())?;
     if old.is_none() {
         start.save(&log)?;
     }
@@ -119,10 +117,10 @@ pub(crate) async fn serve(
     let shared = Arc::new(Shared::new(settings, commands, worker_count(&config), client_addr));
     host.iter().for_each(|host| host.inherit(&shared));
     crate::refused_commands::warn_about(&shared.commands, &log);
-    warn_about_open_admin_api(&config, admin_addr, is_managed, &log);
+    warn_about_open_access(&shared.settings, admin_addr, is_managed, &log);
     let identity = Identity::of(&config, client_addr, admin_addr).await?;
     let model = identity.model.clone();
-    let admin = AdminParts { socket: admin_listener.into_std()?, identity, log_level };
+    let admin = AdminParts { socket: listeners.admin.into_std()?, identity, log_level };
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
     let mut launch = Launch::new(start, online, dashboard.is_some());
     let registrar = Registrar::new(dashboard, &model, &launch.registration, &shared, &log);
@@ -131,7 +129,8 @@ pub(crate) async fn serve(
         None => None,
     };
     let table = launch.table.clone();
-    let proxy = Proxy::start(Arc::clone(&shared), launch, client_socket, admin, &log).await?;
+    let sockets = (clients, listeners.others);
+    let proxy = Proxy::start(Arc::clone(&shared), launch, sockets, admin, &log).await?;
     if let (Some(old), Some(taken)) = (old, taken) {
         _pidfile = config.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
         let listener = proxy.client_listener();
@@ -141,6 +140,7 @@ pub(crate) async fn serve(
     }
     let banner = Banner {
         listen: client_addr,
+        is_tls_only: config.is_tls_only(),
         admin: admin_addr,
         workers: shared.counters.len(),
         table: &table,
@@ -152,8 +152,8 @@ pub(crate) async fn serve(
     announce(&banner, host.is_none(), &model.token, &shared, &log);
     let replaceable = handed.map(|it| proxy.replaceable(it, state_dir, &shared, progress.clone()));
     let replacement = Replacement::of(host, replaceable, &shared, &proxy);
-    Box::pin(run_to_end(proxy, registrar, replacement, &mut signals, &progress, &shared, &log))
-        .await
+    let end = run_to_end(proxy, registrar, replacement, &mut signals, &progress, &shared, &log);
+    Box::pin(end).await
 }
 
 /// Waits until the proxy has to stop or is replaced, and stops it.
@@ -204,7 +204,7 @@ async fn run_to_end(
         }
         signals.again().await;
     };
-    stop(proxy, successor, &registrar, deadline, again, log).await?;
+    Box::pin(stop(proxy, successor, &registrar, deadline, again, log)).await?;
     failure.map_or(Ok(()), Err)
 }
 
@@ -218,24 +218,6 @@ fn announce(banner: &Banner<'_>, is_single: bool, token: &str, shared: &Shared, 
     if is_single {
         notify(READY, log);
     }
-}
-
-/// The sockets for clients and for the admin API: new ones, given ones, or those of the proxy that this process
-/// replaces.
-async fn listeners(
-    config: &Config,
-    old: Option<&OldProcess>,
-    given: Option<Sockets>,
-) -> anyhow::Result<(TcpListener, TcpListener)> {
-    let sockets = match (old, given) {
-        (Some(old), _) => Some((old.clients.try_clone()?, old.admin.try_clone()?)),
-        (None, given) => given.map(|given| (given.clients, given.admin)),
-    };
-    if let Some((clients, admin)) = sockets {
-        return Ok((TcpListener::from_std(clients)?, TcpListener::from_std(admin)?));
-    }
-    let clients = bind("clients", &config.proxy_addr).await?;
-    Ok((clients, bind("the admin API", &config.admin_addr).await?))
 }
 
 /// Creates the pidfile, unless this process replaces another one. Call it after the ports are bound: without
@@ -330,7 +312,7 @@ async fn stop(
                 registrar.sign_off().await;
             }
         };
-        proxy.stop(deadline, sign_off).await;
+        Box::pin(proxy.stop(deadline, sign_off)).await;
     };
     tokio::select! {
         () = stopped => {
@@ -391,13 +373,23 @@ impl Signals {
     }
 }
 
-/// Warns if other machines can use the admin API without a password.
-fn warn_about_open_admin_api(
-    config: &Config,
+/// Warns if users protect nothing, or other machines can use the admin API without a password.
+fn warn_about_open_access(
+    settings: &Settings,
     admin_addr: SocketAddr,
     is_managed: bool,
     log: &Logger,
 ) {
+    let config = &settings.config;
+    if config.acl_file.is_some()
+        && config.session_auth.is_empty()
+        && settings.default_user().is_none()
+    {
+        warn!(
+            log,
+            "clients that do not log in may do everything: add `user default off` to `acl_file`, or set `session_auth`"
+        );
+    }
     if !config.is_admin_open() || admin_addr.ip().is_loopback() {
         return;
     }

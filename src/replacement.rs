@@ -73,12 +73,20 @@ struct Begin {
     /// The newest format that the new process reads.
     #[serde(default)]
     format_max: Format,
+    /// Whether it also takes the sockets of `tls_listen` and `unix_socket`.
+    #[serde(default)]
+    takes_other_sockets: bool,
 }
 
 impl Begin {
     fn new() -> Self {
         let version = env!("CARGO_PKG_VERSION").to_owned();
-        Self { version, format: Format::default(), format_max: Format::NEWEST }
+        Self {
+            version,
+            format: Format::default(),
+            format_max: Format::NEWEST,
+            takes_other_sockets: true,
+        }
     }
 }
 
@@ -116,6 +124,9 @@ struct Offer {
     is_online: bool,
     /// The number of clients.
     clients: usize,
+    /// The number of further sockets for clients, which follow all other descriptors.
+    #[serde(default)]
+    other_sockets: usize,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

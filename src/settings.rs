@@ -8,6 +8,7 @@ use anyhow::{Context as _, anyhow};
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
 use config::{Config, ConfigError, Loaded, Loader, Origin, Topology};
+use routing::BackendAddr;
 
 use crate::cli::{Cli, ProxyArgs};
 use crate::output::{self, Failure};
@@ -17,13 +18,16 @@ const FILE_BYTES_MAX: u64 = 8 << 20;
 
 /// Loads the settings of a proxy: defaults, file, environment, flags.
 pub(crate) fn load(args: &ProxyArgs) -> Result<Loaded, Failure> {
-    let mut loader = Loader::from_config(defaults(args));
+    let mut loader = Loader::from_config(defaults(args)).reading_secrets(read_secret);
     if let Some(path) = &args.config {
         loader.file(&path.display().to_string(), &read(path)?);
     }
     loader.environment(environment()?);
     for (flag, key, value) in args.settings.given() {
         loader.flag(flag, key, value);
+    }
+    if args.dashboard.as_ref().is_some_and(BackendAddr::is_tls) {
+        loader.flag("--dashboard", "admin_tls", "true");
     }
     for (flag, key, value) in args.earlier.given() {
         loader.earlier_flag(flag, key, value);
@@ -47,7 +51,7 @@ fn defaults(args: &ProxyArgs) -> Config {
 /// Loads the settings from the text of a file. `name` appears in errors; `topology` is for old files without
 /// this setting.
 pub(crate) fn load_text(name: &str, text: &str, topology: Option<&str>) -> Result<Loaded, Failure> {
-    let mut loader = Loader::new();
+    let mut loader = Loader::new().reading_secrets(read_secret);
     loader.file(name, text);
     if let Some(topology) = topology {
         loader.flag("--topology", "topology", topology);
@@ -72,6 +76,32 @@ pub(crate) fn read_from(name: &str, input: impl Read) -> Result<String, Failure>
         return Err(error.into());
     }
     config::file_text(name, &bytes).map_err(|problem| Failure::Settings(anyhow!("{problem}")))
+}
+
+/// Reads a file with a secret, without the end of its last line.
+pub(crate) fn read_secret(path: &str) -> Result<String, String> {
+    let text = read(Path::new(path)).map_err(|failure| match failure {
+        Failure::Other(error) | Failure::Settings(error) => format!("{error:#}"),
+        Failure::Usage(_) | Failure::Status(_) => format!("read `{path}`"),
+    })?;
+    match text.trim_end_matches(['\r', '\n']) {
+        // That would mean "no password".
+        "" => Err(format!("`{path}` is empty")),
+        secret => Ok(secret.to_owned()),
+    }
+}
+
+/// A secret of the command line, or else that in the file which a variable names.
+pub(crate) fn given_or_from_file(
+    given: Option<&str>,
+    variable: &str,
+) -> anyhow::Result<Option<String>> {
+    match (given, std::env::var(variable)) {
+        (None | Some(""), Ok(path)) if !path.is_empty() => {
+            read_secret(&path).map(Some).map_err(|error| anyhow!("{variable}: {error}"))
+        }
+        _ => Ok(given.map(str::to_owned)),
+    }
 }
 
 /// The environment variables of Keyway.

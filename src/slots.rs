@@ -7,10 +7,11 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use config::{BackendUrl, BackendUrlError, Config};
 use net::Credentials;
-use routing::{BackendAddr, KeySpace, SlotTable};
+use routing::{BackendAddr, KeySpace, SlotTable, TLS_SCHEME, host_and_port};
 
 use crate::cli::ProxyArgs;
 use crate::output::Failure;
+use crate::security::Security;
 use crate::settings::{read, usage_error};
 
 /// The key space of all proxies without a Redis Cluster.
@@ -58,8 +59,21 @@ impl Slots {
         }
     }
 
+    /// If a node of a Redis Cluster has TLS, all have: they name each other without a scheme.
+    pub(crate) fn share_tls(&mut self, config: &mut Config) {
+        let Self::Cluster(nodes) = self else { return };
+        for node in nodes {
+            config.backend_tls |= node.addr.starts_with(TLS_SCHEME);
+            node.addr = host_and_port(&node.addr).to_owned();
+        }
+    }
+
     /// The settings for the actors and the initial slot table.
-    pub(crate) fn apply(self, config: Config) -> anyhow::Result<(Settings, SlotTable)> {
+    pub(crate) fn apply(
+        self,
+        config: Config,
+        security: Security,
+    ) -> anyhow::Result<(Settings, SlotTable)> {
         let mut settings = Settings {
             session_credentials: Credentials {
                 user: config.session_user.clone(),
@@ -74,6 +88,9 @@ impl Slots {
             redis_version: String::new(),
             is_primary_only: config.backend_primary_only,
             cluster_databases: Arc::default(),
+            acl_file: security.acl_file,
+            files: security.files,
+            audit: security.audit,
             config,
         };
         let table = match self {

@@ -1,14 +1,113 @@
 //! The sockets for clients and for the admin API.
 
+use std::fs::{self, Permissions};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
+use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream};
+use std::path::Path;
 
-use actors::listener::ClientSocket;
+use actors::listener::{ClientSocket, OtherSockets};
 use anyhow::Context as _;
 use config::Config;
-use tokio::net::{TcpListener, TcpSocket};
+use slog::{Logger, info};
+use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket, lookup_host};
 
-use crate::proxy::SharedHost;
+use crate::proxy::{SharedHost, Sockets};
+use crate::replacement::new::OldProcess;
+
+/// The most connections that wait to be accepted.
+const BACKLOG: u32 = 1024;
+
+/// All listening sockets of a proxy.
+pub(crate) struct Listeners {
+    pub(crate) clients: TcpListener,
+    pub(crate) admin: TcpListener,
+    pub(crate) others: OtherSockets,
+}
+
+impl Listeners {
+    /// The addresses of the first port for clients and of the admin API.
+    pub(crate) fn addrs(&self) -> std::io::Result<(SocketAddr, SocketAddr)> {
+        Ok((self.clients.local_addr()?, self.admin.local_addr()?))
+    }
+
+    /// New sockets, given ones, or those of the proxy that this process replaces.
+    pub(crate) async fn open(
+        config: &Config,
+        old: Option<&OldProcess>,
+        given: Option<Sockets>,
+        log: &Logger,
+    ) -> anyhow::Result<Self> {
+        let sockets = match (old, given) {
+            (Some(old), _) => Some((old.clients.try_clone()?, old.admin.try_clone()?)),
+            (None, given) => given.map(|given| (given.clients, given.admin)),
+        };
+        let (clients, admin) = match sockets {
+            Some((clients, admin)) => {
+                (TcpListener::from_std(clients)?, TcpListener::from_std(admin)?)
+            }
+            None => (
+                bind("clients", config.listen_addr()).await?,
+                bind("the admin API", &config.admin_addr).await?,
+            ),
+        };
+        let (handed, mut others) =
+            (old.map_or(&[][..], |old| &old.others), OtherSockets::default());
+        if !config.tls_listen.is_empty() {
+            if !config.is_tls_only() {
+                others.tls = Some(tls_listener(&config.tls_listen, handed).await?);
+            }
+            info!(log, "accepting clients with TLS"; "tls_listen" => %others.tls.as_ref().unwrap_or(&clients).local_addr()?);
+        }
+        if let Some(path) = &config.unix_socket {
+            let listener =
+                unix_listener(path, config.unix_socket_permissions().unwrap_or_default(), handed);
+            others.unix = Some(
+                listener.with_context(|| format!("listen for clients on `{}`", path.display()))?,
+            );
+        }
+        Ok(Self { clients, admin, others })
+    }
+}
+
+async fn tls_listener(addr: &str, handed: &[OwnedFd]) -> anyhow::Result<TcpListener> {
+    for socket in handed {
+        let listener = std::net::TcpListener::from(socket.try_clone()?);
+        if let Ok(used) = listener.local_addr()
+            && lookup_host(addr).await?.any(|wanted| wanted == used)
+        {
+            return Ok(TcpListener::from_std(listener)?);
+        }
+    }
+    bind("clients with TLS", addr).await
+}
+
+fn unix_listener(path: &Path, mode: u32, handed: &[OwnedFd]) -> anyhow::Result<UnixListener> {
+    let permit = || fs::set_permissions(path, Permissions::from_mode(mode));
+    for socket in handed {
+        let listener = StdUnixListener::from(socket.try_clone()?);
+        if listener.local_addr().is_ok_and(|used| used.as_pathname() == Some(path))
+            && permit().is_ok()
+        {
+            return Ok(UnixListener::from_std(listener)?);
+        }
+    }
+    // The file of an earlier process remains.
+    let is_socket = fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
+    if is_socket
+        && UnixStream::connect(path)
+            .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    {
+        fs::remove_file(path)?;
+    }
+    let socket = UnixSocket::new_stream()?;
+    socket.bind(path)?;
+    // ORDER: nobody can connect before.
+    permit()?;
+    Ok(socket.listen(BACKLOG)?)
+}
 
 /// Listens on an address. `purpose` appears in errors.
 pub(crate) async fn bind(purpose: &str, addr: &str) -> anyhow::Result<TcpListener> {

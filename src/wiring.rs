@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 use actix_rt::Arbiter;
-use actors::listener::{ClientSocket, ListenerActor, StopListening};
+use actors::listener::{ClientSocket, ListenerActor, OtherSockets, StopListening};
 use actors::stats::Workers;
 use actors::stats::server_info::ServerInfoActor;
 use actors::supervisor::handed_client::ClientReceiver;
@@ -140,7 +140,7 @@ impl Proxy {
     pub(crate) async fn start(
         shared: Arc<Shared>,
         launch: Launch,
-        client_socket: ClientSocket,
+        client_sockets: (ClientSocket, OtherSockets),
         admin: AdminParts,
         log: &Logger,
     ) -> anyhow::Result<Self> {
@@ -152,7 +152,7 @@ impl Proxy {
         let topology = TopologyActor::new(table.clone(), fill_timeout, log.clone());
         let topology = topology.saving(state.as_ref().map(State::save_slots)).after(predecessor);
         let topology = topology.start();
-        let (arbiters, supervisors) = start_workers(&workers, table, &topology, log).await?;
+        let (mut arbiters, supervisors) = start_workers(&workers, table, &topology, log).await?;
         watch_servers(&shared, &workers, table, &topology);
         let cluster = watch_cluster(&shared, &topology, log);
         let sentinels = follow_sentinels(servers, &shared, &topology, log).await?;
@@ -184,9 +184,7 @@ impl Proxy {
         actix_rt::spawn(server);
         go_online(online, &shared, mover.clone()).await;
         let client_listener =
-            ListenerActor::new(shared, supervisors.clone(), client_socket, log.clone())
-                .reserving_from(limits::client_descriptor_end()?)
-                .start();
+            start_listener(shared, &supervisors, client_sockets, &mut arbiters, log)?;
         Ok(Self {
             client_listener,
             supervisors,
@@ -316,6 +314,31 @@ impl Proxy {
         let _ = tokio::time::timeout(ADMIN_STOP_TIMEOUT, stopped).await;
         end_workers(self.arbiters).await;
     }
+}
+
+/// Starts to accept clients. Handshakes get their own thread, which is added to `arbiters`.
+fn start_listener(
+    shared: Arc<Shared>,
+    supervisors: &[Addr<SupervisorActor>],
+    (socket, others): (ClientSocket, OtherSockets),
+    arbiters: &mut Vec<Arbiter>,
+    log: &Logger,
+) -> anyhow::Result<Addr<ListenerActor>> {
+    let has_handshakes = !shared.settings.config.tls_listen.is_empty();
+    let (supervisors, log, descriptor_end) =
+        (supervisors.to_vec(), log.clone(), limits::client_descriptor_end()?);
+    let create = move || {
+        ListenerActor::new(shared, supervisors, socket, log)
+            .with_sockets(others)
+            .reserving_from(descriptor_end)
+    };
+    if !has_handshakes {
+        return Ok(create().start());
+    }
+    let arbiter = crate::runtime::arbiter().context("start the thread for handshakes")?;
+    let listener = ListenerActor::start_in_arbiter(&arbiter.handle(), |_| create());
+    arbiters.push(arbiter);
+    Ok(listener)
 }
 
 /// Starts what reads INFO of the servers.

@@ -325,7 +325,7 @@ fn errors_do_not_contain_passwords() {
         ["proxy", "redis://app:hunter2@a:x", "b:1"],
         ["proxy", "app:hunter2@a:1", "b:1"],
         ["proxy", "redis://app:hunter2", "b:1"],
-        ["proxy", "rediss://app:hunter2@a", "b:1"],
+        ["proxy", "rediss://app:hunter2@a:x", "b:1"],
         ["proxy", "--session_auth=hunter2", "--workers=x"],
         ["proxy", "--product_auth=hunter2", "no:where"],
         ["proxy", "--zookeeper-auth=u:hunter2", "--zookeeper="],

@@ -1,7 +1,10 @@
 //! Who a client is, and what it may do: passwords, ACL users and their checks.
 
+pub mod accounts;
 pub(crate) mod failed_logins;
+pub(crate) mod grants;
 pub(crate) mod logins;
+pub(crate) mod script_user;
 pub(crate) mod secret_parameters;
 pub mod users;
 pub(crate) mod verdict;

@@ -18,6 +18,7 @@
 //! of all windows bounds the number of messages, and the mailboxes need no limit of their own. Every
 //! wait has a deadline, checked by the ticks of [`supervisor`] and [`backend_conn`].
 
+pub mod audit;
 pub mod auth;
 pub mod backend_conn;
 #[cfg(feature = "sim")]

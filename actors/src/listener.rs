@@ -2,40 +2,46 @@
 //!
 //! | message         | from   | effect                                |
 //! |-----------------|--------|---------------------------------------|
-//! | `StopListening` | wiring | closes the socket and stops the actor |
+//! | `StopListening` | wiring | closes the sockets and stops the actor |
 //! | `HandedClient`  | wiring | starts a session for a client of the process that this one replaces |
 //!
 //! Supervision: started by wiring, runs until `StopListening`. If the system cannot accept a
 //! connection because there are no file descriptors, the actor pauses for [`REFUSED_PAUSE`], and
 //! clients wait in the backlog.
 //!
+//! With TLS, it has its own thread, so that handshakes delay nothing else (`admission.rs`).
+//!
 //! Bounds: `proxy_max_clients`. A client above the limit gets the error of Redis and is closed. So is
 //! a client that connects before the proxy is online, unless the port opens only then
 //! ([`ClientSocket`]), and a client whose socket would use a file descriptor that is reserved for
 //! backends, the admin API and files.
 
-use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, RawFd};
+mod admission;
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::RawFd;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::task::{Context as TaskContext, Poll};
+use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
 use actix::prelude::*;
 use net::socket;
 use slog::{Logger, debug, error, info, warn};
-use smallvec::SmallVec;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use crate::message::client_error::text;
+use self::admission::{Admission, Admitted, Port};
+use crate::supervisor::SupervisorActor;
 use crate::supervisor::handed_client::{Arrival, HandedClient};
-use crate::supervisor::{NewClient, SupervisorActor};
-use crate::worker::load::least_loaded;
+use crate::worker::Shared;
 use crate::worker::log_limit::LogLimit;
-use crate::worker::{ClientSlot, Shared};
+
+/// How long running handshakes may delay the end of the actor.
+const LAST_HANDSHAKES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long to wait after the system refused to accept.
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
@@ -65,26 +71,30 @@ impl From<TcpListener> for ClientSocket {
     }
 }
 
-/// Closes the listening socket.
+/// The further sockets for clients.
+#[derive(Debug, Default)]
+pub struct OtherSockets {
+    /// That of `tls_listen`, unless it is the only port.
+    pub tls: Option<TcpListener>,
+    /// That of `unix_socket`.
+    pub unix: Option<UnixListener>,
+}
+
+/// Closes the listening sockets.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct StopListening;
 
 /// See the module.
 pub struct ListenerActor {
-    shared: Arc<Shared>,
-    /// The supervisors of the workers, in the order of their counters.
-    workers: Vec<Addr<SupervisorActor>>,
+    admission: Rc<Admission>,
     /// `None` after the actor has started.
     socket: Option<ClientSocket>,
+    others: OtherSockets,
     /// The pause after a failure to accept. Any event of the actor polls the accept loop, so the pause
     /// must be stored here.
     pause: Option<Pin<Box<Sleep>>>,
-    /// Sockets of clients have descriptors below this number.
-    descriptor_end: RawFd,
     accept_failures: LogLimit,
-    descriptor_refusals: LogLimit,
-    log: Logger,
 }
 
 impl ListenerActor {
@@ -97,22 +107,25 @@ impl ListenerActor {
         log: Logger,
     ) -> Self {
         Self {
-            shared,
-            workers,
+            admission: Rc::new(Admission::new(shared, workers, log)),
             socket: Some(socket.into()),
+            others: OtherSockets::default(),
             pause: None,
-            descriptor_end: RawFd::MAX,
             accept_failures: LogLimit::default(),
-            descriptor_refusals: LogLimit::default(),
-            log,
         }
+    }
+
+    /// Also accepts clients on these sockets.
+    #[must_use]
+    pub fn with_sockets(self, others: OtherSockets) -> Self {
+        Self { others, ..self }
     }
 
     /// Refuses clients whose socket has this descriptor or a higher one. The system assigns the
     /// lowest free number: all lower ones are in use then, and the rest is reserved for other files.
     #[must_use]
-    pub fn reserving_from(mut self, descriptor_end: RawFd) -> Self {
-        self.descriptor_end = descriptor_end;
+    pub fn reserving_from(self, descriptor_end: RawFd) -> Self {
+        self.admission.descriptor_end.set(descriptor_end);
         self
     }
 }
@@ -121,34 +134,48 @@ impl Actor for ListenerActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        let shared = Arc::clone(&self.admission.shared);
+        let port = if shared.settings.config.is_tls_only() { Port::Tls } else { Port::Plain };
         match self.socket.take() {
             None => {}
             Some(ClientSocket::Listening(listener)) => {
-                ctx.spawn(Accept(listener));
+                ctx.spawn(Accept::Tcp(listener, port));
             }
             Some(ClientSocket::Paused(listener, mut is_serving)) => {
                 let resumed = async move { is_serving.wait_for(|it| *it).await.is_ok() };
-                ctx.spawn(resumed.into_actor(self).map(|is_resumed, _, ctx| {
+                ctx.spawn(resumed.into_actor(self).map(move |is_resumed, _, ctx| {
                     if is_resumed {
-                        ctx.spawn(Accept(listener));
+                        ctx.spawn(Accept::Tcp(listener, port));
                     }
                 }));
             }
             Some(ClientSocket::Bound(socket, addr)) => {
-                let opened = open(socket, addr, Arc::clone(&self.shared), self.log.clone());
-                ctx.spawn(opened.into_actor(self).map(|listener, _, ctx| {
-                    ctx.spawn(Accept(listener));
+                let opened = open(socket, addr, shared, self.admission.log.clone());
+                ctx.spawn(opened.into_actor(self).map(move |listener, _, ctx| {
+                    ctx.spawn(Accept::Tcp(listener, port));
                 }));
             }
+        }
+        let OtherSockets { tls, unix } = std::mem::take(&mut self.others);
+        for accept in tls
+            .map(|listener| Accept::Tcp(listener, Port::Tls))
+            .into_iter()
+            .chain(unix.map(Accept::Unix))
+        {
+            ctx.spawn(accept);
         }
     }
 }
 
 impl Handler<StopListening> for ListenerActor {
-    type Result = ();
+    type Result = ResponseFuture<()>;
 
-    fn handle(&mut self, _: StopListening, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: StopListening, ctx: &mut Self::Context) -> Self::Result {
         ctx.stop();
+        let admission = Rc::clone(&self.admission);
+        Box::pin(async move {
+            drop(timeout(LAST_HANDSHAKES_TIMEOUT, admission.handshakes_ended()).await);
+        })
     }
 }
 
@@ -178,7 +205,31 @@ async fn open(
 }
 
 /// Accepts whenever the socket is ready.
-struct Accept(TcpListener);
+enum Accept {
+    Tcp(TcpListener, Port),
+    Unix(UnixListener),
+}
+
+impl Accept {
+    fn poll_accept(
+        &self,
+        cx: &mut TaskContext<'_>,
+    ) -> Poll<io::Result<(TcpStream, SocketAddr, Port)>> {
+        match self {
+            Self::Tcp(listener, port) => {
+                listener.poll_accept(cx).map_ok(|(io, peer)| (io, peer, *port))
+            }
+            Self::Unix(listener) => {
+                let (io, _) = ready!(listener.poll_accept(cx))?;
+                Poll::Ready(Ok((
+                    socket::from_unix(io)?,
+                    (Ipv4Addr::LOCALHOST, 0).into(),
+                    Port::Unix,
+                )))
+            }
+        }
+    }
+}
 
 impl ActorFuture<ListenerActor> for Accept {
     type Output = ();
@@ -196,12 +247,12 @@ impl ActorFuture<ListenerActor> for Accept {
                 }
                 actor.pause = None;
             }
-            match self.0.poll_accept(cx) {
+            match self.poll_accept(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok((io, peer))) => actor.take(io, peer),
+                Poll::Ready(Ok((io, peer, port))) => actor.admission.take(io, peer, port),
                 Poll::Ready(Err(error)) => {
                     if let Some(failures) = actor.accept_failures.occurred(Instant::now()) {
-                        warn!(actor.log, "cannot accept clients, retrying";
+                        warn!(actor.admission.log, "cannot accept clients, retrying";
                             "error" => %error, "failures" => failures);
                     }
                     actor.pause = Some(Box::pin(sleep(REFUSED_PAUSE)));
@@ -220,85 +271,19 @@ impl Handler<HandedClient> for ListenerActor {
         // The options of the socket were set by the other process, such as that it does not block.
         let io = TcpStream::from_std(socket.into());
         let handed = Some(Box::new(Arrival { state, unread, subscriber }));
-        if let Err(error) = io.and_then(|io| self.start_session(io, peer, id, handed)) {
-            debug!(self.log, "client disconnected before its session started"; "peer" => %peer,
-                "error" => %error);
-        }
-    }
-}
-
-impl ListenerActor {
-    fn take(&mut self, io: TcpStream, peer: std::net::SocketAddr) {
-        if !self.shared.lifecycle.has_started() {
-            debug!(self.log, "client refused: not online"; "peer" => %peer);
-            refuse(&io, text::NOT_ONLINE);
-            return;
-        }
-        if self.shared.clients() >= self.shared.settings.config.proxy_max_clients {
-            debug!(self.log, "client refused: too many"; "peer" => %peer);
-            self.refuse_for_limit(&io);
-            return;
-        }
-        if io.as_raw_fd() >= self.descriptor_end {
-            if let Some(refused) = self.descriptor_refusals.occurred(Instant::now()) {
-                warn!(self.log, "clients refused: the remaining file descriptors are reserved for \
-                    backends and the admin api; raise the limit of open files or lower \
-                    `proxy_max_clients`"; "clients" => refused);
+        match io {
+            Ok(io) => {
+                let local = io.local_addr().ok();
+                self.admission.start_session(
+                    Admitted { io: io.into(), peer, local, user: None },
+                    id,
+                    handed,
+                );
             }
-            self.refuse_for_limit(&io);
-            return;
-        }
-        if let Err(error) = self.hand_over(io, peer) {
-            debug!(self.log, "client disconnected before its session started"; "peer" => %peer,
-                "error" => %error);
+            Err(error) => {
+                debug!(self.admission.log, "client disconnected before its session started";
+                "peer" => %peer, "error" => %error);
+            }
         }
     }
-
-    fn refuse_for_limit(&self, io: &TcpStream) {
-        self.shared.clients_refused.fetch_add(1, Ordering::Relaxed);
-        refuse(io, text::MAX_CLIENTS);
-    }
-
-    fn hand_over(&self, io: TcpStream, peer: std::net::SocketAddr) -> std::io::Result<()> {
-        socket::configure(&io, self.shared.settings.config.session_keepalive_period)?;
-        let id = self.shared.next_client_id.fetch_add(1, Ordering::Relaxed);
-        self.start_session(io, peer, id, None)
-    }
-
-    /// Starts a session on the worker with the least load.
-    #[expect(clippy::disallowed_methods, reason = "BOUND: proxy_max_clients")]
-    fn start_session(
-        &self,
-        io: TcpStream,
-        peer: SocketAddr,
-        id: u64,
-        handed: Option<Box<Arrival>>,
-    ) -> std::io::Result<()> {
-        let local = io.local_addr()?;
-        let io = socket::hand_over(io)?;
-        let loads = self
-            .shared
-            .counters
-            .iter()
-            .map(|worker| (worker.clients.load(Ordering::Relaxed) as u64, worker.busy.value()));
-        // A worker receives the messages of a Redis Cluster from one node, which must stay the same.
-        let subscriber = handed.as_ref().and_then(|handed| handed.subscriber.as_ref());
-        let index = subscriber
-            .filter(|it| it.subscriptions.source.is_some())
-            .and_then(|it| it.subscriptions.worker.checked_rem(self.workers.len()))
-            .unwrap_or_else(|| least_loaded(&loads.collect::<SmallVec<[_; 16]>>()));
-        let counters = self.shared.counters.get(index).map(Arc::clone);
-        if let (Some(worker), Some(counters)) = (self.workers.get(index), counters) {
-            let slot = ClientSlot::take(counters);
-            worker.do_send(NewClient { io, peer, local, id, slot, handed });
-        }
-        Ok(())
-    }
-}
-
-/// Sends an error. The socket is new, so its buffer has space for these few bytes.
-fn refuse(io: &TcpStream, text: &str) {
-    let mut error = Vec::new();
-    resp::encode::error(&mut error, text);
-    let _ = io.try_write(&error);
 }

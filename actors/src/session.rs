@@ -71,7 +71,7 @@ use tokio::task::AbortHandle;
 
 use crate::auth::logins::Logins;
 use crate::io::OutBuffer;
-use crate::message::client_error::CloseReason;
+use crate::message::client_error::{CloseReason, text};
 use crate::router::RouterActor;
 use crate::stats::Workers;
 use crate::subscribers::Subscribers;
@@ -172,9 +172,19 @@ impl SessionActor {
         slot: ClientSlot,
         io: Socket,
     ) -> Self {
-        let client =
-            ClientState::new(record, &worker.settings, worker.shared.users.requires_password());
+        let client = ClientState::new(record, &worker.settings, worker.requires_login());
         Self::with_client(worker, links, client, slot, io)
+    }
+
+    /// Logs a new client in if its user needs no password. `certified`: the user that its certificate names.
+    pub(crate) fn greet(&mut self, certified: Option<&str>) {
+        if !self.client.log_in_without_password(certified, &self.worker, &self.links.logins) {
+            resp::encode::error(self.out.tail(), text::MAX_USER_CLIENTS);
+            self.drain(CloseReason::AfterReply);
+        }
+        let limits =
+            authentication::request_limits(&self.worker.settings, self.client.is_authenticated());
+        self.input.framer = RequestFramer::new(limits);
     }
 
     /// The next session of a client that was idle.

@@ -30,5 +30,13 @@ pub fn add_client(
     let id = shared.next_client_id.fetch_add(1, Ordering::Relaxed);
     let slot = ClientSlot::take(counters);
     let io = AcceptedSocket::from(io);
-    supervisor.do_send(NewClient { io, peer, local: shared.listen, id, slot, handed: None });
+    supervisor.do_send(NewClient {
+        io,
+        peer,
+        local: shared.listen,
+        id,
+        slot,
+        user: None,
+        handed: None,
+    });
 }

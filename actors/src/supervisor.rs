@@ -20,6 +20,7 @@
 
 pub mod handed_client;
 pub(crate) mod idle_clients;
+mod sweep;
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -47,9 +48,7 @@ use crate::stats::Workers;
 use crate::stats::slow_log::SlowLog;
 use crate::subscribers::Subscribers;
 use crate::supervisor::handed_client::{Arrival, ClientReceiver};
-use crate::supervisor::idle_clients::{
-    ClientActive, ClientIdle, IdleClient, SUSPENDED_MAX, Suspend,
-};
+use crate::supervisor::idle_clients::{ClientActive, ClientIdle, IdleClient};
 use crate::worker::load::CpuMeter;
 use crate::worker::{ClientSlot, TICK, Tick, Worker};
 
@@ -68,6 +67,8 @@ pub(crate) struct NewClient {
     pub(crate) local: SocketAddr,
     pub(crate) id: u64,
     pub(crate) slot: ClientSlot,
+    /// The user that its certificate names.
+    pub(crate) user: Option<String>,
     /// What the client has set, if another process has handed it over, and what it has sent.
     pub(crate) handed: Option<Box<Arrival>>,
 }
@@ -215,6 +216,9 @@ impl Handler<NewClient> for SupervisorActor {
             client.slot,
             io,
         );
+        if client.handed.is_none() {
+            session.greet(client.user.as_deref());
+        }
         let Some(arrived) = client.handed.and_then(|handed| session.restore(*handed)) else {
             return self.start_session(session, record);
         };
@@ -357,9 +361,7 @@ impl SupervisorActor {
             self.worker.counters.busy.set(self.cpu.read());
         }
         if self.ticks.is_multiple_of(TICKS_PER_SWEEP) {
-            self.close_overdue();
-            self.suspend_idle();
-            self.close_largest();
+            self.sweep();
         }
     }
 
@@ -395,47 +397,6 @@ impl SupervisorActor {
         client.record.is_closing.set(true);
         if let Some(session) = self.session_of(client) {
             session.send(CloseSession(reason));
-        }
-    }
-
-    /// Closes the clients that have exceeded a time limit.
-    fn close_overdue(&self) {
-        let now_ms = self.worker.clock.now_ms();
-        for client in self.clients.values() {
-            if let Some(reason) = client.record.overdue(now_ms, &self.worker.settings.config) {
-                self.close(client, reason);
-            }
-        }
-    }
-
-    /// Ends the sessions of idle clients.
-    fn suspend_idle(&mut self) {
-        let now_ms = self.worker.clock.now_ms();
-        let mut suspended = 0;
-        // Some sessions refuse, for example with watched keys. So each sweep continues after the last one.
-        for (id, client) in self.clients.range(std::mem::take(&mut self.next_idle)..) {
-            if suspended == SUSPENDED_MAX {
-                self.next_idle = *id;
-                return;
-            }
-            if let Link::Session(session) = &*client.link.borrow()
-                && client.record.is_idle(now_ms)
-            {
-                session.send(Suspend);
-                suspended += 1;
-            }
-        }
-    }
-
-    /// Closes the client with the most bytes if all clients together exceed the limit. Sessions check
-    /// the limit only while they grow, and the largest one may have stopped growing.
-    fn close_largest(&self) {
-        let shared = &self.worker.shared;
-        let largest = self.clients.values().max_by_key(|client| client.record.held_bytes.get());
-        if let Some(client) = largest
-            && shared.buffered.is_over_because_of(client.record.held_bytes.get(), shared.clients())
-        {
-            self.close(client, CloseReason::BufferLimit);
         }
     }
 

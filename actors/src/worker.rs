@@ -31,13 +31,16 @@ use actix::Message;
 use command::{Args, CommandRules, CommandTable};
 use config::{Compression, Config, CrossSlot};
 use net::Credentials;
+use net::watched::{Watched, WatchedFiles};
 use resp::request::{Framed, RequestFramer, RequestLimits};
 use routing::{BackendAddr, KeySpace};
 use slog::Logger;
 use tokio::time::Instant;
 
+use crate::audit::AuditLog;
 use crate::auth::failed_logins::FailedLogins;
 use crate::auth::users::ClientUsers;
+use crate::auth::users::file::AclFile;
 use crate::hot_keys::HotKeys;
 use crate::migrator::MoveTurns;
 use crate::redirects::Redirects;
@@ -93,6 +96,12 @@ pub struct Settings {
     pub is_primary_only: bool,
     /// The number of databases of a Redis Cluster, once a node has answered. Clones share it.
     pub cluster_databases: Arc<OnceLock<usize>>,
+    /// The users of `acl_file`.
+    pub acl_file: Option<Arc<Watched<AclFile>>>,
+    /// All files that are read again when they change.
+    pub files: WatchedFiles,
+    /// The log of `audit_log_file`.
+    pub audit: Option<Arc<AuditLog>>,
     /// The whole configuration, for limits and time limits.
     pub config: Config,
 }
@@ -158,6 +167,8 @@ pub struct Shared {
     pub lifecycle: Arc<Lifecycle>,
     /// Clients that were refused because of the limits of clients or open files.
     pub clients_refused: AtomicU64,
+    /// Connections whose TLS handshake or header of the PROXY protocol has failed.
+    pub handshakes_failed: AtomicU64,
     /// The time until which the slots may be used.
     pub lease: Lease,
     /// The processes that may be used as primaries.
@@ -249,6 +260,7 @@ impl Shared {
             run_id: random_hex(),
             lifecycle: Arc::default(),
             clients_refused: AtomicU64::new(0),
+            handshakes_failed: AtomicU64::new(0),
             lease: Lease::endless(started),
             expected_primaries: ExpectedPrimaries::default(),
             move_turns: MoveTurns::default(),

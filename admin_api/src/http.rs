@@ -1,6 +1,6 @@
 //! The HTTP client for proxies, dashboards and the receivers of metrics.
 //!
-//! Plain HTTP/1.1 with persistent connections. Redirects are not followed: a request may contain a
+//! HTTP/1.1 with persistent connections, and with TLS if the process has `admin_tls`. Redirects are not followed: a request may contain a
 //! password, which no other machine may receive. Errors contain no URL, because URLs may contain an
 //! xauth.
 //!
@@ -14,6 +14,7 @@ use awc::error::{ConnectError, SendRequestError};
 pub use awc::http::Method;
 use awc::{Client, Connector};
 use bytes::Bytes;
+use net::tls::{Tls, TlsClient};
 use thiserror::Error;
 use tokio::time::timeout;
 
@@ -57,7 +58,20 @@ impl HttpClient {
     /// A client without connections.
     #[must_use]
     pub fn new(connect_timeout: Duration) -> Self {
-        let connector = Connector::new().timeout(connect_timeout);
+        Self::with_tls(connect_timeout, &Tls::installed().admin)
+    }
+
+    /// A client for the admin API of this process.
+    #[must_use]
+    pub fn for_itself(connect_timeout: Duration) -> Self {
+        Self::with_tls(connect_timeout, &Tls::installed().admin.for_itself())
+    }
+
+    fn with_tls(connect_timeout: Duration, tls: &TlsClient) -> Self {
+        let mut connector = Connector::new().timeout(connect_timeout);
+        if tls.is_enabled() {
+            connector = connector.rustls_0_23(tls.config());
+        }
         // `send` has its own timeout.
         let client = Client::builder().connector(connector).disable_redirects().disable_timeout();
         Self(client.finish())
@@ -72,7 +86,8 @@ impl HttpClient {
 
 /// The URL of a path on a proxy or a dashboard.
 pub fn url_of(addr: impl std::fmt::Display, path: impl std::fmt::Display) -> String {
-    format!("http://{addr}{path}")
+    let scheme = if Tls::installed().admin.is_enabled() { "https" } else { "http" };
+    format!("{scheme}://{addr}{path}")
 }
 
 /// Sends a request and reads the response.
@@ -100,7 +115,10 @@ pub async fn send(
 impl From<SendRequestError> for HttpError {
     fn from(error: SendRequestError) -> Self {
         match error {
-            SendRequestError::Connect(ConnectError::Io(error)) => Self::Connect(error.to_string()),
+            SendRequestError::Connect(ConnectError::Io(error)) => {
+                // rustls has this prefix for our reasons to refuse a certificate.
+                Self::Connect(error.to_string().replace("unexpected error: ", ""))
+            }
             SendRequestError::Connect(ConnectError::Resolver(error)) => {
                 Self::Resolve(error.to_string())
             }

@@ -21,6 +21,9 @@ pub struct Stats {
     /// Whether clients should use other proxies, because this one will stop. Unknown to Codis.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub draining: bool,
+    /// Files that an operator has to correct. Unknown to Codis.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
     /// The Redis Sentinels.
     pub sentinels: SentinelStats,
     /// Requests.

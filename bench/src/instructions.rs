@@ -62,7 +62,7 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
     let rig = Rig::start_in_callgrind(processes, programs)?;
     let target = rig.target(TargetKind::Keyway)?;
     load::fill(target)?;
-    let load = Load { processes, programs, rig: &rig, seconds: 1 };
+    let load = Load { processes, programs, rig: &rig, seconds: 1, client: "" };
     let mut text =
         "| workload | instructions per request | budget | per counted key | budget | |\n\
                     |---|--:|--:|--:|--:|---|\n"

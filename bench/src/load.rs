@@ -71,6 +71,8 @@ pub(crate) struct Load<'a> {
     pub(crate) rig: &'a Rig,
     /// Approximate duration of a run in seconds.
     pub(crate) seconds: u32,
+    /// Further arguments of redis-benchmark.
+    pub(crate) client: &'a str,
 }
 
 impl Load<'_> {
@@ -120,7 +122,7 @@ impl Load<'_> {
         ] {
             command.args([flag, &value.to_string()]);
         }
-        command.args(workload.command());
+        command.args(self.client.split_whitespace()).args(workload.command());
         let log = self.rig.dir().join("redis-benchmark.log");
         let limit = RUN_LIMIT_MIN + Duration::from_secs(self.seconds.into()) * RUN_LIMIT_FACTOR;
         let outcome = self.processes.run("redis-benchmark", &mut command, &log, limit);

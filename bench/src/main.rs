@@ -10,7 +10,8 @@
 //! Other options measure only Keyway: `--fills` slot updates under load (fills.rs), `--migration`
 //! the effect of slot migrations on clients (migration.rs), `--bulk-move` the speed of slot
 //! migrations (bulk_move.rs), `--unread` the effect of clients that do not read large replies
-//! (unread.rs), and `--instructions` the instructions per request (instructions.rs).
+//! (unread.rs), and `--instructions` the instructions per request (instructions.rs). `--security`
+//! measures TLS and restricted users (security.rs).
 //!
 //! The most important result is the CPU time of the proxy per request. Requests per second are
 //! limited by the machine, because load generator, proxy and servers run on it together.
@@ -30,6 +31,7 @@ mod migration;
 mod processes;
 mod programs;
 mod report;
+mod security;
 mod targets;
 mod unread;
 mod workloads;
@@ -125,6 +127,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["rounds", "seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread"])]
     instructions: bool,
 
+    /// Measure the cost of TLS, compared with haproxy, and of restricted users instead.
+    #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions"])]
+    security: bool,
+
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -185,6 +191,14 @@ fn run(options: &Options, processes: &Processes) -> Result<bool> {
         publish(options, &report)?;
         return Ok(are_met);
     }
+    if options.security {
+        let programs = Programs::find(&[TargetKind::Keyway, TargetKind::Haproxy], &options.keyway)?;
+        publish(
+            options,
+            &security::measure(processes, &programs, options.rounds, options.seconds)?,
+        )?;
+        return Ok(true);
+    }
     if options.unread {
         let programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
         publish(options, &unread::measure(processes, &programs, options.seconds)?)?;
@@ -241,7 +255,7 @@ fn measure(options: &Options, processes: &Processes, programs: &Programs) -> Res
     for target in &rig.targets {
         load::fill(target).with_context(|| format!("fill the keys through `{}`", target.kind))?;
     }
-    let load = Load { processes, programs, rig: &rig, seconds: options.seconds };
+    let load = Load { processes, programs, rig: &rig, seconds: options.seconds, client: "" };
     for round in 1..=options.rounds {
         measure_loads(&load, &kinds, round, &mut report)?;
         // The first target is the last one in the next round, so that no target always runs in the

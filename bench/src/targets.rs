@@ -78,6 +78,15 @@ pub(crate) struct Backend {
     pub(crate) process: Process,
 }
 
+/// Further settings of the proxies.
+#[derive(Default)]
+pub(crate) struct Additions {
+    /// Environment variables of Keyway.
+    pub(crate) variables: Vec<(&'static str, String)>,
+    /// The end of the configuration of haproxy.
+    pub(crate) haproxy_lines: String,
+}
+
 /// Targets with their common backends.
 pub(crate) struct Rig {
     pub(crate) targets: Vec<Target>,
@@ -88,6 +97,7 @@ pub(crate) struct Rig {
     workers: u32,
     /// Whether Keyway has a `state_dir`, which slot migrations require.
     keeps_state: bool,
+    additions: Additions,
     // The last field, so that it is removed after the processes that use it have stopped.
     dir: TempDir,
 }
@@ -138,6 +148,18 @@ impl Rig {
         Self::with_workers(processes, programs, &[TargetKind::Keyway], 1, true)
     }
 
+    /// Starts Keyway and haproxy with further settings.
+    pub(crate) fn start_with(
+        processes: &Processes,
+        programs: &Programs,
+        additions: Additions,
+    ) -> Result<Self> {
+        let mut rig = Self { additions, ..Self::empty(1, false)? };
+        rig.start_backends(processes, programs, false)?;
+        rig.start_targets(processes, programs, &[TargetKind::Keyway, TargetKind::Haproxy])?;
+        Ok(rig)
+    }
+
     fn with_workers(
         processes: &Processes,
         programs: &Programs,
@@ -157,7 +179,15 @@ impl Rig {
             .tempdir()
             .context("create a temporary directory")?;
         let (targets, backends) = (Vec::new(), Vec::new());
-        Ok(Self { targets, backends, admin: None, workers, keeps_state, dir })
+        Ok(Self {
+            targets,
+            backends,
+            admin: None,
+            workers,
+            keeps_state,
+            additions: Additions::default(),
+            dir,
+        })
     }
 
     fn start_backends(
@@ -284,7 +314,7 @@ impl Rig {
             // An empty value disables the default, which is in the home directory.
             let has_state = kind == TargetKind::Keyway && self.keeps_state;
             let state_dir = if has_state { self.dir().join("state") } else { PathBuf::new() };
-            command.env("KEYWAY_STATE_DIR", state_dir);
+            command.env("KEYWAY_STATE_DIR", state_dir).envs(self.additions.variables.clone());
         }
         let name = kind.to_string();
         let process = processes.spawn(&name, &mut command, &self.log(&name))?;
@@ -336,7 +366,8 @@ impl Rig {
             }
             TargetKind::Haproxy => {
                 let backend = self.first_backend()?.addr;
-                let file = self.write("haproxy.cfg", &haproxy_config(addr, backend))?;
+                let text = haproxy_config(addr, backend) + &self.additions.haproxy_lines;
+                let file = self.write("haproxy.cfg", &text)?;
                 // Run in the foreground as a single process.
                 arguments.extend(["-db".to_owned(), "-f".to_owned(), file]);
             }
@@ -413,7 +444,7 @@ fn wait_joined(processes: &Processes, node: SocketAddr) -> Result<()> {
 }
 
 /// Returns an unused address.
-fn free_addr() -> Result<SocketAddr> {
+pub(crate) fn free_addr() -> Result<SocketAddr> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .and_then(|listener| listener.local_addr())
         .context("find a free port")

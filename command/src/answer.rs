@@ -25,7 +25,7 @@ use crate::keys::KeyPosition;
 pub use others::OtherCommands;
 
 /// Index of the ACL categories in an entry of `COMMAND`.
-const CATEGORIES: usize = 6;
+pub(crate) const CATEGORIES: usize = 6;
 
 /// Whether the table describes the command, and the settings allow it or some of its subcommands.
 fn is_enabled(table: &CommandTable, command: &Command) -> bool {
@@ -323,13 +323,10 @@ impl<'a> ListFilter<'a> {
         match self {
             Self::All => true,
             Self::Module => false,
-            Self::Category(category) => data::elements(&data::parse(command.info))
-                .and_then(|info| info.get(CATEGORIES))
-                .is_some_and(|categories| {
-                    data::texts(categories)
-                        .filter_map(|name| name.strip_prefix('@'))
-                        .any(|name| name.as_bytes().eq_ignore_ascii_case(category))
-                }),
+            Self::Category(category) => command
+                .categories()
+                .iter()
+                .any(|name| name.as_bytes().eq_ignore_ascii_case(category)),
             Self::Pattern(pattern) => {
                 glob_matches(&pattern.to_ascii_lowercase(), command.name().as_bytes())
             }

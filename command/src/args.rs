@@ -56,9 +56,12 @@ impl<'a> Args<'a> {
         Self { frame: self.frame, spans: self.spans.get(index..).unwrap_or_default() }
     }
 
-    /// Whether an argument equals `word`, ignoring case.
+    /// Whether an argument equals `word`, ignoring case. As in Redis, an option ends at its first NUL byte.
     #[must_use]
     pub fn is_word(&self, index: usize, word: &str) -> bool {
-        self.get(index).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()))
+        self.get(index).is_some_and(|arg| {
+            arg.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word.as_bytes()))
+                && arg.get(word.len()).is_none_or(|next| *next == 0)
+        })
     }
 }

@@ -33,6 +33,7 @@ pub(crate) struct Flags {
     pub(crate) no_auth: bool,
     pub(crate) no_mandatory_keys: bool,
     pub(crate) no_multi: bool,
+    pub(crate) admin: bool,
 }
 
 /// A command (`get`) or a subcommand (`config|get`).
@@ -121,8 +122,8 @@ impl Command {
 
     /// Whether the command is for administrators, such as CONFIG SET.
     #[must_use]
-    pub fn is_for_administrators(&self) -> bool {
-        self.info.get().contains("\"+admin\"")
+    pub const fn is_for_administrators(&self) -> bool {
+        self.flags.admin
     }
 
     /// Whether the command runs a script or a function.

@@ -24,6 +24,7 @@ use smallvec::SmallVec;
 use crate::Args;
 use crate::Command;
 use crate::CommandTable;
+use crate::KeyAccess;
 use crate::data;
 use crate::sort;
 use crate::sort::SortOption;
@@ -66,6 +67,8 @@ pub(crate) struct KeySpec {
     find: Find,
     /// How the command accesses these keys: `RO`, `access`...
     flags: Vec<Box<str>>,
+    /// The same for ACL rules.
+    access: KeyAccess,
 }
 
 #[derive(Clone, Debug)]
@@ -126,7 +129,8 @@ impl KeyRule {
 impl KeySpec {
     /// Parses a key spec from an entry of `COMMAND`. `None` if its format is unknown.
     pub(crate) fn read(spec: &Value) -> Option<Self> {
-        let flags = data::texts(data::map_value(spec, "flags")?).map(Box::from).collect();
+        let flags: Vec<Box<str>> =
+            data::texts(data::map_value(spec, "flags")?).map(Box::from).collect();
         let (begin, find) = (part(spec, "begin_search")?, part(spec, "find_keys")?);
         let begin = match begin {
             ("index", spec) => Begin::Index(number(spec, "index")?),
@@ -152,7 +156,14 @@ impl KeySpec {
             ("unknown", _) => Find::Unknown,
             _ => return None,
         };
-        Some(Self { begin, find, flags })
+        let access = KeyAccess::of_flags(flags.iter().map(|flag| &**flag));
+        Some(Self { begin, find, flags, access })
+    }
+
+    /// What a user needs for these keys.
+    #[inline]
+    pub(crate) fn access(&self) -> KeyAccess {
+        self.access
     }
 
     /// How the command accesses these keys.
@@ -166,13 +177,13 @@ impl KeySpec {
         let step = usize::try_from(step).ok().filter(|step| *step > 0)?;
         let last_key = if last >= first { last - first } else { last };
         let find = Find::Range { last_key, step, limit: 0 };
-        Some(Self { begin: Begin::Index(index), find, flags: Vec::new() })
+        Some(Self { begin: Begin::Index(index), find, flags: Vec::new(), access: KeyAccess::ALL })
     }
 
     /// The keys after the argument with this index, which is their number.
     pub(crate) fn counted(index: usize) -> Self {
         let find = Find::KeyNum { number: 0, first_key: 1, step: 1 };
-        Self { begin: Begin::Index(index), find, flags: Vec::new() }
+        Self { begin: Begin::Index(index), find, flags: Vec::new(), access: KeyAccess::ALL }
     }
 
     /// Whether it describes the positions of all its keys.

@@ -244,7 +244,9 @@ impl LocalCommand {
             | Self::MergedKeys
             | Self::HotKeys
             | Self::ScriptShow
-            | Self::Transaction(TransactionCommand::Exec | TransactionCommand::Watch)
+            | Self::Transaction(
+                TransactionCommand::Exec | TransactionCommand::Watch | TransactionCommand::Script,
+            )
             | Self::Tracking(TrackingCommand::Change)
             | Self::PubSub(PubSubCommand::Subscribe(_)) => true,
             Self::Operator(operator) => operator.runs_alone(),
@@ -266,6 +268,8 @@ pub enum TransactionCommand {
     Watch,
     /// `UNWATCH`
     Unwatch,
+    /// A script of a restricted user, which runs as a transaction of its own. No command has this policy.
+    Script,
 }
 
 /// The subcommands of `SLOWLOG`.

@@ -368,6 +368,7 @@ fn command(id: CommandId, entry: data::Entry, policy: Policy) -> Result<Command,
             "no_auth" => flags.no_auth = true,
             "no_mandatory_keys" => flags.no_mandatory_keys = true,
             "no_multi" => flags.no_multi = true,
+            "admin" => flags.admin = true,
             _ => {}
         }
     }

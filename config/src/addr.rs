@@ -5,6 +5,9 @@
 
 use thiserror::Error;
 
+/// The beginning of an address that is only reached with TLS.
+pub(crate) const TLS_SCHEME: &str = "rediss://";
+
 /// An invalid address.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AddrError {
@@ -32,13 +35,17 @@ pub enum AddrError {
         port: String,
     },
     /// A path.
-    #[error("`{text}` is a path, but Unix sockets are not supported: use host:port")]
+    #[error(
+        "`{text}` is a path, use host:port; only `unix_socket` and the servers of a proxy can be Unix sockets"
+    )]
     UnixSocket {
         /// The input.
         text: String,
     },
     /// A URL that requires TLS.
-    #[error("TLS is not supported yet, use host:port")]
+    #[error(
+        "a setting decides whether this address has TLS (docs/operating/tls.md): use host:port"
+    )]
     Tls,
     /// The URL of another kind of server.
     #[error("`{scheme}://` is not supported here, use host:port")]
@@ -71,6 +78,14 @@ pub fn check_connectable(text: &str) -> Result<&str, AddrError> {
         0 => Err(AddrError::PortZero { text: text.to_owned() }),
         _ => Ok(text),
     }
+}
+
+/// Checks the address of a server, which may require TLS.
+///
+/// # Errors
+/// As for [`check_connectable`].
+pub fn check_server(text: &str) -> Result<&str, AddrError> {
+    check_connectable(text.strip_prefix(TLS_SCHEME).unwrap_or(text)).map(|_| text)
 }
 
 /// Adds the default port if the address has none.

@@ -21,7 +21,7 @@ const PORT_DEFAULT: u16 = 6379;
 /// A Redis server with its credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BackendUrl {
-    /// The server as `host:port`, an IPv6 host in brackets.
+    /// The server as `host:port`, an IPv6 host in brackets. With TLS, `rediss://host:port`. Or the path of a Unix socket.
     pub addr: String,
     /// The ACL user; `None` for the default user.
     pub user: Option<String>,
@@ -40,11 +40,8 @@ pub enum BackendUrlError {
     /// Invalid address in a URL. Not quoted, because a URL without `@` may contain a password here.
     #[error("this is not a Redis URL, use `redis://[user:password@]host[:port][/database]`")]
     UrlAddress,
-    /// The URL requires TLS.
-    #[error("TLS is not supported yet, use `redis://` or `host:port`")]
-    Tls,
     /// Another URL scheme.
-    #[error("`{scheme}://` is not supported, use `redis://` or `host:port`")]
+    #[error("`{scheme}://` is not supported, use `redis://`, `rediss://` or `host:port`")]
     Scheme {
         /// The scheme.
         scheme: String,
@@ -108,15 +105,17 @@ impl std::str::FromStr for BackendUrl {
         let text = unquoted(text);
         match text.split_once("://") {
             None if text.contains('@') => Err(BackendUrlError::CredentialsWithoutScheme),
-            None => Ok(Self {
-                addr: Peer::SERVER.addr(text)?,
+            None | Some(("unix", _)) => Ok(Self {
+                addr: Peer::server(text)?,
                 user: None,
                 password: Secret::default(),
                 database: 0,
             }),
             Some((scheme, rest)) if Peer::SERVER.has_scheme(scheme) => from_url_rest(rest),
-            Some((scheme, _)) if ["rediss", "valkeys"].contains(&&*scheme.to_ascii_lowercase()) => {
-                Err(BackendUrlError::Tls)
+            Some((scheme, rest)) if Peer::SERVER.has_tls_scheme(scheme) => {
+                let mut url = from_url_rest(rest)?;
+                url.addr.insert_str(0, addr::TLS_SCHEME);
+                Ok(url)
             }
             // Other characters may belong to a password.
             Some((scheme, _)) if scheme.bytes().all(|b| b.is_ascii_alphanumeric()) => {

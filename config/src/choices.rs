@@ -42,6 +42,40 @@ pub(crate) trait Choice: Copy + PartialEq + 'static {
     }
 }
 
+/// Whether TLS clients need a certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientCertificates {
+    /// They are not asked for one.
+    #[default]
+    Off,
+    /// They may send none, but no invalid one.
+    Optional,
+    /// They need a valid one.
+    Required,
+}
+
+impl Choice for ClientCertificates {
+    const WORDS: &'static [(&'static str, Self)] =
+        &[("off", Self::Off), ("optional", Self::Optional), ("required", Self::Required)];
+    const ALIASES: &'static [(&'static str, Self)] = &[("on", Self::Required)];
+}
+
+/// How metrics and pages show the names of keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyNames {
+    /// As they are.
+    Show,
+    /// As a hash, which distinguishes keys.
+    Hash,
+    /// Not at all.
+    Hide,
+}
+
+impl Choice for KeyNames {
+    const WORDS: &'static [(&'static str, Self)] =
+        &[("show", Self::Show), ("hash", Self::Hash), ("hide", Self::Hide)];
+}
+
 /// The address family of the clients' listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProtoType {
@@ -391,6 +425,8 @@ impl Choice for CrossSlot {
 }
 
 display_as_word!(
+    ClientCertificates,
+    KeyNames,
     ProtoType,
     LogLevel,
     LogFormat,

@@ -96,7 +96,7 @@ fn check_membership(config: &mut Config, findings: &mut Findings) {
 
 fn check_advertised_addresses(config: &Config, findings: &mut Findings) {
     for (key, text) in [
-        ("proxy_addr", &config.proxy_addr),
+        ("proxy_addr", &config.listen_addr().to_owned()),
         ("admin_addr", &config.admin_addr),
         ("host_proxy", &config.host_proxy),
         ("host_admin", &config.host_admin),
@@ -109,7 +109,7 @@ fn check_advertised_addresses(config: &Config, findings: &mut Findings) {
         }
     }
     for (key, addr, advertised_key, advertised) in [
-        ("proxy_addr", &config.proxy_addr, "host_proxy", &config.host_proxy),
+        ("proxy_addr", &config.listen_addr().to_owned(), "host_proxy", &config.host_proxy),
         ("admin_addr", &config.admin_addr, "host_admin", &config.host_admin),
     ] {
         let is_loopback = addr::host(addr).starts_with("127.") || addr::host(addr) == "localhost";

@@ -6,12 +6,14 @@
 use std::time::Duration;
 
 use crate::admin;
-use crate::choices::{FailoverMode, LogFormat, LogLevel, MigrationMethod, StoreName};
+use crate::choices::{
+    ClientCertificates, FailoverMode, LogFormat, LogLevel, MigrationMethod, StoreName,
+};
 use crate::secret::Secret;
-use crate::settings::{ByteCount, Count, FilePath, List, Period, Switch, Text};
 use crate::state_path::StatePath;
 use crate::table::{Section, Table, settings};
 use crate::typed_addr::Peer;
+use crate::types::{ByteCount, Count, FilePath, List, Period, Switch, Text};
 use crate::users::Users;
 use crate::validate::Findings;
 
@@ -49,10 +51,49 @@ settings! {
 
     /// Users of the dashboard: `["alice:operator:PASSWORD", "bob:viewer:PASSWORD"]`. In
     /// `KEYWAY_DASHBOARD_USERS`, separate them with commas or spaces, without quotes. Viewers may only
-    /// read. Empty: everyone who can connect controls the product.
+    /// read. A password can be a hash from `keyway hash-password`. Empty: everyone who can connect
+    /// controls the product.
     users: Users = Vec::new();
     /// Whether Codis' tools may use the dashboard although there are users. They cannot sign in.
     codis_tools: Switch = false;
+
+    ["TLS (docs/operating/tls.md)"]
+
+    /// The own certificate, followed by its intermediate ones, in PEM format. All files for TLS are
+    /// read again when they change.
+    tls_cert_file: FilePath = None;
+    /// Its private key, without a passphrase.
+    tls_key_file: FilePath = None;
+    /// The authorities for the certificates of clients, proxies and dashboards. Empty: those of the
+    /// system, and clients cannot send certificates.
+    tls_ca_file: FilePath = None;
+    /// Serve HTTPS on `admin_addr`, and use it for all proxies and dashboards. Their certificates
+    /// must have the names or addresses that they advertise.
+    admin_tls: Switch = false;
+    /// Whether HTTPS clients need a certificate of `tls_ca_file`: `off`, `optional` or `required`.
+    /// Proxies and dashboards send their `tls_cert_file`.
+    admin_tls_auth_clients: ClientCertificates = ClientCertificates::Off;
+    /// Use TLS for all servers and Sentinels, not only for those whose address begins with
+    /// `rediss://`.
+    backend_tls: Switch = false;
+    /// The authorities for the certificates of servers. Empty: those of the system.
+    backend_tls_ca_file: FilePath = None;
+    /// The certificate for servers that ask for one.
+    backend_tls_cert_file: FilePath = None;
+    /// Its private key.
+    backend_tls_key_file: FilePath = None;
+    /// The name that the certificates of all servers must have. Empty: the host of their address.
+    backend_tls_server_name: Text = String::new();
+    /// Check the certificates of servers. Without this, anyone can pretend to be a server.
+    backend_tls_verify: Switch = true;
+    /// Use TLS for ZooKeeper and etcd. An address of etcd can also begin with `https://`.
+    coordinator_tls: Switch = false;
+    /// The authorities for the certificates of coordinators. Empty: those of the system.
+    coordinator_tls_ca_file: FilePath = None;
+    /// The certificate for coordinators that ask for one.
+    coordinator_tls_cert_file: FilePath = None;
+    /// Its private key.
+    coordinator_tls_key_file: FilePath = None;
 
     ["Where the product is stored"]
 
@@ -125,6 +166,8 @@ settings! {
     log_level: LogLevel = LogLevel::Info;
     /// Log format: `term` (text) or `json` (one object per line).
     log_format: LogFormat = LogFormat::Term;
+    /// File to append the audit log to: all requests for changes, and refused sign-ins. Empty: none.
+    audit_log_file: FilePath = None;
 
     ["Codis settings without effect (the servers and proxies determine the method)"]
 
@@ -162,6 +205,7 @@ impl Table for DashboardConfig {
         let mut findings = Findings::default();
         findings.require_product_name(&self.product_name);
         self.parse_addresses(&mut findings);
+        self.tls().check(&mut findings);
         let needs_addr = self.coordinator_name != StoreName::Directory;
         findings.require(
             !needs_addr || !self.coordinator_addr.is_empty(),

@@ -25,43 +25,47 @@ mod ini;
 mod loader;
 mod reports;
 mod secret;
+mod security;
 mod settings;
 mod show;
 mod state_path;
 mod table;
 mod text_file;
 mod typed_addr;
+mod types;
 mod units;
 mod users;
 mod validate;
 mod value;
 mod words;
 
-pub use addr::{AddrError, check_connectable};
+pub use addr::{AddrError, check_connectable, check_server};
 pub use backend_url::{BackendUrl, BackendUrlError};
 pub use choices::{
-    ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName, CrossSlot, FailoverMode,
-    LogFormat, LogLevel, MigrationMethod, ProtoType, ReplicaReads, StoreName, Topology,
+    ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
+    CrossSlot, FailoverMode, KeyNames, LogFormat, LogLevel, MigrationMethod, ProtoType,
+    ReplicaReads, StoreName, Topology,
 };
 pub use dashboard::DashboardConfig;
 pub use datacenters::datacenters;
 pub use error::{ConfigError, Origin, Problem};
-pub use loader::{Loaded, Loader};
+pub use loader::{Loaded, Loader, ReadSecret, has_secrets};
 pub use secret::Secret;
-pub use settings::{
-    ByteCount, Config, Count, FilePath, List, Microseconds, Milliseconds, Period, Servers, Switch,
-    Text, Url,
-};
+pub use security::{Networks, TlsFiles, TlsSettings, user_limit};
+pub use settings::Config;
 pub use show::{default_file, public_json, reference};
 pub use state_path::StatePath;
 pub use table::{Section, Table};
 pub use text_file::file_text;
 pub use typed_addr::{Peer, addr_items};
+pub use types::{
+    ByteCount, Count, FilePath, List, Microseconds, Milliseconds, Period, Servers, Switch, Text,
+    Url,
+};
 pub use units::{
     duration_text, parse_count, parse_duration, parse_duration_in, parse_long_duration, parse_size,
     size_text,
 };
 pub use users::{User, UserRole, Users};
 pub use validate::Findings;
-pub use value::has_secrets;
 pub use words::{list_items, parse_switch, plain_word};

@@ -24,7 +24,7 @@ use crate::settings::Config;
 use crate::table::{self, Table};
 use crate::text_file::is_ini;
 use crate::validate::Finding;
-use crate::value::{FOR_DASHBOARDS, Given};
+use crate::value::{self, FOR_DASHBOARDS, Given};
 
 /// Variables that are not settings: those that the command line parser reads, those of the other program
 /// (`KEYWAY_DASHBOARD_ADDR` is a setting of a proxy), and those that Kubernetes sets in all pods if there is a
@@ -33,6 +33,11 @@ const IGNORED_VARIABLES: &[&str] = &[
     "config",
     "dashboard",
     "login",
+    "login_file",
+    "tls",
+    "cacert",
+    "cert",
+    "key",
     "addr",
     "retry_delay",
     "service_host",
@@ -65,7 +70,11 @@ pub struct Loader<C = Config> {
     origins: Origins,
     problems: Vec<Problem>,
     warnings: Vec<Problem>,
+    read_secret: Option<ReadSecret>,
 }
+
+/// Reads the file with this path, which contains a secret.
+pub type ReadSecret = fn(&str) -> Result<String, String>;
 
 /// A valid configuration.
 #[derive(Debug)]
@@ -87,6 +96,12 @@ impl<C: Table> Loader<C> {
     #[must_use]
     pub fn from_config(config: C) -> Self {
         Self { config, ..Self::default() }
+    }
+
+    /// Lets `NAME_file` name a file with the value of the secret `NAME`. Without this, such settings have no effect.
+    #[must_use]
+    pub fn reading_secrets(self, read: ReadSecret) -> Self {
+        Self { read_secret: Some(read), ..self }
     }
 
     /// Adds the settings of a file. `name` is used in messages, and its extension determines the
@@ -116,7 +131,7 @@ impl<C: Table> Loader<C> {
             };
             let name = &setting_name(entry.key);
             self.note_duplicate(&mut seen, name, at(entry.key_at));
-            if table::key::<C>(name).is_none() && earlier_key::<C>(name).is_none() {
+            if !is_setting::<C>(name) && earlier_key::<C>(name).is_none() {
                 let closest = closest_to(name, settings_and_earlier::<C>());
                 self.unknown(at(entry.key_at), name, closest);
             } else if !entry.value.is_empty() {
@@ -164,7 +179,7 @@ impl<C: Table> Loader<C> {
                 self.problems.push(Problem { origin: at(key.span().start), text });
                 continue;
             }
-            if table::key::<C>(name).is_none() {
+            if !is_setting::<C>(name) {
                 self.unknown(at(key.span().start), name, closest_setting::<C>(name));
                 continue;
             }
@@ -209,6 +224,8 @@ impl<C: Table> Loader<C> {
                 if key.field.may_be_empty() || !value.as_ref().trim().is_empty() {
                     self.set(name, &Given::Word(value.as_ref()), origin);
                 }
+            } else if is_setting::<C>(name) {
+                self.set(name, &Given::Word(value.as_ref()), origin);
             } else if let Some(closest) = closest_setting::<C>(name).filter(|_| !is_ignored(name)) {
                 self.unknown(origin, name, Some(closest));
             }
@@ -264,6 +281,9 @@ impl<C: Table> Loader<C> {
     }
 
     fn set(&mut self, name: &str, given: &Given<'_>, origin: Origin) {
+        if let Some(secret) = secret_of::<C>(name) {
+            return self.set_from_file(secret, given, origin);
+        }
         let Some(key) = table::key::<C>(name) else {
             return self.unknown(origin, name, closest_setting::<C>(name));
         };
@@ -273,6 +293,22 @@ impl<C: Table> Loader<C> {
             }
             Err(text) => {
                 self.problems.push(Problem { origin, text: format!("`{}` {text}", key.name) });
+            }
+        }
+    }
+
+    fn set_from_file(&mut self, name: &str, path: &Given<'_>, origin: Origin) {
+        let read = match (value::text(path), self.read_secret) {
+            (Ok(""), _) | (Ok(_), None) => return,
+            (Ok(path), Some(read)) => {
+                read(path).map_err(|error| format!("cannot be used: {error}"))
+            }
+            (Err(error), _) => Err(error),
+        };
+        match read {
+            Ok(text) => self.set(name, &Given::Text(&text), origin),
+            Err(text) => {
+                self.problems.push(Problem { origin, text: format!("`{name}_file` {text}") });
             }
         }
     }
@@ -304,6 +340,24 @@ fn without_quotes<C: Table>(text: &str, offset: usize) -> Option<(usize, String)
     let value_start = start + line.len() - value.len();
     let name = key.name;
     is_bare.then(|| (value_start, format!("`{name}` must be a string in quotes: {name} = \"...\"")))
+}
+
+/// Whether a file itself contains a password or a token.
+#[must_use]
+pub fn has_secrets<C: Table>(name: &str, text: &str) -> bool {
+    let mut loader = Loader::<C>::new();
+    loader.file(name, text);
+    value::has_secrets(&loader.config)
+}
+
+fn is_setting<C: Table>(name: &str) -> bool {
+    table::key::<C>(name).is_some() || secret_of::<C>(name).is_some()
+}
+
+/// The secret whose value is in the file of this setting.
+fn secret_of<C: Table>(name: &str) -> Option<&'static str> {
+    let key = table::key::<C>(name.strip_suffix("_file")?)?;
+    key.field.may_be_secret().then_some(key.name)
 }
 
 fn setting_name(key: &str) -> String {

@@ -8,42 +8,20 @@
 //! except that the proxy listens on the loopback interface by default. The last section contains
 //! settings that have no effect and exist only so that such a file can be loaded.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::backend_url::BackendUrl;
 use crate::choices::{
-    ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName, CrossSlot, LogFormat,
-    LogLevel, MigrationMethod, ProtoType, ReplicaReads, Topology,
+    ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
+    CrossSlot, KeyNames, LogFormat, LogLevel, MigrationMethod, ProtoType, ReplicaReads, Topology,
 };
 use crate::secret::Secret;
 use crate::state_path::StatePath;
 use crate::table::{Section, Table, settings};
+use crate::types::{
+    ByteCount, Count, FilePath, List, Microseconds, Milliseconds, Period, Servers, Switch, Text,
+    Url,
+};
 use crate::validate::{self, Findings};
-
-/// A string.
-pub type Text = String;
-/// A URL. Its query may contain a token and is not displayed.
-pub type Url = String;
-/// A non-negative integer.
-pub type Count = usize;
-/// A number of microseconds, or -1.
-pub type Microseconds = i64;
-/// A number of milliseconds.
-pub type Milliseconds = usize;
-/// Items that commas separate. A file may also have a list.
-pub type List = String;
-/// A number of bytes.
-pub type ByteCount = usize;
-/// A duration.
-pub type Period = Duration;
-/// A boolean.
-pub type Switch = bool;
-/// A path; `None` if the setting is empty.
-pub type FilePath = Option<PathBuf>;
-
-/// Redis servers with their credentials.
-pub type Servers = Vec<BackendUrl>;
 
 const KB: usize = 1024;
 const MB: usize = 1024 * KB;
@@ -69,12 +47,72 @@ settings! {
     /// Clients may also log in as ACL users of the servers (Redis 7 or later), with the permissions
     /// of these users. Always on with `operator_commands` if `session_auth` is empty.
     session_acl_users: Switch = false;
+    /// File with users for clients, in the format of the `aclfile` of Redis. It is read again when it
+    /// changes. The servers need not know these users.
+    acl_file: FilePath = None;
+    /// Maximum number of connections of ACL users to this proxy: `batch=10, *=100`. `*` is each other
+    /// user. 0: no limit.
+    user_max_connections: List = String::new();
+    /// Maximum number of requests per second of ACL users to this proxy, in the same form. Further
+    /// requests wait.
+    user_max_requests: List = String::new();
+
+    ["TLS (docs/operating/tls.md)"]
+
+    /// Address on which the proxy accepts clients with TLS, `host:port`. Empty: none.
+    tls_listen: Text = String::new();
+    /// The own certificate, followed by its intermediate ones, in PEM format. All files for TLS are
+    /// read again when they change.
+    tls_cert_file: FilePath = None;
+    /// Its private key, without a passphrase.
+    tls_key_file: FilePath = None;
+    /// The authorities for the certificates of clients, proxies and dashboards. Empty: those of the
+    /// system, and clients cannot send certificates.
+    tls_ca_file: FilePath = None;
+    /// Whether clients of `tls_listen` need a certificate: `off`, `optional` or `required`.
+    tls_auth_clients: ClientCertificates = ClientCertificates::Off;
+    /// A client is logged in as the ACL user that is the common name (CN) of its certificate.
+    tls_auth_clients_user: Switch = false;
+    /// Serve HTTPS on `admin_addr`, and use it for all proxies and dashboards. Their certificates
+    /// must have the names or addresses that they advertise.
+    admin_tls: Switch = false;
+    /// Whether HTTPS clients need a certificate of `tls_ca_file`: `off`, `optional` or `required`.
+    /// Proxies and dashboards send their `tls_cert_file`.
+    admin_tls_auth_clients: ClientCertificates = ClientCertificates::Off;
+    /// Use TLS for all servers and Sentinels, not only for those whose address begins with
+    /// `rediss://`.
+    backend_tls: Switch = false;
+    /// The authorities for the certificates of servers. Empty: those of the system.
+    backend_tls_ca_file: FilePath = None;
+    /// The certificate for servers that ask for one.
+    backend_tls_cert_file: FilePath = None;
+    /// Its private key.
+    backend_tls_key_file: FilePath = None;
+    /// The name that the certificates of all servers must have. Empty: the host of their address.
+    backend_tls_server_name: Text = String::new();
+    /// Check the certificates of servers. Without this, anyone can pretend to be a server.
+    backend_tls_verify: Switch = true;
+    /// Use TLS for ZooKeeper and etcd. An address of etcd can also begin with `https://`.
+    coordinator_tls: Switch = false;
+    /// The authorities for the certificates of coordinators. Empty: those of the system.
+    coordinator_tls_ca_file: FilePath = None;
+    /// The certificate for coordinators that ask for one.
+    coordinator_tls_cert_file: FilePath = None;
+    /// Its private key.
+    coordinator_tls_key_file: FilePath = None;
 
     ["Addresses"]
 
     /// Address on which the proxy accepts clients, `host:port`. Use `0.0.0.0:19000` to listen on
-    /// all interfaces.
+    /// all interfaces. Empty: only `tls_listen`.
     proxy_addr: Text = "127.0.0.1:19000".to_owned();
+    /// Unix socket on which the proxy also accepts clients. Empty: none.
+    unix_socket: FilePath = None;
+    /// Its permissions, in octal digits.
+    unix_socket_mode: Text = "660".to_owned();
+    /// Addresses or networks of load balancers that begin each connection with a header of the PROXY
+    /// protocol, version 1 or 2: `192.0.2.0/24`. Others may not send one.
+    proxy_protocol_from: List = String::new();
     /// Address family of `proxy_addr`: `tcp`, `tcp4` or `tcp6`. With an IPv6 address, `tcp4`
     /// becomes `tcp`.
     proto_type: ProtoType = ProtoType::Tcp4;
@@ -186,6 +224,11 @@ settings! {
     log_level: LogLevel = LogLevel::Info;
     /// Log format: `term` for people, `json` for one JSON object per line.
     log_format: LogFormat = LogFormat::Term;
+    /// File to append the audit log to: changes through the admin API, commands for operators, and
+    /// refused logins and requests. Empty: none.
+    audit_log_file: FilePath = None;
+    /// How metrics and pages show the names of keys: `show`, `hash` or `hide`.
+    key_names: KeyNames = KeyNames::Show;
 
     ["Client connections"]
 
@@ -226,58 +269,18 @@ settings! {
     session_output_bytes_max: ByteCount = 600 * MB;
     /// Interval of TCP keepalive on client connections. 0: off.
     session_keepalive_period: Period = Duration::from_secs(75);
-    /// Allow scripts and functions (EVAL, EVALSHA, FCALL). A script can call commands that the
-    /// proxy refuses, such as FLUSHALL, unless an ACL on the servers forbids them.
-    session_scripts: Switch = true;
-    /// Allow commands for operators: CONFIG SET, ACL, DEBUG, SAVE, CLIENT PAUSE and others. The
-    /// proxy sends them to all servers and merges the replies. Every client may then use them.
-    operator_commands: Switch = false;
-    /// Commands that the proxy refuses, such as `flushall, flushdb, keys`. Write a subcommand as in
-    /// an ACL, with a vertical bar after its command. Scripts can still call these commands.
-    refused_commands: List = String::new();
     /// Disconnect a client after an error reply that the proxy itself caused, for example because a
     /// backend is down.
     session_break_on_failure: Switch = false;
 
     ["Backends (the Redis servers)"]
 
-    /// The Redis servers, each `host:port` or `redis://[user:password@]host[:port][/database]`:
+    /// The Redis servers, each `host:port`, the path of a Unix socket, or
+    /// `redis://[user:password@]host[:port][/database]` (with TLS: `rediss://`):
     /// `["10.0.0.1:6379", "10.0.0.2:6379"]`. The 1024 slots are distributed evenly in this order.
     /// In `KEYWAY_SERVERS`, separate them with commas or spaces. Servers, slots or a dashboard on
     /// the command line override this setting. Empty: the slots are assigned in another way.
     servers: Servers = Vec::new();
-    /// Nodes of a Redis or Valkey Cluster, in the format of `servers`. The cluster decides which node
-    /// has which slots, and one reachable node is sufficient to find the others. Replaces `servers`.
-    cluster: Servers = Vec::new();
-    /// Which nodes of the cluster serve reads: `primary`, `replica` (the primary if no replica is
-    /// available), `both`, `nearest` (the lowest latency), or `datacenter` (first the nodes in
-    /// `proxy_datacenter`). Replicas can return old values.
-    cluster_reads: ClusterReads = ClusterReads::Primary;
-    /// Repeat a read on the primary if a replica may not have its key, and send scripts and reads with
-    /// several keys of one slot there at once. Replicas do not know that a key has migrated, except
-    /// those of Valkey 8 and later. If disabled, they can miss keys when a resharding begins.
-    cluster_check_misses: Switch = true;
-    /// The data centres of the nodes of the cluster: `10.0.1.*=east, 10.0.2.*=west`. Other nodes are in
-    /// the `availability-zone` that they report themselves (Valkey).
-    cluster_datacenters: List = String::new();
-    /// Also accept clients that expect a Redis Cluster: the proxy appears as its only node.
-    cluster_clients: Switch = false;
-    /// Send a request to the cluster only after the replies to the client's earlier requests with the
-    /// same key. Then no request fails because a node begins to serve its slot in the middle of a
-    /// pipeline. Pipelines that repeat a key become slower.
-    cluster_strict_order: Switch = false;
-    /// Send each script to the cluster between MULTI and EXEC. Then an error that it returns is never
-    /// taken for a redirection. `false` saves the nodes two commands per script.
-    cluster_script_transactions: Switch = true;
-    /// Store large values of strings and hashes compressed: `snappy` (as Samaritan) or `zstd`
-    /// (smaller, but more CPU time). `read` only expands values that are compressed already. All
-    /// proxies need the same setting. Scripts and commands for parts of a value are refused.
-    compression: Compression = Compression::Off;
-    /// Values of at least this size are compressed.
-    compression_threshold: ByteCount = KB;
-    /// With `compression = "read"`, refuse scripts and commands for parts of a value. With `false`
-    /// they are allowed, and see the stored bytes of values that are still compressed.
-    compression_strict: Switch = true;
     /// Start even if some of these servers have keys of slots that another one would get. Clients
     /// cannot access such keys. The servers are only checked while no slots are saved in
     /// `state_dir`.
@@ -310,6 +313,52 @@ settings! {
     /// applies to requests that the connection has accepted but not yet written. More requests get
     /// an error immediately.
     backend_waiting_bytes_max: ByteCount = 256 * MB;
+    /// Number of databases of the Redis servers. `SELECT` accepts 0 up to this number minus 1.
+    /// A Redis Cluster is asked for its number, and this is the limit.
+    backend_number_databases: Count = 16;
+    /// Codis only: number of connections per server and database. Keyway opens one per worker,
+    /// server and database. Values other than 1 cause a warning; use `workers` instead.
+    backend_primary_parallel: Count = 1;
+    /// Codis only: the same as `backend_primary_parallel`, for replicas.
+    backend_replica_parallel: Count = 1;
+
+    ["Commands"]
+
+    /// Allow scripts and functions (EVAL, EVALSHA, FCALL). A script can call commands that the
+    /// proxy refuses, such as FLUSHALL, unless an ACL on the servers forbids them.
+    session_scripts: Switch = true;
+    /// Allow commands for operators: CONFIG SET, ACL, DEBUG, SAVE, CLIENT PAUSE and others. The
+    /// proxy sends them to all servers and merges the replies. Every client may then use them.
+    operator_commands: Switch = false;
+    /// Commands that the proxy refuses, such as `flushall, flushdb, keys`. Write a subcommand as in
+    /// an ACL, with a vertical bar after its command. Scripts can still call these commands.
+    refused_commands: List = String::new();
+    /// Compatibility with another proxy: its replies to PING, AUTH and SELECT, its error texts, and
+    /// the commands that it refuses. `redis`: none, the proxy behaves like a Redis server. `codis`:
+    /// Codis 3.2. `codis1`: Codis 1.9. `codis2`: Codis 2.0. `reborn`: RebornDB. `samaritan`:
+    /// Samaritan. `auto`: the same as `topology`, and `redis` if that is `codis3`.
+    compat: Compat = Compat::Auto;
+    /// Requests with keys in several slots that cannot be split, such as SUNION, RENAME or a
+    /// transaction. `auto`: allowed while one server has all slots. `strict`: always refused with a
+    /// CROSSSLOT error, so that an application is ready for several servers. `merge`: as `auto`, and
+    /// with several servers, the proxy itself computes SUNION, SINTER, SDIFF, SINTERCARD, ZUNION,
+    /// ZINTER, ZDIFF, PFCOUNT, XREAD and SORT.
+    cross_slot: CrossSlot = CrossSlot::Auto;
+
+    ["Reads from replicas"]
+
+    /// Send reads to primaries only, even if a slot has replicas.
+    backend_primary_only: Switch = false;
+    /// Reads that go to replicas, if a slot has any. `any`: all reads; a client may not see its own
+    /// latest writes. `own-writes`: all reads except those of slots that the client has recently
+    /// written to.
+    replica_reads: ReplicaReads = ReplicaReads::Any;
+    /// The longest replication lag. With `own-writes`, a client reads the slot from the primary for
+    /// this time after a write. Replicas of a Redis Cluster that are further behind are not used.
+    replica_lag_max: Period = Duration::from_secs(5);
+
+    ["Slot updates and migrations"]
+
     /// Maximum time that a slot update waits for requests in flight. After that, the update fails
     /// and the slots do not change. Should be longer than `backend_recv_timeout`.
     fill_timeout: Period = Duration::from_secs(40);
@@ -330,34 +379,44 @@ settings! {
     /// client gets a TRYAGAIN error. A source refuses writes to a large key until it has moved the
     /// whole key.
     migration_retry_timeout: Period = Duration::from_secs(30);
-    /// Number of databases of the Redis servers. `SELECT` accepts 0 up to this number minus 1.
-    /// A Redis Cluster is asked for its number, and this is the limit.
-    backend_number_databases: Count = 16;
-    /// Compatibility with another proxy: its replies to PING, AUTH and SELECT, its error texts, and
-    /// the commands that it refuses. `redis`: none, the proxy behaves like a Redis server. `codis`:
-    /// Codis 3.2. `codis1`: Codis 1.9. `codis2`: Codis 2.0. `reborn`: RebornDB. `samaritan`:
-    /// Samaritan. `auto`: the same as `topology`, and `redis` if that is `codis3`.
-    compat: Compat = Compat::Auto;
-    /// Requests with keys in several slots that cannot be split, such as SUNION, RENAME or a
-    /// transaction. `auto`: allowed while one server has all slots. `strict`: always refused with a
-    /// CROSSSLOT error, so that an application is ready for several servers. `merge`: as `auto`, and
-    /// with several servers, the proxy itself computes SUNION, SINTER, SDIFF, SINTERCARD, ZUNION,
-    /// ZINTER, ZDIFF, PFCOUNT, XREAD and SORT.
-    cross_slot: CrossSlot = CrossSlot::Auto;
-    /// Send reads to primaries only, even if a slot has replicas.
-    backend_primary_only: Switch = false;
-    /// Reads that go to replicas, if a slot has any. `any`: all reads; a client may not see its own
-    /// latest writes. `own-writes`: all reads except those of slots that the client has recently
-    /// written to.
-    replica_reads: ReplicaReads = ReplicaReads::Any;
-    /// The longest replication lag. With `own-writes`, a client reads the slot from the primary for
-    /// this time after a write. Replicas of a Redis Cluster that are further behind are not used.
-    replica_lag_max: Period = Duration::from_secs(5);
-    /// Codis only: number of connections per server and database. Keyway opens one per worker,
-    /// server and database. Values other than 1 cause a warning; use `workers` instead.
-    backend_primary_parallel: Count = 1;
-    /// Codis only: the same as `backend_primary_parallel`, for replicas.
-    backend_replica_parallel: Count = 1;
+
+    ["Redis Cluster"]
+
+    /// Nodes of a Redis or Valkey Cluster, in the format of `servers`. The cluster decides which node
+    /// has which slots, and one reachable node is sufficient to find the others. Replaces `servers`.
+    cluster: Servers = Vec::new();
+    /// Which nodes of the cluster serve reads: `primary`, `replica` (the primary if no replica is
+    /// available), `both`, `nearest` (the lowest latency), or `datacenter` (first the nodes in
+    /// `proxy_datacenter`). Replicas can return old values.
+    cluster_reads: ClusterReads = ClusterReads::Primary;
+    /// Repeat a read on the primary if a replica may not have its key, and send scripts and reads with
+    /// several keys of one slot there at once. Replicas do not know that a key has migrated, except
+    /// those of Valkey 8 and later. If disabled, they can miss keys when a resharding begins.
+    cluster_check_misses: Switch = true;
+    /// The data centres of the nodes of the cluster: `10.0.1.*=east, 10.0.2.*=west`. Other nodes are in
+    /// the `availability-zone` that they report themselves (Valkey).
+    cluster_datacenters: List = String::new();
+    /// Also accept clients that expect a Redis Cluster: the proxy appears as its only node.
+    cluster_clients: Switch = false;
+    /// Send a request to the cluster only after the replies to the client's earlier requests with the
+    /// same key. Then no request fails because a node begins to serve its slot in the middle of a
+    /// pipeline. Pipelines that repeat a key become slower.
+    cluster_strict_order: Switch = false;
+    /// Send each script to the cluster between MULTI and EXEC. Then an error that it returns is never
+    /// taken for a redirection. `false` saves the nodes two commands per script.
+    cluster_script_transactions: Switch = true;
+
+    ["Compression"]
+
+    /// Store large values of strings and hashes compressed: `snappy` (as Samaritan) or `zstd`
+    /// (smaller, but more CPU time). `read` only expands values that are compressed already. All
+    /// proxies need the same setting. Scripts and commands for parts of a value are refused.
+    compression: Compression = Compression::Off;
+    /// Values of at least this size are compressed.
+    compression_threshold: ByteCount = KB;
+    /// With `compression = "read"`, refuse scripts and commands for parts of a value. With `false`
+    /// they are allowed, and see the stored bytes of values that are still compressed.
+    compression_strict: Switch = true;
 
     ["Slow log"]
 

@@ -3,15 +3,16 @@
 //! The tables are in `settings.rs` and `dashboard.rs`.
 
 use crate::choices::{
-    ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName, CrossSlot, FailoverMode,
-    LogFormat, LogLevel, MigrationMethod, ProtoType, ReplicaReads, StoreName, Topology,
+    ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
+    CrossSlot, FailoverMode, KeyNames, LogFormat, LogLevel, MigrationMethod, ProtoType,
+    ReplicaReads, StoreName, Topology,
 };
 use crate::secret::Secret;
-use crate::settings::{
+use crate::state_path::StatePath;
+use crate::types::{
     ByteCount, Count, FilePath, List, Microseconds, Milliseconds, Period, Servers, Switch, Text,
     Url,
 };
-use crate::state_path::StatePath;
 use crate::users::Users;
 use crate::validate::Findings;
 
@@ -45,6 +46,8 @@ pub(crate) enum Field<C> {
     StoreName(fn(&mut C) -> &mut StoreName),
     FailoverMode(fn(&mut C) -> &mut FailoverMode),
     CoordinatorLoss(fn(&mut C) -> &mut CoordinatorLoss),
+    ClientCertificates(fn(&mut C) -> &mut ClientCertificates),
+    KeyNames(fn(&mut C) -> &mut KeyNames),
 }
 
 /// One setting.

@@ -28,6 +28,8 @@ impl Peer {
     pub const SENTINEL: Self = Self { port: 26379, ..Self::SERVER };
     /// The port of a proxy for clients.
     pub const PROXY: Self = Self { port: 19000, ..Self::SERVER };
+    /// The same with TLS.
+    pub(crate) const TLS_PROXY: Self = Self { port: 19443, ..Self::SERVER };
     /// The admin API of a proxy.
     pub const ADMIN: Self = Self { port: 11080, schemes: &["http"] };
     /// A dashboard of Keyway or Codis 3.
@@ -58,6 +60,29 @@ impl Peer {
         Ok(addr)
     }
 
+    /// Parses an address to connect to, which may require TLS. The result then begins with `rediss://`, for every kind of server.
+    ///
+    /// # Errors
+    /// As for [`Self::addr`].
+    pub fn secure_addr(self, text: &str) -> Result<String, AddrError> {
+        match unquoted(text).split_once("://").filter(|(scheme, _)| self.has_tls_scheme(scheme)) {
+            Some((_, place)) => Ok(format!("{}{}", addr::TLS_SCHEME, self.addr(place)?)),
+            None => self.addr(text),
+        }
+    }
+
+    /// Parses the address of a Redis server, which may also be a Unix socket.
+    ///
+    /// # Errors
+    /// As for [`Self::addr`].
+    pub fn server(text: &str) -> Result<String, AddrError> {
+        let text = unquoted(text);
+        match text.strip_prefix("unix://").unwrap_or(text) {
+            path if path.starts_with('/') && !path.contains(['?', '@']) => Ok(path.to_owned()),
+            _ => Self::SERVER.secure_addr(text),
+        }
+    }
+
     /// Parses an address to listen on. With port 0 the system chooses a port.
     ///
     /// # Errors
@@ -83,7 +108,11 @@ impl Peer {
             let place = self.without_scheme(last)?;
             (*last, root) = place.split_at(place.find('/').unwrap_or(place.len()));
         }
-        let addrs = items.into_iter().map(|item| self.addr(item)).collect::<Result<Vec<_>, _>>()?;
+        let parse = |item| match self.port == Self::ETCD.port {
+            true => Ok(self.secure_addr(item)?.replace(addr::TLS_SCHEME, "https://")),
+            false => self.addr(item),
+        };
+        let addrs = items.into_iter().map(parse).collect::<Result<Vec<_>, _>>()?;
         match addrs.is_empty() {
             true => Err(AddrError::Form { text: text.to_owned() }),
             false => Ok(addrs.join(",") + root),
@@ -100,6 +129,11 @@ impl Peer {
         self.schemes.iter().chain(&["tcp"]).any(|known| known.eq_ignore_ascii_case(scheme))
     }
 
+    /// The same for such a server with TLS.
+    pub(crate) fn has_tls_scheme(self, scheme: &str) -> bool {
+        scheme.strip_suffix(['s', 'S']).is_some_and(|plain| self.has_scheme(plain))
+    }
+
     fn without_scheme(self, text: &str) -> Result<&str, AddrError> {
         let text = unquoted(text);
         if text.contains('@') {
@@ -111,9 +145,7 @@ impl Peer {
         match text.split_once("://") {
             None => Ok(text.trim_end_matches('/')),
             Some((scheme, rest)) if self.has_scheme(scheme) => Ok(rest.trim_end_matches('/')),
-            Some((scheme, _)) if scheme.strip_suffix('s').is_some_and(|it| self.has_scheme(it)) => {
-                Err(AddrError::Tls)
-            }
+            Some((scheme, _)) if self.has_tls_scheme(scheme) => Err(AddrError::Tls),
             Some((scheme, _)) => Err(AddrError::Scheme { scheme: scheme.to_owned() }),
         }
     }

@@ -4,6 +4,9 @@ use std::str::FromStr;
 
 use crate::secret::Secret;
 
+/// The beginning of a hashed password.
+pub(crate) const HASH_PREFIX: &str = "$argon2";
+
 /// What a user may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserRole {
@@ -22,6 +25,14 @@ pub struct User {
     pub role: UserRole,
     /// The password. It may contain colons.
     pub password: Secret,
+}
+
+impl User {
+    /// Whether `password` is an Argon2 hash.
+    #[must_use]
+    pub fn has_hash(&self) -> bool {
+        self.password.expose().starts_with(HASH_PREFIX)
+    }
 }
 
 /// The users of a dashboard.

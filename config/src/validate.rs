@@ -11,6 +11,7 @@ use crate::choices::{ClusterReads, ProtoType};
 use crate::coordinated;
 use crate::datacenters;
 use crate::reports;
+use crate::security;
 use crate::settings::Config;
 use crate::typed_addr::Peer;
 use crate::units::{duration_text, size_text};
@@ -130,6 +131,7 @@ impl Findings {
 pub(crate) fn check(config: &mut Config) -> Findings {
     let mut findings = Findings::default();
     check_names(config, &mut findings);
+    security::check(config, &mut findings);
     check_addresses(config, &mut findings);
     admin::check(config, &mut findings);
     check_process(config, &mut findings);
@@ -159,16 +161,22 @@ fn check_names(config: &Config, findings: &mut Findings) {
 }
 
 fn check_addresses(config: &mut Config, findings: &mut Findings) {
-    for (peer, key, text, advertised_key, advertised) in [
-        (Peer::PROXY, "proxy_addr", &mut config.proxy_addr, "host_proxy", &mut config.host_proxy),
-        (Peer::ADMIN, "admin_addr", &mut config.admin_addr, "host_admin", &mut config.host_admin),
-    ] {
-        findings.parse_addr(key, text, |text| peer.listen_addr(text));
-        findings.parse_optional_addr(advertised_key, advertised, |it| peer.like(text).addr(it));
+    if !config.is_tls_only() || config.tls_listen.is_empty() {
+        findings.parse_addr("proxy_addr", &mut config.proxy_addr, |it| Peer::PROXY.listen_addr(it));
     }
-    let is_same = config.proxy_addr == config.admin_addr && !config.proxy_addr.ends_with(":0");
-    findings.require(!is_same, "admin_addr", || "must differ from `proxy_addr`".to_owned());
-    let host = addr::host(&config.proxy_addr).parse();
+    if config.proxy_addr == config.tls_listen && !config.tls_listen.ends_with(":0") {
+        config.proxy_addr.clear();
+    }
+    findings.parse_addr("admin_addr", &mut config.admin_addr, |it| Peer::ADMIN.listen_addr(it));
+    let (proxy, admin) =
+        (Peer::PROXY.like(config.listen_addr()), Peer::ADMIN.like(&config.admin_addr));
+    findings.parse_optional_addr("host_proxy", &mut config.host_proxy, |it| proxy.addr(it));
+    findings.parse_optional_addr("host_admin", &mut config.host_admin, |it| admin.addr(it));
+    for (key, addr) in [("proxy_addr", &config.proxy_addr), ("tls_listen", &config.tls_listen)] {
+        let is_same = *addr == config.admin_addr && !addr.ends_with(":0") && !addr.is_empty();
+        findings.require(!is_same, "admin_addr", || format!("must differ from `{key}`"));
+    }
+    let host = addr::host(config.listen_addr()).parse();
     if matches!(host, Ok(IpAddr::V6(_))) && config.proto_type == ProtoType::Tcp4 {
         config.proto_type = ProtoType::Tcp;
     }

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use crate::choices::{Choice, CoordinatorName, StoreName};
 use crate::secret::Secret;
-use crate::settings::Servers;
 use crate::state_path::StatePath;
 use crate::table::{Field, Table, keys};
 use crate::typed_addr::addr_items;
+use crate::types::Servers;
 use crate::units::{
     duration_text, parse_count, parse_duration, parse_duration_in, parse_size, size_text,
 };
-use crate::users::Users;
+use crate::users::{HASH_PREFIX, Users};
 use crate::words::{list_items, parse_switch, unquoted};
 
 /// The advice for a setting of a dashboard in the file of a proxy.
@@ -95,6 +95,8 @@ impl<C> Field<C> {
             Self::StoreName(field) => *field(config) = choice(given)?,
             Self::FailoverMode(field) => *field(config) = choice(given)?,
             Self::CoordinatorLoss(field) => *field(config) = choice(given)?,
+            Self::ClientCertificates(field) => *field(config) = choice(given)?,
+            Self::KeyNames(field) => *field(config) = choice(given)?,
         }
         Ok(())
     }
@@ -133,6 +135,8 @@ impl<C> Field<C> {
             Self::StoreName(field) => Shown::Text(field(config).to_string()),
             Self::FailoverMode(field) => Shown::Text(field(config).to_string()),
             Self::CoordinatorLoss(field) => Shown::Text(field(config).to_string()),
+            Self::ClientCertificates(field) => Shown::Text(field(config).to_string()),
+            Self::KeyNames(field) => Shown::Text(field(config).to_string()),
         }
     }
 
@@ -147,6 +151,11 @@ impl<C> Field<C> {
                 | Self::Servers(_)
                 | Self::Users(_)
         )
+    }
+
+    /// Whether the value may contain a password or a token.
+    pub(crate) fn may_be_secret(&self) -> bool {
+        matches!(self, Self::Secret(_) | Self::Users(_) | Self::Servers(_) | Self::Url(_))
     }
 
     /// Whether an empty text is a value.
@@ -181,14 +190,15 @@ impl<C> Field<C> {
             | Self::CoordinatorName(_)
             | Self::StoreName(_)
             | Self::FailoverMode(_)
+            | Self::ClientCertificates(_)
+            | Self::KeyNames(_)
             | Self::CoordinatorLoss(_) => "enum",
         }
     }
 }
 
 /// Whether any setting contains a password or a token.
-#[must_use]
-pub fn has_secrets<C: Table>(config: &C) -> bool {
+pub(crate) fn has_secrets<C: Table>(config: &C) -> bool {
     let mut config = config.clone();
     keys::<C>().any(|key| match key.field {
         Field::Secret(field) => !field(&mut config).is_empty(),
@@ -214,7 +224,7 @@ impl Given<'_> {
     }
 }
 
-fn text<'a>(given: &Given<'a>) -> Result<&'a str, String> {
+pub(crate) fn text<'a>(given: &Given<'a>) -> Result<&'a str, String> {
     match given {
         Given::Word(text) | Given::Text(text) => Ok(text),
         Given::Number(_) | Given::Switch(_) | Given::Texts(_) | Given::Other(_) => {
@@ -281,8 +291,15 @@ fn joined(given: &Given<'_>) -> Result<String, String> {
 
 /// Errors identify a user by its position, because the text contains a password.
 fn users(given: &Given<'_>) -> Result<Users, String> {
-    let texts = list(given, list_items, "[\"alice:operator:password\"]")?;
-    let read = |(index, text): (usize, &str)| {
+    let mut texts: Vec<String> = Vec::new();
+    for text in list(given, list_items, "[\"alice:operator:password\"]")? {
+        // Commas also separate the parameters of a hash.
+        match texts.last_mut().filter(|last| last.contains(HASH_PREFIX) && !text.contains(':')) {
+            Some(last) => last.extend([",", text]),
+            None => texts.push(text.to_owned()),
+        }
+    }
+    let read = |(index, text): (usize, String)| {
         text.parse().map_err(|error| format!("cannot be used: user {} {error}", index + 1))
     };
     texts.into_iter().enumerate().map(read).collect()
@@ -328,9 +345,9 @@ fn coordinator_name(given: &Given<'_>) -> Result<CoordinatorName, String> {
 
 fn proto_type<C: Choice>(given: &Given<'_>) -> Result<C, String> {
     match text(given)? {
-        word @ ("unix" | "unixpacket") => Err(format!(
-            "cannot be `{word}`: Keyway listens on TCP only, use `tcp4`, `tcp6` or `tcp`"
-        )),
+        word @ ("unix" | "unixpacket") => {
+            Err(format!("cannot be `{word}`: use `tcp4`, `tcp6` or `tcp`, and set `unix_socket`"))
+        }
         _ => choice(given),
     }
 }

@@ -12,12 +12,13 @@
 //! A single change uses a plain request that servers support since 3.4. Several changes use a
 //! transaction, which requires 3.5 for creating nodes.
 
+mod connecting;
+
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
 use tokio::time::Instant;
-use tokio::time::timeout;
 use zookeeper_client as zk;
 
 use crate::Change;
@@ -36,9 +37,6 @@ use crate::Version;
 use crate::Watch;
 use crate::session::OwnedTask;
 use crate::session::Session;
-
-/// The number of addresses that the library tries before its delay increases.
-const ADDRS_MIN: usize = 40;
 
 /// A session with ZooKeeper.
 #[derive(Debug)]
@@ -74,19 +72,9 @@ impl ZooKeeperSession {
     ) -> Result<Self, CoordinatorError> {
         let unreachable =
             |cause: String| CoordinatorError::Unreachable { at: addrs.to_owned(), cause };
-        let mut connector = zk::Client::connector()
-            .with_session_timeout(timeouts.session)
-            .with_fail_eagerly()
-            // Use requests that every server supports; a newer `create` only returns more data.
-            .with_server_version(3, 4, 0);
-        if let Some(credentials) = credentials {
-            connector = connector.with_auth("digest", credentials.as_bytes());
-        }
         let sent = Instant::now();
-        let client = timeout(timeouts.connect, connector.connect(&repeated(addrs)))
-            .await
-            .map_err(|_| unreachable(format!("no session after {:?}", timeouts.connect)))?
-            .map_err(|error| unreachable(error.to_string()))?;
+        let client =
+            connecting::connect(addrs, credentials, timeouts).await.map_err(unreachable)?;
         let session = client.session_timeout();
         let connection = Arc::new(Connection {
             session: Session::new(Timeouts { session, ..timeouts }, sent),
@@ -390,18 +378,6 @@ impl Connection {
     }
 }
 
-/// Repeats the addresses, so that the library reconnects soon.
-///
-/// The library doubles its delay after it has tried all addresses, without a limit, and could miss
-/// a coordinator that becomes reachable before the session is over. The delay between two addresses
-/// increases by at most 50 ms: with [`ADDRS_MIN`] addresses it stays near two seconds for longer
-/// than sessions last.
-fn repeated(addrs: &str) -> String {
-    let (hosts, root) = addrs.find('/').map_or((addrs, ""), |at| addrs.split_at(at));
-    let times = ADDRS_MIN.div_ceil(hosts.split(',').count());
-    vec![hosts; times].join(",") + root
-}
-
 fn mode(lifetime: Lifetime, is_sequential: bool) -> zk::CreateMode {
     match (lifetime, is_sequential) {
         (Lifetime::Persistent, false) => zk::CreateMode::Persistent,
@@ -475,21 +451,5 @@ impl Coordinator for ZooKeeperSession {
             self.connection.session.end(SessionState::Closed);
             closed
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_are_repeated_before_the_root_path() {
-        let many = repeated("a:1,b:2/root/of/all");
-        assert!(
-            many.starts_with("a:1,b:2,a:1,b:2,") && many.ends_with(",b:2/root/of/all"),
-            "{many}"
-        );
-        assert_eq!(many.matches("a:1").count(), ADDRS_MIN / 2);
-        assert_eq!(repeated("a:1").split(',').count(), ADDRS_MIN);
     }
 }

@@ -308,7 +308,7 @@ async fn configure(control: &Control) -> Result<(), DashboardError> {
 pub(crate) async fn add(control: &Control, addrs: &[String]) -> Result<(), DashboardError> {
     let mut servers = control.read(|product| product.sentinels().servers.clone());
     for addr in addrs {
-        config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
+        config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
         if servers.contains(addr) {
             return Err(Refusal::new(format!("the Sentinel {addr} is already known")).into());
         }

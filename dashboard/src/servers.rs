@@ -25,7 +25,9 @@ use tokio::time::Instant;
 pub(crate) use self::role::NewRole;
 use crate::events::now;
 pub use crate::product::ServerInfo;
-use crate::product::{ROLE_REFUSAL_FIELD, Recents, SYNC_DELAY_FIELD, ServerState, Sight, followed};
+use crate::product::{
+    ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, SYNC_DELAY_FIELD, ServerState, Sight, followed,
+};
 use crate::proxies::Unanswered;
 
 /// The timeout for connecting together with the requests of one question.
@@ -290,6 +292,9 @@ impl Servers {
         client: &mut RedisClient,
     ) -> Result<ServerInfo, ClientError> {
         let mut info = fields(&client.info("all").await?);
+        if addr.starts_with(routing::TLS_SCHEME) {
+            info.insert(SCHEME_FIELD.to_owned(), routing::TLS_SCHEME.to_owned());
+        }
         let run_id = info.get("run_id").cloned().unwrap_or_default();
         let known = self
             .contact(addr, |contact| contact.settings.clone())

@@ -32,6 +32,8 @@ pub struct DashboardSettings {
     pub sentinels: SentinelSettings,
     /// The time limits of the coordinator.
     pub timeouts: Timeouts,
+    /// The certificates of this dashboard.
+    pub files: net::watched::WatchedFiles,
 }
 
 /// How Sentinels monitor the groups. The fields have the names of their options.

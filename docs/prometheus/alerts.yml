@@ -95,6 +95,29 @@ groups:
           summary: "p99 latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           description: "Compare it with keyway_backend_duration_seconds to see whether a backend or the proxy is slow."
 
+      - alert: KeywayCertificateExpires
+        expr: keyway_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Replace the files. Proxies and dashboards read them again without a restart."
+
+      - alert: KeywayFileInvalid
+        expr: keyway_file_problem == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.setting }} of {{ $labels.instance }} is invalid or has expired"
+          description: "The previous content is still used, but a restart may fail. The log has the reason."
+
+      - alert: KeywayAuditLinesLost
+        expr: increase(keyway_audit_lines_lost_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
+          description: "Check the disk and the permissions of audit_log_file."
+
       - alert: KeywayClientsNearLimit
         expr: keyway_clients / keyway_clients_max > 0.9
         for: 5m

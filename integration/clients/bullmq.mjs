@@ -5,7 +5,8 @@ import assert from 'node:assert/strict';
 import { FlowProducer, Queue, QueueEvents, Worker } from 'bullmq';
 import { options, run } from './features.mjs';
 
-const shared = { connection: { port: options.port }, prefix: '{bull}' };
+const { REDIS_USER: username, REDIS_PASSWORD: password, QUEUE_PREFIX: prefix = '{bull}' } = process.env;
+const shared = { connection: { port: options.port, username, password }, prefix };
 
 const features = {
   async jobs() {

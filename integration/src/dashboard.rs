@@ -102,6 +102,20 @@ impl KeywayDashboard {
         Self::launch(command, &[])
     }
 
+    /// Starts a dashboard with these environment variables, and otherwise the default settings.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn with_variables(
+        dir: &Path,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Self {
+        let mut command = command(dir);
+        command.env(METHOD_VARIABLE, "auto").envs(variables);
+        Self::launch(command, &[])
+    }
+
     fn launch(mut command: Command, arguments: &[&str]) -> Self {
         command.args(["dashboard", "--log-format", "json"]);
         if command.get_envs().all(|(name, _)| name != METHOD_VARIABLE) {
@@ -120,7 +134,7 @@ impl KeywayDashboard {
                 panic!("the dashboard exited with {status}:\n{}", log.text());
             }
             let url = log.field_of("the dashboard is started", "address").ok_or("no such line")?;
-            let addr = url.strip_prefix("http://").and_then(|addr| addr.parse().ok());
+            let addr = url.split_once("://").and_then(|(_, addr)| addr.parse().ok());
             addr.ok_or("a line without an address")
         });
         Self { process, log, addr, is_killed: false }
@@ -130,6 +144,12 @@ impl KeywayDashboard {
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
+    }
+
+    /// Its log so far.
+    #[must_use]
+    pub fn log(&self) -> &Log {
+        &self.log
     }
 
     /// A connection to its HTTP server.

@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::admin::AdminClient;
+use crate::certificates::Identity;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::wait::{DEADLINE, wait_until};
@@ -48,6 +49,7 @@ pub struct Etcd {
     process: Process,
     /// The password of the user `root`, if it exists.
     password: Option<String>,
+    tls: Option<(u16, Identity)>,
 }
 
 impl Etcd {
@@ -57,11 +59,20 @@ impl Etcd {
     /// When etcd is missing or does not start.
     #[must_use]
     pub fn start() -> Self {
+        Self::start_with(None)
+    }
+
+    /// The same, optionally with a further port with TLS, which requires certificates of clients.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn start_with(tls: Option<&(u16, Identity)>) -> Self {
         for _ in 0..ATTEMPTS {
             let ports = [free_port(), free_port()];
             let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
-            let process = launch(dir.path(), ports);
-            let mut server = Self { ports, process, dir, password: None };
+            let process = launch(dir.path(), ports, tls);
+            let mut server = Self { ports, process, dir, password: None, tls: tls.cloned() };
             if server.comes_up() {
                 return server;
             }
@@ -146,7 +157,7 @@ impl Etcd {
     /// When it does not start.
     pub fn restart(&mut self) {
         self.process.kill();
-        self.process = launch(self.dir.path(), self.ports);
+        self.process = launch(self.dir.path(), self.ports, self.tls.as_ref());
         assert!(self.comes_up(), "etcd exited immediately:\n{}", self.log());
     }
 
@@ -208,12 +219,18 @@ fn post(addr: SocketAddr, path: &str, headers: &[&str], body: &Value) -> Value {
 }
 
 /// Starts the server process in a directory.
-fn launch(dir: &Path, [client, peer]: [u16; 2]) -> Process {
+fn launch(dir: &Path, [client, peer]: [u16; 2], tls: Option<&(u16, Identity)>) -> Process {
     let log = File::create(dir.join("server.log"));
     let log = log.unwrap_or_else(|error| panic!("make a log: {error}"));
     let log_too = log.try_clone().unwrap_or_else(|error| panic!("share a log: {error}"));
-    let (client, peer) = (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
+    let (mut client, peer) =
+        (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
     let mut command = Command::new("etcd");
+    if let Some((port, Identity { ca, cert, key })) = tls {
+        client = format!("{client},https://127.0.0.1:{port}");
+        command.args(["--client-cert-auth", "--trusted-ca-file", ca]);
+        command.args(["--cert-file", cert, "--key-file", key]);
+    }
     command
         .arg("--data-dir")
         .arg(dir.join("data"))

@@ -7,6 +7,7 @@
 //! * [`sentinel`]: a real Redis Sentinel.
 //! * [`proxy`]: the `keyway` binary, its log, and checks at its end.
 //! * [`raw_client`]: a TCP client for raw requests and replies.
+//! * [`certificates`]: a private authority for TLS.
 //! * [`dashboard`]: `keyway dashboard`.
 //! * [`admin`]: a client for the admin API.
 //! * [`browser`]: a headless Chromium.
@@ -36,6 +37,7 @@
 
 pub mod admin;
 pub mod browser;
+pub mod certificates;
 pub mod counter;
 pub mod dashboard;
 pub mod etcd;
@@ -66,6 +68,7 @@ pub mod zookeeper;
 
 pub use admin::AdminClient;
 pub use browser::Browser;
+pub use certificates::{Authority, Identity};
 pub use dashboard::KeywayDashboard;
 pub use etcd::Etcd;
 pub use fake_server::FakeServer;

@@ -101,6 +101,16 @@ impl Log {
         line.field(field).map(str::to_owned)
     }
 
+    /// Waits for a line that contains this text.
+    ///
+    /// # Panics
+    /// When there is none at the deadline.
+    pub fn wait_for(&self, text: &str) {
+        crate::wait_until(&format!("the log contains `{text}`"), crate::DEADLINE, || {
+            self.text().contains(text).then_some(()).ok_or("no such line")
+        });
+    }
+
     /// Waits for the end of the pipe. Call this after the process has ended.
     pub fn finish(&self) {
         // A child of the process may keep the pipe open. Then the log ends here.

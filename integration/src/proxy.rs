@@ -16,6 +16,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::admin::AdminClient;
+use crate::certificates::Identity;
 use crate::log::{Log, LogLine};
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -99,6 +100,12 @@ impl ProxyOptions {
     pub fn open_files_max(mut self, files: u32) -> Self {
         self.open_files_max = Some(files);
         self
+    }
+
+    /// Accepts clients with TLS on a further port.
+    #[must_use]
+    pub fn tls(self, port: u16, identity: &Identity) -> Self {
+        self.config(&format!("tls_listen = \"127.0.0.1:{port}\"")).config(&identity.settings("tls"))
     }
 
     /// Sets the `state_dir`.
@@ -230,6 +237,27 @@ impl KeywayProxy {
     #[must_use]
     pub fn client(&self) -> RawClient {
         RawClient::connect(self.listen)
+    }
+
+    /// Returns the address for clients with TLS.
+    ///
+    /// # Panics
+    /// When the proxy has none.
+    #[must_use]
+    pub fn tls_addr(&self) -> SocketAddr {
+        wait_until("the proxy has a port with TLS", DEADLINE, || {
+            let addr = self.log.field_of("accepting clients with TLS", "tls_listen");
+            addr.and_then(|addr| addr.parse().ok()).ok_or("no such line")
+        })
+    }
+
+    /// Opens a connection with TLS.
+    ///
+    /// # Panics
+    /// When the proxy does not accept it.
+    #[must_use]
+    pub fn tls_client(&self, identity: &Identity) -> RawClient {
+        RawClient::connect(self.tls_addr()).with_tls(identity)
     }
 
     /// Connects to the admin API of a proxy without `product_auth`.

@@ -8,8 +8,14 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::time::Duration;
 
+use rustls::ClientConnection;
+
+use crate::certificates::Identity;
 use crate::reply::reply_len;
 use crate::wait::{DEADLINE, Deadline};
 
@@ -17,6 +23,7 @@ use crate::wait::{DEADLINE, Deadline};
 #[derive(Debug)]
 pub struct RawClient {
     stream: TcpStream,
+    tls: Option<Box<ClientConnection>>,
     // Received bytes of further replies.
     unread: Vec<u8>,
     deadline: Duration,
@@ -40,7 +47,32 @@ impl RawClient {
         let stream = TcpStream::connect_timeout(&addr, DEADLINE)?;
         stream.set_nodelay(true)?;
         stream.set_write_timeout(Some(DEADLINE))?;
-        Ok(Self { stream, unread: Vec::new(), deadline: DEADLINE })
+        Ok(Self { stream, tls: None, unread: Vec::new(), deadline: DEADLINE })
+    }
+
+    /// Connects to a Unix socket.
+    ///
+    /// # Panics
+    /// When nobody listens there.
+    #[must_use]
+    pub fn connect_unix(path: &Path) -> Self {
+        let stream = UnixStream::connect(path).unwrap_or_else(|error| panic!("connect: {error}"));
+        // Both kinds of sockets are read and written with the same system calls.
+        let stream = OwnedFd::from(stream).into();
+        Self { stream, tls: None, unread: Vec::new(), deadline: DEADLINE }
+    }
+
+    /// Continues with TLS. The first request makes the handshake.
+    ///
+    /// # Panics
+    /// When the files are invalid.
+    #[must_use]
+    pub fn with_tls(mut self, identity: &Identity) -> Self {
+        let host = std::net::Ipv4Addr::LOCALHOST.into();
+        let tls = identity.client_config().and_then(|it| Ok(ClientConnection::new(it, host)?));
+        self.tls = Some(Box::new(tls.unwrap_or_else(|error| panic!("{identity:?}: {error}"))));
+        self.stream.set_read_timeout(Some(DEADLINE)).unwrap_or_else(|error| panic!("{error}"));
+        self
     }
 
     /// Clones the connection for another thread, to send and read at the same time.
@@ -50,7 +82,8 @@ impl RawClient {
     #[must_use]
     pub fn sender(&self) -> Self {
         let stream = self.stream.try_clone().unwrap_or_else(|error| panic!("share: {error}"));
-        Self { stream, unread: Vec::new(), deadline: self.deadline }
+        assert!(self.tls.is_none(), "a connection with TLS cannot be shared");
+        Self { stream, tls: None, unread: Vec::new(), deadline: self.deadline }
     }
 
     /// Changes the timeout for reads.
@@ -73,7 +106,11 @@ impl RawClient {
     /// # Errors
     /// What the system says.
     pub fn try_send(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
-        self.stream.write_all(bytes.as_ref())
+        let Some(tls) = self.tls.as_deref_mut() else {
+            return self.stream.write_all(bytes.as_ref());
+        };
+        let mut stream = rustls::Stream::new(tls, &mut self.stream);
+        stream.write_all(bytes.as_ref()).and_then(|()| stream.flush())
     }
 
     /// Reads one reply.
@@ -209,7 +246,11 @@ impl RawClient {
         let left = deadline.remaining().ok_or(io::ErrorKind::TimedOut)?;
         self.stream.set_read_timeout(Some(left))?;
         let mut chunk = [0; 64 * 1024];
-        let read = match self.stream.read(&mut chunk) {
+        let read = match self.tls.as_deref_mut() {
+            Some(tls) => rustls::Stream::new(tls, &mut self.stream).read(&mut chunk),
+            None => self.stream.read(&mut chunk),
+        };
+        let read = match read {
             // Linux returns this error for a read timeout.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 return Err(io::ErrorKind::TimedOut.into());

@@ -17,6 +17,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
+use crate::certificates::Identity;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -43,6 +44,7 @@ pub struct RedisOptions {
     password: Option<String>,
     is_replica: bool,
     file: Option<PathBuf>,
+    tls: Option<Identity>,
 }
 
 impl RedisOptions {
@@ -104,6 +106,23 @@ impl RedisOptions {
         self.option("requirepass", password)
     }
 
+    /// Gives the server only a port with TLS, which requires certificates of clients.
+    #[must_use]
+    pub fn tls(mut self, identity: &Identity) -> Self {
+        self.tls = Some(identity.clone());
+        self.files(identity)
+    }
+
+    /// Gives the server a further port with TLS.
+    #[must_use]
+    pub fn tls_port(self, port: u16, identity: &Identity) -> Self {
+        self.option("tls-port", &port.to_string()).files(identity)
+    }
+
+    fn files(self, identity: &Identity) -> Self {
+        identity.redis_options().iter().fold(self, |all, (name, value)| all.option(name, value))
+    }
+
     /// Makes the server a replica. When it has started, it is in sync with its primary.
     #[must_use]
     pub fn replica_of(mut self, primary: &RedisServer) -> Self {
@@ -153,6 +172,12 @@ impl RedisServer {
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         (Ipv4Addr::LOCALHOST, self.port).into()
+    }
+
+    /// Returns its files, if its port has TLS.
+    #[must_use]
+    pub fn identity(&self) -> Option<&Identity> {
+        self.options.tls.as_ref()
     }
 
     /// Connects to the server, and authenticates if it has a password.
@@ -295,7 +320,8 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Option<Process> {
     let mut command = Command::new(&program);
     command
         .args(&options.file)
-        .args(["--port", &port.to_string(), "--bind", "127.0.0.1"])
+        .args(if options.tls.is_some() { &["--port", "0", "--tls-port"][..] } else { &["--port"] })
+        .args([&port.to_string(), "--bind", "127.0.0.1"])
         .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
         // By default, a primary waits five seconds for more replicas before it starts the
         // replication.
@@ -332,6 +358,9 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Option<Process> {
 
 fn connect(port: u16, options: &RedisOptions) -> std::io::Result<RawClient> {
     let mut client = RawClient::try_connect((Ipv4Addr::LOCALHOST, port).into())?;
+    if let Some(identity) = &options.tls {
+        client = client.with_tls(identity);
+    }
     if let Some(password) = &options.password {
         client.try_command(&["AUTH", password])?;
     }

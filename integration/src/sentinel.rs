@@ -10,6 +10,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use crate::certificates::Identity;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -27,11 +28,12 @@ const FAILOVER_TIMEOUT_MS: u32 = 3000;
 pub struct Sentinel {
     port: u16,
     process: Process,
+    tls: Option<Identity>,
     _dir: TempDir,
 }
 
 impl Sentinel {
-    /// Starts a Sentinel that monitors primaries with these names, and waits until it responds.
+    /// Starts a Sentinel that monitors primaries with these names, and waits until it responds. It has TLS if they have.
     ///
     /// # Panics
     /// When it does not start.
@@ -40,6 +42,13 @@ impl Sentinel {
         let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
         let port = free_port();
         let mut config = format!("port {port}\nbind 127.0.0.1\ndir {}\n", dir.path().display());
+        let tls = primaries.first().and_then(|(_, primary)| primary.identity().cloned());
+        if let Some(identity) = &tls {
+            let _ = writeln!(config, "port 0\ntls-port {port}");
+            for (name, value) in identity.redis_options() {
+                let _ = writeln!(config, "{name} {value}");
+            }
+        }
         for (name, primary) in primaries {
             let address = format!("127.0.0.1 {}", primary.addr().port());
             let _ = write!(
@@ -57,9 +66,9 @@ impl Sentinel {
         command.arg(&path).arg("--sentinel").stdout(log);
         let process = Process::spawn("sentinel", &mut command)
             .unwrap_or_else(|error| panic!("start a sentinel: {error}"));
-        let sentinel = Self { port, process, _dir: dir };
+        let sentinel = Self { port, process, tls, _dir: dir };
         wait_until("the Sentinel responds", DEADLINE, || {
-            RawClient::try_connect(sentinel.addr())?.try_command(&["PING"])
+            sentinel.try_client()?.try_command(&["PING"])
         });
         sentinel
     }
@@ -76,7 +85,11 @@ impl Sentinel {
     /// When it does not answer.
     #[must_use]
     pub fn client(&self) -> RawClient {
-        RawClient::connect(self.addr())
+        self.try_client().unwrap_or_else(|error| panic!("connect to a Sentinel: {error}"))
+    }
+
+    fn try_client(&self) -> std::io::Result<RawClient> {
+        Ok(self.tls.iter().fold(RawClient::try_connect(self.addr())?, RawClient::with_tls))
     }
 
     /// Waits until the Sentinel has found this number of replicas of a primary and of other

@@ -32,9 +32,10 @@ use crate::process::Process;
 use crate::wait::wait_until;
 
 /// The class path for several distributions. The first entry selects the logging library. Debian's archive names
-/// the other libraries itself.
-const CLASS_PATH: &str =
-    "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar:/usr/share/zookeeper/lib/*";
+/// the other libraries itself, except for those that only TLS needs.
+const CLASS_PATH: &str = "/usr/share/java/slf4j-simple.jar:/usr/share/java/zookeeper.jar:\
+    /usr/share/java/netty-codec.jar:/usr/share/java/netty-transport-native-unix-common.jar:\
+    /usr/share/zookeeper/lib/*";
 
 /// Tests need little memory, no optimized code, few threads, and no durable data. This halves the CPU time of a start.
 const JAVA_OPTIONS: [&str; 13] = [

@@ -3,6 +3,9 @@
 //! | module     | what it does                                                                    |
 //! |------------|---------------------------------------------------------------------------------|
 //! | [`socket`] | hides the kind of a connection                                                   |
+//! | [`tls`]    | certificates and handshakes                                                     |
+//! | [`watched`] | files that are read again when they change                                     |
+//! | [`proxy_header`] | the PROXY protocol of load balancers                                      |
 //! | [`client`] | sends requests to one server and reads the replies                              |
 //! | [`pipe`]   | passes large values between sockets without copying them                        |
 //! | [`migrate`] | the arguments of `MIGRATE`                                                     |
@@ -25,9 +28,12 @@ pub mod memory;
 pub mod migrate;
 pub mod pipe;
 pub mod probe;
+pub mod proxy_header;
 pub mod sample;
 pub mod sentinel;
 pub mod socket;
+pub mod tls;
+pub mod watched;
 
 pub use backoff::Backoff;
 pub use client::{ClientError, Credentials, RedisClient};

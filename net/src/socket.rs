@@ -1,6 +1,6 @@
 //! The sockets of the proxy, to clients and to servers.
 //!
-//! [`Socket`] hides the kind of a connection: TCP, or with the feature `sim` one end of a pipe in memory (`memory`). A new
+//! [`Socket`] hides the kind of a connection: TCP or a Unix socket, TLS, or with the feature `sim` one end of a pipe in memory (`memory`). A new
 //! kind is a new case of `Stream`. Optimizations that need the descriptor ask for it with `Socket::as_plain`, and each has a
 //! way without it.
 
@@ -14,8 +14,10 @@ use routing::BackendAddr;
 use rustix::net::SendFlags;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::task::coop::has_budget_remaining;
+
+use crate::tls::{Tls, TlsStream};
 
 /// A connection.
 #[derive(Debug)]
@@ -27,7 +29,9 @@ pub struct AcceptedSocket(Stream<std::net::TcpStream>);
 
 #[derive(Debug)]
 enum Stream<T> {
+    /// Also a Unix socket: see [`from_unix`].
     Tcp(T),
+    Tls(Box<TlsStream<T>>),
     #[cfg(any(test, feature = "sim"))]
     Memory(tokio::io::DuplexStream),
 }
@@ -36,6 +40,7 @@ macro_rules! with_stream {
     ($stream:expr, |$io:ident| $body:expr) => {
         match $stream {
             Stream::Tcp($io) => $body,
+            Stream::Tls($io) => $body,
             #[cfg(any(test, feature = "sim"))]
             Stream::Memory($io) => $body,
         }
@@ -45,16 +50,36 @@ macro_rules! with_stream {
 impl Socket {
     /// The TCP connection, if its bytes are those of the protocol.
     #[inline]
-    #[cfg_attr(
-        not(any(test, feature = "sim")),
-        expect(clippy::unnecessary_wraps, reason = "other builds have other streams")
-    )]
     pub(crate) fn as_plain(&self) -> Option<&TcpStream> {
         match &self.0 {
             Stream::Tcp(io) => Some(io),
             #[cfg(any(test, feature = "sim"))]
             Stream::Memory(_) => None,
+            Stream::Tls(_) => None,
         }
+    }
+
+    /// Whether it is encrypted. No other process can continue such a connection.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        matches!(self.0, Stream::Tls(_))
+    }
+}
+
+impl<T> Stream<T> {
+    fn map<U>(self, change: impl FnOnce(T) -> io::Result<U>) -> io::Result<Stream<U>> {
+        Ok(match self {
+            Self::Tcp(io) => Stream::Tcp(change(io)?),
+            Self::Tls(io) => Stream::Tls(Box::new(io.map(change)?)),
+            #[cfg(any(test, feature = "sim"))]
+            Self::Memory(io) => Stream::Memory(io),
+        })
+    }
+}
+
+impl From<TlsStream<TcpStream>> for Socket {
+    fn from(io: TlsStream<TcpStream>) -> Self {
+        Self(Stream::Tls(Box::new(io)))
     }
 }
 
@@ -127,9 +152,31 @@ pub(crate) async fn connect(addr: &BackendAddr, keepalive: Duration) -> io::Resu
         let refused = |_| io::ErrorKind::ConnectionRefused.into();
         return connecting.await.map(|io| Socket(Stream::Memory(io))).map_err(refused);
     }
+    if let Some(path) = addr.path() {
+        return from_unix(UnixStream::connect(path).await?).map(Socket::from);
+    }
     let io = TcpStream::connect((addr.host(), addr.port())).await?;
     configure(&io, keepalive)?;
+    if uses_tls(addr) {
+        // The future is large, and most connections do not need it.
+        return Box::pin(Tls::installed().backend.connect(io, addr.host())).await;
+    }
     Ok(io.into())
+}
+
+/// Whether connections to a server are encrypted.
+#[must_use]
+pub fn uses_tls(addr: &BackendAddr) -> bool {
+    addr.is_tls() || (Tls::installed().backend.is_enabled() && addr.path().is_none())
+}
+
+/// A Unix socket in the type for TCP. It needs the same system calls, so it gets all optimizations; only the addresses and the
+/// options of TCP are missing.
+///
+/// # Errors
+/// Those of the operating system.
+pub fn from_unix(io: UnixStream) -> io::Result<TcpStream> {
+    TcpStream::from_std(OwnedFd::from(io.into_std()?).into())
 }
 
 /// Sets the options of every TCP connection: small writes are sent immediately, and keepalive
@@ -150,8 +197,8 @@ pub fn configure(io: &TcpStream, keepalive: Duration) -> io::Result<()> {
 ///
 /// # Errors
 /// Those of the operating system.
-pub fn hand_over(io: TcpStream) -> io::Result<AcceptedSocket> {
-    Ok(AcceptedSocket(Stream::Tcp(io.into_std()?)))
+pub fn hand_over(io: Socket) -> io::Result<AcceptedSocket> {
+    io.0.map(TcpStream::into_std).map(AcceptedSocket)
 }
 
 /// Returns a second descriptor of a connection, for another process or another session.
@@ -228,11 +275,7 @@ pub fn write_now(io: &Socket, bytes: &[u8]) -> io::Result<usize> {
 /// # Errors
 /// Those of the operating system.
 pub fn adopt(accepted: AcceptedSocket) -> io::Result<Socket> {
-    match accepted.0 {
-        Stream::Tcp(io) => TcpStream::from_std(io).map(Socket::from),
-        #[cfg(any(test, feature = "sim"))]
-        Stream::Memory(io) => Ok(Socket(Stream::Memory(io))),
-    }
+    accepted.0.map(TcpStream::from_std).map(Socket)
 }
 
 #[cfg(test)]

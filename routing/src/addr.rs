@@ -1,4 +1,5 @@
-//! The address of a backend: `host:port`, where the host is a name, an IPv4 or an IPv6 address.
+//! The address of a backend: `host:port`, where the host is a name, an IPv4 or an IPv6 address. `rediss://host:port` requires TLS, and
+//! a path is a Unix socket.
 //!
 //! Addresses are compared as strings, and host names are not resolved. Cloning is cheap, because
 //! clones share the string.
@@ -9,21 +10,50 @@ use std::sync::Arc;
 
 use crate::RoutingError;
 
+/// The beginning of an address that requires TLS.
+pub const TLS_SCHEME: &str = "rediss://";
+
+/// An address as servers name it: without its scheme.
+#[must_use]
+pub fn host_and_port(addr: &str) -> &str {
+    addr.strip_prefix(TLS_SCHEME).unwrap_or(addr)
+}
+
 /// The address of a Redis server, `host:port`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BackendAddr(Arc<str>);
 
 impl BackendAddr {
-    /// Returns the address as `host:port`. IPv6 addresses are in brackets.
+    /// Returns the whole address. IPv6 addresses are in brackets.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
+    /// Whether the address requires TLS.
+    #[must_use]
+    pub fn is_tls(&self) -> bool {
+        self.0.starts_with(TLS_SCHEME)
+    }
+
+    /// The same host and port, with or without TLS. Servers name others without a scheme.
+    #[must_use]
+    pub fn with_tls(&self, is_tls: bool) -> Self {
+        let scheme = if is_tls { TLS_SCHEME } else { "" };
+        Self(format!("{scheme}{}", host_and_port(&self.0)).into())
+    }
+
+    /// The path of a Unix socket.
+    #[must_use]
+    pub fn path(&self) -> Option<&str> {
+        Some(&*self.0).filter(|text| text.starts_with('/'))
+    }
+
     /// The host without brackets.
     #[must_use]
     pub fn host(&self) -> &str {
-        let host = self.0.rsplit_once(':').map_or(&*self.0, |(host, _)| host);
+        let place = host_and_port(&self.0);
+        let host = place.rsplit_once(':').map_or(place, |(host, _)| host);
         host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host)
     }
 
@@ -39,7 +69,10 @@ impl FromStr for BackendAddr {
 
     fn from_str(text: &str) -> Result<Self, RoutingError> {
         let refused = || RoutingError::Address { text: text.to_owned() };
-        let (host, port) = text.rsplit_once(':').ok_or_else(refused)?;
+        if text.starts_with('/') && text.chars().all(|c| c.is_ascii_graphic() && c != ':') {
+            return Ok(Self(Arc::from(text)));
+        }
+        let (host, port) = host_and_port(text).rsplit_once(':').ok_or_else(refused)?;
         let is_bracketed = host.starts_with('[') && host.ends_with(']') && host.len() > 2;
         let is_plain = !host.is_empty() && !host.contains([':', '[', ']']);
         let is_clean = host.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '@' | '/'));
@@ -80,6 +113,8 @@ mod tests {
         check("127.0.0.1:6379", Some(("127.0.0.1", 6379)));
         check("redis-1.internal:1", Some(("redis-1.internal", 1)));
         check("[::1]:6379", Some(("::1", 6379)));
+        check("rediss://[::1]:6379", Some(("::1", 6379)));
+        assert_eq!("/run/a.sock".parse::<BackendAddr>().unwrap().path(), Some("/run/a.sock"));
     }
 
     #[test]

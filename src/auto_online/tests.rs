@@ -7,7 +7,7 @@ fn source(args: &[&str]) -> Result<Option<Source>, String> {
     let cli = Cli::try_parse_from(["keyway", "proxy"].iter().chain(args));
     let cli = cli.map_err(|error| error.kind().to_string())?;
     let Some(Command::Proxy(args)) = cli.command else { panic!("not a proxy") };
-    Ok(Source::of(&args))
+    Ok(Source::of(&args, &config::Config::default()))
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn the_dashboard_has_an_address_or_a_coordinator() {
     ] {
         assert!(source(&[other, alone]).is_err(), "{other} {alone}");
     }
-    for wrong in ["1", "h:0", "https://h:1", "h:1/x"] {
+    for wrong in ["1", "h:0", "ftp://h:1", "h:1/x"] {
         assert!(source(&["--dashboard", wrong]).is_err(), "{wrong}");
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct AdminArgs {
     ///
     /// `slots move` and `slots adopt` accept several: the first proxy runs the move, the others take
     /// part in it. `slots forget` sends the request to all of them.
-    #[arg(long, value_name = "ADDR", env = "KEYWAY_ADMIN", value_delimiter = ',', global = true, value_parser = values::proxy)]
+    #[arg(long, value_name = "ADDR", env = "KEYWAY_ADMIN", value_delimiter = ',', global = true, value_parser = values::proxy_url)]
     pub(crate) proxy: Vec<BackendAddr>,
     /// Address of the dashboard, for the commands that concern the whole product
     /// [default: 127.0.0.1:18080]
@@ -75,6 +75,8 @@ pub(crate) struct AdminArgs {
         hide_env_values = true
     )]
     pub(crate) product_auth: Option<String>,
+    #[command(flatten)]
+    pub(crate) tls: super::TlsArgs,
     /// Print the JSON response of the proxy
     #[arg(long, global = true)]
     pub(crate) json: bool,

@@ -107,6 +107,8 @@ pub(crate) struct ImportArgs {
     /// `USER:PASSWORD` for a dashboard with users; prefer the environment variable
     #[arg(long, value_name = "LOGIN", env = "KEYWAY_LOGIN", hide_env_values = true)]
     pub(crate) login: Option<String>,
+    #[command(flatten)]
+    pub(crate) tls: super::TlsArgs,
 }
 
 impl DashboardArgs {

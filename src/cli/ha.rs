@@ -25,7 +25,7 @@ pub(crate) struct HaArgs {
     #[arg(long, value_name = "ADDR", default_value = "localhost:18087", value_parser = values::old_dashboard)]
     pub(crate) codis_config: BackendAddr,
     /// Dashboard of Codis 3
-    #[arg(long, value_name = "ADDR", conflicts_with_all = ["codis_config", "zookeeper"], value_parser = values::dashboard)]
+    #[arg(long, value_name = "ADDR", conflicts_with_all = ["codis_config", "zookeeper"], value_parser = values::codis_dashboard)]
     pub(crate) dashboard: Option<BackendAddr>,
     /// ZooKeeper of the product of --codis-config, to find stale fences before they block a promotion
     #[arg(long, value_name = "ADDRS", value_parser = values::zookeeper)]

@@ -13,23 +13,40 @@ fn addr(peer: Peer, text: &str) -> Result<BackendAddr, String> {
     addr.parse::<BackendAddr>().map_err(|error| error.to_string())
 }
 
+/// With a scheme for TLS, the result [is marked](BackendAddr::is_tls).
+fn secure_addr(peer: Peer, text: &str) -> Result<BackendAddr, String> {
+    let addr = peer.secure_addr(text).map_err(|error| error.to_string())?;
+    addr.parse::<BackendAddr>().map_err(|error| error.to_string())
+}
+
 /// Parses the address of a Redis server.
 pub(super) fn server(text: &str) -> Result<BackendAddr, String> {
-    addr(Peer::SERVER, text)
+    let addr = Peer::server(text).map_err(|error| error.to_string())?;
+    addr.parse::<BackendAddr>().map_err(|error| error.to_string())
 }
 
 /// Parses the address of a Sentinel.
 pub(super) fn sentinel(text: &str) -> Result<BackendAddr, String> {
-    addr(Peer::SENTINEL, text)
+    secure_addr(Peer::SENTINEL, text)
 }
 
-/// Parses the admin address of a proxy.
+/// Parses the admin address of a proxy to connect to.
+pub(super) fn proxy_url(text: &str) -> Result<BackendAddr, String> {
+    secure_addr(Peer::ADMIN, text)
+}
+
+/// Parses the admin address by which others know a proxy.
 pub(super) fn proxy(text: &str) -> Result<BackendAddr, String> {
-    addr(Peer::ADMIN, text)
+    proxy_url(text).map(|addr| addr.with_tls(false))
 }
 
 /// Parses the address of a dashboard.
 pub(super) fn dashboard(text: &str) -> Result<BackendAddr, String> {
+    secure_addr(Peer::DASHBOARD, text)
+}
+
+/// Parses the address of a dashboard of Codis 3.
+pub(super) fn codis_dashboard(text: &str) -> Result<BackendAddr, String> {
     addr(Peer::DASHBOARD, text)
 }
 

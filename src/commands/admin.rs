@@ -17,6 +17,7 @@ use crate::admin::client::{Client, Proxy};
 use crate::admin::tables;
 use crate::cli::{AdminArgs, AdminCommand, SlotsCommand};
 use crate::output::{self, Failure};
+use crate::security::use_as_client;
 use crate::settings::{self, usage_error_of};
 use crate::slots::KEY_SPACE;
 
@@ -27,7 +28,25 @@ const SLOT_FILE_BYTES_MAX: u64 = 8 << 20;
 const STATS_PARTS: u8 = 1 | 4;
 
 /// Runs the command.
-pub(crate) fn run(args: &AdminArgs) -> Result<(), Failure> {
+pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
+    let is_for_product = matches!(args.command, AdminCommand::Product(_));
+    let config = args.config.as_deref().filter(|_| !is_for_product).map(load).transpose()?;
+    let mut is_https = false;
+    for addr in args.proxy.iter_mut().chain(&mut args.dashboard) {
+        is_https |= addr.is_tls();
+        *addr = addr.with_tls(false);
+    }
+    use_as_client(
+        &args.tls.settings(config.as_ref().map(Config::tls), is_https),
+        config.is_some() && args.proxy.is_empty(),
+    )?;
+    for (secret, variable) in [
+        (&mut args.login, "KEYWAY_LOGIN_FILE"),
+        (&mut args.admin_auth, "KEYWAY_ADMIN_AUTH_FILE"),
+        (&mut args.product_auth, "KEYWAY_PRODUCT_AUTH_FILE"),
+    ] {
+        *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
+    }
     if let AdminCommand::Product(command) = &args.command {
         let default = || DashboardConfig::default().admin_addr.parse();
         let addr = args.dashboard.clone().map_or_else(default, Ok)?;
@@ -38,11 +57,10 @@ pub(crate) fn run(args: &AdminArgs) -> Result<(), Failure> {
                     `promote`, `maintenance`, `drill`, `migrate`, `rebalance`, `migrations`, `proxies` or `events`";
         return Err(Failure::Usage(usage_error_of("admin", text)));
     }
-    actix_rt::System::new().block_on(run_async(args))
+    actix_rt::System::new().block_on(run_async(&args, config))
 }
 
-async fn run_async(args: &AdminArgs) -> Result<(), Failure> {
-    let config = args.config.as_deref().map(load).transpose()?;
+async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failure> {
     // An invalid file is reported before any request.
     let slot_file = match &args.command {
         AdminCommand::Fill { file } => Some(SlotFile::read(file)?),

@@ -4,9 +4,10 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use config::{DashboardConfig, Loader};
+use config::{Config, DashboardConfig, Loader};
 
 use crate::output::{self, Failure};
+use crate::security::Security;
 use crate::{services, settings};
 
 /// Prints warnings and errors to standard error, and one line to standard output if the file is valid.
@@ -21,15 +22,17 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
         other => other,
     })?;
     let (warnings, has_secrets) = if is_dashboard {
-        let mut loader = Loader::<DashboardConfig>::new();
+        let mut loader = Loader::<DashboardConfig>::new().reading_secrets(settings::read_secret);
         loader.file(&name, &text);
         let loaded = loader.finish().inspect_err(settings::report_warnings)?;
-        (loaded.warnings, config::has_secrets(&loaded.config))
+        Security::of_dashboard(&loaded.config)?;
+        (loaded.warnings, config::has_secrets::<DashboardConfig>(&name, &text))
     } else if services::is_services_file(file) {
         (services::read(&name, &text).inspect_err(settings::report_warnings)?.1, false)
     } else {
         let loaded = settings::load_text(&name, &text, topology)?;
-        (loaded.warnings, config::has_secrets(&loaded.config))
+        Security::of_proxy(&loaded.config)?;
+        (loaded.warnings, config::has_secrets::<Config>(&name, &text))
     };
     for warning in &warnings {
         output::report("warning", &warning.to_string());

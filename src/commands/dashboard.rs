@@ -7,6 +7,7 @@ use super::import;
 use crate::cli::{DashboardArgs, DashboardCommand};
 use crate::logging::{self, Log};
 use crate::output::{self, Failure};
+use crate::security::Security;
 use crate::{dashboard, settings};
 
 /// Runs the dashboard until it is stopped.
@@ -18,6 +19,7 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
         return Ok(output::print(config::default_file::<DashboardConfig>().as_bytes())?);
     }
     let Loaded { config, warnings } = load(args)?;
+    let security = Security::of_dashboard(&config).map_err(Failure::Settings)?;
     let Log { logger: log, level, file, _guard } =
         logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?;
     for warning in &warnings {
@@ -26,11 +28,12 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
     if args.ncpu.is_some() {
         warn!(log, "--ncpu is ignored: a dashboard needs one thread");
     }
-    Ok(dashboard::run(&config, args.pidfile.as_deref(), &log, level, file)?)
+    let security = security.start(config.audit_log_file.as_deref(), &log)?;
+    Ok(dashboard::run(&config, security, args.pidfile.as_deref(), &log, level, file)?)
 }
 
 fn load(args: &DashboardArgs) -> Result<Loaded<DashboardConfig>, Failure> {
-    let mut loader = Loader::<DashboardConfig>::new();
+    let mut loader = Loader::<DashboardConfig>::new().reading_secrets(settings::read_secret);
     if let Some(path) = &args.config {
         loader.file(&path.display().to_string(), &settings::read(path)?);
     }

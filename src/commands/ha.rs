@@ -22,6 +22,10 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
     if args.interval.is_some() {
         warn!(log, "the flag --interval has no effect: primaries are checked twice per second");
     }
+    let given = Some(args.product_auth.as_str());
+    let password = Secret::new(
+        settings::given_or_from_file(given, "KEYWAY_PRODUCT_AUTH_FILE")?.unwrap_or_default(),
+    );
     let dashboard = match &args.dashboard {
         Some(addr) => OldDashboardClient::Codis3(addr.to_string()),
         None => OldDashboardClient::Codis2(args.codis_config.to_string()),
@@ -37,11 +41,12 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
         if args.product_name.as_ref().is_some_and(|expected| *expected != name) {
             warn!(log, "the dashboard has another product than --productName"; "product" => &name);
         }
-        let settings = settings_of(args, dashboard, name);
+        let settings = settings_of(args, dashboard, name, password);
         if let Some(listen) = &args.listen {
             let listener = bind("other processes", listen.as_str()).await?.into_std()?;
             let max = limits::admin_connections_max()?;
-            let server = serve_liveness(listener, &settings.product_name, &settings.password, max);
+            let server =
+                serve_liveness(listener, &settings.product_name, &settings.password, max, &log);
             actix_rt::spawn(server.context("start the HTTP server")?);
         }
         if settings.others.is_empty() {
@@ -77,8 +82,12 @@ fn start_log(args: &HaArgs) -> Result<Log, Failure> {
     Ok(logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?)
 }
 
-fn settings_of(args: &HaArgs, dashboard: OldDashboardClient, product_name: String) -> HaSettings {
-    let password = Secret::new(&args.product_auth);
+fn settings_of(
+    args: &HaArgs,
+    dashboard: OldDashboardClient,
+    product_name: String,
+    password: Secret,
+) -> HaSettings {
     HaSettings {
         dashboard,
         product_name,

@@ -9,24 +9,34 @@ use routing::{BackendAddr, KeySpace};
 use super::product::Client;
 use crate::cli::ImportArgs;
 use crate::output::{self, Failure};
+use crate::security::use_as_client;
+use crate::settings::given_or_from_file;
 
 /// Runs the command.
 pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let default = || DashboardConfig::default().admin_addr.parse();
     let dashboard = args.dashboard.clone().map_or_else(default, Ok)?;
+    use_as_client(&args.tls.settings(None, dashboard.is_tls()), false)?;
+    let (dashboard, login) = (
+        dashboard.with_tls(false),
+        given_or_from_file(args.login.as_deref(), "KEYWAY_LOGIN_FILE")?,
+    );
     actix_rt::System::new().block_on(async {
         let product = read(args).await?;
         let OldProduct { groups, slots, .. } = product.clone();
-        let client = Client::new(&dashboard, args.login.as_deref());
+        let client = Client::new(&dashboard, login.as_deref());
         client.order(&Order::Import { groups, slots }).await?;
         Ok(output::print(summary(&product, &args.product_name, &dashboard).as_bytes())?)
     })
 }
 
 async fn read(args: &ImportArgs) -> Result<OldProduct> {
-    let credentials = args.zookeeper_auth.as_deref();
+    let credentials =
+        given_or_from_file(args.zookeeper_auth.as_deref(), "KEYWAY_COORDINATOR_AUTH_FILE")?;
     let timeouts = Timeouts::default();
-    let store = coordinator::connect(Kind::ZooKeeper, &args.zookeeper, credentials, timeouts).await;
+    let store =
+        coordinator::connect(Kind::ZooKeeper, &args.zookeeper, credentials.as_deref(), timeouts)
+            .await;
     let store = store.with_context(|| format!("connect to ZooKeeper at {}", args.zookeeper))?;
     let product = read_old_product(&*store, &args.product_name).await;
     // The session would end by itself.

@@ -11,6 +11,7 @@ use crate::logging::Log;
 use crate::notify::has_service_manager;
 use crate::output::Failure;
 use crate::replacement::Progress;
+use crate::security::Security;
 use crate::start::RefusedStart;
 use crate::{limits, logging, proxy, services, settings, slots};
 
@@ -26,8 +27,10 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
         return ended(&services::run(loaded, pidfile, args.replace)?);
     }
     let Loaded { mut config, warnings } = settings::load(args)?;
-    let slots = slots::load(args, &config)?;
-    let dashboard = Source::of(args);
+    let mut slots = slots::load(args, &config)?;
+    slots.share_tls(&mut config);
+    let dashboard = Source::of(args, &config);
+    let security = Security::of_proxy(&config).map_err(Failure::Settings)?;
     // The guard must be dropped last, so that all lines are written.
     let Log { logger: log, level, file, _guard } =
         logging::start(config.log_file.as_deref(), config.log_level, config.log_format)?;
@@ -42,9 +45,10 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     for notice in args.ignored() {
         warn!(log, "{}", notice);
     }
+    let security = security.start(config.audit_log_file.as_deref(), &log)?;
     let workers = proxy::worker_count(&config);
     limits::fit_open_files(&mut config, workers, &log)?;
-    let result = proxy::run(config, slots, dashboard, args.replace, log, level, file);
+    let result = proxy::run(config, (slots, security), dashboard, args.replace, log, level, file);
     // An operator has to change something, so service managers should not restart the proxy.
     let progress = result.map_err(|error| match error.is::<RefusedStart>() {
         true => Failure::Settings(error),

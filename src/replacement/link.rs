@@ -26,8 +26,8 @@ use tokio::net::UnixStream;
 
 use super::format::Format;
 
-/// The most descriptors in one message: three sockets and the lock of the `state_dir`.
-const DESCRIPTORS_MAX: usize = 4;
+/// The most descriptors in one message: five sockets and the lock of the `state_dir`.
+const DESCRIPTORS_MAX: usize = 6;
 
 /// The length of the three numbers.
 const HEADER_LEN: usize = 12;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixListener, UnixStream as StdUnixStream};
 use std::path::Path;
 use std::time::Duration;
@@ -45,23 +46,27 @@ pub(crate) struct OldProcess {
     pub(crate) clients: TcpListener,
     pub(crate) admin: TcpListener,
     pub(crate) requests: UnixListener,
+    /// Its further sockets for clients.
+    pub(crate) others: Vec<OwnedFd>,
     state_lock: Option<File>,
 }
 
 impl OldProcess {
     /// Finds the proxy that listens on `proxy_addr`, and asks for its sockets. `None` if there is none.
     pub(crate) async fn find(config: &Config, log: &Logger) -> anyhow::Result<Option<Self>> {
-        let Some(stream) = connect(&config.proxy_addr).await? else {
-            info!(log, "there is no running proxy to replace"; "listen" => &config.proxy_addr);
+        let Some(stream) = connect(config.listen_addr()).await? else {
+            info!(log, "there is no running proxy to replace"; "listen" => config.listen_addr());
             return Ok(None);
         };
         let mut link = Link(stream);
         link.check_peer()?;
         link.send(&Request::Begin(Begin::new()), b"", &[]).await?;
-        let Received { message: Answer::Offer(offer), descriptors, .. } = answer(&mut link).await?
+        let Received { message: Answer::Offer(offer), mut descriptors, .. } =
+            answer(&mut link).await?
         else {
             bail!("unexpected answer of the running proxy");
         };
+        let others = descriptors.split_off(descriptors.len().saturating_sub(offer.other_sockets));
         let mut descriptors = descriptors.into_iter();
         let mut next = || descriptors.next();
         let (Some(clients), Some(admin), Some(requests)) = (next(), next(), next()) else {
@@ -84,6 +89,7 @@ impl OldProcess {
             clients: clients.into(),
             admin,
             requests: requests.into(),
+            others,
             state_lock,
         }))
     }

@@ -1,7 +1,7 @@
 //! The process that is replaced: offers its sockets and its slots, and hands over its clients.
 
 use std::net::TcpListener;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener as StdUnixListener};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +29,7 @@ use super::link::{Link, Received};
 use super::new::OldProcess;
 use super::{Answer, Begin, Offer, Progress, Request, TakenSlots, socket_addr};
 use crate::notify::notify;
+use crate::sockets::Listeners;
 use crate::state::{SavedState, State};
 
 /// How long the old process waits for the next message while the new one prepares.
@@ -60,6 +61,7 @@ pub(crate) struct Handed {
     /// Accepts connections of new processes. `None` if its address is taken.
     pub(crate) requests: Option<StdUnixListener>,
     pub(crate) state_lock: Option<std::fs::File>,
+    others: Vec<OwnedFd>,
 }
 
 /// The parts of the proxy that decide whether it can be replaced.
@@ -79,9 +81,8 @@ pub(crate) struct Replaceable {
 impl Handed {
     /// Second descriptors of the sockets and of the lock. `old`: the process that this one replaces.
     pub(crate) fn duplicate(
-        clients: &tokio::net::TcpListener,
+        Listeners { clients, admin, others }: &Listeners,
         config: &Config,
-        admin: &impl AsFd,
         state: Option<&State>,
         old: Option<&OldProcess>,
         log: &Logger,
@@ -94,8 +95,10 @@ impl Handed {
             requests.set_nonblocking(true)?;
         }
         let is_open = !config.topology.is_in_coordinator();
+        let others = others.tls.iter().map(AsFd::as_fd).chain(others.unix.iter().map(AsFd::as_fd));
         Ok(Self {
             requests,
+            others: others.map(|socket| socket.try_clone_to_owned()).collect::<Result<_, _>>()?,
             clients: is_open
                 .then(|| clients.as_fd().try_clone_to_owned())
                 .transpose()?
@@ -134,7 +137,9 @@ impl Replaceable {
     async fn offer(&self, link: &mut Link) -> anyhow::Result<Option<(i32, Format)>> {
         link.check_peer()?;
         let pid = link.peer_pid()?;
-        let Request::Begin(Begin { version, format_max, .. }) = first(link).await? else {
+        let Request::Begin(Begin { version, format_max, takes_other_sockets, .. }) =
+            first(link).await?
+        else {
             bail!("unexpected message");
         };
         let format = format_max.common();
@@ -143,6 +148,7 @@ impl Replaceable {
             link.send(&Answer::Refused(reason), b"", &[]).await?;
             return Ok(None);
         }
+        let others = if takes_other_sockets { &self.handed.others[..] } else { &[] };
         let offer = Offer {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             format,
@@ -150,11 +156,13 @@ impl Replaceable {
             state_dir: self.state_dir.as_deref().map(std::path::absolute).transpose()?,
             is_online: self.shared.lifecycle.has_started(),
             clients: self.shared.clients(),
+            other_sockets: others.len(),
         };
         let clients = self.handed.clients.as_ref().context("the port for clients is closed")?;
         let mut descriptors = vec![clients.as_fd(), self.handed.admin.as_fd()];
         descriptors.extend(self.handed.requests.as_ref().map(|requests| requests.as_fd()));
         descriptors.extend(self.handed.state_lock.as_ref().map(|lock| lock.as_fd()));
+        descriptors.extend(others.iter().map(AsFd::as_fd));
         link.send(&Answer::Offer(offer), b"", &descriptors).await?;
         let Received { message: Request::Take, .. } = next(link).await? else {
             bail!("unexpected message");

@@ -70,7 +70,7 @@ pub(crate) struct Common {
 impl Common {
     /// Adds the environment and the flags to the settings of a service.
     fn load(&self, own: Config) -> Result<config::Loaded, ConfigError> {
-        let mut loader = Loader::from_config(own);
+        let mut loader = Loader::from_config(own).reading_secrets(crate::settings::read_secret);
         loader.environment(self.environment.iter().map(|(name, value)| (name, value)));
         for (flag, key, value) in &self.flags {
             loader.flag(flag, key, value);
@@ -127,6 +127,12 @@ pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
                 "the setting `{name}` differs between services: remove its flag or environment variable"
             ))));
         }
+        if let Some(name) = unsupported(&loaded.config) {
+            return Err(Failure::Usage(usage_error(&format!(
+                "{name} cannot be used with {}: start a proxy with `--cluster` for each service",
+                path.display()
+            ))));
+        }
         for warning in loaded.warnings {
             // A problem in the environment is the same for all services.
             if !warnings.contains(&warning) {
@@ -136,6 +142,18 @@ pub(crate) fn load(args: &ProxyArgs, path: &Path) -> Result<Loaded, Failure> {
         process = Some(loaded.config);
     }
     Ok(Loaded { bootstrap, common, process: process.unwrap_or_default(), warnings })
+}
+
+/// A protection that services do not have. It must not be ignored.
+fn unsupported(config: &Config) -> Option<&'static str> {
+    [
+        ("TLS", config.tls() != Config::default().tls()),
+        ("`acl_file`", config.acl_file.is_some()),
+        ("`audit_log_file`", config.audit_log_file.is_some()),
+        ("`unix_socket`", config.unix_socket.is_some()),
+    ]
+    .into_iter()
+    .find_map(|(name, is_set)| is_set.then_some(name))
 }
 
 /// Reads the text of a file. `name` appears in errors.
@@ -282,6 +300,14 @@ static_services:
         assert_eq!((config.compat, config.log_level), (Compat::Samaritan, LogLevel::None));
         assert_eq!((config.compression, config.compression_threshold), (Compression::Snappy, 100));
         assert_eq!(config.cluster_reads, ClusterReads::Both);
+    }
+
+    #[test]
+    fn protections_that_services_lack_are_refused() {
+        assert_eq!(unsupported(&Config::default()), None);
+        assert_eq!(unsupported(&Config { backend_tls: true, ..Config::default() }), Some("TLS"));
+        let with_users = Config { acl_file: Some("users.acl".into()), ..Config::default() };
+        assert_eq!(unsupported(&with_users), Some("`acl_file`"));
     }
 
     #[test]

@@ -113,7 +113,14 @@ async fn serve(start: Start, reporter: Reporter) -> anyhow::Result<()> {
         }
         (Servers::Cluster, _) => Slots::Cluster(nodes),
     };
-    Box::pin(proxy::serve(config, slots, Host::Shared(sockets, host), log, level)).await
+    Box::pin(proxy::serve(
+        config,
+        (slots, crate::security::Security::default()),
+        Host::Shared(sockets, host),
+        log,
+        level,
+    ))
+    .await
 }
 
 /// Finds out what the servers are. Several ones always belong to a cluster. `must_respond`: also find out whether

@@ -205,7 +205,10 @@ pub(crate) async fn read(request: &HttpRequest, body: Payload) -> Result<Bytes, 
     let read = timeout(BODY_TIMEOUT, body.to_bytes_limited(BODY_BYTES_MAX)).await;
     connection.iter().for_each(|connection| connection.read_body(false));
     match read {
-        Ok(Ok(Ok(body))) => Ok(body),
+        Ok(Ok(Ok(body))) => {
+            crate::audit::note(request, |notes| notes.body = body.clone());
+            Ok(body)
+        }
         Ok(Ok(Err(_))) => Err(Refusal::new("the body cannot be read")),
         Ok(Err(_)) => Err(too_large()),
         Err(_) => Err(Refusal::new(format!("the body did not arrive within {BODY_TIMEOUT:?}"))),

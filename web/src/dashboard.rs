@@ -2,7 +2,7 @@
 //!
 //! | file        | contents                                                                |
 //! |-------------|-------------------------------------------------------------------------|
-//! | `access.rs` | users and their roles                                                   |
+//! | `access.rs` | users and their roles; `passwords.rs`                                   |
 //! | `codis.rs`  | the API of Codis 3 below `/api/topom`, for its tools and proxies        |
 //! | `stats.rs`  | its JSON                                                                |
 //! | `report.rs` | the state of the product for the page and `keyway admin`                |
@@ -26,6 +26,7 @@ mod liveness;
 mod metrics;
 mod orders;
 mod page;
+mod passwords;
 mod report;
 mod stats;
 
@@ -38,6 +39,7 @@ use actix::Addr;
 use actix_server::Server;
 use actix_web::middleware::from_fn;
 use actix_web::{guard, web};
+use actors::audit::AuditLog;
 use admin_api::lease::GRANTS_PATH;
 use admin_api::liveness::LIVENESS_PATH;
 use config::{Secret, User};
@@ -45,15 +47,17 @@ use dashboard::stored::Dashboard;
 use dashboard::{
     DashboardActor, DashboardError, DashboardRole, LastTerm, ProductOverview, QueryOverview,
 };
+use net::watched::WatchedFiles;
 use slog::Logger;
 use tokio::sync::Notify;
 
 pub use self::history::ProductHistoryActor;
+pub use self::passwords::{check_hashes, hash_password};
 use crate::admin::SetLogLevel;
 use crate::foreign_pages::OwnSite;
 use crate::hosts::HostNames;
 use crate::reply::{self, Refusal};
-use crate::server::listen;
+use crate::server::{Logs, listen};
 
 /// The timeout for an order. Codis' tools wait for one minute.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(55);
@@ -84,6 +88,10 @@ pub struct DashboardAdmin {
     pub set_log_level: SetLogLevel,
     /// Notified when the process has to stop.
     pub stop: Arc<Notify>,
+    /// The files that are read again when they change.
+    pub files: WatchedFiles,
+    /// The audit log.
+    pub audit: Option<Arc<AuditLog>>,
     /// The log.
     pub log: Logger,
 }
@@ -138,7 +146,9 @@ pub fn serve_dashboard(
 ) -> io::Result<Server> {
     let hostname = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let hosts = HostNames::new(&hostname, &[&admin.model.admin_addr], &admin.hosts);
-    listen(listener, connections_max, move |app| {
+    let logs = Logs { log: admin.log.clone(), audit: admin.audit.clone() };
+    listen(listener, connections_max, logs, move |app| {
+        app.app_data(web::Data::new(passwords::Passwords::new()));
         let questioners = Questioners {
             product_name: admin.model.product_name.clone(),
             password: admin.proxy_password.clone(),
@@ -168,10 +178,11 @@ pub fn serve_liveness(
     product_name: &str,
     password: &Secret,
     connections_max: usize,
+    log: &Logger,
 ) -> io::Result<Server> {
     let questioners =
         Questioners { product_name: product_name.to_owned(), password: password.clone() };
-    listen(listener, connections_max, move |app| {
+    listen(listener, connections_max, Logs { log: log.clone(), audit: None }, move |app| {
         app.app_data(web::Data::new(questioners.clone()));
         app.route(LIVENESS_PATH, web::get().to(liveness::page));
     })

@@ -223,7 +223,7 @@ fn info_of(admin: &Admin) -> ProxyForm {
     };
     ProxyForm {
         id: config.proxy_id.clone(),
-        addr: addr(&config.host_proxy, &config.proxy_addr, admin.shared.listen.port()),
+        addr: addr(&config.host_proxy, config.listen_addr(), admin.shared.listen.port()),
         last_event: "",
         last_event_ts: 0,
         state: if is_online { "online" } else { "offline" },

@@ -3,11 +3,13 @@
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use admin_api::hot_keys::{HotKeyLine, HotKeysReport};
+use config::Config;
 use hot_keys::{HotKeyRate, Window};
 use routing::SlotTable;
 use serde::Deserialize;
 
 use crate::admin::Admin;
+use crate::key_names::replacement;
 use crate::queries::slot_table;
 use crate::reply::{self, Response};
 use crate::security::{may_read, unauthorized};
@@ -42,18 +44,18 @@ pub(crate) async fn page(
     };
     let count = parameters.n.unwrap_or(COUNT).min(COUNT_MAX);
     let keys = admin.workers.hot_keys(count, window).await;
-    let keys = lines(&keys, &slot_table(&admin).await?);
+    let keys = lines(&keys, &slot_table(&admin).await?, &admin.shared.settings.config);
     Ok(reply::json(&HotKeysReport { window_seconds: seconds, keys }))
 }
 
 /// Adds the servers of the keys.
-pub(crate) fn lines(keys: &[HotKeyRate], table: &SlotTable) -> Vec<HotKeyLine> {
+pub(crate) fn lines(keys: &[HotKeyRate], table: &SlotTable, config: &Config) -> Vec<HotKeyLine> {
     let rounded = |rate: f64| (rate * 10.0).round() / 10.0;
     let line = |hot: &HotKeyRate| {
         let slot = table.key_space().slot(hot.slot);
         let server = slot.and_then(|slot| table.assignment(slot).primary.as_ref());
         HotKeyLine {
-            key: text(&hot.key.name()),
+            key: replacement(config, &hot.key.name()).unwrap_or_else(|| text(&hot.key.name())),
             key_bytes: hot.key.full_len(),
             requests_per_second: rounded(hot.requests),
             reads_per_second: rounded(hot.reads),

@@ -8,6 +8,7 @@
 //! | `server.rs`      | connections and their limits                                             |
 //! | `security.rs`    | access control; `throttle.rs` rate limits                               |
 //! | `foreign_pages.rs` | refuses pages of other sites; `hosts.rs` accepted host names             |
+//! | `audit.rs`       | the audit log; `key_names.rs` hides the names of keys                    |
 //! | `admin.rs`       | what all handlers use                                                    |
 //! | `identity.rs`    | the model and the accepted xauths of this proxy                          |
 //! | `reply.rs`       | HTTP responses                                                           |
@@ -35,6 +36,7 @@
 //! `commands.rs`.
 
 mod admin;
+mod audit;
 mod backends;
 mod commands;
 mod coordinator;
@@ -46,6 +48,7 @@ mod history;
 mod hosts;
 mod hot_keys;
 mod identity;
+mod key_names;
 mod lease;
 mod live;
 mod liveness;
@@ -79,7 +82,10 @@ use admin_api::UpdateOrder;
 
 pub use actix_web::dev::ServerHandle;
 pub use admin::{Admin, SetLogLevel};
-pub use dashboard::{DashboardAdmin, ProductHistoryActor, serve_dashboard, serve_liveness};
+pub use dashboard::{
+    DashboardAdmin, ProductHistoryActor, check_hashes, hash_password, serve_dashboard,
+    serve_liveness,
+};
 pub use history::HistoryActor;
 pub use identity::Identity;
 pub use meter::MeterActor;
@@ -101,7 +107,8 @@ pub fn serve(
     connections_max: usize,
 ) -> io::Result<Server> {
     let update_order = web::Data::new(UpdateOrder::default());
-    server::listen(listener, connections_max, move |app| {
+    let logs = server::Logs { log: admin.log.clone(), audit: admin.shared.settings.audit.clone() };
+    server::listen(listener, connections_max, logs, move |app| {
         let own_site =
             foreign_pages::OwnSite { hosts: admin.identity.hosts.clone(), log: admin.log.clone() };
         app.app_data(web::Data::new(admin.clone()))

@@ -132,7 +132,7 @@ impl MeterActor {
     }
 
     fn stats(&self, flags: Flags) -> Stats {
-        let lifecycle = &self.shared.lifecycle;
+        let (lifecycle, settings) = (&self.shared.lifecycle, &self.shared.settings);
         let usage = process_usage();
         let alive = self.shared.clients() as u64;
         let counts = Counts::read(&self.shared);
@@ -144,6 +144,12 @@ impl MeterActor {
             online: lifecycle.is_online(),
             closed: lifecycle.is_closed(),
             draining: lifecycle.is_draining(),
+            problems: settings
+                .files
+                .problems()
+                .into_iter()
+                .chain(settings.audit.as_ref().and_then(|log| log.problem()))
+                .collect(),
             sentinels: SentinelStats::default(),
             registration: None,
             ops: Ops {

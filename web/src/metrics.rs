@@ -4,20 +4,23 @@
 //! |-----------------|---------------------------------------------------------|
 //! | `table.rs`      | all metrics: name, kind, labels, description            |
 //! | `exposition.rs` | the text format                                         |
+//! | `security.rs`   | those that proxies and dashboards have                  |
 //! | `product.rs`    | the metrics of a dashboard                              |
 //!
 //! Each request reads the current counters; no state is kept in between.
 //!
-//! Bounds: the response has one group of samples per used command and per backend.
+//! Bounds: the response has one group of samples per used command, backend and ACL user.
 
 mod exposition;
 pub(crate) mod product;
+pub(crate) mod security;
 mod table;
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
+use actors::auth::accounts::UserCounts;
 use discovery::coordination::{CoordinatorReport, MembershipState};
 
 use self::exposition::{Exposition, seconds};
@@ -26,6 +29,7 @@ pub use self::table::describe;
 use crate::admin::Admin;
 use crate::backends::{self, Backend};
 use crate::coordinator::{is_connected, session_age_seconds};
+use crate::key_names::HIDDEN;
 use crate::reply::Response;
 use crate::security::{may_read, unauthorized};
 use crate::view::{SLOT_STATES, View};
@@ -60,6 +64,9 @@ fn render(view: &View) -> String {
     if let Some(report) = &view.coordinator {
         coordinator(&mut text, report, SystemTime::now());
     }
+    users(&mut text, &view.users);
+    text.single(&table::HANDSHAKES_FAILED, view.handshakes_failed);
+    view.security.write(&mut text);
     deprecated(&mut text, view);
     text.finish()
 }
@@ -125,7 +132,7 @@ fn requests(text: &mut Exposition, view: &View) {
         calls.sample(&[&command.name], command.counts.calls);
     }
     let mut hot_keys = text.family(&table::HOT_KEYS);
-    for hot in &view.hot_keys {
+    for hot in view.hot_keys.iter().filter(|hot| hot.key != HIDDEN) {
         hot_keys.sample(&[&hot.key], hot.requests_per_second);
     }
     let mut errors = text.family(&table::COMMAND_ERRORS);
@@ -138,8 +145,22 @@ fn requests(text: &mut Exposition, view: &View) {
     }
 }
 
-/// Reads a value of a backend.
-type ValueOf = fn(&Backend) -> u64;
+/// Reads a value of a backend or a user.
+type ValueOf<T = Backend> = fn(&T) -> u64;
+
+fn users(text: &mut Exposition, users: &[UserCounts]) {
+    let metrics: [(&Metric, ValueOf<UserCounts>); 5] = [
+        (&table::USER_CLIENTS, |user| user.connections),
+        (&table::USER_REQUESTS, |user| user.requests),
+        (&table::USER_DENIED, |user| user.denied),
+        (&table::USER_DELAYS, |user| user.delays),
+        (&table::USER_REFUSED, |user| user.refused_logins),
+    ];
+    for (metric, value) in metrics {
+        let mut family = text.family(metric);
+        users.iter().for_each(|user| family.sample(&[&user.user], value(user)));
+    }
+}
 
 fn connections(text: &mut Exposition, backends: &[Backend]) {
     let mut up = text.family(&table::BACKEND_UP);

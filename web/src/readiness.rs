@@ -3,6 +3,7 @@
 use actix_web::{HttpRequest, web};
 use actors::stats::readiness::{Finding, Reason};
 use admin_api::readiness::{ReadinessReport, UnreadyCommand};
+use config::KeyNames;
 
 use crate::admin::Admin;
 use crate::queries::slot_table;
@@ -22,7 +23,11 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
 
 /// The commands of all workers.
 pub(crate) async fn commands(admin: &Admin) -> Vec<UnreadyCommand> {
-    admin.workers.readiness().await.into_iter().map(unready).collect()
+    let mut commands: Vec<_> = admin.workers.readiness().await.into_iter().map(unready).collect();
+    if admin.shared.settings.config.key_names != KeyNames::Show {
+        commands.iter_mut().for_each(|one| one.example = Default::default());
+    }
+    commands
 }
 
 fn unready(finding: Finding) -> UnreadyCommand {

@@ -40,7 +40,7 @@ use crate::hosts::HostNames;
 use crate::push::{Health, log_change, send_to_statsd};
 use crate::reply;
 use crate::security::guess;
-use crate::server::listen;
+use crate::server::{Logs, listen};
 use actix_web::dev::ServerHandle;
 
 /// The interval of reports, and of the changes that `/stats` shows.
@@ -170,7 +170,8 @@ pub fn serve_services(
     let hosts = HostNames::of(&admin.config, &hostname, &address);
     let state = web::Data::new(State { admin, hostname, hosts, last_flush: Mutex::default() });
     let data = state.clone();
-    let server = listen(listener, connections_max, move |app| {
+    let logs = Logs { log: state.admin.log.clone(), audit: None };
+    let server = listen(listener, connections_max, logs, move |app| {
         app.app_data(data.clone());
         routes(app);
     })?;

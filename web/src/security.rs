@@ -22,6 +22,7 @@ use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
 use slog::{Logger, info, warn};
 
 use crate::admin::Admin;
+use crate::audit;
 use crate::reply::{self, Refusal};
 use crate::server::ConnectionState;
 use crate::throttle::{LineLimit, Throttle};
@@ -107,22 +108,36 @@ fn is_for_empty_password(admin: &Admin, given: &str) -> bool {
 
 /// Compares a secret with rate limiting. `None` after too many wrong ones from the same address.
 pub(crate) fn guess(request: &HttpRequest, is_right: impl FnOnce() -> bool) -> Option<bool> {
+    let is_right = may_guess(request).then(is_right);
+    note_guess(request, is_right);
+    is_right
+}
+
+/// Whether a secret of this request may be compared.
+pub(crate) fn may_guess(request: &HttpRequest) -> bool {
     let connection = request.conn_data::<Rc<ConnectionState>>();
-    let is_trusted = connection.is_some_and(|connection| connection.is_trusted.get());
-    let throttle = throttle(request);
-    let addr = request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip());
-    if !is_trusted && throttle.is_some_and(|throttle| !throttle.may_guess(addr)) {
-        return None;
+    connection.is_some_and(|connection| connection.is_trusted.get())
+        || throttle(request).is_none_or(|throttle| throttle.may_guess(ip_of(request)))
+}
+
+/// Records whether a secret was right. `None`: it was not compared.
+pub(crate) fn note_guess(request: &HttpRequest, is_right: Option<bool>) {
+    audit::note(request, |notes| {
+        notes.is_verified = is_right == Some(true);
+        notes.has_wrong_secret |= !notes.is_verified;
+    });
+    if let (Some(false), Some(throttle)) = (is_right, throttle(request)) {
+        throttle.note_wrong(ip_of(request));
     }
-    let is_right = is_right();
-    if !is_right && let Some(throttle) = throttle {
-        throttle.note_wrong(addr);
-    }
-    Some(is_right)
+}
+
+fn ip_of(request: &HttpRequest) -> IpAddr {
+    request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip())
 }
 
 /// Exempts a connection from the rate limit, because its client has sent a valid xauth.
 fn trust(request: &HttpRequest) {
+    audit::note(request, |notes| "admin".clone_into(&mut notes.user));
     if let Some(connection) = request.conn_data::<Rc<ConnectionState>>() {
         connection.is_trusted.set(true);
     }

@@ -1,8 +1,8 @@
 //! The connections of the admin server, and their limits.
 //!
 //! ```text
-//! socket ─► Connection (write deadline) ─► HTTP/1.1 ─► routes of `lib.rs`
-//!              └── ConnectionState ◄── Connections: closes one when there are too many
+//! socket ─► TLS, with `admin_tls` ─► Connection (write deadline) ─► HTTP/1.1 ─► routes of `lib.rs`
+//!                                       └── ConnectionState ◄── Connections: closes one when there are too many
 //! ```
 //!
 //! Supervisors and dashboards consider a proxy dead if its admin server does not respond, so no client may
@@ -13,34 +13,40 @@
 //! [`READ_AHEAD_MAX`] bytes: decoded requests need much more memory than their bytes. At most
 //! [`PAGES_MAX`] responses are computed at the same time, so health checks are not delayed by others.
 //!
-//! Bounds: one thread; [`HEAD_TIMEOUT`] to send the head of a request, [`WRITE_TIMEOUT`] to read a
+//! Bounds: one thread; [`HEAD_TIMEOUT`] for the handshake and to send the head of a request, [`WRITE_TIMEOUT`] to read a
 //! response, [`IDLE_TIMEOUT`] between two requests.
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use actix_http::{HttpService, Protocol};
 use actix_server::Server;
 use actix_service::{
-    IntoServiceFactory as _, Service as _, ServiceFactoryExt as _, apply_fn_factory, map_config,
+    IntoServiceFactory as _, Service as _, ServiceFactory as _, ServiceFactoryExt as _,
+    apply_fn_factory, fn_factory, map_config,
 };
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Extensions, ServiceRequest, ServiceResponse};
 use actix_web::middleware::{Compress, Next, NormalizePath, from_fn};
 use actix_web::{App, web};
+use actors::audit::{AuditEntry, AuditLog, RefusalKind};
+use net::Socket;
+use net::tls::{Tls, TlsServer, is_handshake};
+use slog::{Logger, info};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use crate::foreign_pages;
-use crate::throttle::Throttle;
+use crate::throttle::{LineLimit, Throttle};
+use crate::{audit, foreign_pages};
 
 /// The maximum number of connections.
 const CONNECTIONS_MAX: usize = 512;
@@ -72,10 +78,22 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout for running requests when the server stops, in seconds.
 const STOP_TIMEOUT_SECONDS: u64 = 1;
 
+/// The response to a client without TLS.
+const HTTPS_REQUIRED: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nContent-Length: 25\r\nConnection: close\r\n\r\nthis port requires HTTPS\n";
+
+/// Where a server reports.
+#[derive(Clone)]
+pub(crate) struct Logs {
+    pub(crate) log: Logger,
+    pub(crate) audit: Option<Arc<AuditLog>>,
+}
+
 /// Starts a server with these routes on a bound socket. `connections_max` can only lower [`CONNECTIONS_MAX`].
 pub(crate) fn listen(
     listener: TcpListener,
     connections_max: usize,
+    logs: Logs,
     configure: impl Fn(&mut web::ServiceConfig) + Clone + Send + 'static,
 ) -> io::Result<Server> {
     let builder = Server::build()
@@ -89,10 +107,12 @@ pub(crate) fn listen(
             .wrap(from_fn(foreign_pages::refuse_foreign_pages))
             // Ignores a slash at the end of the path.
             .wrap(NormalizePath::trim())
+            .wrap(from_fn(audit::record))
             .wrap(Compress::default())
             .wrap(from_fn(in_sequence))
             .app_data(web::Data::new(Throttle::new()))
             .app_data(web::Data::new(Semaphore::new(PAGES_MAX)))
+            .app_data(web::Data::new(logs.clone()))
             .configure(&configure);
         let app = app.into_factory().map_err(|error| error.error_response());
         let stopping = stopping.clone();
@@ -109,12 +129,27 @@ pub(crate) fn listen(
             })
             .finish(map_config(app, |()| AppConfig::default()));
         let connections = Rc::new(Connections::new(connections_max));
-        apply_fn_factory(http, move |socket: TcpStream, http| {
-            let connections = Rc::clone(&connections);
+        let entrance = Rc::new(Entrance {
+            tls: Tls::installed().admin_server(),
+            logs: logs.clone(),
+            lines: LineLimit::of_refusals(),
+        });
+        // A connection uses the service after its handshake.
+        let http = Rc::new(http);
+        let shared = fn_factory::<_, (), _, Accepted, _, _>(move || {
+            let created = http.new_service(());
+            async move { created.await.map(Rc::new) }
+        });
+        apply_fn_factory(shared, move |socket: TcpStream, http| {
+            let (connections, entrance, http) =
+                (Rc::clone(&connections), Rc::clone(&entrance), Rc::clone(http));
             let state = connections.open();
-            let peer = socket.peer_addr().ok();
-            let served = http.call((Connection::new(socket, &state), Protocol::Http1, peer));
             async move {
+                let served = async {
+                    let peer = socket.peer_addr().ok();
+                    let Some(socket) = entrance.open(socket, peer).await else { return Ok(()) };
+                    http.call((Connection::new(socket, &state), Protocol::Http1, peer)).await
+                };
                 let result = tokio::select! {
                     result = served => result,
                     // Dropping the future closes the socket.
@@ -126,6 +161,48 @@ pub(crate) fn listen(
         })
     })?;
     Ok(server.run())
+}
+
+/// What the HTTP service takes.
+type Accepted = (Connection, Protocol, Option<SocketAddr>);
+
+/// Makes the handshakes of a server.
+struct Entrance {
+    tls: Option<TlsServer>,
+    logs: Logs,
+    lines: LineLimit,
+}
+
+impl Entrance {
+    async fn open(&self, socket: TcpStream, peer: Option<SocketAddr>) -> Option<Socket> {
+        // If this fails, responses are only delayed.
+        let _ = socket.set_nodelay(true);
+        let error = match &self.tls {
+            Some(tls) => {
+                match timeout(HEAD_TIMEOUT, tls.accept(socket, HTTPS_REQUIRED)).await.ok()? {
+                    Ok((socket, _)) => return Some(socket),
+                    // Health checks only connect.
+                    Err(error) if error.kind() == io::ErrorKind::NotConnected => return None,
+                    Err(error) => error.to_string(),
+                }
+            }
+            None => {
+                let mut first = [0; 2];
+                timeout(HEAD_TIMEOUT, socket.peek(&mut first)).await.ok()?.ok()?;
+                if !is_handshake(&first) {
+                    return Some(socket.into());
+                }
+                "it uses HTTPS, but `admin_tls` is off".to_owned()
+            }
+        };
+        let from = peer.map_or_else(String::new, |peer| peer.to_string());
+        if self.lines.admit().is_some() {
+            info!(self.logs.log, "admin client refused: its handshake has failed"; "from" => &from, "error" => &error);
+        }
+        let entry = AuditEntry { from, action: "connect".to_owned(), ..AuditEntry::default() };
+        self.logs.audit.as_ref()?.write(&entry.ended(Some(error)), Some(RefusalKind::Admin));
+        None
+    }
 }
 
 /// Runs a request after the client has received the previous responses.
@@ -233,7 +310,7 @@ impl Connections {
 
 /// The socket of a client with a write deadline.
 struct Connection {
-    socket: TcpStream,
+    socket: Socket,
     state: Rc<ConnectionState>,
     /// Set while the client does not read the response.
     write_deadline: Option<Pin<Box<Sleep>>>,
@@ -242,9 +319,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(socket: TcpStream, state: &Rc<ConnectionState>) -> Self {
-        // If this fails, responses are only delayed.
-        let _ = socket.set_nodelay(true);
+    fn new(socket: Socket, state: &Rc<ConnectionState>) -> Self {
         Self { socket, state: Rc::clone(state), write_deadline: None, has_read_ahead: false }
     }
 }
@@ -324,7 +399,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (socket, _) = listener.accept().await.unwrap();
-        (Connection::new(socket, &connections.open()), client)
+        (Connection::new(socket.into(), &connections.open()), client)
     }
 
     #[tokio::test]

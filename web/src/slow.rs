@@ -8,6 +8,7 @@ use actors::stats::slow_log::SlowRequest;
 use serde::Serialize;
 
 use crate::admin::Admin;
+use crate::key_names::replacement;
 
 /// The maximum number of recent requests to search, because workers create the list for each query.
 const RECENT_MAX: usize = 128;
@@ -35,7 +36,13 @@ pub(crate) struct SlowLine {
 
 /// The slowest recent requests, slowest first.
 pub(crate) async fn slowest(admin: &Admin) -> Vec<SlowLine> {
-    slowest_of(admin.workers.slow_requests(RECENT_MAX).await)
+    let mut requests = admin.workers.slow_requests(RECENT_MAX).await;
+    for key in requests.iter_mut().filter_map(|request| request.argv.get_mut(1)) {
+        if let Some(name) = replacement(&admin.shared.settings.config, key) {
+            *key = name.into();
+        }
+    }
+    slowest_of(requests)
 }
 
 fn slowest_of(mut requests: Vec<SlowRequest>) -> Vec<SlowLine> {

@@ -39,7 +39,7 @@ impl Throttle {
     pub(crate) fn new() -> Self {
         Self {
             guesses: RefCell::default(),
-            refusals: LineLimit::new(REFUSALS_BURST, REFUSALS_PER_SECOND),
+            refusals: LineLimit::of_refusals(),
             commands: LineLimit::new(COMMANDS_BURST, COMMANDS_PER_SECOND),
         }
     }
@@ -88,6 +88,10 @@ pub(crate) struct LineLimit {
 }
 
 impl LineLimit {
+    pub(crate) fn of_refusals() -> Self {
+        Self::new(REFUSALS_BURST, REFUSALS_PER_SECOND)
+    }
+
     fn new(burst: u32, per_second: u32) -> Self {
         let rate = RefCell::new(RateLimit::new(burst, per_second, Instant::now()));
         Self { rate, omitted: Cell::new(0) }

@@ -1,9 +1,11 @@
 //! A snapshot of the proxy for the live page and the metrics.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
 use ::hot_keys::Window;
+use actors::auth::accounts::UserCounts;
 use actors::message::client_error::RequestFailure;
 use actors::stats::ProxyOverview;
 use actors::stats::counter::Counter;
@@ -24,6 +26,8 @@ use crate::admin::{ACTOR_TIMEOUT, Admin, no_response};
 use crate::backends::{self, Backend};
 use crate::coordinator;
 use crate::hot_keys;
+use crate::key_names::protect_moves;
+use crate::metrics::security::SecurityView;
 use crate::reply::Refusal;
 
 /// See the module. Totals count from the start of the process.
@@ -58,6 +62,9 @@ pub(crate) struct View {
     pub(crate) mover: MoverReport,
     /// The session with the coordinator, if there is one.
     pub(crate) coordinator: Option<CoordinatorReport>,
+    pub(crate) security: SecurityView,
+    pub(crate) handshakes_failed: u64,
+    pub(crate) users: Vec<UserCounts>,
 }
 
 /// The figures that monitoring systems expect of every process.
@@ -98,7 +105,7 @@ impl View {
         let fills = admin.topology.send(QueryFills).timeout(ACTOR_TIMEOUT);
         let fills = fills.await.map_err(no_response)?;
         let hot_keys = admin.workers.hot_keys(hot_keys::COUNT, Window::default()).await;
-        let mover = moves(admin).await?;
+        let mover = protect_moves(&admin.shared.settings.config, moves(admin).await?);
         let coordinator = coordinator::report(admin);
         let shared = &admin.shared;
         let uptime_ms = shared.started.elapsed().as_millis();
@@ -118,12 +125,15 @@ impl View {
             latency: RequestClass::ALL.map(|class| (class, latency(shared, class))).into(),
             slow: LatencyEvent::PARTS.map(|part| (part.name(), slow(admin, part))).into(),
             slot_requests: slot_requests(shared, &table),
-            hot_keys: hot_keys::lines(&hot_keys, &table),
+            hot_keys: hot_keys::lines(&hot_keys, &table, &shared.settings.config),
             overview,
             table,
             fills: fills.count,
             mover,
             coordinator,
+            security: SecurityView::now(&shared.settings.files, shared.settings.audit.as_deref()),
+            handshakes_failed: shared.handshakes_failed.load(Ordering::Relaxed),
+            users: shared.users.accounts.counts(),
             held: fills.held.iter().copied().collect(),
         })
     }

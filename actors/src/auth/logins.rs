@@ -1,8 +1,8 @@
-//! The clients of a worker that have logged in as ACL users of the servers.
+//! The clients of a worker that have logged in as ACL users.
 //!
-//! A login is valid if at least one server answers ACL GETUSER, and the user has the password on all servers that
-//! answer. While there are such clients, a task repeats this check and also checks their subscriptions. The
-//! supervisor disconnects the clients that fail it.
+//! `acl_file` decides about its users. For others, a login is valid if at least one server answers ACL GETUSER, and the user has
+//! the password on all servers that answer. While there are such clients, a task repeats these checks, updates their permissions
+//! and checks their subscriptions. The supervisor disconnects the clients that fail.
 //!
 //! Bounds: one entry per client. Per [`CHECK_PERIOD`], one request per user and server, and three per subscriber.
 
@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use acl::{PasswordHash, Passwords, UserScope};
 use bytes::Bytes;
 use command::TopicKind;
 use net::migrate::SOURCE_USER_PREFIX;
@@ -18,7 +19,10 @@ use routing::BackendAddr;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::auth::users::rules::{PasswordHash, UserRules, UserScope};
+use super::accounts::{Account, UserConnection};
+use super::grants::{Grants, Moment, RulesByServer, ServerGrants};
+use super::script_user::SCRIPT_USER_PREFIX;
+use crate::auth::users::rules::UserRules;
 use crate::servers::Servers;
 use crate::session::record::ClientRecord;
 use crate::subscribers::client_topics::ClientTopics;
@@ -33,11 +37,19 @@ const USER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A client is disconnected if its login cannot be checked for this time.
 const UNCHECKED_MAX: Duration = Duration::from_secs(30);
 
+const TOPIC_KINDS: [TopicKind; 3] =
+    [TopicKind::Channel, TopicKind::Pattern, TopicKind::SlotChannel];
+
 /// The login of one client.
 pub(crate) struct Login {
     pub(crate) user: Box<str>,
-    pub(crate) password: PasswordHash,
+    /// `None`: the certificate of the client names the user.
+    pub(crate) password: Option<PasswordHash>,
     pub(crate) scope: Cell<UserScope>,
+    /// `None` before the first check.
+    grants: RefCell<Option<Rc<Grants>>>,
+    /// Set when the client uses this login.
+    pub(crate) connection: Option<UserConnection>,
     /// The first server that answered in the last check; `None` before the first check.
     pub(crate) server: RefCell<Option<BackendAddr>>,
     pub(crate) topics: RefCell<Weak<RefCell<ClientTopics>>>,
@@ -58,32 +70,105 @@ pub(crate) enum LoginStatus {
 pub(crate) struct Logins {
     worker: Rc<Worker>,
     servers: Servers,
-    by_client: RefCell<BTreeMap<u64, Rc<Login>>>,
+    /// Their records own them.
+    by_client: RefCell<BTreeMap<u64, Weak<Login>>>,
+    /// Clients of one user of the servers share their permissions.
+    grants: RefCell<BTreeMap<Box<str>, Weak<Grants>>>,
     has_task: Cell<bool>,
 }
 
 /// Whether clients may log in as this user of the servers. The users of Keyway itself are excluded.
-pub(crate) fn is_acl_user(settings: &Settings, user: &str) -> bool {
+pub(crate) fn is_server_user(settings: &Settings, user: &str) -> bool {
     let (config, own) = (&settings.config, &settings.session_credentials);
     // In the second case, every client may do everything anyway.
-    (config.session_acl_users || (config.operator_commands && own.password.is_empty()))
+    (config.session_acl_users
+        || (config.operator_commands
+            && own.password.is_empty()
+            && settings.default_user().is_none()))
         && !["", "default", &own.user, &settings.product_credentials.user].contains(&user)
         && settings.backend_credentials.iter().all(|(_, backend)| backend.user != user)
-        && !user.starts_with(SOURCE_USER_PREFIX)
+        && ![SOURCE_USER_PREFIX, SCRIPT_USER_PREFIX].iter().any(|prefix| user.starts_with(prefix))
+}
+
+/// Whether this may be a user of `acl_file` or of the servers.
+pub(crate) fn is_acl_user(settings: &Settings, user: &str) -> bool {
+    settings.file_user(user).is_some() || is_server_user(settings, user)
+}
+
+/// What the servers have answered about a user.
+struct Answers {
+    users: Vec<(BackendAddr, UserRules)>,
+    grants: Rc<Grants>,
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.user)
+    }
 }
 
 impl Login {
     /// A login that has not been checked yet.
-    pub(crate) fn new(user: &str, password: PasswordHash, record: &Rc<ClientRecord>) -> Self {
+    pub(crate) fn new(
+        user: &str,
+        password: Option<PasswordHash>,
+        record: &Rc<ClientRecord>,
+    ) -> Self {
         Self {
             user: user.into(),
             password,
             scope: Cell::default(),
+            grants: RefCell::default(),
+            connection: None,
             server: RefCell::default(),
             topics: RefCell::default(),
             record: Rc::downgrade(record),
             checked: Cell::new(Instant::now()),
         }
+    }
+
+    #[inline]
+    pub(crate) fn grants(&self) -> Option<Rc<Grants>> {
+        self.grants.borrow().clone()
+    }
+
+    #[inline]
+    pub(crate) fn account(&self) -> Option<&Account> {
+        self.connection.as_ref().map(|connection| &*connection.0)
+    }
+
+    /// Checks the login, and updates its permissions. `None` if `acl_file` does not have the user.
+    pub(crate) fn check_with_file(&self, worker: &Worker) -> Option<LoginStatus> {
+        let user = worker.settings.file_user(&self.user)?;
+        let has_proxy_password = worker.shared.users.requires_password();
+        if !self.is_accepted(&user.passwords, has_proxy_password) {
+            return Some(LoginStatus::Invalid);
+        }
+        self.scope.set(user.permissions.scope());
+        self.grants.replace(Some(Rc::new(Grants::File(user))));
+        Some(LoginStatus::Valid)
+    }
+
+    /// Whether `acl_file` still allows the subscriptions of the client.
+    fn has_its_topics(&self) -> bool {
+        let (grants, topics) = (self.grants(), self.topics.borrow().upgrade());
+        let (Some(Grants::File(user)), Some(topics)) = (grants.as_deref(), topics) else {
+            return true;
+        };
+        TOPIC_KINDS.into_iter().all(|kind| {
+            let is_pattern = kind == TopicKind::Pattern;
+            topics
+                .borrow()
+                .of_kind(kind)
+                .iter()
+                .all(|topic| user.permissions.allows_channel(&topic.name, is_pattern))
+        })
+    }
+
+    fn is_accepted(&self, passwords: &Passwords, has_proxy_password: bool) -> bool {
+        self.password.as_ref().map_or(passwords.is_enabled, |password| {
+            passwords.accepts(password, has_proxy_password)
+        })
     }
 
     /// The encoded ACL DRYRUN for a request of this user.
@@ -102,14 +187,15 @@ impl Login {
         }
     }
 
-    fn update(&self, answers: &[(BackendAddr, UserRules)], worker: &Worker) -> LoginStatus {
-        let Some((first, _)) = answers.first() else { return LoginStatus::Unknown };
-        let requires_password = worker.shared.users.requires_password();
-        if !answers.iter().all(|(_, rules)| rules.accepts(&self.password, requires_password)) {
+    fn update(&self, Answers { users, grants }: &Answers, worker: &Worker) -> LoginStatus {
+        let Some((first, _)) = users.first() else { return LoginStatus::Unknown };
+        let requires_login = worker.requires_login();
+        if !users.iter().all(|(_, user)| self.is_accepted(&user.passwords, requires_login)) {
             return LoginStatus::Invalid;
         }
-        self.scope.set(answers.iter().map(|(_, rules)| rules.scope).min().unwrap_or_default());
+        self.scope.set(users.iter().map(|(_, user)| user.scope).min().unwrap_or_default());
         self.server.replace(Some(first.clone()));
+        self.grants.replace(Some(Rc::clone(grants)));
         LoginStatus::Valid
     }
 }
@@ -117,30 +203,58 @@ impl Login {
 impl Logins {
     pub(crate) fn new(worker: &Rc<Worker>, servers: Servers) -> Rc<Self> {
         let worker = Rc::clone(worker);
-        Rc::new(Self { worker, servers, by_client: RefCell::default(), has_task: Cell::default() })
-    }
-
-    /// The current login of a client.
-    pub(crate) fn of(&self, record: &ClientRecord) -> Option<Rc<Login>> {
-        self.by_client.borrow().get(&record.id).filter(|_| record.is_acl_user.get()).cloned()
+        Rc::new(Self {
+            worker,
+            servers,
+            by_client: RefCell::default(),
+            grants: RefCell::default(),
+            has_task: Cell::default(),
+        })
     }
 
     /// Adds or replaces the login of a client.
-    pub(crate) fn add(self: &Rc<Self>, client: u64, login: Login) {
-        self.by_client.borrow_mut().insert(client, Rc::new(login));
+    pub(crate) fn add(self: &Rc<Self>, client: u64, login: &Rc<Login>) {
+        self.by_client.borrow_mut().insert(client, Rc::downgrade(login));
         if !self.has_task.replace(true) {
             actix_rt::spawn(Rc::clone(self).check_periodically());
         }
     }
 
-    /// Checks the user and the password of a login.
+    /// Checks the user and the password of a login on the servers.
     pub(crate) async fn check(&self, login: &Login) -> LoginStatus {
-        login.update(&self.rules_of(&login.user).await, &self.worker)
+        login.update(&self.answers(&login.user).await, &self.worker)
     }
 
-    /// Whether any server has a user.
+    /// Whether `acl_file` or any server has a user.
     pub(crate) async fn exists(&self, user: &str) -> bool {
-        self.rules_of(user).await.iter().any(|(_, rules)| rules.exists)
+        self.worker.settings.file_user(user).is_some()
+            || self.rules_of(user).await.iter().any(|(_, rules)| rules.exists)
+    }
+
+    async fn answers(&self, user: &str) -> Answers {
+        let (asked, servers) =
+            (Moment::now(&self.worker), self.worker.servers.with_slots.borrow().len());
+        let mut users = self.rules_of(user).await;
+        let rules: RulesByServer = users
+            .iter_mut()
+            .map(|(addr, user)| (addr.clone(), std::mem::take(&mut user.rules)))
+            .collect();
+        let mut all = self.grants.borrow_mut();
+        let old = all.get(user).and_then(Weak::upgrade);
+        if let Some(Grants::Servers(old)) = old.as_deref() {
+            old.asked.set(None);
+        }
+        let is_same =
+            |old: &Rc<Grants>| matches!(&**old, Grants::Servers(old) if old.rules == rules);
+        let grants = old
+            .filter(is_same)
+            .unwrap_or_else(|| Rc::new(Grants::Servers(ServerGrants::new(rules, &self.worker))));
+        if let Grants::Servers(grants) = &*grants {
+            grants.asked.set(Some(asked).filter(|_| users.len() == servers));
+        }
+        all.retain(|_, grants| grants.strong_count() > 0);
+        all.insert(user.into(), Rc::downgrade(&grants));
+        Answers { users, grants }
     }
 
     /// The rules of a user on all servers that answer.
@@ -163,12 +277,17 @@ impl Logins {
     async fn check_periodically(self: Rc<Self>) {
         while !self.by_client.borrow().is_empty() {
             sleep(CHECK_PERIOD).await;
-            self.by_client.borrow_mut().retain(|_, login| {
-                login.record.upgrade().is_some_and(|record| record.is_acl_user.get())
-            });
-            let mut by_user: BTreeMap<Box<str>, Vec<Rc<Login>>> = BTreeMap::new();
-            for login in self.by_client.borrow().values() {
-                by_user.entry(login.user.clone()).or_default().push(Rc::clone(login));
+            self.by_client.borrow_mut().retain(|_, login| login.strong_count() > 0);
+            let mut by_user: BTreeMap<Box<str>, Vec<Weak<Login>>> = BTreeMap::new();
+            for login in self.by_client.borrow().values().filter_map(Weak::upgrade) {
+                match login.check_with_file(&self.worker) {
+                    Some(LoginStatus::Valid) if login.has_its_topics() => {}
+                    // A user that has left the file must not continue with its old permissions.
+                    None if !matches!(login.grants().as_deref(), Some(Grants::File(_))) => {
+                        by_user.entry(login.user.clone()).or_default().push(Rc::downgrade(&login));
+                    }
+                    _ => login.revoke(),
+                }
             }
             let mut running = JoinSet::new();
             for (user, logins) in by_user {
@@ -179,11 +298,11 @@ impl Logins {
         self.has_task.set(false);
     }
 
-    async fn check_user(self: Rc<Self>, user: Box<str>, logins: Vec<Rc<Login>>) {
-        let answers = self.rules_of(&user).await;
+    async fn check_user(self: Rc<Self>, user: Box<str>, logins: Vec<Weak<Login>>) {
+        let answers = self.answers(&user).await;
         // After a timeout, the remaining subscribers are checked in the next period.
         let mut is_answering = true;
-        for login in logins {
+        for login in logins.iter().filter_map(Weak::upgrade) {
             let mut status = login.update(&answers, &self.worker);
             if status == LoginStatus::Valid {
                 status = self.check_topics(&login, is_answering).await;
@@ -200,13 +319,13 @@ impl Logins {
     }
 
     fn is_current(&self, login: &Rc<Login>) -> bool {
-        let current = login.record.upgrade().and_then(|record| self.of(&record));
+        let current = login.record.upgrade().and_then(|record| record.login());
         current.is_some_and(|current| Rc::ptr_eq(&current, login))
     }
 
     /// Checks that the user may still subscribe to the topics of the client.
     async fn check_topics(&self, login: &Login, is_answering: bool) -> LoginStatus {
-        for kind in [TopicKind::Channel, TopicKind::Pattern, TopicKind::SlotChannel] {
+        for kind in TOPIC_KINDS {
             let topics = login.topics.borrow().upgrade().map(|all| all.borrow().of_kind(kind));
             let Some(topics) = topics.filter(|topics| !topics.is_empty()) else { continue };
             let server = login.server.borrow().clone().filter(|_| is_answering);

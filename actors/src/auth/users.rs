@@ -1,18 +1,21 @@
-//! What all workers share about the users of clients: the password of the proxy, and the ACL log.
+//! What all workers share about the users of clients: the password of the proxy, their accounts, and the ACL log.
 //!
 //! The proxy has one user of its own (`session_user`), which may do everything. Clients can also log in as ACL
-//! users of the servers: see `logins.rs`, `session/entry/permissions.rs` and ADR 13.
+//! users, of `acl_file` or of the servers: see `logins.rs`, `session/entry/permissions.rs` and ADR 13.
 //!
 //! Locks are only taken for a new connection, a login or a denied request.
 
 pub(crate) mod acl_log;
+pub mod file;
 pub(crate) mod rules;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use config::Secret;
 use serde::{Deserialize, Serialize};
 
+use super::accounts::Accounts;
 use acl_log::AclLog;
 
 /// See the module.
@@ -22,6 +25,9 @@ pub struct ClientUsers {
     configured: Secret,
     password: Mutex<Password>,
     pub(crate) log: AclLog,
+    /// The limits and counters of ACL users.
+    pub accounts: Accounts,
+    changes: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -42,7 +48,24 @@ pub struct ChangedPassword {
 impl ClientUsers {
     pub(crate) fn new(configured: &Secret) -> Self {
         let password = Mutex::new(Password { current: configured.clone(), is_frozen: false });
-        Self { configured: configured.clone(), password, log: AclLog::default() }
+        Self {
+            configured: configured.clone(),
+            password,
+            log: AclLog::default(),
+            accounts: Accounts::default(),
+            changes: AtomicU64::new(0),
+        }
+    }
+
+    /// How often clients have changed the users of the servers.
+    #[inline]
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    /// Makes the rules that were read from the servers outdated.
+    pub(crate) fn note_change(&self) {
+        self.changes.fetch_add(1, Ordering::Release);
     }
 
     fn locked(&self) -> MutexGuard<'_, Password> {
@@ -63,7 +86,7 @@ impl ClientUsers {
         !password.is_frozen
     }
 
-    /// Whether new clients must authenticate.
+    /// Whether the user of the proxy has a password.
     pub(crate) fn requires_password(&self) -> bool {
         !self.locked().current.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Asks the servers whether an ACL user may send a request, with ACL DRYRUN.
+//! Whether an ACL user may send a request: by the rules of `acl_file`, or by asking the servers with ACL DRYRUN.
 //!
 //! | request                      | servers that must allow it                |
 //! |------------------------------|-------------------------------------------|
@@ -6,15 +6,16 @@
 //! | a command for all servers    | all of them                               |
 //! | others                       | the first server that confirmed the login |
 //!
-//! ACL DRYRUN only sees the arguments. Requests that can do more than they show need a [`UserScope`].
+//! Both only see the arguments. Requests that can do more than they show need a [`UserScope`].
 //!
 //! Bounds: the deadlines of all requests on shared connections.
 
 use std::cell::Cell;
 use std::rc::Rc;
 
+use acl::{Permissions, UserScope};
 use bytes::Bytes;
-use command::{Args, Command, LocalCommand, OperatorCommand, Policy};
+use command::{Args, Command, CommandTable, LocalCommand, OperatorCommand, Policy};
 use resp::value::Value;
 use routing::BackendAddr;
 use tokio::time::Instant;
@@ -22,7 +23,6 @@ use tokio::time::Instant;
 use super::secret_parameters::sets_password;
 use crate::auth::logins::{Login, LoginStatus};
 use crate::auth::users::acl_log::shown;
-use crate::auth::users::rules::UserScope;
 use crate::message::client_error::text;
 use crate::servers::Servers;
 use crate::stats::slow_log::argv::is_secret;
@@ -69,6 +69,36 @@ impl Denial {
         Self { error: error.to_owned(), logged: None }
     }
 
+    /// Why the rules of `acl_file` do not allow a request.
+    pub(crate) fn by_rules(
+        permissions: &Permissions,
+        commands: &CommandTable,
+        command: Option<&Command>,
+        args: &Args<'_>,
+    ) -> Option<Self> {
+        let name = || {
+            shown(
+                command
+                    .map_or(args.get(0).unwrap_or_default(), |command| command.name().as_bytes()),
+            )
+        };
+        let (reason, object) = match permissions.check(commands, command, args) {
+            Ok(()) => {
+                let scope = scope_of(commands, command, args);
+                return (permissions.scope() < scope).then(|| Self::of_scope(name(), scope));
+            }
+            Err(acl::Denial::Command) => ("command", name()),
+            Err(acl::Denial::Key(key)) => ("key", shown(key)),
+            Err(acl::Denial::Channel(channel)) => ("channel", shown(channel)),
+        };
+        Some(Self { error: text::no_permission(reason, &object), logged: Some((reason, object)) })
+    }
+
+    fn of_scope(command: String, scope: UserScope) -> Self {
+        let rules = if scope == UserScope::AllKeys { "~*" } else { "+@all ~* &*" };
+        Self { error: text::needs_rules(&command, rules), logged: Some(("command", command)) }
+    }
+
     /// Parses a reply such as `This user has no permissions to access the 'k' key`.
     fn of_server(text: &[u8]) -> Self {
         let mut reasons = ["key", "channel"].into_iter();
@@ -101,12 +131,9 @@ impl DryRun {
         {
             servers.clone_from(&worker.servers.with_slots.borrow());
         }
-        let (name, scope) = match command {
-            Some(command) => (command.name().as_bytes(), required_scope(command, args)),
-            // A command of a module or of a newer server. Without keys, it may search all of them.
-            None if keys.is_empty() => (args.get(0).unwrap_or_default(), UserScope::AllKeys),
-            None => (args.get(0).unwrap_or_default(), UserScope::Limited),
-        };
+        let name =
+            command.map_or(args.get(0).unwrap_or_default(), |command| command.name().as_bytes());
+        let scope = scope_of(commands, command, args);
         // SELECT does not depend on the current database, which the server may not have.
         let database = if name == b"select" { 0 } else { database };
         let request = login.dry_run(without_passwords(command, args).into_iter());
@@ -142,9 +169,7 @@ impl DryRun {
         if login.scope.get() >= self.scope {
             return Ok(());
         }
-        let rules = if self.scope == UserScope::AllKeys { "~*" } else { "+@all ~* &*" };
-        let error = text::needs_rules(&self.command, rules);
-        Err(Denial { error, logged: Some(("command", self.command)) })
+        Err(Denial::of_scope(self.command, self.scope))
     }
 }
 
@@ -178,10 +203,22 @@ fn without_passwords<'a>(command: Option<&Command>, args: &Args<'a>) -> Vec<&'a 
     words
 }
 
+fn scope_of(commands: &CommandTable, command: Option<&Command>, args: &Args<'_>) -> UserScope {
+    match command {
+        Some(command) => required_scope(command, args),
+        // A command of a module or of a newer server. Without keys, it may search all of them.
+        None if commands.request_keys(args).is_empty() => UserScope::AllKeys,
+        None => UserScope::Limited,
+    }
+}
+
 /// What a request can access beyond its arguments. The server executes it as the user of the proxy.
-fn required_scope(command: &Command, args: &Args<'_>) -> UserScope {
+pub(crate) fn required_scope(command: &Command, args: &Args<'_>) -> UserScope {
     match command.policy() {
-        _ if command.runs_script() => UserScope::Everything,
+        // Only proxies have these commands, which show the keys of all users.
+        _ if ["proxy", "hotkey", "slots"].iter().any(|start| command.name().starts_with(start)) => {
+            UserScope::Everything
+        }
         // The following requests of the client go directly to the server.
         Policy::Local(LocalCommand::Operator(OperatorCommand::Replicate)) => UserScope::Everything,
         // With the password of the proxy, a client may do everything.

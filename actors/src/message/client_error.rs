@@ -247,7 +247,7 @@ pub enum CloseReason {
     OutputLimit,
     /// All clients together exceeded `proxy_max_offheap_size`.
     BufferLimit,
-    /// The client sent an HTTP request.
+    /// The client sent an HTTP request, or another foreign protocol.
     Http,
     /// CLIENT KILL, or the login of an ACL user is no longer valid.
     Killed,
@@ -337,6 +337,8 @@ pub(crate) mod text {
     pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
     pub(crate) const ACL_UNCHECKED: &str = "ERR the servers could not check the user with ACL \
          GETUSER and ACL DRYRUN, the request was not executed";
+    pub(crate) const MAX_USER_CLIENTS: &str = "ERR max number of clients reached for this user";
+    pub(crate) const TLS_REQUIRED: &str = "ERR this port requires TLS";
     pub(crate) const ACL_REVOKED: &str = "NOPERM the login of this client is no longer valid";
 
     /// The text of Redis 7.0 for a denied `command`, `key` or `channel`, and that of Valkey for a `database`.

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use command::Protocol;
-use net::ClientError;
 use net::client::within;
+use net::{ClientError, Credentials};
 use resp::value::Value;
 use routing::{BackendAddr, SlotId};
 use tokio::time::{Instant, sleep};
@@ -45,6 +45,8 @@ pub(crate) struct DedicatedConn {
     conn: OpenConn,
     /// The server has answered as a replica.
     is_demoted: bool,
+    /// It is logged in as another user than that of the proxy.
+    is_foreign: bool,
     /// Kept as long as requests may be in flight.
     pub(crate) reservation: Reservation,
 }
@@ -79,7 +81,7 @@ impl DedicatedConn {
             Some(conn) => conn,
             None => open_conn(&worker, &key.0, key.1, limit).await?,
         };
-        Ok(Self { worker, key, conn, is_demoted: false, reservation })
+        Ok(Self { worker, key, conn, is_demoted: false, is_foreign: false, reservation })
     }
 
     /// The node of a Redis Cluster to which the reserved one has redirected a request or a transaction with ASK.
@@ -98,9 +100,11 @@ impl DedicatedConn {
 
     /// Releases this connection, and continues with one to the node that imports the reserved slot.
     pub(crate) async fn follow_ask(self, node: BackendAddr) -> Result<Self, RequestFailure> {
-        let Self { worker, key, conn, reservation, .. } = self;
+        let Self { worker, key, conn, reservation, is_foreign, .. } = self;
         let mode = key.1;
-        worker.servers.idle_conns.put(key, conn);
+        if !is_foreign {
+            worker.servers.idle_conns.put(key, conn);
+        }
         Self::open_to(worker, (node, mode), reservation).await
     }
 
@@ -141,6 +145,57 @@ impl DedicatedConn {
             demotions::note_reply(&self.worker, &self.key.0, &reply);
         }
         Ok(reply)
+    }
+
+    pub(crate) fn server(&self) -> &BackendAddr {
+        &self.key.0
+    }
+
+    /// Those with which the proxy connects to the server.
+    pub(crate) fn own_credentials(&self) -> &Credentials {
+        self.worker.settings.credentials_of(&self.key.0)
+    }
+
+    /// Sends a request, and returns its error. The caller sets the time limit.
+    pub(crate) async fn error_of(
+        &mut self,
+        words: &[&[u8]],
+    ) -> Result<Option<String>, ClientError> {
+        let mut request = Vec::new();
+        resp::encode::request(&mut request, words);
+        self.send(&request).await?;
+        let reply = self.read().await?;
+        Ok(reply
+            .strip_prefix(b"-")
+            .map(|error| String::from_utf8_lossy(error.trim_ascii()).into_owned()))
+    }
+
+    /// Changes the user of the connection, or returns the error of the server. The caller sets the time limit.
+    pub(crate) async fn log_in_as(
+        &mut self,
+        user: &Credentials,
+    ) -> Result<Option<String>, ClientError> {
+        self.is_foreign = true;
+        self.error_of(&[b"AUTH", user.user.as_bytes(), user.password.expose().as_bytes()]).await
+    }
+
+    /// Returns to the user of the proxy, if that is necessary. After the replies to earlier requests, [`Self::read_log_out`] follows.
+    pub(crate) async fn send_log_out(&mut self) {
+        if self.is_foreign {
+            let (own, mut request) = (self.own_credentials(), Vec::new());
+            resp::encode::request(
+                &mut request,
+                &[b"AUTH", own.user_or_default().as_bytes(), own.password.expose().as_bytes()],
+            );
+            // Reading the replies finds the error, too.
+            let _ = self.send(&request).await;
+        }
+    }
+
+    pub(crate) async fn read_log_out(&mut self) {
+        if self.is_foreign {
+            self.is_foreign = !self.read().await.is_ok_and(|reply| reply.starts_with(b"+OK"));
+        }
     }
 
     /// The id of the connection on the server, for CLIENT UNBLOCK. `None` before Redis 5, and without the permission
@@ -230,7 +285,7 @@ impl DedicatedConn {
     /// Returns the connection to the pool. Only for a connection without a transaction, without watched
     /// keys and without pending replies.
     pub(crate) fn release(self) {
-        if !self.is_demoted {
+        if !self.is_demoted && !self.is_foreign {
             self.worker.servers.idle_conns.put(self.key, self.conn);
         }
     }

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use acl::{PasswordHash, UserScope};
 use command::{Access, Protocol};
 use config::ReplicaReads;
 
@@ -16,7 +17,8 @@ use super::refused_transaction::RefusedTransaction;
 use super::replica_link::NewLink;
 use super::reply_writer::ReplyFormat;
 use super::transaction::{Transaction, Watched, WatchedKeys};
-use crate::auth::logins::{Login, Logins};
+use crate::auth::logins::{Login, LoginStatus, Logins, is_server_user};
+use crate::auth::script_user::ScriptUser;
 use crate::auth::verdict::{PendingVerdict, Verdict};
 use crate::backend_conn::ConnMode;
 use crate::message::reply::ReplyReceiver;
@@ -44,7 +46,7 @@ enum AuthState {
     Missing,
     /// The user of the proxy, which may do everything.
     ProxyUser,
-    /// A user of the servers, whose requests are checked: see `permissions.rs`.
+    /// An ACL user, whose requests are checked: see `permissions.rs`.
     AclUser,
 }
 
@@ -93,7 +95,7 @@ impl ClientState {
     /// The state of a client that has set nothing except what its record contains.
     pub(super) fn of(record: Rc<ClientRecord>, is_authenticated: bool) -> Self {
         let auth = match is_authenticated {
-            true if record.is_acl_user.get() => AuthState::AclUser,
+            true if record.login().is_some() => AuthState::AclUser,
             true => AuthState::ProxyUser,
             false => AuthState::Missing,
         };
@@ -116,8 +118,8 @@ impl ClientState {
     }
 
     /// Restores the state of a new connection, for RESET.
-    pub(super) fn reset(&mut self, worker: &Worker) {
-        self.set_authenticated(!worker.shared.users.requires_password(), worker.clock.now_ms());
+    pub(super) fn reset(&mut self, worker: &Worker, logins: &Rc<Logins>) {
+        self.set_authenticated(!worker.requires_login(), worker.clock.now_ms());
         *self.record.user.borrow_mut() = "default".into();
         self.record.database.set(worker.settings.database_initial);
         *self.record.name.borrow_mut() = "".into();
@@ -129,6 +131,7 @@ impl ClientState {
         self.refused = RefusedTransaction::default();
         self.reply_mode = ReplyMode::On;
         self.is_marked = false;
+        self.log_in_without_password(None, worker, logins);
     }
 
     /// The client's subscriptions, to change them.
@@ -187,17 +190,65 @@ impl ClientState {
             self.record.unauthenticated_since_ms.set((!is_authenticated).then_some(now_ms));
         }
         self.auth = if is_authenticated { AuthState::ProxyUser } else { AuthState::Missing };
-        self.record.is_acl_user.set(false);
+        self.record.login.take();
     }
 
-    /// Authenticates the client as a user of the servers.
-    pub(super) fn log_in(&mut self, login: Login, logins: &Rc<Logins>) {
+    /// Authenticates the client as an ACL user. Returns false if `is_limited` and the user has too many connections.
+    pub(super) fn log_in(
+        &mut self,
+        mut login: Login,
+        is_limited: bool,
+        worker: &Worker,
+        logins: &Rc<Logins>,
+    ) -> bool {
+        let is_limited = is_limited && self.record.login().is_none_or(|old| old.user != login.user);
+        login.connection =
+            worker.shared.users.accounts.connect(&login.user, &worker.settings.config, is_limited);
+        if login.connection.is_none() {
+            return false;
+        }
         self.auth = AuthState::AclUser;
-        self.record.is_acl_user.set(true);
         self.record.unauthenticated_since_ms.set(None);
         self.record.user.replace(login.user.clone());
         login.topics.replace(self.topics.as_ref().map(Rc::downgrade).unwrap_or_default());
-        logins.add(self.record.id, login);
+        let login = Rc::new(login);
+        logins.add(self.record.id, &login);
+        self.record.login.replace(Some(login));
+        true
+    }
+
+    /// Logs a new client in as the user that its certificate names, or else as the user `default` of `acl_file` if that has no
+    /// password. Returns false if the user has too many connections.
+    pub(super) fn log_in_without_password(
+        &mut self,
+        certified: Option<&str>,
+        worker: &Worker,
+        logins: &Rc<Logins>,
+    ) -> bool {
+        let checked = |user, password| {
+            let login = Login::new(user, password, &self.record);
+            // The servers check their user with its first request.
+            let is_valid = login.check_with_file(worker).map_or_else(
+                || is_server_user(&worker.settings, user),
+                |status| status == LoginStatus::Valid,
+            );
+            is_valid.then_some(login)
+        };
+        let default = || {
+            worker
+                .settings
+                .default_user()
+                .and_then(|_| checked("default", Some(PasswordHash::of(b""))))
+        };
+        let login = certified.and_then(|user| checked(user, None)).or_else(default);
+        login.is_none_or(|login| self.log_in(login, true, worker, logins))
+    }
+
+    /// Set if the scripts of the client must not run as the user of the proxy.
+    pub(super) fn script_user(&self) -> Option<ScriptUser> {
+        let login =
+            self.record.login().filter(|login| login.scope.get() != UserScope::Everything)?;
+        Some(ScriptUser { name: login.user.clone(), grants: login.grants() })
     }
 
     /// Called after a command that has run alone.

@@ -121,6 +121,7 @@ pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyW
         LocalCommand::Transaction(TransactionCommand::Discard) => transaction::discard(call, reply),
         LocalCommand::Transaction(TransactionCommand::Watch) => transaction::watch(call, reply),
         LocalCommand::Transaction(TransactionCommand::Unwatch) => transaction::unwatch(call, reply),
+        LocalCommand::Transaction(TransactionCommand::Script) => transaction::script(call),
         LocalCommand::Info => info::info(call, reply),
         LocalCommand::ConfigGet => config_get::config_get(call, reply),
         LocalCommand::SlotsMapping => slots::mapping(call, reply),

@@ -6,8 +6,10 @@
 //! ```
 //!
 //! A client only uses the fast path while every stage allows it. So a new check is a new stage, and cannot be skipped by
-//! mistake. `integration/tests/clients/entry_paths.rs` sends the same pipelines through both paths.
+//! mistake. For ACL users, the fast path has a filter for each key (`user_filter.rs`).
+//! `integration/tests/clients/entry_paths.rs` sends the same pipelines through both paths.
 
+mod auditing;
 pub(super) mod compression;
 pub(super) mod evalsha;
 mod execution;
@@ -21,6 +23,8 @@ pub(super) mod queueing;
 mod refusals;
 pub(super) mod requests;
 pub(super) mod state;
+mod user_filter;
+mod user_limits;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -58,18 +62,22 @@ macro_rules! stages {
 stages! {
     // A request that waits passes these again.
     planning::FinalPlan,
+    permissions::ScriptRestriction,
     holding::ClientPause,
     holding::EarlierReplies,
+    user_limits::RateLimit,
     permissions::PermissionCheck,
     // From here on, a request passes each stage once, and cannot wait.
     execution::Statistics,
+    user_limits::UserCount,
     refusals::HttpRefusal,
     execution::WindowEntry,
     refusals::PasswordRefusal,
     permissions::PermissionRefusal,
     refusals::SubscriberRefusal,
-    queueing::TransactionQueue,
     queueing::TransactionRefusal,
+    auditing::AuditTrail,
+    queueing::TransactionQueue,
     execution::Execution,
 }
 

@@ -11,10 +11,14 @@
 //!
 //! A client stays while its state is on a connection to a server or in this process: in a transaction, with
 //! watched keys, tracking or MONITOR. The process disconnects it when it ends.
+//!
+//! The keys of a TLS connection cannot leave the process. Such a client is closed when all its requests are answered, and connects
+//! to the new process.
 
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
+use std::time::Duration;
 
 use actix::prelude::*;
 use command::Protocol;
@@ -22,6 +26,7 @@ use net::socket;
 use resp::request::RequestFramer;
 use slog::{info, warn};
 use tokio::sync::oneshot;
+use tokio::time::{Sleep, sleep};
 
 use super::authentication::request_limits;
 use super::client_state::ClientState;
@@ -30,7 +35,7 @@ use super::interruption::Cause;
 use super::record::Library;
 use super::transaction::Watched;
 use super::{Phase, SessionActor};
-use crate::auth::logins::{Login, Logins, is_acl_user};
+use crate::auth::logins::{Login, LoginStatus, is_acl_user};
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::ConnMode;
 use crate::servers::Servers;
@@ -50,7 +55,12 @@ pub(super) struct Successor {
     receiver: ClientReceiver,
     /// Set when it has been sent a subscriber.
     subscriber: Option<SentSubscriber>,
+    /// Ends when a TLS client is old enough to be closed.
+    youth: Option<Pin<Box<Sleep>>>,
 }
+
+/// Libraries report an error instead of connecting again if a connection ends during their first requests.
+const TLS_AGE_MIN_MS: u64 = 1000;
 
 struct SentSubscriber {
     stage: SwitchStage,
@@ -70,7 +80,8 @@ impl Handler<HandOver> for SessionActor {
 
     fn handle(&mut self, order: HandOver, _ctx: &mut Self::Context) {
         // The session continues with `advance` after this message.
-        self.successor = Some(Box::new(Successor { receiver: order.0, subscriber: None }));
+        self.successor =
+            Some(Box::new(Successor { receiver: order.0, subscriber: None, youth: None }));
     }
 }
 
@@ -81,6 +92,11 @@ pub(super) fn advance(
     cx: &mut TaskContext<'_>,
 ) -> Result<(), CloseReason> {
     let Some(mut successor) = session.successor.take() else { return Ok(()) };
+    if session.io.is_tls() {
+        close_between_requests(session, &mut successor, cx);
+        session.successor = Some(successor);
+        return Ok(());
+    }
     // An ACL user with a long pipeline always waits for a check. The new process repeats it.
     let is_checking = session.phase == Phase::Holding && session.cancellable.is_none();
     if (session.phase == Phase::Open || is_checking) && may_hand_over(session, &successor.receiver)
@@ -105,6 +121,26 @@ pub(super) fn advance(
     left
 }
 
+fn close_between_requests(
+    session: &mut SessionActor,
+    successor: &mut Successor,
+    cx: &mut TaskContext<'_>,
+) {
+    let age_ms = session.worker.clock.now_ms().saturating_sub(session.client.record.connected_ms);
+    let youth = successor.youth.get_or_insert_with(|| {
+        Box::pin(sleep(Duration::from_millis(TLS_AGE_MIN_MS.saturating_sub(age_ms))))
+    });
+    let is_between = session.phase == Phase::Open
+        && session.window.is_empty()
+        && session.out.is_empty()
+        && session.input.stalled.is_empty()
+        && session.input.partial.is_empty();
+    if youth.as_mut().poll(cx).is_ready() && is_between && !is_bound(session) {
+        session.drain(CloseReason::Shutdown);
+        cx.waker().wake_by_ref();
+    }
+}
+
 /// Makes a blocking command that has taken nothing the next request.
 fn restore_withdrawn(session: &mut SessionActor) {
     if let Some(request) = session.client.blocking.as_ref().and_then(|it| it.take_withdrawn()) {
@@ -120,7 +156,7 @@ fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
             "session" => session.client.record.id, "error" => %error);
         CloseReason::Shutdown
     })?;
-    let state = session.client.to_handed(&session.links.logins, session.worker.clock.now_ms());
+    let state = session.client.to_handed(session.worker.clock.now_ms());
     let unread = [&session.input.stalled[..], &session.input.partial].concat().into();
     Ok(HandedClient { socket, state, unread, subscriber: None })
 }
@@ -217,6 +253,11 @@ impl SessionActor {
     ) -> Option<impl Future<Output = bool> + use<>> {
         let now_ms = self.worker.clock.now_ms();
         self.client.restore(&state, &self.worker.settings, now_ms);
+        if self.worker.settings.default_user().is_some() && state.is_authenticated {
+            // There is no user of the proxy any more.
+            self.client.set_authenticated(false, now_ms);
+            self.client.log_in_without_password(None, &self.worker, &self.links.logins);
+        }
         // ORDER: before the login, whose checks include the subscriptions.
         let arrived = subscriber.map(|subscriber| {
             let topics = Rc::clone(self.client.topics(&self.links.subscribers));
@@ -227,8 +268,10 @@ impl SessionActor {
         if let Some(password) = state.acl_password
             && is_acl_user(&self.worker.settings, &state.user)
         {
-            let login = Login::new(&state.user, password, &self.client.record);
-            self.client.log_in(login, &self.links.logins);
+            let login = Login::new(&state.user, Some(password), &self.client.record);
+            if login.check_with_file(&self.worker) != Some(LoginStatus::Invalid) {
+                self.client.log_in(login, false, &self.worker, &self.links.logins);
+            }
         }
         let is_authenticated = self.client.is_authenticated();
         self.input.framer =
@@ -239,7 +282,7 @@ impl SessionActor {
 }
 
 impl ClientState {
-    fn to_handed(&self, logins: &Logins, now_ms: u64) -> HandedState {
+    fn to_handed(&self, now_ms: u64) -> HandedState {
         let record = &self.record;
         let library = record.library();
         HandedState {
@@ -253,7 +296,7 @@ impl ClientState {
             database: record.database.get(),
             is_resp3: record.protocol.get() == Protocol::Resp3,
             is_authenticated: self.is_authenticated() && !self.is_acl_user(),
-            acl_password: logins.of(record).map(|login| login.password.clone()),
+            acl_password: record.login().and_then(|login| login.password.clone()),
             replies: self.handed_replies(),
         }
     }

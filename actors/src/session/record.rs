@@ -6,11 +6,14 @@
 use std::cell::{Cell, RefCell};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use command::{Command, CommandId, CommandTable, Policy, Protocol, TopicKind};
 use config::Config;
 
+use crate::audit::AuditEntry;
+use crate::auth::logins::Login;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::TrackingId;
 
@@ -109,8 +112,8 @@ pub(crate) struct ClientRecord {
     /// Set by CLIENT SETINFO. Few clients have it, and each idle client needs a record.
     pub(crate) library: RefCell<Option<Box<Library>>>,
     pub(crate) user: RefCell<Box<str>>,
-    /// Whether it is an ACL user of the servers: see `logins.rs`.
-    pub(crate) is_acl_user: Cell<bool>,
+    /// Set for an ACL user: see `logins.rs`.
+    pub(crate) login: RefCell<Option<Rc<Login>>>,
     /// Whether its login as an ACL user is no longer valid.
     pub(crate) is_revoked: Cell<bool>,
     pub(crate) database: Cell<u16>,
@@ -167,7 +170,7 @@ impl ClientRecord {
             name: RefCell::default(),
             library: RefCell::default(),
             user: RefCell::new("default".into()),
-            is_acl_user: Cell::default(),
+            login: RefCell::default(),
             is_revoked: Cell::default(),
             database: Cell::default(),
             protocol: Cell::default(),
@@ -193,6 +196,23 @@ impl ClientRecord {
             is_addressed: Cell::default(),
             is_closing: Cell::default(),
         }
+    }
+
+    /// Its login as an ACL user.
+    #[inline]
+    pub(crate) fn login(&self) -> Option<Rc<Login>> {
+        self.login.borrow().clone()
+    }
+
+    /// Whether it may do everything.
+    pub(crate) fn is_proxy_user(&self) -> bool {
+        self.unauthenticated_since_ms.get().is_none() && self.login.borrow().is_none()
+    }
+
+    /// An entry of the audit log for a request of this client.
+    pub(crate) fn audited(&self, action: &str) -> AuditEntry {
+        let (user, from) = (self.user.borrow().to_string(), self.peer.to_string());
+        AuditEntry { user, from, action: action.to_owned(), ..AuditEntry::default() }
     }
 
     /// The client library, as far as it is known.

@@ -17,6 +17,7 @@ use command::{
 use resp::value::Value;
 use routing::SlotId;
 
+use crate::auth::script_user::ScriptUser;
 use crate::auth::secret_parameters::{may_get_secret, sets_password};
 use crate::servers::DedicatedConn;
 use crate::stats::readiness::Reason;
@@ -85,6 +86,10 @@ pub(super) struct Queue {
     pub(super) locals: Vec<LocalStep>,
     /// The digests of scripts.
     pub(super) scripts: Vec<Box<[u8]>>,
+    /// A request is a script or a function.
+    pub(super) runs_script: bool,
+    /// The user as which the server has to run the requests.
+    pub(super) script_user: Option<ScriptUser>,
     pub(super) keys: Vec<Box<[u8]>>,
     /// The slots of the keys, without duplicates.
     pub(super) slots: Vec<SlotId>,
@@ -190,6 +195,7 @@ impl Transaction {
         let is_allowed = planned.command.is_none_or(Command::is_allowed_in_transaction);
         queue.may_write |=
             planned.command.is_some_and(|command| command.request_may_replicate(args));
+        queue.runs_script |= planned.command.is_some_and(Command::runs_script);
         let added = if is_allowed {
             queue.add(commands, planned, args, frame, limits)
         } else {

@@ -8,13 +8,12 @@
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
+use acl::PasswordHash;
 use actix::prelude::*;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
-
-use crate::auth::users::rules::PasswordHash;
 
 /// The proxy that receives the clients.
 #[derive(Clone, Debug)]
@@ -92,7 +91,7 @@ pub struct HandedState {
     pub(crate) is_resp3: bool,
     /// As the user of the proxy. False for ACL users, so that an older version does not give them all permissions.
     pub(crate) is_authenticated: bool,
-    /// Set if `user` is an ACL user of the servers.
+    /// Set if `user` is an ACL user.
     #[serde(default)]
     pub(crate) acl_password: Option<PasswordHash>,
     pub(crate) replies: HandedReplies,

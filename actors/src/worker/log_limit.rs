@@ -31,6 +31,30 @@ impl LogLimit {
     }
 }
 
+/// Admits some lines per second, for events whose details differ.
+#[derive(Debug, Default)]
+pub(crate) struct LinesPerSecond {
+    since: Option<Instant>,
+    admitted: u32,
+    omitted: u64,
+}
+
+impl LinesPerSecond {
+    /// `Some` if a line may be written: the number of lines omitted before it.
+    pub(crate) fn admit(&mut self, max: u32) -> Option<u64> {
+        let now = Instant::now();
+        if self.since.is_none_or(|since| now - since >= Duration::from_secs(1)) {
+            (self.since, self.admitted) = (Some(now), 0);
+        }
+        if self.admitted == max {
+            self.omitted += 1;
+            return None;
+        }
+        self.admitted += 1;
+        Some(std::mem::take(&mut self.omitted))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -203,8 +203,8 @@ fn check_file_slot(slot: &SlotForm) -> Result<(), String> {
     }
     let named = [&slot.backend_addr, &slot.migrate_from];
     let primaries = named.into_iter().filter(|addr| !addr.is_empty());
-    for text in primaries.chain(replicas) {
-        config::check_connectable(text).map_err(|error| error.to_string())?;
+    for text in primaries.chain(replicas).filter(|text| !text.starts_with('/')) {
+        config::check_server(text).map_err(|error| error.to_string())?;
     }
     Ok(())
 }

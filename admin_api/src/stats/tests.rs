@@ -17,6 +17,7 @@ fn stats() -> Stats {
         backend: BackendPolicy { primary_only: false },
         runtime: None,
         registration: None,
+        problems: Vec::new(),
     }
 }
 

@@ -46,7 +46,6 @@ fn invalid_servers_are_refused_with_advice() {
     check_refused("redis://:p%4@a:1", "%XX");
     check_refused("redis://:p%zz@a:1", "%XX");
     check_refused("redis://:%ff@a:1", "%XX");
-    check_refused("rediss://a:1", "TLS is not supported yet");
     check_refused("http://a:1", "`http://` is not supported");
     check_refused("app:pw@a:1", "require a URL");
 }
@@ -61,7 +60,7 @@ fn no_error_and_no_debug_output_shows_a_password() {
         "redis://app:hunter2@a:1/x",
         "redis://app:hunter2@a:1?x",
         "redis://app:hunter2%@a",
-        "rediss://app:hunter2@a",
+        "rediss://app:hunter2@a:x",
         "app:hunter2@a:1",
         "hunter2@://a",
         "http://app:hunter2@a",

@@ -139,7 +139,7 @@ fn errors_name_the_expected_value() {
     check_refused(
         "proto_type = \"unix\"",
         &["proxy.toml:1:14: `proto_type` cannot be `unix`: \
-           Keyway listens on TCP only, use `tcp4`, `tcp6` or `tcp`"],
+           use `tcp4`, `tcp6` or `tcp`, and set `unix_socket`"],
     );
 }
 
@@ -407,10 +407,10 @@ fn servers_are_a_list_in_a_file_and_separated_by_commas_in_the_environment() {
         let config = loader.finish().unwrap().config;
         let addrs: Vec<&str> = config.servers.iter().map(|server| server.addr.as_str()).collect();
         assert_eq!(addrs, ["10.0.0.1:6379", "10.0.0.2:6379"]);
-        assert!(crate::has_secrets(&config));
+        assert!(value::has_secrets(&config));
         assert!(!format!("{config:?}").contains("secret"));
     }
-    assert!(!crate::has_secrets(&Config::default()));
+    assert!(!value::has_secrets(&Config::default()));
 }
 
 #[test]
@@ -419,7 +419,7 @@ fn errors_about_servers_do_not_contain_passwords() {
         ("1", "must be a list of strings like [\"10.0.0.1:6379\"], not a number"),
         ("[1]", "must be a list of strings like [\"10.0.0.1:6379\"], not a list"),
         ("[\"h:1\", \"redis://secret\"]", ""),
-        ("[\"h:1\", \"rediss://:secret@h:2\"]", "cannot be used: server 2: TLS"),
+        ("[\"h:1\", \"http://:secret@h:2\"]", "cannot be used: server 2: "),
         ("[\"h:1\", \"h:1\"]", "cannot be used: `h:1` is given twice"),
     ] {
         let mut loader = Loader::<Config>::new();

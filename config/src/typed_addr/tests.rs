@@ -34,9 +34,7 @@ fn errors_name_the_cause() {
         ("cache:", "`cache:` is not an address"),
         ("", "`` is not an address"),
         ("redis://cache:1/2", "`cache:1/2` is not an address"),
-        ("rediss://cache", "TLS is not supported yet"),
         ("http://cache", "`http://` is not supported here"),
-        ("/run/redis.sock", "Unix sockets are not supported"),
         ("redis://:secret@cache", "cannot contain a user or a password"),
     ] {
         let error = Peer::SERVER.addr(text).unwrap_err().to_string();
@@ -80,4 +78,10 @@ proptest! {
         }
         let _ = (Peer::PROXY.listen_addr(&text), Peer::ZOOKEEPER.addrs(&text));
     }
+}
+
+#[test]
+fn a_server_may_have_tls_or_a_unix_socket() {
+    assert_eq!(Peer::server("rediss://cache").unwrap(), "rediss://cache:6379");
+    assert_eq!(Peer::server("/run/redis.sock").unwrap(), "/run/redis.sock");
 }

@@ -9,6 +9,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net::tls::Tls;
 use prost::Message;
 use tokio::sync::Mutex;
 use tokio::sync::mpsc;
@@ -22,7 +23,9 @@ use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
+use tonic::transport::ClientTlsConfig;
 use tonic::transport::Endpoint;
+use tonic::transport::Identity;
 use tonic_prost::ProstCodec;
 
 use super::messages::AuthenticateRequest;
@@ -185,17 +188,25 @@ impl Client {
     }
 }
 
-/// The settings for a server: `host:port`, or a URL with `http`.
+/// The settings for a server: `host:port`, or a URL.
 fn endpoint(addr: &str, timeouts: Timeouts) -> Result<Endpoint, Status> {
-    if addr.starts_with("https://") {
-        return Err(Status::invalid_argument("TLS is not supported: use `host:port`"));
-    }
-    let url = format!("http://{}", addr.strip_prefix("http://").unwrap_or(addr));
+    let tls = &Tls::installed().coordinator;
+    let has_tls = tls.is_enabled() || addr.starts_with("https://");
+    let place = addr.split_once("://").map_or(addr, |(_, place)| place);
+    let url = format!("{}://{place}", if has_tls { "https" } else { "http" });
     let invalid = |_| Status::invalid_argument(format!("`{addr}` is not `host:port`"));
+    let mut endpoint = Endpoint::from_shared(url).map_err(invalid)?;
+    if has_tls {
+        let mut config = ClientTlsConfig::new().timeout(timeouts.connect);
+        if let Some((cert, key)) = tls.identity_pem() {
+            config = config.identity(Identity::from_pem(cert, key));
+        }
+        let configured = endpoint.tls_config_with_verifier(config, Arc::new(tls.clone()));
+        endpoint = configured.map_err(|error| Status::from_error(error.into()))?;
+    }
     // Detects a server that hangs or a broken network within the session's timeout.
     let alive: Duration = timeouts.session / 3;
-    Ok(Endpoint::from_shared(url)
-        .map_err(invalid)?
+    Ok(endpoint
         .connect_timeout(timeouts.connect)
         .http2_keep_alive_interval(alive)
         .keep_alive_timeout(alive)

@@ -155,7 +155,7 @@ async fn etcd_is_found_in_a_list_of_addresses_and_urls() {
     let session = EtcdSession::connect(&addrs, None, CALM).await.unwrap();
     assert_eq!(session.read(&path("/absent")).await.unwrap(), None);
     let error = EtcdSession::connect(&format!("https://{}", world.addrs()), None, CALM).await;
-    assert!(error.unwrap_err().to_string().contains("TLS is not supported"));
+    assert!(error.is_err(), "this port has no TLS");
 }
 
 #[tokio::test]

@@ -135,6 +135,8 @@ impl Leader {
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
         problems.extend(control.read(problems::of_slots));
+        let own = control.settings.files.problems().into_iter();
+        problems.extend(own.map(|text| Problem::new("file", format!("the dashboard: {text}"))));
         problems
     }
 

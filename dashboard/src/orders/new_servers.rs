@@ -26,7 +26,7 @@ const CHAIN_MAX: usize = 8;
 
 /// Checks that a server answers and can belong to a group.
 pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), DashboardError> {
-    config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
+    config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
     let proxy =
         || Refusal::new(format!("{addr} is a proxy, not a server: name a Redis or Valkey server"));
     // A `codis-proxy` answers INFO like one of its servers.

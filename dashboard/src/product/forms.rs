@@ -86,7 +86,8 @@ fn replica_groups(product: &Product, group: u16, proxy: &Proxy) -> Vec<Vec<Strin
     else {
         return Vec::new();
     };
-    let host = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
+    let host =
+        |addr: &str| routing::host_and_port(addr).rsplit_once(':').map(|(host, _)| host.to_owned());
     let mut nearest = [Vec::new(), Vec::new(), Vec::new()];
     let can_read = |(place, server): &(usize, &GroupServer)| {
         #[cfg(feature = "sim")]

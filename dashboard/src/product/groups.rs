@@ -1,6 +1,7 @@
 //! Groups and their servers. The first server of a group is its primary.
 
 use coordinator::codis3::{Group, GroupId, GroupServer, PromotingState, SyncAction, SyncState};
+use routing::TLS_SCHEME;
 
 use super::{Product, ProductChange, Refusal};
 
@@ -80,7 +81,7 @@ impl Product {
         addr: &str,
         datacenter: &str,
     ) -> Result<ProductChange, Refusal> {
-        config::check_connectable(addr).map_err(|error| Refusal::new(error.to_string()))?;
+        config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
         if datacenter.chars().count() > DATACENTER_CHARS_MAX {
             return Err(Refusal::new("the name of the data center is too long"));
         }
@@ -88,6 +89,16 @@ impl Product {
             return Err(Refusal::new(format!("{addr} already belongs to group {}", other.id)));
         }
         let mut group = self.idle_group(id)?.clone();
+        // Servers name each other without a scheme.
+        if group
+            .servers
+            .iter()
+            .any(|one| one.addr.starts_with(TLS_SCHEME) != addr.starts_with(TLS_SCHEME))
+        {
+            return Err(Refusal::new(format!(
+                "either all servers of group {id} begin with `{TLS_SCHEME}`, or none"
+            )));
+        }
         group.servers.push(GroupServer {
             addr: addr.to_owned(),
             datacenter: datacenter.to_owned(),

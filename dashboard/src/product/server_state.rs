@@ -15,6 +15,9 @@ pub(crate) const SYNC_DELAY_FIELD: &str = "keyway_sync_delay";
 /// The field for the error with which a server refuses to change its role.
 pub(crate) const ROLE_REFUSAL_FIELD: &str = "keyway_role_refusal";
 
+/// The field for the scheme in the address of a server. The servers that it names have the same one.
+pub(crate) const SCHEME_FIELD: &str = "keyway_scheme";
+
 /// A replica that follows this address keeps its data and its history, because no server has the port.
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
@@ -205,14 +208,19 @@ impl ServerState {
 
 /// The address that a replica follows.
 pub(crate) fn followed(info: &ServerInfo) -> Option<String> {
-    Some(join(info.get("master_host")?, info.get("master_port")?))
+    Some(with_scheme(info, &join(info.get("master_host")?, info.get("master_port")?)))
+}
+
+fn with_scheme(info: &ServerInfo, addr: &str) -> String {
+    let scheme = info.get(SCHEME_FIELD).filter(|_| addr != PARKED);
+    format!("{}{addr}", scheme.map_or("", String::as_str))
 }
 
 fn replicas(info: &ServerInfo) -> Vec<(String, bool)> {
     let lines = (0..).map_while(|index| info.get(&format!("slave{index}")));
     lines
         .filter_map(|line| ListedReplica::parse(line))
-        .map(|one| (one.addr, one.is_online))
+        .map(|one| (with_scheme(info, &one.addr), one.is_online))
         .collect()
 }
 

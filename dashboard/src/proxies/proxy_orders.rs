@@ -121,7 +121,7 @@ async fn refresh(
     if is_behind { control.stamp(proxy).await } else { Ok(()) }
 }
 
-/// The proxies that were refused, do not answer, or have no lease.
+/// The proxies that were refused, do not answer, have no lease, or have invalid files.
 pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
     let missing = control.leases.missing();
     let problem = |proxy: &Proxy| {
@@ -145,6 +145,14 @@ pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
     };
     let mut problems = control.refused_proxies.problems();
     control.read(|product| problems.extend(product.proxies().into_iter().filter_map(problem)));
+    control.read(|product| {
+        for proxy in product.proxies() {
+            let stats = last.proxies.get(&proxy.token).and_then(|one| one.answer.as_ref().ok());
+            let text =
+                |text| Problem::new("file", format!("the proxy {}: {text}", proxy.admin_addr));
+            problems.extend(stats.into_iter().flat_map(|stats| &stats.problems).map(text));
+        }
+    });
     problems
 }
 

@@ -69,6 +69,7 @@ impl Wanted {
 
 /// Resolves the name of a server, because Sentinels need IP addresses.
 pub(crate) async fn resolve(addr: &str) -> Option<SocketAddr> {
+    let addr = routing::host_and_port(addr);
     match addr.parse() {
         Ok(addr) => Some(addr),
         Err(_) => lookup_host(addr).await.ok()?.next(),

@@ -63,7 +63,8 @@ impl Servers {
             NewRole::Replica(primary) => Some(primary),
             NewRole::Parked => Some(PARKED),
         };
-        let (host, port) = primary.and_then(|addr| addr.rsplit_once(':')).unwrap_or(("NO", "ONE"));
+        let place = primary.map(routing::host_and_port);
+        let (host, port) = place.and_then(|addr| addr.rsplit_once(':')).unwrap_or(("NO", "ONE"));
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if role != NewRole::Parked {
             add_credentials(client, &self.credentials).await?;

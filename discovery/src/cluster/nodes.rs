@@ -38,7 +38,7 @@ type Ranges = Vec<(SlotId, SlotId)>;
 pub fn from_groups(groups: &Value, slots: &Value, asked: &BackendAddr) -> Option<Vec<Group>> {
     let mut owners = owners(slots)?;
     let mut found = Vec::new();
-    let are_ports_unique = are_ports_unique(groups.as_array()?);
+    let are_ports_unique = are_ports_unique(groups.as_array()?, asked);
     for group in groups.as_array()? {
         found.extend(groups_of(group, &mut owners, asked, are_ports_unique)?);
     }
@@ -47,13 +47,19 @@ pub fn from_groups(groups: &Value, slots: &Value, asked: &BackendAddr) -> Option
 }
 
 /// Whether the port alone identifies a node. Otherwise the nodes cannot all be reached through one host.
-fn are_ports_unique(groups: &[Value]) -> bool {
+fn are_ports_unique(groups: &[Value], asked: &BackendAddr) -> bool {
     let nodes = groups.iter().filter_map(|group| field(group, "nodes")?.as_array()).flatten();
     let mut ips = BTreeMap::new();
     nodes.filter(|node| field(node, "health").and_then(Value::as_str) != Some("fail")).all(|node| {
-        let (port, ip) = (field(node, "port").and_then(Value::as_integer), field(node, "ip"));
+        let (port, ip) = (port_of(node, asked), field(node, "ip"));
         *ips.entry(port).or_insert(ip) == ip
     })
+}
+
+/// The port of a node for connections like that to `asked`. Behind a tunnel, a node does not know that they have TLS.
+fn port_of(node: &Value, asked: &BackendAddr) -> Option<i64> {
+    let port = |name| field(node, name).and_then(Value::as_integer).filter(|port| *port > 0);
+    port("tls-port").filter(|_| net::socket::uses_tls(asked)).or_else(|| port("port"))
 }
 
 /// The slots of each node by its id.
@@ -86,8 +92,7 @@ fn groups_of(
             Some("") if are_ports_unique => None,
             _ => text("ip"),
         };
-        let port = field(node, "port").and_then(Value::as_integer);
-        let Some(addr) = addr(host, port, asked) else { continue };
+        let Some(addr) = addr(host, port_of(node, asked), asked) else { continue };
         if let Some(zone) = text("availability-zone").filter(|zone| !zone.is_empty()) {
             zones.insert(addr.clone(), zone.to_owned());
         }

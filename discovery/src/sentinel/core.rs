@@ -89,9 +89,8 @@ pub(super) fn switches(table: &SlotTable, primaries: &Primaries) -> Vec<PrimaryS
         primary.into_iter().chain(source)
     });
     let wrong = named.filter_map(|(group, old)| {
-        let new = primaries.get(&group)?;
-        let switch = || PrimarySwitch { group, old: old.clone(), new: new.clone() };
-        (old != new).then(switch)
+        let new = primaries.get(&group)?.with_tls(old.is_tls());
+        (*old != new).then(|| PrimarySwitch { group, old: old.clone(), new })
     });
     wrong.filter(|switch| seen.insert(switch.clone())).collect()
 }

@@ -67,3 +67,24 @@ fn keys_that_are_not_text_are_found() {
     let found: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(found["slot"], slot);
 }
+
+#[test]
+fn names_can_be_hashed_or_hidden() {
+    let server = RedisServer::start();
+    for (mode, shown) in [("hash", "\"#"), ("hide", "(hidden)")] {
+        let options = KeywayProxy::options().config(&format!("key_names = \"{mode}\""));
+        let proxy = options.config("slowlog_log_slower_than = 0").over([&server]).start();
+        let (mut client, mut admin) = (proxy.client(), proxy.admin());
+        wait_until("the key is hot", DEADLINE, || {
+            (0..50).for_each(|_| drop(client.command(&["GET", "token:s3cret"])));
+            let page = admin.get("/keyway/hotkeys").text();
+            if page.contains(shown) { Ok(()) } else { Err(page) }
+        });
+        for path in
+            ["/metrics", "/keyway/hotkeys", "/keyway/live", "/keyway/stats", "/keyway/history"]
+        {
+            let page = admin.get(path);
+            assert!(page.status == 200 && !page.text().contains("s3cret"), "{}", page.text());
+        }
+    }
+}

@@ -7,6 +7,7 @@ mod admin_cli;
 mod admin_orders;
 mod admin_security;
 mod admin_waits;
+mod audit_log;
 mod expected_primaries;
 mod key_names;
 mod metrics;

@@ -46,12 +46,12 @@ impl Scene {
     }
 }
 
-fn ask(client: &mut RawClient, line: &str) -> String {
+pub(crate) fn ask(client: &mut RawClient, line: &str) -> String {
     client.text(&line.split(' ').collect::<Vec<_>>())
 }
 
 #[track_caller]
-fn check(client: &mut RawClient, line: &str, start: &str) {
+pub(crate) fn check(client: &mut RawClient, line: &str, start: &str) {
     let reply = ask(client, line);
     assert!(reply.starts_with(start), "{line}: {reply}");
 }
@@ -93,8 +93,8 @@ fn each_request_of_a_pipeline_has_its_own_verdict() {
 fn requests_that_cannot_be_checked_need_a_user_without_restrictions() {
     let scene = Scene::start(SETTINGS, "~{a}1 &* +@all");
     let mut client = scene.log_in("alice secret");
-    let allowed = ["EVAL return(1) 0", "SORT {a}1 GET {a}*", "PROXY SLOT b"];
-    for line in allowed.iter().chain(&["FCALL_RO f 0", "EVALSHA 0 0", "REPLCONF capa eof"]) {
+    let allowed = ["SORT {a}1 GET {a}*", "PROXY SLOT b"];
+    for line in allowed.iter().chain(&["REPLCONF capa eof"]) {
         check(&mut client, line, "-NOPERM the proxy cannot check");
     }
     check(&mut client, "CLIENT SETINFO lib-name x", "+OK");
@@ -152,6 +152,26 @@ fn clients_are_disconnected_when_their_users_lose_access() {
     check(&mut operator, "CLIENT KILL USER alice", ":1");
     check(&mut operator, "CLIENT KILL USER b", ":0");
     check(&mut operator, "CLIENT KILL USER a", "-ERR No such user");
+}
+
+#[test]
+fn changes_on_the_servers_apply_soon_and_those_through_the_proxy_at_once() {
+    let scene = Scene::start(SETTINGS, "~* +@all");
+    let (mut client, mut operator) = (scene.log_in("alice secret"), scene.log_in("outer"));
+    let checks = || scene.servers.iter().map(|it| it.calls("acl|dryrun")).sum::<u64>();
+    wait_until("the proxy decides alone", DEADLINE, || {
+        let before = checks();
+        client.send("GET a\r\nINCR b\r\n".repeat(50));
+        client.read_replies(100);
+        if checks() - before < 10 { Ok(()) } else { Err(checks() - before) }
+    });
+    check(&mut operator, "ACL SETUSER alice -incr", "+OK");
+    check(&mut client, "INCR b", "-NOPERM");
+    check(&mut client, "GET a", "$-1");
+    scene.on_servers("ACL SETUSER alice -get");
+    wait_until("the change applies", DEADLINE, || {
+        ask(&mut client, "GET a").starts_with("-NOPERM").then_some(()).ok_or("it is allowed")
+    });
 }
 
 #[test]
@@ -287,7 +307,7 @@ fn a_request_that_has_waited_after_its_check_is_checked_again() {
         let info = ask(&mut operator, "INFO clients");
         if info.contains("blocked_clients:1") { Ok(()) } else { Err(info) }
     });
-    scene.on_servers("ACL SETUSER alice -set");
+    check(&mut operator, "ACL SETUSER alice -set", "+OK");
     // Longer than a verdict is valid.
     check(&mut scene.servers[0].client(), "BLPOP empty 0.3", "*-1");
     check(&mut operator, "CLIENT UNPAUSE", "+OK");
@@ -325,7 +345,9 @@ fn users_of_valkey_only_access_their_databases() {
         let is_denied = replies.iter().all(|reply| reply.starts_with("-NOPERM"));
         assert!(is_denied || replies[0] == replies[1], "{line}: {replies:?}");
     }
-    check(&mut client, "EVAL return(1) 0", "-NOPERM the proxy cannot check");
+    check(&mut client, "EVAL return(1) 0", ":1");
+    let denied = ask(&mut client, "EVAL redis.call('select',0);return(redis.call('get','a')) 0");
+    assert!(denied.starts_with('-') && denied.contains("database"), "{denied}");
 }
 
 #[test]

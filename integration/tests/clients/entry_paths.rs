@@ -10,10 +10,12 @@ use integration::{KeywayProxy, RedisServer};
 const PLAIN: [&str; 6] = ["GET k#", "GET k#", "SET k# #", "INCR k#", "LPUSH k# 1", "GET secret"];
 
 /// Requests that change what the stages do with later ones, and others that need a stage.
-const OTHERS: [&str; 20] = [
+const OTHERS: [&str; 22] = [
     "AUTH password",
     "AUTH password",
     "AUTH reader word",
+    "AUTH writer word",
+    "EVAL return(1) 1 k#",
     "RESET",
     "MULTI",
     "EXEC",
@@ -63,6 +65,9 @@ fn counts(proxy: &KeywayProxy) -> Vec<String> {
 
 #[test]
 fn both_paths_give_the_same_replies_and_counts() {
+    let users = tempfile::NamedTempFile::new().expect("make a file");
+    let rules = "user writer on >word %W~k* %R~k1 +@all -incr";
+    std::fs::write(users.path(), rules).expect("write the users");
     for dialect in ["redis", "codis"] {
         let servers = [(); 2].map(|()| RedisServer::start());
         let [fast, staged] = servers.each_ref().map(|server| {
@@ -76,6 +81,7 @@ fn both_paths_give_the_same_replies_and_counts() {
             options
                 .config("session_auth = \"password\"")
                 .config("session_acl_users = true")
+                .config(&format!("acl_file = \"{}\"", users.path().display()))
                 .config("operator_commands = true")
                 // A client that tracks keys has its own connection, which ends with it.
                 .allow_log("backend connection closed with requests in flight")

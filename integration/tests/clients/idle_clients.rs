@@ -1,6 +1,6 @@
 //! Clients that have been idle for ten seconds: the proxy ends their sessions, and they notice nothing.
 
-use integration::{DEADLINE, KeywayProxy, RawClient, TwoGroups, wait_until};
+use integration::{Authority, DEADLINE, KeywayProxy, RawClient, TwoGroups, wait_until};
 use serde_json::Value;
 
 /// Ten seconds, and the time to end all sessions.
@@ -56,9 +56,12 @@ fn idle_clients_keep_their_state_and_can_be_listed_and_closed() {
 }
 
 #[test]
-fn an_idle_acl_user_keeps_its_permissions() {
-    let groups = TwoGroups::with(KeywayProxy::options().config("operator_commands = true"));
-    let mut client = groups.client();
+fn an_idle_acl_user_keeps_its_permissions_and_its_encryption() {
+    let authority = Authority::make();
+    let own = authority.issue("proxy");
+    let groups =
+        TwoGroups::with(KeywayProxy::options().config("operator_commands = true").tls(0, &own));
+    let mut client = groups.proxy.tls_client(&own);
     client.command(&["ACL", "SETUSER", "alice", "on", ">secret", "~a", "+get"]);
     assert_eq!(client.text(&["AUTH", "alice", "secret"]), "+OK\r\n");
     wait_for_idle(&groups.proxy, 1);

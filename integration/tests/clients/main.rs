@@ -2,6 +2,8 @@
 //!
 //! One binary for all modules, which takes less time to build than one per file.
 
+mod acl_file;
+mod acl_rules;
 mod acl_users;
 mod bad_input;
 mod big_values;
@@ -55,7 +57,10 @@ mod sentinels;
 mod service_discovery;
 mod service_replacement;
 mod smoke;
+mod sockets;
 mod strange_servers;
+mod tls;
+mod tls_servers;
 mod transactions;
 mod unread_replies;
 mod written_replicas;

@@ -27,13 +27,13 @@ fn folder() -> PathBuf {
     folder
 }
 
-fn python(program: &str) -> Command {
+pub(crate) fn python(program: &str) -> Command {
     let mut command = Command::new(folder().join("python/bin/python"));
     command.arg(format!("{}/clients/{program}", env!("CARGO_MANIFEST_DIR")));
     command
 }
 
-fn node(program: &str) -> Command {
+pub(crate) fn node(program: &str) -> Command {
     let mut command = Command::new("node");
     command.args(["--preserve-symlinks", "--preserve-symlinks-main"]);
     command.arg(folder().join("node").join(program));

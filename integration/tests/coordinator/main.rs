@@ -15,3 +15,4 @@ mod old_command_lines;
 mod old_migration;
 mod old_migration_chaos;
 mod served_sessions;
+mod tls;

@@ -1,8 +1,12 @@
 //! Users and their roles.
 
+use std::fs;
+use std::time::Duration;
+
 use integration::admin::HttpReply;
 use integration::proxy::command;
-use integration::{KeywayDashboard, RedisServer};
+use integration::{DEADLINE, Deadline, KeywayDashboard, RedisServer};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::codis_api::xauth;
@@ -85,4 +89,44 @@ fn the_tools_of_codis_need_no_user_if_they_are_admitted() {
     through_codis_fe(&dashboard, "fe.example", "PUT", &create).expect_ok();
     let cause = through_codis_fe(&dashboard, "other.example", "GET", "/topom").cause();
     assert!(cause.contains("open codis-fe by its IP address, or add its name"), "{cause}");
+}
+
+#[test]
+fn passwords_can_be_hashes_in_a_file_and_changes_are_audited() {
+    let (dir, server) = (TempDir::new().expect("make a folder"), RedisServer::start());
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    fs::write(path("password"), "hunter2\n").expect("write");
+    let input = fs::File::open(path("password")).expect("open");
+    let hash = command(dir.path()).arg("hash-password").stdin(input).output().expect("run").stdout;
+    let hash = String::from_utf8(hash).expect("text");
+    assert!(hash.starts_with("$argon2id$"), "{hash}");
+    fs::write(path("users"), format!("alice:operator:{hash}bob:viewer:other\n")).expect("write");
+    let variables = [("USERS_FILE", "users"), ("AUDIT_LOG_FILE", "audit")]
+        .map(|(name, file)| (format!("KEYWAY_DASHBOARD_{name}"), path(file)));
+    let dashboard = KeywayDashboard::with_variables(dir.path(), variables);
+    let run = |login: &str, line: &str| {
+        fs::write(path("login"), login).expect("write");
+        let line = format!("admin --dashboard {} {line}", dashboard.addr());
+        let mut command = command(dir.path());
+        command.args(line.split(' ')).env("KEYWAY_LOGIN_FILE", path("login"));
+        command.output().expect("run keyway").status.success()
+    };
+    let add = format!("group add {}", server.addr());
+    assert!(!run(&format!("alice:{}", hash.trim()), &add));
+    assert!(!run("bob:other", &add));
+    assert!(run("alice:hunter2", &add) && run("alice:hunter2", "status"));
+    let audit = fs::read_to_string(path("audit")).expect("read");
+    assert!(!audit.contains("hunter2") && !audit.contains("argon2"), "{audit}");
+    let lines: Vec<Value> =
+        audit.lines().map(|it| serde_json::from_str(it).expect("JSON")).collect();
+    let results = lines.iter().map(|line| format!("{} {}", line["user"], line["result"]));
+    let expected = [r#""alice" "refused""#, r#""bob" "refused""#, r#""alice" "ok""#];
+    assert_eq!(Vec::from_iter(results), expected, "{audit}");
+    for line in lines.iter().skip(1) {
+        assert_eq!(line["details"]["addrs"][0], server.addr().to_string());
+    }
+    let time = Deadline::after(DEADLINE);
+    let guess = "Authorization: Basic Ym9iOndyb25n";
+    assert_eq!(dashboard.client().request("GET", "/", &[guess], b"").status, 401);
+    assert!(time.elapsed() >= Duration::from_millis(200), "guesses are slowed down");
 }

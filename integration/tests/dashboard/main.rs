@@ -30,3 +30,4 @@ mod restarts;
 mod roles;
 mod scene;
 mod sentinels;
+mod tls;

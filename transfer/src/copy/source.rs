@@ -188,6 +188,7 @@ impl CopySource {
         let info = self.transfer.connect(self.conn.addr()).await?.info("replication").await?;
         let online = listed_replicas(&info).filter(|replica| replica.is_online);
         let addrs = online.filter_map(|replica| replica.addr.parse::<BackendAddr>().ok());
+        let addrs = addrs.map(|addr| addr.with_tls(self.conn.addr().is_tls()));
         for addr in addrs.filter(|addr| !is_excluded(addr)) {
             let asked = async { self.transfer.connect(&addr).await?.info("replication").await };
             if matches!(timeout(REPLICA_TIMEOUT, asked).await, Ok(Ok(own)) if is_current(&own, &info))

@@ -13,6 +13,8 @@
 //! * the questions of the leading dashboard, which prove the same;
 //! * with `codis_tools`, the API of Codis: its tools cannot sign in.
 
+use std::time::Duration;
+
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::header::{AUTHORIZATION, HeaderName, WWW_AUTHENTICATE};
@@ -24,10 +26,16 @@ use admin_api::liveness::LIVENESS_PATH;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use config::{User, UserRole};
+use tokio::time::sleep;
 
 use super::DashboardAdmin;
+use super::passwords::Passwords;
+use crate::audit;
+use crate::commands::read;
 use crate::reply::Refusal;
-use crate::security::{guess, header, log_refusal};
+use crate::security::{guess, header, log_refusal, may_guess, note_guess};
+
+const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(250);
 
 const OPEN_PATHS: [&str; 4] = ["/healthz", "/readyz", "/api/topom/model", LIVENESS_PATH];
 const REGISTRATION: [&str; 2] = ["/api/topom/proxy/online/", "/api/topom/proxy/offline/"];
@@ -43,51 +51,45 @@ pub(super) struct SignedIn(pub(super) String);
 /// # Errors
 /// Those of the request itself.
 pub(super) async fn check(
-    request: ServiceRequest,
+    mut request: ServiceRequest,
     next: Next<impl MessageBody + 'static>,
 ) -> Result<ServiceResponse<BoxBody>, actix_web::Error> {
-    let http = request.request();
-    if let Some(admin) = http.app_data::<web::Data<DashboardAdmin>>().cloned() {
-        match permission(http, &admin) {
-            Ok(Some(name)) => {
-                http.extensions_mut().insert(SignedIn(name));
-            }
-            Ok(None) => {}
-            Err(response) => return Ok(request.into_response(*response)),
+    let admin = request.app_data::<web::Data<DashboardAdmin>>().cloned();
+    if let Some(admin) = admin.filter(|admin| !is_open(request.request(), admin)) {
+        let Some(user) = signed_in(request.request(), &admin).await else {
+            log_refusal(
+                request.request(),
+                &admin.log,
+                "sign-in",
+                &Refusal::new("wrong user or password"),
+            );
+            let text = "401 sign in with the name and the password of a user\n";
+            let challenge = (WWW_AUTHENTICATE, "Basic realm=\"Keyway\", charset=\"UTF-8\"");
+            let response =
+                HttpResponse::build(StatusCode::UNAUTHORIZED).insert_header(challenge).body(text);
+            return Ok(request.into_response(response));
+        };
+        if user.role == UserRole::Viewer && !matches!(*request.method(), Method::GET | Method::HEAD)
+        {
+            let refusal = Refusal::new(format!("the user `{}` may only read", user.name));
+            log_refusal(request.request(), &admin.log, "change", &refusal);
+            // The audit log shows what was requested.
+            let body = request.extract::<web::Payload>().await?;
+            let _ = read(request.request(), body).await;
+            return Ok(request.error_response(refusal));
         }
+        request.extensions_mut().insert(SignedIn(user.name.clone()));
     }
     next.call(request).await.map(ServiceResponse::map_into_boxed_body)
 }
 
-/// The name of the user; `None` if none is needed.
-fn permission(
-    request: &HttpRequest,
-    admin: &DashboardAdmin,
-) -> Result<Option<String>, Box<HttpResponse>> {
+/// Whether a request needs no user.
+fn is_open(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
     let path = request.path();
-    let is_open = admin.users.is_empty()
+    admin.users.is_empty()
         || OPEN_PATHS.contains(&path)
         || is_registration(request, admin)
-        || (admin.has_codis_tools && is_codis_api(path));
-    if is_open {
-        return Ok(None);
-    }
-    let user =
-        credentials(request).and_then(|(name, password)| find(request, admin, &name, &password));
-    let Some(user) = user else {
-        log_refusal(request, &admin.log, "sign-in", &Refusal::new("wrong user or password"));
-        let text = "401 sign in with the name and the password of a user\n";
-        let challenge = (WWW_AUTHENTICATE, "Basic realm=\"Keyway\", charset=\"UTF-8\"");
-        let response =
-            HttpResponse::build(StatusCode::UNAUTHORIZED).insert_header(challenge).body(text);
-        return Err(Box::new(response));
-    };
-    let is_reading = matches!(*request.method(), Method::GET | Method::HEAD);
-    if user.role == UserRole::Viewer && !is_reading {
-        let text = format!("the user `{}` may only read", user.name);
-        return Err(Box::new(actix_web::ResponseError::error_response(&Refusal::new(text))));
-    }
-    Ok(Some(user.name.clone()))
+        || (admin.has_codis_tools && is_codis_api(path))
 }
 
 /// Whether a path belongs to the API of Codis.
@@ -105,16 +107,21 @@ fn is_registration(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
     guess(request, || proof.matches(given.as_bytes())) == Some(true)
 }
 
-/// Wrong passwords are limited for each address.
-fn find<'a>(
-    request: &HttpRequest,
-    admin: &'a DashboardAdmin,
-    name: &str,
-    password: &str,
-) -> Option<&'a User> {
-    let user = admin.users.iter().find(|user| user.name == name);
-    let is_right = || user.is_some_and(|user| user.password.matches(password.as_bytes()));
-    user.filter(|_| guess(request, is_right) == Some(true))
+/// Wrong passwords are limited for each address, and answered late.
+async fn signed_in<'a>(request: &HttpRequest, admin: &'a DashboardAdmin) -> Option<&'a User> {
+    let (name, password) = credentials(request)?;
+    audit::note(request, |notes| notes.user.clone_from(&name));
+    let Some(passwords) = request.app_data::<web::Data<Passwords>>().filter(|_| may_guess(request))
+    else {
+        note_guess(request, None);
+        return None;
+    };
+    let is_valid = passwords.is_valid(&admin.users, &name, &password, || may_guess(request)).await;
+    note_guess(request, Some(is_valid));
+    if !is_valid {
+        sleep(WRONG_PASSWORD_DELAY).await;
+    }
+    admin.users.iter().find(|user| is_valid && user.name == name)
 }
 
 /// The name and the password of basic authentication.

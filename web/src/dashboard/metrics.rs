@@ -12,19 +12,21 @@ use super::report::report;
 use super::{ACTOR_TIMEOUT, DashboardAdmin};
 use crate::metrics::CONTENT_TYPE;
 use crate::metrics::product::{Leadership, render};
+use crate::metrics::security::SecurityView;
 use crate::reply::{Refusal, Response};
 
 /// See the module.
 pub(super) async fn page(admin: Data<DashboardAdmin>) -> Response {
     let role = admin.dashboard.send(QueryOverview).timeout(ACTOR_TIMEOUT).await;
+    let security = SecurityView::now(&admin.files, admin.audit.as_deref());
     let text = match role.map_err(|_| Refusal::new("the dashboard did not respond in time"))? {
         DashboardRole::Leading(overview) => {
             let model = &admin.model;
             let report = report(&overview, &model.product_name, &model.admin_addr);
             let leadership = Leadership { epoch: overview.epoch, requests: overview.requests };
-            render(Some((&report, leadership)))
+            render(Some((&report, leadership)), &security)
         }
-        DashboardRole::Following(_) | DashboardRole::Searching(..) => render(None),
+        DashboardRole::Following(_) | DashboardRole::Searching(..) => render(None, &security),
     };
     Ok(HttpResponse::build(StatusCode::OK).content_type(CONTENT_TYPE).body(text))
 }

@@ -179,7 +179,7 @@ fn show_as_replica(info: &mut ServerInfo, primary: &str) {
         let down = if down < DOWN_SECONDS_MAX { down } else { 0 };
         info.insert(DOWN_SECONDS.to_owned(), down.to_string());
     }
-    let (host, port) = primary.rsplit_once(':').unwrap_or_default();
+    let (host, port) = routing::host_and_port(primary).rsplit_once(':').unwrap_or_default();
     let fields = [
         ("master_addr", primary),
         ("master_host", host),

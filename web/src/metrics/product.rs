@@ -7,6 +7,7 @@ use admin_api::product::{FailoverReport, MigrationReport, ProductReport, ServerR
 use dashboard::RequestCounts;
 
 use super::exposition::Exposition;
+use super::security::SecurityView;
 use super::table::{BUILD_INFO, Kind, Metric, metrics};
 
 metrics! {
@@ -48,7 +49,10 @@ pub(crate) struct Leadership {
 }
 
 /// The metrics of a leader, or of another dashboard.
-pub(crate) fn render(leading: Option<(&ProductReport, Leadership)>) -> String {
+pub(crate) fn render(
+    leading: Option<(&ProductReport, Leadership)>,
+    security: &SecurityView,
+) -> String {
     let mut text = Exposition::default();
     text.family(&BUILD_INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
     text.single(&LEADER, u8::from(leading.is_some()));
@@ -66,6 +70,7 @@ pub(crate) fn render(leading: Option<(&ProductReport, Leadership)>) -> String {
         proxies(&mut text, product);
         migrations(&mut text, product);
     }
+    security.write(&mut text);
     text.finish()
 }
 

@@ -5,7 +5,7 @@
 
 use std::fmt::Write as _;
 
-use super::product;
+use super::{product, security};
 
 /// The type of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +78,12 @@ metrics! {
     COMPRESSED: Counter, "keyway_compressed_values_total", [], "Values that were compressed before they were stored.";
     COMPRESSION_SAVED: Counter, "keyway_compression_saved_bytes_total", [], "Bytes by which compressed values became smaller.";
     WRONG_PASSWORDS: Counter, "keyway_client_wrong_passwords_total", [], "Failed authentications of clients with AUTH or HELLO.";
+    HANDSHAKES_FAILED: Counter, "keyway_handshakes_failed_total", [], "Connections of clients whose TLS handshake or header of the PROXY protocol has failed.";
+    USER_CLIENTS: Gauge, "keyway_user_clients", ["user"], "Clients that are logged in as an ACL user.";
+    USER_REQUESTS: Counter, "keyway_user_requests_total", ["user"], "Their requests.";
+    USER_DENIED: Counter, "keyway_user_requests_denied_total", ["user"], "Those that the rules of the user have not allowed.";
+    USER_DELAYS: Counter, "keyway_user_delays_total", ["user"], "How often one of its clients has waited because of user_max_requests.";
+    USER_REFUSED: Counter, "keyway_user_logins_refused_total", ["user"], "Logins that were refused because of user_max_connections.";
     RECEIVED: Counter, "keyway_client_received_bytes_total", [], "Bytes read from clients.";
     SENT: Counter, "keyway_client_sent_bytes_total", [], "Bytes written to clients.";
     REQUESTS: Counter, "keyway_requests_total", [], "Received requests, including refused and failed ones.";
@@ -137,9 +143,19 @@ metrics! {
 /// The documentation of all metrics in Markdown.
 #[must_use]
 pub fn describe() -> String {
-    let [proxy, deprecated, product] = [ALL, DEPRECATED, product::ALL].map(rows);
-    [INTRODUCTION, &proxy, DEPRECATED_INTRODUCTION, &deprecated, PRODUCT_INTRODUCTION, &product]
-        .concat()
+    let [proxy, deprecated, product, both] =
+        [ALL, DEPRECATED, product::ALL, security::ALL].map(rows);
+    let both = format!("\n## Proxies and dashboards\n\n{both}");
+    [
+        INTRODUCTION,
+        &proxy,
+        DEPRECATED_INTRODUCTION,
+        &deprecated,
+        PRODUCT_INTRODUCTION,
+        &product,
+        &both,
+    ]
+    .concat()
 }
 
 fn rows(metrics: &[Metric]) -> String {

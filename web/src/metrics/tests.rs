@@ -84,6 +84,9 @@ fn view() -> View {
         }],
         mover: admin_api::moves::MoverReport::default(),
         coordinator: Some(report()),
+        security: security::SecurityView::default(),
+        handshakes_failed: 0,
+        users: Vec::new(),
     }
 }
 
@@ -111,13 +114,14 @@ fn every_metric_has_one_header_before_its_samples() {
             assert_eq!(family_of(line), current, "{line}");
         }
     }
-    let all: BTreeSet<_> = ALL.iter().chain(DEPRECATED).map(|metric| metric.name).collect();
+    let all: BTreeSet<_> =
+        ALL.iter().chain(DEPRECATED).chain(security::ALL).map(|metric| metric.name).collect();
     assert_eq!(seen, all);
 }
 
 #[test]
 fn names_follow_the_conventions_of_prometheus() {
-    for metric in ALL.iter().chain(DEPRECATED).chain(product::ALL) {
+    for metric in ALL.iter().chain(DEPRECATED).chain(product::ALL).chain(security::ALL) {
         let is_plain = |text: &str| text.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
         let has_prefix = PREFIXES.iter().any(|prefix| metric.name.starts_with(prefix));
         assert!(has_prefix && is_plain(metric.name), "{}", metric.name);
@@ -227,7 +231,7 @@ fn names_in(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn the_dashboard_and_the_alerts_use_existing_metrics() {
-    let known: BTreeSet<_> = ALL.iter().map(|metric| metric.name).collect();
+    let known: BTreeSet<_> = ALL.iter().chain(security::ALL).map(|metric| metric.name).collect();
     let of_product: BTreeSet<_> = product::ALL.iter().map(|metric| metric.name).collect();
     for (file, text, known) in [
         ("keyway.json", include_str!("../../../docs/grafana/keyway.json"), &known),
@@ -272,7 +276,7 @@ fn the_product_metrics_follow_the_state_of_the_product() {
     };
     let leadership =
         product::Leadership { epoch: 3, requests: dashboard::RequestCounts { done: 4, failed: 1 } };
-    let text = product::render(Some((&product, leadership)));
+    let text = product::render(Some((&product, leadership)), &security::SecurityView::default());
     for line in [
         "keyway_dashboard_leader 1",
         "keyway_product_epoch 3",
@@ -286,8 +290,12 @@ fn the_product_metrics_follow_the_state_of_the_product() {
     }
     assert!(!text.contains("keyway_product_server_keys{group=\"2\""), "{text}");
     let headers = text.lines().filter(|line| line.starts_with("# TYPE")).count();
-    assert_eq!(headers, product::ALL.len() + 1, "all metrics and the version");
-    assert!(!product::render(None).contains("keyway_product"));
+    assert_eq!(
+        headers,
+        product::ALL.len() + security::ALL.len() + 1,
+        "all metrics and the version"
+    );
+    assert!(!product::render(None, &security::SecurityView::default()).contains("keyway_product"));
 }
 
 #[test]

@@ -73,6 +73,7 @@ pub(super) mod samples {
             backend: BackendPolicy::default(),
             runtime: Some(Runtime::of(&usage, 2, 77)),
             registration: None,
+            problems: Vec::new(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The commands of newer servers that the other data files do not contain.
 //!
-//! Only facts are kept: name, arity, flags, key positions, first version and group. The documentation
+//! Only facts are kept: name, arity, flags, ACL categories, key positions, first version and group. The documentation
 //! of these servers has other licenses.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,8 +15,7 @@ use super::{Server, collect, field, take_field};
 /// The proxy has its own HOTKEYS, which parses its subcommands itself.
 const OWN_SUBCOMMANDS: &str = "hotkeys|";
 
-/// The indexes of the ACL categories, the tips and the key specs in an entry of `COMMAND`.
-const CATEGORIES: usize = 6;
+/// The indexes of the tips and the key specs in an entry of `COMMAND`.
 const TIPS: usize = 7;
 const KEY_SPECS: usize = 8;
 
@@ -57,9 +56,7 @@ pub(super) fn data_file(folder: &Path, programs: &[PathBuf]) -> Result<String> {
 /// The line of a command without any documentation.
 fn facts(name: &str, product: &str, mut entry: Value) -> Option<String> {
     let mut info = entry.get_mut("info")?.take();
-    for index in [CATEGORIES, TIPS] {
-        *info.get_mut(index)? = json!([]);
-    }
+    *info.get_mut(TIPS)? = json!([]);
     for spec in info.get_mut(KEY_SPECS)?.get_mut("set")?.as_array_mut()? {
         take_field(spec, "$notes");
     }

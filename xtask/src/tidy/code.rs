@@ -8,8 +8,8 @@ use super::source::Source;
 use super::source::Token;
 
 /// Crates without I/O, clocks and actors.
-const PURE: [&str; 7] =
-    ["resp", "rdb", "command", "routing", "samaritan", "compression", "hot_keys"];
+const PURE: [&str; 8] =
+    ["acl", "resp", "rdb", "command", "routing", "samaritan", "compression", "hot_keys"];
 
 /// What these crates must not use.
 const IMPURE: [&[&str]; 7] = [
@@ -36,8 +36,9 @@ const STARTERS: [&str; 6] = [
 const START_FUNCTIONS: [&str; 4] = ["start", "start_default", "start_in_arbiter", "create"];
 
 /// The crates of the proxy itself, without tests and tools.
-const PRODUCT: [&str; 18] = [
+const PRODUCT: [&str; 19] = [
     "src",
+    "acl",
     "actors",
     "admin_api",
     "command",

@@ -10,7 +10,7 @@ use super::source::Tree;
 
 /// The allowed dependencies between crates, as in `ARCHITECTURE.md`. The tools (`bench`, `fuzz`,
 /// `xtask`) are not restricted.
-const DIRECTIONS: [(&str, &[&str]); 20] = [
+const DIRECTIONS: [(&str, &[&str]); 21] = [
     (
         "keyway",
         &[
@@ -46,7 +46,7 @@ const DIRECTIONS: [(&str, &[&str]); 20] = [
     ("mover", &["transfer", "admin_api", "net", "routing", "config"]),
     // Its tests start real servers with the fixtures of `integration`.
     ("transfer", &["admin_api", "net", "command", "rdb", "resp", "routing", "integration"]),
-    ("admin_api", &["routing", "config"]),
+    ("admin_api", &["net", "routing", "config"]),
     // The tests need a command table for the settings of a worker.
     (
         "discovery",
@@ -62,10 +62,12 @@ const DIRECTIONS: [(&str, &[&str]); 20] = [
             "samaritan",
         ],
     ),
-    ("actors", &["net", "routing", "command", "compression", "resp", "config", "hot_keys"]),
+    // Its tests frame requests.
+    ("acl", &["command", "resp"]),
+    ("actors", &["acl", "net", "routing", "command", "compression", "resp", "config", "hot_keys"]),
     ("net", &["resp", "routing", "config"]),
     ("command", &["resp", "routing"]),
-    ("coordinator", &["routing"]),
+    ("coordinator", &["net", "routing"]),
     ("compression", &[]),
     ("config", &[]),
     ("hot_keys", &[]),

@@ -1,53 +1,18 @@
-//! Reads the reply to ACL GETUSER: whether a password is valid, and whether the user has any restrictions.
+//! Reads the reply to ACL GETUSER.
 //!
-//! Pure. The proxy does not evaluate permissions for commands, keys or channels: the servers do that.
+//! Pure.
 
-use std::fmt::{self, Write as _};
-
+use acl::{PasswordHash, Passwords, UserScope};
 use resp::value::Value;
-use serde::{Deserialize, Serialize};
-use sha2::{Digest as _, Sha256};
-use subtle::ConstantTimeEq as _;
-
-/// The SHA-256 of a password in hex digits, as servers store it.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PasswordHash(String);
-
-/// What a user may access without any restriction.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum UserScope {
-    #[default]
-    Limited,
-    /// `~*`, without selectors.
-    AllKeys,
-    /// `+@all ~* &*`, in all databases.
-    Everything,
-}
 
 /// A user on one server. The default is a user that does not exist.
 #[derive(Default)]
 pub(crate) struct UserRules {
     pub(crate) exists: bool,
-    is_enabled: bool,
-    accepts_any_password: bool,
-    hashes: Vec<Vec<u8>>,
+    pub(crate) passwords: Passwords,
     pub(crate) scope: UserScope,
-}
-
-impl PasswordHash {
-    pub(crate) fn of(password: &[u8]) -> Self {
-        let mut digits = String::with_capacity(64);
-        for byte in Sha256::digest(password) {
-            let _ = write!(digits, "{byte:02x}");
-        }
-        Self(digits)
-    }
-}
-
-impl fmt::Debug for PasswordHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
-    }
+    /// The permissions as arguments of `ACL SETUSER`.
+    pub(crate) rules: Vec<Vec<u8>>,
 }
 
 impl UserRules {
@@ -64,28 +29,51 @@ impl UserRules {
         let is = |name, text: &str| field(name).and_then(Value::as_str) == Some(text);
         let (flags, hashes) = (field("flags")?.as_array()?, field("passwords")?.as_array()?);
         let has_flag = |wanted: &str| flags.iter().any(|flag| flag.as_str() == Some(wanted));
-        let has_selectors = !field("selectors")?.as_array()?.is_empty();
+        let selectors = field("selectors")?.as_array()?;
         // Only Valkey has this field.
         let has_all_databases = field("databases").is_none() || is("databases", "alldbs");
         let scope = match is("keys", "~*") {
             true if is("commands", "+@all") && is("channels", "&*") && has_all_databases => {
                 UserScope::Everything
             }
-            true if !has_selectors => UserScope::AllKeys,
+            true if selectors.is_empty() => UserScope::AllKeys,
             _ => UserScope::Limited,
         };
-        Some(Self {
-            exists: true,
+        let mut rules = rules_of(pairs)?;
+        for selector in selectors {
+            rules.push(
+                [&b"("[..], &rules_of(selector.as_array()?.as_chunks().0)?.join(&b' '), b")"]
+                    .concat(),
+            );
+        }
+        let passwords = Passwords {
             is_enabled: has_flag("on"),
-            accepts_any_password: has_flag("nopass"),
-            hashes: hashes.iter().filter_map(Value::as_bytes).map(Vec::from).collect(),
-            scope,
-        })
+            accepts_any: has_flag("nopass"),
+            hashes: hashes
+                .iter()
+                .filter_map(Value::as_bytes)
+                .filter_map(PasswordHash::parse)
+                .collect(),
+        };
+        Some(Self { exists: true, passwords, scope, rules })
     }
+}
 
-    /// Whether the user can log in with a password. `nopass` does not count if the proxy requires a password.
-    pub(crate) fn accepts(&self, password: &PasswordHash, requires_password: bool) -> bool {
-        let is_known = self.hashes.iter().any(|hash| hash.ct_eq(password.0.as_bytes()).into());
-        self.is_enabled && (is_known || (self.accepts_any_password && !requires_password))
+/// The rules in the fields of a user or a selector. A new field with a value is kept as an invalid rule, so that it cannot be ignored.
+fn rules_of(fields: &[[Value; 2]]) -> Option<Vec<Vec<u8>>> {
+    let mut rules = vec![b"resetchannels".to_vec()];
+    for [name, value] in fields {
+        match (name.as_str()?, value.as_bytes()) {
+            ("flags" | "passwords" | "selectors", _) => {}
+            ("databases", Some(b"")) => rules.push(b"resetdbs".to_vec()),
+            ("commands" | "keys" | "channels" | "databases", Some(text)) => {
+                rules.extend(
+                    text.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).map(Vec::from),
+                );
+            }
+            _ if value.as_array().is_some_and(<[Value]>::is_empty) => {}
+            (name, _) => rules.push(format!("unknown:{name}").into()),
+        }
     }
+    Some(rules)
 }

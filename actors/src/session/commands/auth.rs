@@ -4,6 +4,7 @@ use net::Credentials;
 use slog::info;
 
 use super::Call;
+use crate::audit::{AuditEntry, RefusalKind};
 use crate::auth::logins::LoginStatus;
 use crate::auth::users::acl_log::{AclEvent, shown};
 use crate::auth::verdict::Verdict;
@@ -14,7 +15,7 @@ use crate::session::reply_writer::ReplyWriter;
 
 pub(super) fn auth(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let rules = call.rules();
-    let has_password = call.worker.shared.users.requires_password();
+    let has_password = call.worker.requires_login();
     if !has_password && rules.accepts_auth_without_password {
         return reply.ok();
     }
@@ -60,15 +61,26 @@ pub(super) fn authenticate(
     let user = user.unwrap_or(own.user_or_default().as_bytes());
     match call.client.verdict.take().map(|verdict| *verdict) {
         Some(Verdict::Login(login, LoginStatus::Valid)) => {
-            call.client.log_in(login, &call.links.logins);
+            if !call.client.log_in(login, true, worker, &call.links.logins) {
+                return Err(text::MAX_USER_CLIENTS);
+            }
         }
         Some(Verdict::Login(_, LoginStatus::Unknown)) => return Err(text::ACL_UNCHECKED),
-        None if authentication::is_valid(&own, user, password) => {
+        None if authentication::is_valid(&own, user, password)
+            && worker.settings.default_user().is_none() =>
+        {
             *call.client.record.user.borrow_mut() = own.user_or_default().into();
             call.client.set_authenticated(true, now_ms);
         }
         _ => {
             let (object, user) = ("AUTH".to_owned(), shown(user));
+            if let Some(audit) = &worker.settings.audit {
+                let entry = AuditEntry { user: user.clone(), ..call.client.record.audited("auth") };
+                audit.queue(
+                    &entry.ended(Some(text::WRONG_PASS.to_owned())),
+                    Some(RefusalKind::Login),
+                );
+            }
             let event = AclEvent { reason: "auth", context: "toplevel", object, user };
             let client = call.client.record.line(now_ms, &worker.commands);
             worker.shared.users.log.add(event, client, now_ms);

@@ -51,7 +51,7 @@ pub(super) fn reset(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.client.record.is_monitor.take() {
         call.worker.shared.monitors.remove(call.client.record.id);
     }
-    call.client.reset(call.worker);
+    call.client.reset(call.worker, &call.links.logins);
     reply.simple_string("RESET");
 }
 

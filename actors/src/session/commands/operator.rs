@@ -54,7 +54,15 @@ pub(super) fn run(command: OperatorCommand, call: &mut Call<'_>, reply: &mut Rep
 /// Sends the request to all servers and merges their replies.
 pub(super) fn all_servers(call: &mut Call<'_>) {
     let (servers, format, request) = (call.servers(), call.format, request(call));
-    call.defer(OnDisconnect::Finish, async move { ask(&servers, &request, format).await.to_vec() });
+    let changes_users = matches!(call.command.name(), "acl|setuser" | "acl|deluser" | "acl|load");
+    let worker = Rc::clone(call.worker);
+    call.defer(OnDisconnect::Finish, async move {
+        let reply = ask(&servers, &request, format).await;
+        if changes_users {
+            worker.shared.users.note_change();
+        }
+        reply.to_vec()
+    });
 }
 
 /// MEMORY STATS: the sums of all servers.

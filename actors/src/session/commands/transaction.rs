@@ -10,6 +10,7 @@
 //! not at all. Keys of a migrating slot are moved to their target first. In a Redis Cluster, the transaction
 //! follows ASK.
 
+mod script;
 mod steps;
 
 use std::rc::Rc;
@@ -32,6 +33,7 @@ use crate::session::transaction::{Queue, Watched, WatchedKeys};
 use crate::subscribers::topic::Topic;
 use steps::{Changes, answer_step, insert_locals, run_first};
 
+pub(super) use script::script;
 pub(super) use steps::converted;
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
@@ -195,10 +197,10 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
             None => reply.error(text::EXEC_ABORT),
         };
     }
-    let mut locals = Vec::with_capacity(queue.locals.len());
-    for step in std::mem::take(&mut queue.locals) {
-        locals.push((step.position, answer_step(call, &step), step.runs_first));
-    }
+    queue.script_user = queue.runs_script.then(|| call.client.script_user()).flatten();
+    let answer = |step| (answer_step(call, &step), step);
+    let locals = std::mem::take(&mut queue.locals).into_iter().map(answer);
+    let locals = locals.map(|(answer, step)| (step.position, answer, step.runs_first)).collect();
     let (servers, format) = (call.servers(), call.format);
     // CLIENT CACHING within a transaction concerns its requests.
     call.client.is_marked = false;
@@ -267,7 +269,7 @@ fn is_tracked(servers: &Servers, watched: &Watched, queue: &Queue) -> bool {
     let has_room = queue.requests_len < usize::from(u16::MAX - 2);
     let is_simple =
         matches!(watched, Watched::Nothing) && queue.scripts.is_empty() && !queue.has_select();
-    servers.is_tracking() && is_simple && has_room
+    servers.is_tracking() && is_simple && has_room && queue.script_user.is_none()
 }
 
 /// Executes the requests for the server on the connection on which it tracks the client.
@@ -394,6 +396,11 @@ async fn transact(
     let begun = async |conn: &mut DedicatedConn| {
         conn.change_mode(servers.mode()).await?;
         servers.load_missing(conn, &queue.scripts).await?;
+        if let Some(user) = &queue.script_user
+            && let Err(reason) = user.log_in(conn).await?
+        {
+            return Ok(script::refusal(&reason));
+        }
         conn.send_asking().await?;
         conn.send(MULTI).await?;
         conn.read().await
@@ -420,6 +427,7 @@ async fn transact(
 async fn execute_queue(conn: &mut DedicatedConn, queue: &Queue) -> Result<Bytes, ClientError> {
     conn.send(&queue.requests).await?;
     conn.send(EXEC).await?;
+    conn.send_log_out().await;
     let mut refusal = None;
     for _ in 0..queue.requests_len {
         // A refused request makes EXEC fail.
@@ -427,6 +435,7 @@ async fn execute_queue(conn: &mut DedicatedConn, queue: &Queue) -> Result<Bytes,
         refusal = refusal.or_else(|| answer.starts_with(b"-").then_some(answer));
     }
     let answer = conn.read().await?;
+    conn.read_log_out().await;
     Ok(match refusal {
         Some(refusal) if answer.starts_with(b"-EXECABORT") => discarded(&refusal),
         _ => answer,

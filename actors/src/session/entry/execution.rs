@@ -9,7 +9,7 @@ use resp::request::RequestFramer;
 
 use super::planning::note_unready;
 use super::requests::as_u32;
-use super::{Outcome, Request, Stage, evalsha, named_backend, queueing};
+use super::{Outcome, Request, Stage, auditing, evalsha, named_backend, queueing};
 use crate::message::reply::Ticket;
 use crate::message::route_batch::RouteRequest;
 use crate::session::client_state::ClientState;
@@ -198,7 +198,14 @@ fn run_local(
             format,
             effects: &mut effects,
         };
+        let start = buffer.len();
         commands::run(local, &mut call, &mut ReplyWriter::new(buffer, format));
+        if let (Some(entry), Some(log)) =
+            (session.stages.audited.take(), &session.worker.settings.audit)
+        {
+            let written = buffer.get(start..).unwrap_or_default();
+            effects.deferred = auditing::with_result(log, *entry, written, effects.deferred.take());
+        }
         match effects.deferred {
             Some(_) => LocalReply::Deferred,
             None if session.client.is_muted() && !is_confirmation(local) => LocalReply::Muted,

@@ -14,6 +14,7 @@ use resp::request::Span;
 use smallvec::SmallVec;
 
 use super::requests::{Batch, as_u32};
+use super::user_filter::{AclUser, Filter, ProxyUser};
 use crate::message::route_batch::RouteRequest;
 use crate::session::window::Tag;
 use crate::session::{SessionActor, hot_keys, replica_reads};
@@ -28,15 +29,36 @@ const RESERVED_MAX: usize = 128;
 pub(in crate::session) fn enter(
     session: &mut SessionActor,
     batch: &mut Batch,
-    mut position: usize,
+    position: usize,
 ) -> usize {
-    if !super::may_skip_stages(session) {
-        return position;
+    match super::may_skip_stages(session) {
+        false => position,
+        true if session.client.is_acl_user() => enter_for_acl_user(session, batch, position),
+        true => enter_filtered(session, batch, position, &ProxyUser),
     }
+}
+
+#[inline(never)]
+fn enter_for_acl_user(session: &mut SessionActor, batch: &mut Batch, position: usize) -> usize {
+    let record = &session.client.record;
+    let Some(login) = record.login().filter(|_| !record.is_revoked.get()) else { return position };
+    // A verdict of the servers belongs to the next request.
+    let grants = login.grants().filter(|_| session.client.check.is_none());
+    let Some((grants, account)) = grants.as_deref().zip(login.account()) else { return position };
+    enter_filtered(session, batch, position, &AclUser { grants, account })
+}
+
+#[inline(always)]
+fn enter_filtered(
+    session: &mut SessionActor,
+    batch: &mut Batch,
+    mut position: usize,
+    filter: &impl Filter,
+) -> usize {
     let worker = Rc::clone(&session.worker);
     let mut spans = worker.io.spans.borrow_mut();
     while position < batch.data.len()
-        && let Some(end) = enter_series(session, &worker, batch, position, &mut spans)
+        && let Some(end) = enter_series(session, &worker, batch, position, &mut spans, filter)
     {
         position = end;
     }
@@ -51,6 +73,7 @@ fn enter_series(
     batch: &mut Batch,
     mut position: usize,
     spans: &mut Vec<Span>,
+    filter: &impl Filter,
 ) -> Option<usize> {
     let (data, requests) = (&batch.data[..], &mut batch.requests);
     let mut rest = data.get(position..)?;
@@ -58,6 +81,7 @@ fn enter_series(
     // Requests that are forwarded do not change it.
     let output = session.output_bytes();
     let command = worker.commands.get(known.command).filter(|_| session.may_enter_with(output))?;
+    let needed = filter.needs(worker, command, known.beginning.args())?;
     let mut len = session.input.framer.next_like(&known.beginning, rest, spans)?;
     if len < rest.len() && requests.is_empty() {
         *requests = reserve(session, len, rest.len());
@@ -74,6 +98,9 @@ fn enter_series(
         let key = args.get(known.key).unwrap_or_default();
         let slot = key_space.slot_of(key);
         if orders_reads && replica_reads::must_wait_for_slots(session, &[slot], command.access()) {
+            break;
+        }
+        if !filter.admit(worker, command.id(), key, needed) {
             break;
         }
         let ticket = session.window.enter(bytes, false, tag);
@@ -101,6 +128,7 @@ fn enter_series(
         }
     }
     worker.counters.count_calls(Some(command), count);
+    filter.count(count);
     session.client.record.last_command.set(Some(command.id()));
     (count > 0).then_some(position)
 }

@@ -1,35 +1,37 @@
-//! Holds back the logins and the requests of ACL users until the servers have checked them (ADR 13).
+//! Checks the logins and the requests of ACL users (decision 13).
 //!
 //! ```text
-//! request ─► PermissionCheck: wait ─► task: ACL GETUSER or ACL DRYRUN ─► Resume
-//!         ─► the same request again ─► PermissionCheck: continue ─► PermissionRefusal, or execute as for any client
+//! request ─► PermissionCheck ─┬─ the proxy decides (`auth/grants.rs`) ───────────────────────┬─► PermissionRefusal, or execute
+//!                             └─ wait ─► task: ACL GETUSER or ACL DRYRUN ─► the same request ─┘
 //! ```
 //!
-//! Every request of such a client passes [`PermissionCheck`] before it is queued, answered or forwarded. So no command
-//! needs a check of its own.
+//! Every request of such a client passes [`PermissionCheck`] or, on the fast path, `user_filter.rs`. So no command needs a check
+//! of its own.
 //!
-//! Bounds: one check per client at a time. The session reads no requests meanwhile.
+//! Bounds: one check by the servers per client at a time. The session reads no requests meanwhile.
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use acl::{PasswordHash, User};
 use command::{Args, Command, LocalCommand, Plan, Planned, TransactionCommand};
 use resp::request::{Framed, RequestFramer};
 use tokio::time::Instant;
 
-use super::{Outcome, Request, Stage};
-use crate::auth::logins::{Login, LoginStatus, is_acl_user};
+use super::{Outcome, Request, Stage, auditing};
+use crate::auth::grants::Grants;
+use crate::auth::logins::{Login, LoginStatus, is_server_user};
 use crate::auth::users::acl_log::AclEvent;
-use crate::auth::users::rules::PasswordHash;
-use crate::auth::verdict::{Denial, DryRun, Verdict};
+use crate::auth::verdict::{Denial, DryRun, Verdict, required_scope};
 use crate::message::client_error::{CloseReason, text};
 use crate::message::conn_mode::ConnMode;
-use crate::message::reply::{Reply, Ticket};
+use crate::message::reply::Reply;
 use crate::servers::Servers;
 use crate::session::commands::login_of_hello;
 use crate::session::dialect_rules::DialectRules;
-use crate::session::transaction::{Queue, StepAnswer};
+use crate::session::transaction::StepAnswer;
 use crate::session::{Phase, SessionActor};
 use crate::stats::reject_reason::RejectReason;
 
@@ -39,13 +41,39 @@ const VERDICT_AGE_MAX: Duration = Duration::from_millis(250);
 
 const EXEC: Plan = Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec));
 
+/// Lets the script of a restricted user run like a transaction, which is logged in as that user: see `auth/script_user.rs`.
+pub(super) struct ScriptRestriction;
+
+impl Stage for ScriptRestriction {
+    /// The keys of scripts have no fixed position.
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if session.client.is_acl_user()
+            && request.planned.command.is_some_and(Command::runs_script)
+            && !request.is_queued
+            && !matches!(request.planned.plan, Plan::Reject(_))
+            && session.client.script_user().is_some()
+        {
+            request.planned.plan =
+                Plan::Local(LocalCommand::Transaction(TransactionCommand::Script));
+        }
+        Outcome::Continue
+    }
+}
+
 /// Holds a request until it is checked. No later stage may hold it, because a verdict is only valid for one request.
 pub(super) struct PermissionCheck;
 
 impl Stage for PermissionCheck {
+    /// The fast path only takes the requests of an ACL user that its filter allows.
     #[inline]
-    fn may_skip(session: &SessionActor) -> bool {
-        !session.client.is_acl_user()
+    fn may_skip(_: &SessionActor) -> bool {
+        true
     }
 
     #[inline]
@@ -73,12 +101,13 @@ impl Stage for PermissionRefusal {
         if !session.client.is_denied() {
             return Outcome::Continue;
         }
-        refuse(session, &request.planned, request.ticket);
+        refuse(session, request);
         Outcome::Answered
     }
 }
 
-#[cold]
+/// Returns true if the request has to wait for the servers.
+#[inline(never)]
 fn check(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let checked = session.client.check.take().and_then(|check| check.take());
     let is_revoked = session.client.is_acl_user() && session.client.record.is_revoked.get();
@@ -89,6 +118,11 @@ fn check(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> 
         return false;
     }
     match planned.plan {
+        Plan::Local(LocalCommand::Auth)
+            if args.len() == 2 && session.worker.settings.default_user().is_some() =>
+        {
+            check_login(session, args.get(1).map(|password| (&b"default"[..], password)))
+        }
         Plan::Local(LocalCommand::Auth) => check_login(session, args.get(1).zip(args.get(2))),
         Plan::Local(LocalCommand::Hello) => check_login(session, login_of_hello(args)),
         // As in Redis, every user may send QUIT and RESET.
@@ -100,12 +134,16 @@ fn check(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> 
 fn check_login(session: &mut SessionActor, given: Option<(&[u8], &[u8])>) -> bool {
     let Some((user, password)) = given else { return false };
     let user = std::str::from_utf8(user).unwrap_or_default();
+    let login = Login::new(user, Some(PasswordHash::of(password)), &session.client.record);
+    if let Some(status) = login.check_with_file(&session.worker) {
+        session.client.verdict = Some(Box::new(Verdict::Login(login, status)));
+        return false;
+    }
     if !DialectRules::of(session.worker.commands.dialect()).has_users
-        || !is_acl_user(&session.worker.settings, user)
+        || !is_server_user(&session.worker.settings, user)
     {
         return false;
     }
-    let login = Login::new(user, PasswordHash::of(password), &session.client.record);
     let logins = Rc::clone(&session.links.logins);
     hold(session, async move {
         let status = logins.check(&login).await;
@@ -115,8 +153,8 @@ fn check_login(session: &mut SessionActor, given: Option<(&[u8], &[u8])>) -> boo
 }
 
 fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
-    let (logins, record) = (Rc::clone(&session.links.logins), &session.client.record);
-    let Some(login) = logins.of(record).filter(|_| !record.is_revoked.get()) else {
+    let record = &session.client.record;
+    let Some(login) = record.login().filter(|_| !record.is_revoked.get()) else {
         let denial = Denial::unlogged(text::ACL_REVOKED);
         session.client.verdict = Some(Box::new(Verdict::Denied(denial)));
         return false;
@@ -124,78 +162,138 @@ fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<
     if matches!(planned.plan, Plan::Local(LocalCommand::PubSub(_))) {
         login.topics.replace(Rc::downgrade(session.client.topics(&session.links.subscribers)));
     }
-    let queued = session.client.transaction.queued();
-    let selected = queued.and_then(|queue| queue.database_at(queue.requests_len));
-    let mut dry_runs = vec![dry_run(session, &login, args, selected)];
-    if let Some(queue) = queued.filter(|_| planned.plan == EXEC) {
-        add_queued(session, &login, queue, &mut dry_runs);
+    let is_allowed = match login.grants().as_deref() {
+        Some(Grants::File(user)) => {
+            let denial = denial_by_file(session, user, planned, args);
+            session.client.verdict = denial.map(|denial| Box::new(Verdict::Denied(denial)));
+            return false;
+        }
+        Some(Grants::Servers(grants)) if planned.plan != EXEC => {
+            planned.command.is_some_and(|command| {
+                grants.allows(&session.worker, command, args)
+                    && login.scope.get() >= required_scope(command, args)
+            })
+        }
+        Some(Grants::Servers(_)) | None => false,
+    };
+    if !is_allowed {
+        ask_servers(session, login, planned, args);
     }
-    let (worker, router) = (Rc::clone(&session.worker), session.links.router.clone());
+    !is_allowed
+}
+
+fn denial_by_file(
+    session: &SessionActor,
+    user: &User,
+    planned: &Planned<'_>,
+    args: &Args<'_>,
+) -> Option<Denial> {
+    let commands = &session.worker.commands;
+    let mut denial = Denial::by_rules(&user.permissions, commands, planned.command, args);
+    if planned.plan == EXEC {
+        for_each_queued(session, |args, _| {
+            let next =
+                || Denial::by_rules(&user.permissions, commands, commands.plan(args).command, args);
+            denial = denial.take().or_else(next);
+        });
+    }
+    denial
+}
+
+#[cold]
+fn ask_servers(
+    session: &mut SessionActor,
+    login: Rc<Login>,
+    planned: &Planned<'_>,
+    args: &Args<'_>,
+) {
+    let dry_run = |args: &Args<'_>, selected: Option<u16>| {
+        DryRun::new(
+            &session.worker,
+            &login,
+            args,
+            selected.unwrap_or(session.client.mode().database),
+        )
+    };
+    let queued = session.client.transaction.queued();
+    let mut dry_runs =
+        vec![dry_run(args, queued.and_then(|queue| queue.database_at(queue.requests_len)))];
+    if planned.plan == EXEC {
+        for_each_queued(session, |args, selected| dry_runs.push(dry_run(args, selected)));
+    }
+    let (worker, links) = (Rc::clone(&session.worker), Rc::clone(&session.links));
+    let command = planned.command.map(Command::id);
     hold(session, async move {
-        // Another process has handed over the client.
-        let is_unchecked = login.server.borrow().is_none();
-        if is_unchecked && logins.check(&login).await != LoginStatus::Valid {
+        // Another process has handed over the client, or its certificate has named the user.
+        if login.grants().is_none() && links.logins.check(&login).await != LoginStatus::Valid {
             return Verdict::Denied(Denial::unlogged(text::ACL_UNCHECKED));
         }
+        let grants = login.grants();
         for dry_run in dry_runs {
-            let servers = Servers::new(&worker, &router, ConnMode::own(dry_run.database));
+            let servers = Servers::new(&worker, &links.router, ConnMode::own(dry_run.database));
             if let Err(denial) = dry_run.ask(&servers, &login).await {
                 return Verdict::Denied(denial);
             }
         }
+        if let (Some(Grants::Servers(grants)), Some(command)) =
+            (grants.as_deref(), command.and_then(|id| worker.commands.get(id)))
+        {
+            grants.confirm(command);
+        }
         Verdict::Allowed
     });
-    true
 }
 
-/// The check of a request. `selected`: the database that its transaction has selected before it.
-fn dry_run(
-    session: &SessionActor,
-    login: &Login,
-    args: &Args<'_>,
-    selected: Option<u16>,
-) -> DryRun {
-    let database = selected.unwrap_or(session.client.mode().database);
-    DryRun::new(&session.worker, login, args, database)
-}
-
-/// Checks the requests of a transaction again, because the permissions may have changed since they were queued.
-fn add_queued(session: &SessionActor, login: &Login, queue: &Queue, dry_runs: &mut Vec<DryRun>) {
+/// Visits the requests of a transaction, with the database that it has selected before each. EXEC checks them again, because the
+/// permissions may have changed since they were queued.
+fn for_each_queued(session: &SessionActor, mut visit: impl FnMut(&Args<'_>, Option<u16>)) {
+    let Some(queue) = session.client.transaction.queued() else { return };
     for step in &queue.locals {
         if let StepAnswer::Command { frame, .. } = &step.answer {
-            let check = |args: &Args<'_>| dry_run(session, login, args, step.database);
-            dry_runs.extend(session.worker.with_args(frame, check));
+            session.worker.with_args(frame, |args| visit(args, step.database));
         }
     }
     let mut framer = RequestFramer::new(session.worker.settings.request_limits());
     let (mut rest, mut spans, mut position) = (&queue.requests[..], Vec::new(), 0);
     while let Ok(Framed::Request { len }) = framer.next(rest, &mut spans) {
-        let selected = queue.database_at(position);
-        dry_runs.push(dry_run(session, login, &Args::new(rest, &spans), selected));
+        visit(&Args::new(rest, &spans), queue.database_at(position));
         (rest, position) = (rest.get(len..).unwrap_or_default(), position + 1);
     }
 }
 
-/// Unlike in `holding.rs`, the task is not cancelled: a client that has closed its sending side gets its replies.
 fn hold(session: &mut SessionActor, verdict: impl Future<Output = Verdict> + 'static) {
-    let (me, check) = (session.client.replies.reply_to().clone(), Rc::new(Cell::new(None)));
+    let check = Rc::new(Cell::new(None));
     session.client.check = Some(Rc::clone(&check));
+    hold_briefly(
+        session,
+        async move { check.set(Some((Box::new(verdict.await), Instant::now()))) },
+    );
+}
+
+/// Unlike in `holding.rs`, the task is not cancelled: a client that has closed its sending side gets its replies.
+pub(super) fn hold_briefly(session: &mut SessionActor, ready: impl Future<Output = ()> + 'static) {
+    let me = session.client.replies.reply_to().clone();
     session.phase = Phase::Holding;
     actix_rt::spawn(async move {
-        check.set(Some((Box::new(verdict.await), Instant::now())));
+        ready.await;
         me.send(Reply::Resume);
     });
 }
 
 /// Answers a request that was denied.
 #[cold]
-fn refuse(session: &mut SessionActor, planned: &Planned<'_>, ticket: Ticket) {
-    let (client, worker) = (&mut session.client, &session.worker);
-    let Some(Verdict::Denied(mut denial)) = client.verdict.take().map(|verdict| *verdict) else {
+fn refuse(session: &mut SessionActor, request: &Request<'_>) {
+    let Some(Verdict::Denied(mut denial)) = session.client.verdict.take().map(|verdict| *verdict)
+    else {
         return;
     };
+    auditing::note_denied(session, request, &denial.error);
+    let (client, worker, planned) = (&mut session.client, &session.worker, &request.planned);
     let now_ms = worker.clock.now_ms();
     worker.counters.count_rejected(RejectReason::NoPermission, planned.command.map(Command::id));
+    if let Some(login) = client.record.login() {
+        login.account().map(|account| account.denied.fetch_add(1, Ordering::Relaxed));
+    }
     if let Some((reason, object)) = denial.logged {
         let context = if client.transaction.is_open() { "multi" } else { "toplevel" };
         let user = client.record.user.borrow().to_string();
@@ -212,7 +310,7 @@ fn refuse(session: &mut SessionActor, planned: &Planned<'_>, ticket: Ticket) {
         // The following requests of a pipeline must not run without their transaction, or in another database.
         session.drain(CloseReason::AfterReply);
     }
-    session.reply(ticket, |reply| reply.error(&denial.error));
+    session.reply(request.ticket, |reply| reply.error(&denial.error));
 }
 
 fn affects_later_requests(plan: &Plan) -> bool {

@@ -35,6 +35,23 @@ impl Stage for HttpRefusal {
     }
 }
 
+/// Closes a client whose first bytes are a handshake that this port does not expect. Errors for them would shift its replies.
+#[cold]
+pub(super) fn refuse_foreign_protocol(session: &mut SessionActor, first: &[u8]) -> bool {
+    let reason = match first {
+        _ if net::tls::is_handshake(first) => "it uses TLS, which only `tls_listen` accepts",
+        _ if net::proxy_header::is_header(first) => {
+            "it has sent a header of the PROXY protocol, but its address is not in `proxy_protocol_from`"
+        }
+        _ => return false,
+    };
+    session.worker.counters.count_rejected(RejectReason::Protocol, None);
+    info!(session.worker.log, "client closed: {reason}"; "session" => session.client.record.id,
+        "peer" => %session.client.record.peer);
+    session.drain(CloseReason::Http);
+    true
+}
+
 /// Refuses the requests of a client that has not authenticated.
 pub(super) struct PasswordRefusal;
 

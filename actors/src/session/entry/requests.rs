@@ -10,7 +10,7 @@ use resp::ProtocolError;
 use resp::request::Framed;
 use smallvec::SmallVec;
 
-use super::{forwarding, may_skip_stages};
+use super::{forwarding, may_skip_stages, refusals};
 use crate::message::client_error::CloseReason;
 use crate::message::reply::{Reply, Ticket};
 use crate::message::route_batch::{RouteBatch, RouteRequest};
@@ -118,6 +118,11 @@ impl SessionActor {
 /// Processes the requests from `position` on. The first one needs more than being forwarded.
 #[inline(never)]
 fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut position: usize) {
+    if session.client.record.last_command.get().is_none()
+        && refusals::refuse_foreign_protocol(session, &batch.data)
+    {
+        return;
+    }
     session.out.acquire(&mut session.worker.io.out_pool.borrow_mut());
     let (data, commands) = (batch.data.clone(), Arc::clone(&session.worker.commands));
     while let Some(rest) = data.get(position..).filter(|rest| !rest.is_empty()) {

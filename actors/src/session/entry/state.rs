@@ -6,6 +6,7 @@ use bytes::Bytes;
 use routing::SlotId;
 use smallvec::SmallVec;
 
+use crate::audit::AuditEntry;
 use crate::message::reply::Ticket;
 
 /// What the stages remember between requests.
@@ -19,6 +20,8 @@ pub(crate) struct StageState {
     pub(crate) reads_in_flight: ReadsInFlight,
     /// An EVALSHA that is repeated if the server does not have the script.
     pub(crate) sent_script: Option<Box<Sent>>,
+    /// The entry of the audit log for the current request, without its result.
+    pub(crate) audited: Option<Box<AuditEntry>>,
 }
 
 /// An EVALSHA in flight.

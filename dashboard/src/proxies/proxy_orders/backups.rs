@@ -58,7 +58,7 @@ impl Backup {
         let backup: Self = serde_json::from_value(json).map_err(invalid)?;
         let proxies = backup.proxies.iter().map(|proxy| &proxy.admin_addr);
         for addr in proxies.chain(&backup.sentinels) {
-            config::check_connectable(addr).map_err(invalid)?;
+            config::check_server(addr).map_err(invalid)?;
         }
         Ok(backup)
     }

@@ -133,6 +133,7 @@ impl Dashboard {
         };
         let settings = DashboardSettings {
             model,
+            files: net::watched::WatchedFiles::default(),
             proxy_password: Secret::new(PASSWORD),
             credentials: Credentials::default(),
             copies_slots: self.copies_slots.get(),

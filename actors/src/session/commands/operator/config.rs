@@ -102,6 +102,9 @@ fn set_password(call: &Call<'_>) -> Result<Vec<Box<[u8]>>, &'static str> {
         if !is_password(name) {
             others.extend([name, value].map(Box::from));
         } else if !worker.shared.users.password().matches(value) {
+            if worker.settings.default_user().is_some() {
+                return Err("ERR `acl_file` has the passwords of the user `default`");
+            }
             if args.len() > 4 {
                 return Err(PASSWORD_NOT_ALONE);
             }

@@ -1,0 +1,63 @@
+//! The users of `acl_file`.
+//!
+//! Its user `default` replaces the user of the proxy, which may do everything. No change of the file may bring that one back.
+
+use std::sync::Arc;
+
+use acl::{User, UserFile};
+use config::Config;
+use net::watched::{Expiring, Watched};
+
+use crate::worker::{Settings, Worker};
+
+/// See the module.
+#[derive(Debug)]
+pub struct AclFile(UserFile);
+
+impl Expiring for AclFile {}
+
+impl AclFile {
+    /// Reads the file of the settings, if there is one.
+    ///
+    /// # Errors
+    /// It cannot be read, is invalid, or contradicts `session_auth`.
+    pub fn watch(config: &Config) -> Result<Option<Arc<Watched<Self>>>, String> {
+        let has_password = !config.session_auth.is_empty();
+        let own = Some(config.session_user.clone())
+            .filter(|user| !user.is_empty())
+            .unwrap_or_else(|| "default".to_owned());
+        let parse = move |files: &[Vec<u8>], old: Option<&Self>| {
+            let new = UserFile::parse(&files.concat())?;
+            match (has_password, old.and_then(|old| old.0.get(&own)), new.get(&own)) {
+                (true, _, Some(_)) => Err(format!(
+                    "`session_auth` is the password of the user `{own}`: remove one of them"
+                )),
+                (false, Some(_), None) => {
+                    Err("without the user `default`, every client could do everything".to_owned())
+                }
+                _ => Ok(Self(new)),
+            }
+        };
+        config.acl_file.as_deref().map(|path| Watched::load("acl_file", &[path], parse)).transpose()
+    }
+}
+
+impl Settings {
+    /// A user of `acl_file`.
+    pub(crate) fn file_user(&self, name: &str) -> Option<Arc<User>> {
+        self.acl_file.as_ref()?.get().0.get(name).cloned()
+    }
+
+    /// The user of `acl_file` that replaces the user of the proxy.
+    #[must_use]
+    pub fn default_user(&self) -> Option<Arc<User>> {
+        self.file_user("default").filter(|_| self.session_credentials.password.is_empty())
+    }
+}
+
+impl Worker {
+    /// Whether new clients are not the user of the proxy.
+    pub(crate) fn requires_login(&self) -> bool {
+        self.shared.users.requires_password() || self.settings.default_user().is_some()
+    }
+}

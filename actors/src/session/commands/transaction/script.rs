@@ -1,0 +1,65 @@
+//! The script of a restricted user, as a transaction with one request: see `auth/script_user.rs`.
+
+use bytes::Bytes;
+
+use super::steps::{Changes, insert_locals};
+use super::{Outcome, execute_on_node};
+use crate::backend_conn::DISCARDED;
+use crate::message::client_error::RequestFailure;
+use crate::session::commands::{Call, OnDisconnect};
+use crate::session::reply_writer::ReplyWriter;
+use crate::session::transaction::{Queue, Watched};
+
+pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
+    let (commands, mut queue) = (&call.worker.commands, Queue::default());
+    resp::encode::request(&mut queue.requests, &call.args.iter().collect::<Vec<_>>());
+    queue.requests_len = 1;
+    queue.shapes.push(commands.reply_shape(call.args));
+    queue.scripts.extend(
+        call.args.get(1).filter(|_| call.command.name().starts_with("evalsha")).map(Box::from),
+    );
+    queue.keys = commands.request_keys(call.args).into_iter().map(Box::from).collect();
+    queue.slots = queue.keys.iter().map(|key| commands.key_space().slot_of(key)).collect();
+    queue.slots.sort_unstable();
+    queue.slots.dedup();
+    queue.script_user = call.client.script_user();
+    call.report_untracked(&queue.keys);
+    let (servers, format) = (call.servers(), call.format);
+    call.defer(OnDisconnect::Finish, async move {
+        let mut encoded = Vec::new();
+        let written = match execute_on_node(&servers, Watched::Nothing, &queue).await {
+            Ok(Outcome::Executed { answer, is_converting }) => {
+                let shapes = if is_converting { &queue.shapes[..] } else { &[] };
+                let changes = Changes {
+                    locals: Vec::new(),
+                    receivers: Vec::new(),
+                    shapes,
+                    compressed: (None, &[]),
+                };
+                insert_locals(&mut encoded, &answer, changes).await
+            }
+            // No keys are watched.
+            Ok(Outcome::Changed) => Err(RequestFailure::HeldTooLong),
+            Err(failure) => Err(failure),
+        };
+        if let Err(failure) = written {
+            encoded.clear();
+            ReplyWriter::new(&mut encoded, format).error(failure.to_client(format.dialect));
+        }
+        match (encoded.strip_prefix(b"*1\r\n"), encoded.strip_prefix(DISCARDED)) {
+            (Some(reply), _) => reply.to_vec(),
+            (_, Some(error)) => [b"-", error].concat(),
+            _ => encoded,
+        }
+    });
+}
+
+/// The reply if a server cannot restrict the scripts of a user.
+pub(super) fn refusal(reason: &str) -> Bytes {
+    let text = format!(
+        "NOPERM scripts of a restricted user need Redis 6 or later, and a proxy that may use ACL SETUSER there, but {reason}"
+    );
+    let mut reply = Vec::new();
+    resp::encode::error(&mut reply, &text);
+    reply.into()
+}

@@ -1,0 +1,106 @@
+//! Opens a session of the library, with or without TLS.
+
+use net::tls::{Tls, TlsClient};
+use routing::BackendAddr;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use zookeeper_client as zk;
+
+use crate::Timeouts;
+
+/// The number of addresses that the library tries before its delay increases.
+const ADDRS_MIN: usize = 40;
+
+pub(super) async fn connect(
+    addrs: &str,
+    credentials: Option<&str>,
+    timeouts: Timeouts,
+) -> Result<zk::Client, String> {
+    let mut connector = zk::Client::connector()
+        .with_session_timeout(timeouts.session)
+        .with_fail_eagerly()
+        // Use requests that every server supports; a newer `create` only returns more data.
+        .with_server_version(3, 4, 0);
+    if let Some(credentials) = credentials {
+        connector = connector.with_auth("digest", credentials.as_bytes());
+    }
+    let (tls, cluster) = (&Tls::installed().coordinator, repeated(addrs));
+    let late = |_| format!("no session after {:?}", timeouts.connect);
+    if !tls.is_enabled() {
+        let client = timeout(timeouts.connect, connector.connect(&cluster)).await;
+        return client.map_err(late)?.map_err(|error| error.to_string());
+    }
+    let hosts = addrs.split('/').next().unwrap_or_default().split(',');
+    let servers = hosts
+        .map(str::parse)
+        .collect::<Result<Vec<BackendAddr>, _>>()
+        .map_err(|error| error.to_string())?;
+    // The library panics for other names.
+    servers
+        .iter()
+        .try_for_each(|server| TlsClient::check_name(server.host()))
+        .map_err(|error| error.to_string())?;
+    let client =
+        timeout(timeouts.connect, connector.with_tls(options(tls)?).secure_connect(&cluster)).await;
+    match client.map_err(late).and_then(|client| client.map_err(|error| error.to_string())) {
+        Ok(client) => Ok(client),
+        Err(error) => Err(timeout(timeouts.connect, refusal(tls, &servers))
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or(error)),
+    }
+}
+
+/// The current certificates, which stay in use until the session ends.
+fn options(tls: &TlsClient) -> Result<zk::TlsOptions, String> {
+    let authorities = tls.authorities_pem().map_err(|error| error.to_string())?;
+    let options = zk::TlsOptions::new().with_pem_ca(&authorities);
+    let options = match tls.identity_pem() {
+        Some((cert, key)) => options.and_then(|options| options.with_pem_identity(&cert, &key)),
+        None => options,
+    };
+    options.map_err(|error| error.to_string())
+}
+
+/// Why the handshake with the first reachable server fails. The library does not report that.
+async fn refusal(tls: &TlsClient, servers: &[BackendAddr]) -> Option<String> {
+    for server in servers {
+        if let Ok(io) = TcpStream::connect((server.host(), server.port())).await {
+            return tls
+                .connect(io, server.host())
+                .await
+                .err()
+                .map(|error| format!("{server}: {error}"));
+        }
+    }
+    None
+}
+
+/// Repeats the addresses, so that the library reconnects soon.
+///
+/// The library doubles its delay after it has tried all addresses, without a limit, and could miss
+/// a coordinator that becomes reachable before the session is over. The delay between two addresses
+/// increases by at most 50 ms: with [`ADDRS_MIN`] addresses it stays near two seconds for longer
+/// than sessions last.
+fn repeated(addrs: &str) -> String {
+    let (hosts, root) = addrs.find('/').map_or((addrs, ""), |at| addrs.split_at(at));
+    let times = ADDRS_MIN.div_ceil(hosts.split(',').count());
+    vec![hosts; times].join(",") + root
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_repeated_before_the_root_path() {
+        let many = repeated("a:1,b:2/root/of/all");
+        assert!(
+            many.starts_with("a:1,b:2,a:1,b:2,") && many.ends_with(",b:2/root/of/all"),
+            "{many}"
+        );
+        assert_eq!(many.matches("a:1").count(), ADDRS_MIN / 2);
+        assert_eq!(repeated("a:1").split(',').count(), ADDRS_MIN);
+    }
+}

@@ -1,0 +1,220 @@
+//! The own certificate and the trusted authorities, from files in PEM format.
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use rustls::client::WebPkiServerVerifier;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
+use x509_cert::Certificate;
+use x509_cert::der::Decode as _;
+
+use crate::watched::{Expiring, Watched};
+
+/// The cryptography that the program was built with.
+#[expect(deprecated, reason = "it finds the provider that the features select")]
+pub(super) fn provider() -> &'static Arc<CryptoProvider> {
+    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
+    PROVIDER.get_or_init(|| Arc::clone(ClientConfig::builder().crypto_provider()))
+}
+
+/// A certificate with its private key.
+pub(super) struct Identity {
+    pub(super) key: Arc<CertifiedKey>,
+    /// The texts of the certificates and of the key, for libraries that parse them themselves.
+    pub(super) pem: (String, String),
+}
+
+impl Identity {
+    pub(super) fn watch(
+        setting: &str,
+        cert: &Path,
+        key: &Path,
+    ) -> Result<Arc<Watched<Self>>, String> {
+        Watched::load(setting, &[cert, key], |files, _| match files {
+            [cert, key] => Self::parse(cert, key),
+            _ => Err("a file is missing".to_owned()),
+        })
+    }
+
+    fn parse(cert: &[u8], key: &[u8]) -> Result<Self, String> {
+        let chain = certificates(cert)?;
+        let private = PrivateKeyDer::from_pem_slice(key)
+            .map_err(|_| "there is no private key in PEM format without a passphrase")?;
+        let certified =
+            CertifiedKey::from_der(chain, private, provider()).map_err(|error| match error {
+                Error::InconsistentKeys(_) => {
+                    "the private key does not belong to the first certificate".to_owned()
+                }
+                error => error.to_string(),
+            })?;
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        Ok(Self { key: Arc::new(certified), pem: (text(cert), text(key)) })
+    }
+}
+
+impl Expiring for Identity {
+    fn expires(&self) -> Option<u64> {
+        self.key.cert.first().and_then(expiry)
+    }
+}
+
+/// The authorities that may sign the certificates of peers.
+pub(super) struct Authorities {
+    certificates: Vec<CertificateDer<'static>>,
+    pub(super) of_servers: Arc<WebPkiServerVerifier>,
+    pub(super) of_clients: Arc<dyn ClientCertVerifier>,
+}
+
+impl Authorities {
+    fn new(certificates: Vec<CertificateDer<'static>>) -> Result<Self, String> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(certificates.iter().cloned());
+        let roots = Arc::new(roots);
+        let unusable = |_| "there is no usable certificate of an authority";
+        let of_servers =
+            WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider()))
+                .build()
+                .map_err(unusable)?;
+        let of_clients = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(provider()))
+            .build()
+            .map_err(unusable)?;
+        Ok(Self { certificates, of_servers, of_clients })
+    }
+
+    pub(super) fn pem(&self) -> String {
+        let block = |der| {
+            format!(
+                "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+                BASE64_STANDARD.encode(der)
+            )
+        };
+        self.certificates.iter().map(block).collect()
+    }
+}
+
+impl Expiring for Authorities {
+    /// A file often keeps an old authority beside its successor.
+    fn expires(&self) -> Option<u64> {
+        self.certificates.iter().filter_map(expiry).max()
+    }
+}
+
+/// The authorities of a setting, or those of the system.
+#[derive(Clone, Debug)]
+pub(super) struct Trust {
+    prefix: &'static str,
+    pub(super) file: Option<Arc<Watched<Authorities>>>,
+}
+
+impl Trust {
+    pub(super) fn system(prefix: &'static str) -> Self {
+        Self { prefix, file: None }
+    }
+
+    pub(super) fn watch(prefix: &'static str, path: &Path) -> Result<Self, String> {
+        let parse =
+            |files: &[Vec<u8>], _: Option<&_>| Authorities::new(certificates(&files.concat())?);
+        Ok(Self {
+            prefix,
+            file: Some(Watched::load(&format!("{prefix}_ca_file"), &[path], parse)?),
+        })
+    }
+
+    pub(super) fn authorities(&self) -> Result<Arc<Authorities>, Error> {
+        static SYSTEM: OnceLock<Option<Arc<Authorities>>> = OnceLock::new();
+        if let Some(file) = &self.file {
+            return Ok(file.get());
+        }
+        let load =
+            || Authorities::new(rustls_native_certs::load_native_certs().certs).ok().map(Arc::new);
+        let missing = || {
+            format!("the system has no certificates of authorities: set `{}_ca_file`", self.prefix)
+        };
+        SYSTEM.get_or_init(load).clone().ok_or_else(|| Error::General(missing()))
+    }
+
+    /// Adds the names of a certificate to the reason for its refusal.
+    pub(super) fn explain(&self, error: Error, der: &CertificateDer<'_>) -> Error {
+        use CertificateError::{BadSignature, UnknownIssuer};
+        let (Error::InvalidCertificate(UnknownIssuer | BadSignature), Ok(parsed)) =
+            (&error, Certificate::from_der(der))
+        else {
+            return error;
+        };
+        let (subject, issuer) =
+            (parsed.tbs_certificate().subject(), parsed.tbs_certificate().issuer());
+        let place = match self.file {
+            Some(_) => "is not in",
+            None => "the system does not know: set",
+        };
+        Error::General(format!(
+            "the certificate of `{subject}` has the issuer `{issuer}`, which {place} `{}_ca_file`",
+            self.prefix
+        ))
+    }
+}
+
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let all = all.map_err(|_| "a certificate is damaged or incomplete")?;
+    if all.is_empty() { Err("there is no certificate in PEM format".to_owned()) } else { Ok(all) }
+}
+
+fn expiry(der: &CertificateDer<'_>) -> Option<u64> {
+    let parsed = Certificate::from_der(der).ok()?;
+    Some(parsed.tbs_certificate().validity().not_after.to_unix_duration().as_secs())
+}
+
+/// The common name (CN) of the subject.
+pub(super) fn common_name(der: &CertificateDer<'_>) -> Option<String> {
+    let name =
+        Certificate::from_der(der).ok()?.tbs_certificate().subject().common_name().ok()??;
+    Some(name.value().into_owned())
+}
+
+/// The checks of signatures, which are the same for the certificates of servers and of clients.
+macro_rules! verify_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            rustls::crypto::verify_tls12_signature(
+                message,
+                cert,
+                signed,
+                &provider().signature_verification_algorithms,
+            )
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            cert: &CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            rustls::crypto::verify_tls13_signature(
+                message,
+                cert,
+                signed,
+                &provider().signature_verification_algorithms,
+            )
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            provider().signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+
+pub(super) use verify_signatures;

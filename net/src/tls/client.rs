@@ -1,0 +1,172 @@
+//! The side of TLS that connects: whom it trusts, and which certificate it sends.
+
+use std::io;
+use std::sync::Arc;
+
+use config::TlsFiles;
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, ClientConnection, Error, SignatureScheme};
+use tokio::net::TcpStream;
+
+use super::certificates::{Identity, Trust, provider, verify_signatures};
+use super::stream::TlsStream;
+use crate::socket::Socket;
+use crate::watched::{Watched, WatchedFiles};
+
+/// The settings for one kind of peers.
+#[derive(Clone, Debug)]
+pub struct TlsClient {
+    is_enabled: bool,
+    pub(super) trust: Trust,
+    pub(super) identity: Option<Arc<Watched<Identity>>>,
+    /// The name that replaces the hosts.
+    name: Option<ServerName<'static>>,
+    accepted: Accepted,
+}
+
+/// Which certificates are accepted.
+#[derive(Clone, Copy, Debug)]
+enum Accepted {
+    Signed,
+    /// Also the own one, whatever its names are.
+    Own,
+    All,
+}
+
+impl TlsClient {
+    pub(super) fn unconfigured(prefix: &'static str) -> Self {
+        let trust = Trust::system(prefix);
+        Self { is_enabled: false, trust, identity: None, name: None, accepted: Accepted::Signed }
+    }
+
+    pub(super) fn load(
+        settings: &TlsFiles,
+        is_enabled: bool,
+        files: &mut WatchedFiles,
+    ) -> Result<Self, String> {
+        let mut client = Self { is_enabled, ..Self::unconfigured(settings.prefix) };
+        if let Some(path) = &settings.ca {
+            client.trust = Trust::watch(settings.prefix, path)?;
+        }
+        if let Some((cert, key)) = settings.cert.as_ref().zip(settings.key.as_ref()) {
+            client.identity =
+                Some(Identity::watch(&format!("{}_cert_file", settings.prefix), cert, key)?);
+        }
+        client.identity.iter().for_each(|identity| files.add(identity));
+        client.trust.file.iter().for_each(|authorities| files.add(authorities));
+        Ok(client)
+    }
+
+    /// Expects this name, unless it is empty.
+    pub(super) fn checking(self, name: &str, trusts_all: bool) -> Result<Self, String> {
+        let name = (!name.is_empty()).then(|| server_name(name)).transpose();
+        let name = name.map_err(|error| format!("`backend_tls_server_name`: {error}"))?;
+        Ok(Self {
+            name,
+            accepted: if trusts_all { Accepted::All } else { Accepted::Signed },
+            ..self
+        })
+    }
+
+    /// For connections of a process to itself, through an address that its certificate may not have.
+    #[must_use]
+    pub fn for_itself(&self) -> Self {
+        Self { accepted: Accepted::Own, ..self.clone() }
+    }
+
+    /// Whether addresses without a scheme use TLS.
+    #[must_use]
+    pub fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    /// The same as a configuration of rustls.
+    #[must_use]
+    #[expect(deprecated, reason = "as in `provider`, and the other builder can fail")]
+    pub fn config(&self) -> Arc<ClientConfig> {
+        let this = Arc::new(self.clone());
+        let builder = ClientConfig::builder()
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::clone(&this) as _);
+        let mut config = builder.with_client_cert_resolver(this);
+        config.resumption = Resumption::disabled();
+        Arc::new(config)
+    }
+
+    /// The current certificate and its key, in PEM format.
+    #[must_use]
+    pub fn identity_pem(&self) -> Option<(String, String)> {
+        Some(self.identity.as_ref()?.get().pem.clone())
+    }
+
+    /// The current authorities, in PEM format.
+    ///
+    /// # Errors
+    /// There are none.
+    pub fn authorities_pem(&self) -> io::Result<String> {
+        Ok(self.trust.authorities().map_err(super::stream::failure)?.pem())
+    }
+
+    /// Checks that a certificate can have this host.
+    ///
+    /// # Errors
+    /// It is neither a valid name nor an IP address.
+    pub fn check_name(host: &str) -> io::Result<()> {
+        server_name(host).map(drop)
+    }
+
+    /// Makes the handshake on a new connection to this host. The caller sets the time limit.
+    ///
+    /// # Errors
+    /// The connection fails, or a certificate is refused.
+    pub async fn connect(&self, io: TcpStream, host: &str) -> io::Result<Socket> {
+        let name = self.name.clone().map_or_else(|| server_name(host), Ok)?;
+        let tls = ClientConnection::new(self.config(), name).map_err(io::Error::other)?;
+        let mut stream = TlsStream::new(io, tls.into());
+        stream.handshake().await?;
+        Ok(stream.into())
+    }
+}
+
+fn server_name(host: &str) -> io::Result<ServerName<'static>> {
+    let invalid = |_| io::Error::other(format!("no certificate can have the name `{host}`"));
+    ServerName::try_from(host.to_owned()).map_err(invalid)
+}
+
+impl ServerCertVerifier for TlsClient {
+    fn verify_server_cert(
+        &self,
+        cert: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let is_own =
+            || self.identity.as_ref().is_some_and(|own| own.get().key.cert.first() == Some(cert));
+        match self.accepted {
+            Accepted::All => Ok(ServerCertVerified::assertion()),
+            Accepted::Own if is_own() => Ok(ServerCertVerified::assertion()),
+            Accepted::Own | Accepted::Signed => {
+                let verifier = &self.trust.authorities()?.of_servers;
+                let verified = verifier.verify_server_cert(cert, intermediates, name, ocsp, now);
+                verified.map_err(|error| self.trust.explain(error, cert))
+            }
+        }
+    }
+
+    verify_signatures!();
+}
+
+impl ResolvesClientCert for TlsClient {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.identity.as_ref()?.get().key))
+    }
+
+    fn has_certs(&self) -> bool {
+        self.identity.is_some()
+    }
+}

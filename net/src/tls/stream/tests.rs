@@ -1,0 +1,87 @@
+use std::process::Command;
+use std::task::Waker;
+
+use config::{ClientCertificates, TlsFiles, TlsSettings};
+use rustls::{ClientConnection, ServerConnection};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+
+use super::*;
+use crate::tls::Tls;
+use crate::watched::WatchedFiles;
+
+/// Both ends of a connection through a pipe of this size.
+async fn pair(room: usize) -> [TlsStream<DuplexStream>; 2] {
+    let dir = tempfile::tempdir().unwrap();
+    let arguments = "req -x509 -newkey ed25519 -nodes -subj /CN=a -keyout key -out cert";
+    assert!(
+        Command::new("openssl")
+            .args(arguments.split(' '))
+            .current_dir(&dir)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let own = TlsFiles {
+        cert: Some(dir.path().join("cert")),
+        key: Some(dir.path().join("key")),
+        ..TlsFiles::default()
+    };
+    let tls =
+        Tls::load(&TlsSettings { own, ..TlsSettings::default() }, &mut WatchedFiles::default())
+            .unwrap();
+    let client =
+        ClientConnection::new(tls.admin.for_itself().config(), "a".try_into().unwrap()).unwrap();
+    let server = ServerConnection::new(tls.server(ClientCertificates::Off).unwrap().0).unwrap();
+    let (near, far) = duplex(room);
+    let (mut near, mut far) =
+        (TlsStream::new(near, client.into()), TlsStream::new(far, server.into()));
+    tokio::try_join!(near.handshake(), far.handshake()).unwrap();
+    [near, far]
+}
+
+#[tokio::test]
+async fn all_bytes_arrive_without_a_flush() {
+    let mut random = fastrand::Rng::with_seed(1);
+    for room in [7, 4096, 1 << 20] {
+        let [mut near, mut far] = pair(room).await;
+        let sent: Vec<u8> = (0..room.min(300) * 1000).map(|_| random.u8(..)).collect();
+        let mut sizes = random.fork();
+        let writing = async {
+            let mut rest = &sent[..];
+            while !rest.is_empty() {
+                let most = 1 << sizes.u32(..18);
+                let (piece, later) = rest.split_at(sizes.usize(1..=most).min(rest.len()));
+                near.write_all(piece).await.unwrap();
+                rest = later;
+            }
+            // Without an alert.
+            drop(near);
+        };
+        let reading = async {
+            let mut received = Vec::<u8>::new();
+            loop {
+                let mut buffer = vec![0; 1 << random.u32(..17)];
+                match far.read(&mut buffer).await.unwrap() {
+                    0 => return received,
+                    count => received.extend(&buffer[..count]),
+                }
+            }
+        };
+        assert!(tokio::join!(writing, reading).1 == sent, "{room}");
+    }
+}
+
+#[tokio::test]
+async fn a_peer_never_has_more_than_was_reported_as_written() {
+    let [mut near, mut far] = pair(20_000).await;
+    let mut cx = Context::from_waker(Waker::noop());
+    let Poll::Ready(Ok(reported)) = Pin::new(&mut near).poll_write(&mut cx, &vec![1; 40_000])
+    else {
+        panic!("the peer can decrypt the first record");
+    };
+    assert!(Pin::new(&mut near).poll_write(&mut cx, &[1]).is_pending());
+    drop(near);
+    let received = far.read_to_end(&mut Vec::new()).await.unwrap();
+    assert_eq!((reported, received), (39_999, 16_384));
+}

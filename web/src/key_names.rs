@@ -1,0 +1,44 @@
+//! The names of keys in metrics and pages, by the setting `key_names`. They may contain secrets, such as tokens.
+
+use admin_api::moves::MoverReport;
+use config::{Config, KeyNames};
+use sha2::{Digest as _, Sha256};
+
+/// What replaces a name with `hide`.
+pub(crate) const HIDDEN: &str = "(hidden)";
+
+/// What is shown instead of a key. `None`: the key itself.
+pub(crate) fn replacement(config: &Config, key: &[u8]) -> Option<String> {
+    match config.key_names {
+        KeyNames::Show => None,
+        KeyNames::Hide => Some(HIDDEN.to_owned()),
+        KeyNames::Hash => {
+            // Without the password, nobody can test a guess.
+            let password = config
+                .admin_passwords()
+                .first()
+                .map(|password| password.expose())
+                .unwrap_or_default();
+            let digest = Sha256::new().chain_update(password).chain_update(key).finalize();
+            Some(
+                digest
+                    .iter()
+                    .take(6)
+                    .fold("#".to_owned(), |text, byte| format!("{text}{byte:02x}")),
+            )
+        }
+    }
+}
+
+/// Removes the keys from a report. Errors and warnings may name some.
+pub(crate) fn protect_moves(config: &Config, mut report: MoverReport) -> MoverReport {
+    for one in report.moves.iter_mut().filter(|_| config.key_names != KeyNames::Show) {
+        for big in &mut one.big_keys {
+            big.key = replacement(config, big.key.as_bytes()).unwrap_or_default();
+        }
+        for text in [&mut one.error, &mut one.warning].into_iter().flatten() {
+            "see `keyway admin slots status`".clone_into(text);
+        }
+    }
+    report
+}
