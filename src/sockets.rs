@@ -85,11 +85,11 @@ async fn tls_listener(addr: &str, handed: &[OwnedFd]) -> anyhow::Result<TcpListe
 }
 
 fn unix_listener(path: &Path, mode: u32, handed: &[OwnedFd]) -> anyhow::Result<UnixListener> {
-    let permit = || fs::set_permissions(path, Permissions::from_mode(mode));
+    let set_mode = || fs::set_permissions(path, Permissions::from_mode(mode));
     for socket in handed {
         let listener = StdUnixListener::from(socket.try_clone()?);
         if listener.local_addr().is_ok_and(|used| used.as_pathname() == Some(path))
-            && permit().is_ok()
+            && set_mode().is_ok()
         {
             return Ok(UnixListener::from_std(listener)?);
         }
@@ -105,7 +105,7 @@ fn unix_listener(path: &Path, mode: u32, handed: &[OwnedFd]) -> anyhow::Result<U
     let socket = UnixSocket::new_stream()?;
     socket.bind(path)?;
     // ORDER: nobody can connect before.
-    permit()?;
+    set_mode()?;
     Ok(socket.listen(BACKLOG)?)
 }
 

@@ -6,20 +6,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::password::Passwords;
-use crate::permissions::Permissions;
+use crate::permissions::AclPermissions;
 
 /// A user of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct User {
+pub struct AclUser {
     /// Who can log in.
     pub passwords: Passwords,
     /// What it may do.
-    pub permissions: Permissions,
+    pub permissions: AclPermissions,
     /// The same as arguments of `ACL SETUSER`.
     pub rules: Vec<Vec<u8>>,
 }
 
-impl User {
+impl AclUser {
     fn apply(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         match &rule.to_ascii_lowercase()[..] {
             b"reset" => *self = Self::default(),
@@ -60,7 +60,7 @@ impl User {
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
-pub struct UserFile(BTreeMap<String, Arc<User>>);
+pub struct UserFile(BTreeMap<String, Arc<AclUser>>);
 
 impl UserFile {
     /// Parses a file. Lines that begin with `#` are comments.
@@ -78,7 +78,7 @@ impl UserFile {
                 (Some(b"user"), Some(Ok(name))) if !name.contains(char::is_control) => name,
                 _ => return Err(invalid("it must begin with `user` and a name in UTF-8")),
             };
-            let user = User::parse(words).map_err(|error| invalid(&error))?;
+            let user = AclUser::parse(words).map_err(|error| invalid(&error))?;
             if users.insert(name.to_owned(), Arc::new(user)).is_some() {
                 return Err(invalid(&format!("there is another user `{name}`")));
             }
@@ -88,7 +88,7 @@ impl UserFile {
 
     /// The user with this name.
     #[must_use]
-    pub fn get(&self, name: &str) -> Option<&Arc<User>> {
+    pub fn get(&self, name: &str) -> Option<&Arc<AclUser>> {
         self.0.get(name)
     }
 }

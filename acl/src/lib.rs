@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! acl_file ─► UserFile ─┐
-//!                       ├─► User: passwords, and Permissions ─► check(request): allowed, or a Denial
+//!                       ├─► AclUser: passwords, and AclPermissions ─► check(request): allowed, or a Denial
 //! ACL GETUSER ─► rules ─┘
 //! ```
 //!
@@ -17,9 +17,9 @@ mod password;
 mod permissions;
 mod selector;
 
-pub use file::{User, UserFile};
+pub use file::{AclUser, UserFile};
 pub use password::{PasswordHash, Passwords};
-pub use permissions::{Denial, Permissions, UserScope};
+pub use permissions::{AclPermissions, Denial, UserScope};
 
 #[cfg(test)]
 mod tests;

@@ -29,12 +29,12 @@ pub enum Denial<'a> {
 
 /// The permissions of a user. The default allows nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Permissions {
+pub struct AclPermissions {
     root: Selector,
     others: Vec<Selector>,
 }
 
-impl Permissions {
+impl AclPermissions {
     /// Applies a rule of `ACL SETUSER` that concerns permissions. A selector is one rule with its parentheses.
     ///
     /// # Errors

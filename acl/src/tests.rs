@@ -3,8 +3,8 @@ use resp::request::{RequestFramer, RequestLimits};
 
 use super::*;
 
-fn user(rules: &str) -> User {
-    User::clone(UserFile::parse(format!("user u {rules}").as_bytes()).unwrap().get("u").unwrap())
+fn user(rules: &str) -> AclUser {
+    AclUser::clone(UserFile::parse(format!("user u {rules}").as_bytes()).unwrap().get("u").unwrap())
 }
 
 #[test]

@@ -5,6 +5,8 @@
 //! Bounds: anyone can cause refusals, so each kind has at most [`REFUSALS_PER_SECOND`] lines; the next one has the number of the
 //! omitted ones. Workers never wait for the disk: their lines wait in a queue of [`QUEUED_MAX`].
 
+pub(crate) mod replies;
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;

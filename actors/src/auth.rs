@@ -3,8 +3,9 @@
 pub mod accounts;
 pub(crate) mod failed_logins;
 pub(crate) mod grants;
+pub(crate) mod login;
 pub(crate) mod logins;
-pub(crate) mod script_user;
+mod script_user;
 pub(crate) mod secret_parameters;
 pub mod users;
 pub(crate) mod verdict;

@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use acl::AclUser;
 use actix::Message;
 use command::{Args, CommandRules, CommandTable};
 use config::{Compression, Config, CrossSlot};
@@ -107,6 +108,17 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// A user of `acl_file`.
+    pub(crate) fn file_user(&self, name: &str) -> Option<Arc<AclUser>> {
+        self.acl_file.as_ref()?.get().0.get(name).cloned()
+    }
+
+    /// The user of `acl_file` that replaces the user of the proxy.
+    #[must_use]
+    pub fn default_user(&self) -> Option<Arc<AclUser>> {
+        self.file_user("default").filter(|_| self.session_credentials.password.is_empty())
+    }
+
     /// The limits of request framing for an authenticated client.
     #[must_use]
     pub fn request_limits(&self) -> RequestLimits {
@@ -335,6 +347,11 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
+    /// Whether new clients are not the user of the proxy.
+    pub(crate) fn requires_login(&self) -> bool {
+        self.shared.users.requires_password() || self.settings.default_user().is_some()
+    }
+
     pub(crate) fn new(index: usize, shared: Arc<Shared>, log: Logger) -> Self {
         let counters = shared.counters.get(index).map(Arc::clone);
         let thresholds = &shared.thresholds;

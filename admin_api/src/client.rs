@@ -80,6 +80,9 @@ pub fn successful(response: Response) -> Result<Bytes, ApiError> {
             let cause = refusal.map_or_else(body, |refusal| refusal.cause);
             Err(ApiError::Refused(one_line(&cause, CAUSE_CHARS_MAX)))
         }
+        400 if response.body.starts_with(b"this port requires HTTPS") => Err(ApiError::Refused(
+            "this port requires HTTPS: add --cacert or --tls, or set `admin_tls`".to_owned(),
+        )),
         status => Err(ApiError::Status(status)),
     }
 }

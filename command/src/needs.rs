@@ -4,40 +4,10 @@ use smallvec::SmallVec;
 
 use crate::answer::CATEGORIES;
 use crate::keys::{self, KeyPosition, KeySpec};
-use crate::{Args, Command, data};
+use crate::{Args, Command, KeyAccess, data};
 
 /// The options with which SET returns the old value, or reveals it by a comparison.
 const READING_SET_OPTIONS: [&str; 5] = ["get", "ifeq", "ifne", "ifdeq", "ifdne"];
-
-/// The access to a key that a request needs, or that a rule gives. Some commands, such as EXISTS, need a rule with any access.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct KeyAccess {
-    /// Its value is returned.
-    pub reads: bool,
-    /// It is changed.
-    pub writes: bool,
-}
-
-impl KeyAccess {
-    /// Reading and writing.
-    pub const ALL: Self = Self { reads: true, writes: true };
-
-    /// Whether it includes another access.
-    #[must_use]
-    #[inline]
-    pub fn covers(self, needed: Self) -> bool {
-        (self.reads || !needed.reads) && (self.writes || !needed.writes)
-    }
-
-    pub(crate) fn of_flags<'f>(flags: impl Iterator<Item = &'f str>) -> Self {
-        flags.fold(Self::default(), |access, flag| match flag {
-            "access" => Self { reads: true, ..access },
-            "insert" | "update" | "delete" => Self { writes: true, ..access },
-            "variable_flags" => Self::ALL,
-            _ => access,
-        })
-    }
-}
 
 impl Command {
     /// Its ACL categories, without `@`.

@@ -11,7 +11,7 @@
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use acl::{Permissions, UserFile};
+use acl::{AclPermissions, UserFile};
 use libfuzzer_sys::fuzz_target;
 use net::proxy_header;
 
@@ -24,7 +24,7 @@ fn check_users(text: &[u8]) {
     match UserFile::parse(text) {
         Ok(file) => {
             let Some(user) = file.get("a") else { return };
-            let kept = Permissions::of(&user.rules).expect("valid rules");
+            let kept = AclPermissions::of(&user.rules).expect("valid rules");
             assert_eq!(kept.scope(), user.permissions.scope());
         }
         Err(error) => {
@@ -38,7 +38,8 @@ fn check_users(text: &[u8]) {
 fn check_header(input: &[u8]) {
     let header_length = |bytes: &[u8]| {
         let mut rest = bytes;
-        let read = pin!(proxy_header::read(&mut rest)).poll(&mut Context::from_waker(Waker::noop()));
+        let read =
+            pin!(proxy_header::read(&mut rest)).poll(&mut Context::from_waker(Waker::noop()));
         matches!(read, Poll::Ready(Ok(_))).then_some(bytes.len() - rest.len())
     };
     if let Some(length) = header_length(input) {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub struct Authority {
 
 /// The files of one side of a connection.
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub struct PemFiles {
     /// The authority that it trusts.
     pub ca: String,
     /// Its certificate.
@@ -65,13 +65,13 @@ impl Authority {
 
     /// A valid certificate for the loopback address, with this common name.
     #[must_use]
-    pub fn issue(&self, name: &str) -> Identity {
+    pub fn issue(&self, name: &str) -> PemFiles {
         self.sign(name, "ca", LOOPBACK, VALID_UNTIL)
     }
 
     /// Certificates that a client must refuse, each with a part of the reason: expired, untrusted, and for another host.
     #[must_use]
-    pub fn faulty(&self) -> [(Identity, &'static str); 3] {
+    pub fn faulty(&self) -> [(PemFiles, &'static str); 3] {
         self.make_root("stranger");
         [
             (self.sign("old", "ca", LOOPBACK, "20210101000000Z"), "certificate expired"),
@@ -80,13 +80,20 @@ impl Authority {
         ]
     }
 
+    /// The certificate of the authority itself, which is valid for the loopback address.
+    #[must_use]
+    pub fn own(&self) -> PemFiles {
+        self.files("ca")
+    }
+
     fn make_root(&self, name: &str) {
         self.openssl(&format!(
-            "req -x509 {NEW_KEY} -subj /CN={name} -addext keyUsage=keyCertSign -keyout {name}.key -out {name}.crt"
+            "req -x509 {NEW_KEY} -subj /CN={name} -addext subjectAltName={LOOPBACK} \
+             -addext keyUsage=keyCertSign,digitalSignature -keyout {name}.key -out {name}.crt"
         ));
     }
 
-    fn sign(&self, name: &str, root: &str, hosts: &str, end: &str) -> Identity {
+    fn sign(&self, name: &str, root: &str, hosts: &str, end: &str) -> PemFiles {
         self.openssl(&format!(
             "req {NEW_KEY} -subj /CN={name} -addext subjectAltName={hosts} -keyout {name}.key -out {name}.csr"
         ));
@@ -94,9 +101,13 @@ impl Authority {
             "ca -batch -notext -config config -cert {root}.crt -keyfile {root}.key \
              -startdate 20200101000000Z -enddate {end} -in {name}.csr -out {name}.crt"
         ));
-        let path = |file: &str| PathBuf::from(self.dir()).join(file).display().to_string();
+        self.files(name)
+    }
+
+    fn files(&self, name: &str) -> PemFiles {
+        let path = |file: &str| self.dir().join(file).display().to_string();
         let [cert, key] = ["crt", "key"].map(|kind| path(&format!("{name}.{kind}")));
-        Identity { ca: path("ca.crt"), cert, key }
+        PemFiles { ca: path("ca.crt"), cert, key }
     }
 
     fn openssl(&self, line: &str) {
@@ -108,7 +119,7 @@ impl Authority {
     }
 }
 
-impl Identity {
+impl PemFiles {
     fn files(&self) -> [(&str, &str); 3] {
         [("ca", &self.ca), ("cert", &self.cert), ("key", &self.key)]
     }

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::admin::AdminClient;
-use crate::certificates::Identity;
+use crate::certificates::PemFiles;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::wait::{DEADLINE, wait_until};
@@ -49,7 +49,7 @@ pub struct Etcd {
     process: Process,
     /// The password of the user `root`, if it exists.
     password: Option<String>,
-    tls: Option<(u16, Identity)>,
+    tls: Option<(u16, PemFiles)>,
 }
 
 impl Etcd {
@@ -67,7 +67,7 @@ impl Etcd {
     /// # Panics
     /// As [`Self::start`].
     #[must_use]
-    pub fn start_with(tls: Option<&(u16, Identity)>) -> Self {
+    pub fn start_with(tls: Option<&(u16, PemFiles)>) -> Self {
         for _ in 0..ATTEMPTS {
             let ports = [free_port(), free_port()];
             let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
@@ -219,14 +219,14 @@ fn post(addr: SocketAddr, path: &str, headers: &[&str], body: &Value) -> Value {
 }
 
 /// Starts the server process in a directory.
-fn launch(dir: &Path, [client, peer]: [u16; 2], tls: Option<&(u16, Identity)>) -> Process {
+fn launch(dir: &Path, [client, peer]: [u16; 2], tls: Option<&(u16, PemFiles)>) -> Process {
     let log = File::create(dir.join("server.log"));
     let log = log.unwrap_or_else(|error| panic!("make a log: {error}"));
     let log_too = log.try_clone().unwrap_or_else(|error| panic!("share a log: {error}"));
     let (mut client, peer) =
         (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
     let mut command = Command::new("etcd");
-    if let Some((port, Identity { ca, cert, key })) = tls {
+    if let Some((port, PemFiles { ca, cert, key })) = tls {
         client = format!("{client},https://127.0.0.1:{port}");
         command.args(["--client-cert-auth", "--trusted-ca-file", ca]);
         command.args(["--cert-file", cert, "--key-file", key]);

@@ -68,7 +68,7 @@ pub mod zookeeper;
 
 pub use admin::AdminClient;
 pub use browser::Browser;
-pub use certificates::{Authority, Identity};
+pub use certificates::{Authority, PemFiles};
 pub use dashboard::KeywayDashboard;
 pub use etcd::Etcd;
 pub use fake_server::FakeServer;

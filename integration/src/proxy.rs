@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::admin::AdminClient;
-use crate::certificates::Identity;
+use crate::certificates::PemFiles;
 use crate::log::{Log, LogLine};
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -104,7 +104,7 @@ impl ProxyOptions {
 
     /// Accepts clients with TLS on a further port.
     #[must_use]
-    pub fn tls(self, port: u16, identity: &Identity) -> Self {
+    pub fn tls(self, port: u16, identity: &PemFiles) -> Self {
         self.config(&format!("tls_listen = \"127.0.0.1:{port}\"")).config(&identity.settings("tls"))
     }
 
@@ -256,7 +256,7 @@ impl KeywayProxy {
     /// # Panics
     /// When the proxy does not accept it.
     #[must_use]
-    pub fn tls_client(&self, identity: &Identity) -> RawClient {
+    pub fn tls_client(&self, identity: &PemFiles) -> RawClient {
         RawClient::connect(self.tls_addr()).with_tls(identity)
     }
 
@@ -459,7 +459,10 @@ pub fn command(dir: &Path) -> Command {
 pub fn keep_state_in(command: &mut Command, dir: &Path) {
     command.env("XDG_STATE_HOME", dir).env_remove("STATE_DIRECTORY");
     // The proxy would report them as unknown settings.
-    command.env_remove("KEYWAY_REDIS_SERVER").env_remove("KEYWAY_VALKEY_SERVER");
+    command
+        .env_remove("KEYWAY_REDIS_SERVER")
+        .env_remove("KEYWAY_VALKEY_SERVER")
+        .env_remove("KEYWAY_SEED");
 }
 
 /// Returns a command that runs a program with a hard limit of open files.

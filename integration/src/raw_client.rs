@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use rustls::ClientConnection;
 
-use crate::certificates::Identity;
+use crate::certificates::PemFiles;
 use crate::reply::reply_len;
 use crate::wait::{DEADLINE, Deadline};
 
@@ -67,7 +67,7 @@ impl RawClient {
     /// # Panics
     /// When the files are invalid.
     #[must_use]
-    pub fn with_tls(mut self, identity: &Identity) -> Self {
+    pub fn with_tls(mut self, identity: &PemFiles) -> Self {
         let host = std::net::Ipv4Addr::LOCALHOST.into();
         let tls = identity.client_config().and_then(|it| Ok(ClientConnection::new(it, host)?));
         self.tls = Some(Box::new(tls.unwrap_or_else(|error| panic!("{identity:?}: {error}"))));

@@ -17,7 +17,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::certificates::Identity;
+use crate::certificates::PemFiles;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -44,7 +44,7 @@ pub struct RedisOptions {
     password: Option<String>,
     is_replica: bool,
     file: Option<PathBuf>,
-    tls: Option<Identity>,
+    tls: Option<PemFiles>,
 }
 
 impl RedisOptions {
@@ -108,18 +108,18 @@ impl RedisOptions {
 
     /// Gives the server only a port with TLS, which requires certificates of clients.
     #[must_use]
-    pub fn tls(mut self, identity: &Identity) -> Self {
+    pub fn tls(mut self, identity: &PemFiles) -> Self {
         self.tls = Some(identity.clone());
         self.files(identity)
     }
 
     /// Gives the server a further port with TLS.
     #[must_use]
-    pub fn tls_port(self, port: u16, identity: &Identity) -> Self {
+    pub fn tls_port(self, port: u16, identity: &PemFiles) -> Self {
         self.option("tls-port", &port.to_string()).files(identity)
     }
 
-    fn files(self, identity: &Identity) -> Self {
+    fn files(self, identity: &PemFiles) -> Self {
         identity.redis_options().iter().fold(self, |all, (name, value)| all.option(name, value))
     }
 
@@ -176,7 +176,7 @@ impl RedisServer {
 
     /// Returns its files, if its port has TLS.
     #[must_use]
-    pub fn identity(&self) -> Option<&Identity> {
+    pub fn identity(&self) -> Option<&PemFiles> {
         self.options.tls.as_ref()
     }
 

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::certificates::Identity;
+use crate::certificates::PemFiles;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -28,7 +28,7 @@ const FAILOVER_TIMEOUT_MS: u32 = 3000;
 pub struct Sentinel {
     port: u16,
     process: Process,
-    tls: Option<Identity>,
+    tls: Option<PemFiles>,
     _dir: TempDir,
 }
 

@@ -92,6 +92,12 @@ fn failure(addr: &str, error: &ApiError) -> anyhow::Error {
         ApiError::Status(_) | ApiError::Body => {
             anyhow!("{addr}: {error}; is this the admin address of a proxy?")
         }
-        ApiError::Refused(_) | ApiError::Http(_) => anyhow!("{addr}: {error}"),
+        ApiError::Refused(_) => anyhow!("{addr}: {error}"),
+        ApiError::Http(_) => {
+            let text = error.to_string().replace("`tls_ca_file`", "--cacert");
+            let hint =
+                if text.contains("CertificateRequired") { "; add --cert and --key" } else { "" };
+            anyhow!("{addr}: {text}{hint}")
+        }
     }
 }

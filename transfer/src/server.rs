@@ -65,7 +65,9 @@ impl ServerError {
         let advice = match self {
             Self::Unfit(text) => return text.clone(),
             Self::Unreachable { .. } => "start this server, or check its address and the network",
-            Self::Lost { .. } => "check whether this server is overloaded, then try again",
+            Self::Lost { .. } => {
+                "check whether this server is overloaded, then try again. A server with TLS needs `rediss://`"
+            }
             Self::Odd { .. } => "check whether this is a Redis or Valkey server",
             Self::Refused { reply, .. } => {
                 let has = |codes: &[&str]| codes.iter().any(|code| reply.contains(code));

@@ -198,7 +198,8 @@ fn explained(error: ServerError, source: &ServerConn, target: &ServerConn) -> Se
     if reply.starts_with("IOERR") {
         return ServerError::Unfit(format!(
             "{source} cannot reach {target}: `{command}` of a trial key is answered by `{reply}`. The source connects to \
-             this address itself: check the name, the network and the firewall between both servers"
+             this address itself: check the name, the network and the firewall between both servers. If the target has \
+             TLS, the source needs `tls-cluster yes`"
         ));
     }
     lasting(error)

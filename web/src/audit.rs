@@ -118,7 +118,10 @@ fn action(request: &HttpRequest) -> String {
         |part: &str| part.len() >= XAUTH_CHARS && part.bytes().all(|byte| byte.is_ascii_hexdigit());
     let parts: Vec<_> =
         request.path().split('/').map(|part| if is_xauth(part) { "***" } else { part }).collect();
-    let query = request.uri().query().filter(|_| !request.path().starts_with("/keyway/find"));
+    let query = request
+        .uri()
+        .query()
+        .filter(|query| !query.is_empty() && !request.path().starts_with("/keyway/find"));
     excerpt(&format!(
         "{} {}{}",
         request.method(),

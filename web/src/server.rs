@@ -129,11 +129,7 @@ pub(crate) fn listen(
             })
             .finish(map_config(app, |()| AppConfig::default()));
         let connections = Rc::new(Connections::new(connections_max));
-        let entrance = Rc::new(Entrance {
-            tls: Tls::installed().admin_server(),
-            logs: logs.clone(),
-            lines: LineLimit::of_refusals(),
-        });
+        let entrance = Rc::new(Entrance::new(logs.clone()));
         // A connection uses the service after its handshake.
         let http = Rc::new(http);
         let shared = fn_factory::<_, (), _, Accepted, _, _>(move || {
@@ -174,6 +170,10 @@ struct Entrance {
 }
 
 impl Entrance {
+    fn new(logs: Logs) -> Self {
+        Self { tls: Tls::installed().admin_server(), logs, lines: LineLimit::of_refusals() }
+    }
+
     async fn open(&self, socket: TcpStream, peer: Option<SocketAddr>) -> Option<Socket> {
         // If this fails, responses are only delayed.
         let _ = socket.set_nodelay(true);

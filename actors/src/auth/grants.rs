@@ -8,9 +8,10 @@
 //! * a server has allowed the same command before. So a version whose categories differ from ours gains nothing.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::Arc;
 
-use acl::{Permissions, User};
+use acl::{AclPermissions, AclUser};
 use command::{Args, Command, CommandId, KeyAccess};
 use routing::BackendAddr;
 
@@ -19,20 +20,30 @@ use crate::worker::Worker;
 /// How long the rules of the servers are used after they were asked for.
 const VALID_MS: u64 = 3000;
 
+/// The start of the names of all script users.
+pub(super) const SCRIPT_USER_PREFIX: &str = "keyway-scripts-";
+
 /// The rules of a user on each server that has answered.
 pub(crate) type RulesByServer = Vec<(BackendAddr, Vec<Vec<u8>>)>;
 
 /// See the module.
 pub(crate) enum Grants {
-    File(Arc<User>),
+    File(Arc<AclUser>),
     Servers(ServerGrants),
+}
+
+/// A user whose scripts have to be restricted: see `script_user.rs`.
+pub(crate) struct ScriptUser {
+    pub(crate) name: Box<str>,
+    /// `None` if they are not known.
+    pub(crate) grants: Option<Rc<Grants>>,
 }
 
 /// The permissions of a user of the servers.
 pub(crate) struct ServerGrants {
     pub(super) rules: RulesByServer,
     /// Without duplicates. `None` if a rule is not understood.
-    permissions: Option<Vec<Permissions>>,
+    permissions: Option<Vec<AclPermissions>>,
     /// By the id of a command.
     confirmed: Box<[Cell<bool>]>,
     /// When all servers were last asked and have answered.
@@ -55,7 +66,7 @@ impl Moment {
 impl ServerGrants {
     pub(super) fn new(rules: RulesByServer, worker: &Worker) -> Self {
         let mut permissions: Option<Vec<_>> =
-            rules.iter().map(|(_, rules)| Permissions::of(rules)).collect();
+            rules.iter().map(|(_, rules)| AclPermissions::of(rules)).collect();
         permissions.iter_mut().for_each(Vec::dedup);
         let confirmed = vec![Cell::new(false); worker.commands.len()].into();
         Self { rules, permissions, confirmed, asked: Cell::default() }
@@ -74,7 +85,8 @@ impl ServerGrants {
 
     /// Whether a request needs no check by a server.
     pub(crate) fn allows(&self, worker: &Worker, command: &Command, args: &Args<'_>) -> bool {
-        let allows = |one: &Permissions| one.check(&worker.commands, Some(command), args).is_ok();
+        let allows =
+            |one: &AclPermissions| one.check(&worker.commands, Some(command), args).is_ok();
         self.covers(worker, command.id())
             && self.permissions.as_ref().is_some_and(|all| all.iter().all(allows))
     }
@@ -100,7 +112,7 @@ impl Grants {
     /// Whether a request with one key is allowed.
     #[inline]
     pub(crate) fn allows_key(&self, command: CommandId, key: &[u8], needed: KeyAccess) -> bool {
-        let allows = |one: &Permissions| one.allows_key(command, key, needed);
+        let allows = |one: &AclPermissions| one.allows_key(command, key, needed);
         match self {
             Self::File(user) => allows(&user.permissions),
             Self::Servers(grants) => {

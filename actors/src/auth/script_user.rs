@@ -6,29 +6,17 @@
 //!
 //! Bounds: one script user per user and version of its rules, until the server restarts.
 
-use std::rc::Rc;
-
 use acl::PasswordHash;
 use net::{ClientError, Credentials};
 
-use super::grants::Grants;
+use super::grants::{SCRIPT_USER_PREFIX, ScriptUser};
 use crate::servers::DedicatedConn;
-
-/// The start of the names of all script users.
-pub(super) const SCRIPT_USER_PREFIX: &str = "keyway-scripts-";
 
 /// The commands around a script. Scripts cannot call them, or gain nothing by that.
 const ADDED_RULES: [&[u8]; 3] = [b"+multi", b"+exec", b"+asking"];
 
 /// The most rules for commands that a server does not have.
 const UNKNOWN_RULES_MAX: usize = 32;
-
-/// A user whose scripts have to be restricted.
-pub(crate) struct ScriptUser {
-    pub(crate) name: Box<str>,
-    /// `None` if they are not known.
-    pub(crate) grants: Option<Rc<Grants>>,
-}
 
 impl ScriptUser {
     /// Logs a connection in. The inner error is the reason why that is impossible. The caller sets the time limit.

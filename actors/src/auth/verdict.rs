@@ -13,7 +13,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use acl::{Permissions, UserScope};
+use acl::{AclPermissions, UserScope};
 use bytes::Bytes;
 use command::{Args, Command, CommandTable, LocalCommand, OperatorCommand, Policy};
 use resp::value::Value;
@@ -21,7 +21,7 @@ use routing::BackendAddr;
 use tokio::time::Instant;
 
 use super::secret_parameters::sets_password;
-use crate::auth::logins::{Login, LoginStatus};
+use crate::auth::login::{Login, LoginStatus};
 use crate::auth::users::acl_log::shown;
 use crate::message::client_error::text;
 use crate::servers::Servers;
@@ -71,7 +71,7 @@ impl Denial {
 
     /// Why the rules of `acl_file` do not allow a request.
     pub(crate) fn by_rules(
-        permissions: &Permissions,
+        permissions: &AclPermissions,
         commands: &CommandTable,
         command: Option<&Command>,
         args: &Args<'_>,

@@ -13,7 +13,7 @@ use command::{Command, CommandId, CommandTable, Policy, Protocol, TopicKind};
 use config::Config;
 
 use crate::audit::AuditEntry;
-use crate::auth::logins::Login;
+use crate::auth::login::Login;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::TrackingId;
 

@@ -17,7 +17,7 @@ use command::{
 use resp::value::Value;
 use routing::SlotId;
 
-use crate::auth::script_user::ScriptUser;
+use crate::auth::grants::ScriptUser;
 use crate::auth::secret_parameters::{may_get_secret, sets_password};
 use crate::servers::DedicatedConn;
 use crate::stats::readiness::Reason;

@@ -6,6 +6,7 @@
 //! Bounds: [`WAITING_LINES_MAX`] lines per monitoring client. One that falls behind is closed.
 
 use std::fmt::Write as _;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -15,7 +16,6 @@ use command::{Args, Command};
 use tokio::sync::mpsc;
 
 use crate::message::reply::{MonitorLine, Reply, ReplyTo};
-use crate::session::record::ClientRecord;
 use crate::stats::slow_log::argv::is_secret;
 
 /// The most lines that wait for the worker of a monitoring client.
@@ -78,9 +78,14 @@ impl Monitors {
         self.count.store(list.len(), Ordering::Relaxed);
     }
 
-    /// Reports a request. As in Redis, commands for administrators are not shown.
+    /// Reports a request, with the database and the address of its client. As in Redis, commands for administrators are not shown.
     #[cold]
-    pub(crate) fn report(&self, client: &ClientRecord, command: Option<&Command>, args: &Args<'_>) {
+    pub(crate) fn report(
+        &self,
+        client: (u16, SocketAddr),
+        command: Option<&Command>,
+        args: &Args<'_>,
+    ) {
         if command.is_some_and(Command::is_for_administrators) {
             return;
         }
@@ -105,10 +110,10 @@ impl Monitors {
 }
 
 /// Encodes a request as Redis does: `+1339518083.107412 [0 127.0.0.1:60866] "keys" "*"`.
-fn line(client: &ClientRecord, command: Option<&Command>, args: &Args<'_>) -> String {
+fn line(client: (u16, SocketAddr), command: Option<&Command>, args: &Args<'_>) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut line = String::with_capacity(64);
-    let (database, peer) = (client.database.get(), client.peer);
+    let (database, peer) = client;
     let _ = write!(line, "+{}.{:06} [{database} {peer}]", now.as_secs(), now.subsec_micros());
     let secretive = command.filter(|command| command.hides_arguments());
     for (index, arg) in args.iter().enumerate() {

@@ -96,7 +96,7 @@ impl Product {
             .any(|one| one.addr.starts_with(TLS_SCHEME) != addr.starts_with(TLS_SCHEME))
         {
             return Err(Refusal::new(format!(
-                "either all servers of group {id} begin with `{TLS_SCHEME}`, or none"
+                "either all servers of group {id} begin with `{TLS_SCHEME}`, or none. With `backend_tls`, none has to"
             )));
         }
         group.servers.push(GroupServer {

@@ -1,7 +1,5 @@
 //! The audit log of a proxy.
 
-#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
-
 use std::fs;
 
 use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};

@@ -10,7 +10,7 @@ use integration::certificates::EXPIRY;
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
-use integration::{Authority, DEADLINE, Identity, KeywayProxy, RawClient, RedisServer, wait_until};
+use integration::{Authority, DEADLINE, KeywayProxy, PemFiles, RawClient, RedisServer, wait_until};
 
 use crate::acl_users::check;
 use crate::programs::{node, python};
@@ -19,7 +19,7 @@ struct Scene {
     proxy: KeywayProxy,
     options: ProxyOptions,
     server: RedisServer,
-    own: Identity,
+    own: PemFiles,
     authority: Authority,
 }
 
@@ -141,7 +141,7 @@ fn changed_certificates_are_used_unless_they_are_invalid() {
     symlink(first.dir(), &link).expect("make a link");
     let [ca, cert, key] =
         ["ca.crt", "proxy.crt", "proxy.key"].map(|name| link.join(name).display().to_string());
-    let options = KeywayProxy::options().over([&server]).tls(0, &Identity { ca, cert, key });
+    let options = KeywayProxy::options().over([&server]).tls(0, &PemFiles { ca, cert, key });
     let proxy =
         options.config("tls_auth_clients = true").allow_log("a file needs attention").start();
     let mut connected = proxy.tls_client(&old);

@@ -1,15 +1,17 @@
 //! Servers, Sentinels and clusters that have only ports with TLS, and peers with faulty certificates.
 
+use std::process::Command;
+
 use integration::ports::free_port;
 use integration::proxy::{ProxyOptions, command};
 use integration::redis_cluster::RedisCluster;
-use integration::{Authority, DEADLINE, Identity, KeywayProxy, RedisServer, Sentinel, wait_until};
+use integration::{Authority, DEADLINE, KeywayProxy, PemFiles, RedisServer, Sentinel, wait_until};
 use serde_json::json;
 
 use crate::acl_users::{ask, check};
 use crate::tls::output;
 
-fn trusting(identity: &Identity) -> ProxyOptions {
+fn trusting(identity: &PemFiles) -> ProxyOptions {
     KeywayProxy::options().config(&identity.settings("backend_tls"))
 }
 
@@ -142,4 +144,22 @@ fn the_name_of_servers_can_be_set_and_their_check_disabled() {
         let proxy = options.argument(&format!("rediss://127.0.0.1:{port}")).start();
         check(&mut proxy.client(), "SET a 1", "+OK");
     }
+}
+
+#[test]
+fn a_certificate_that_signs_itself_is_trusted_only_for_its_names() {
+    let (authority, other) = (Authority::make(), Authority::make());
+    let (own, port) = (authority.own(), free_port());
+    let _server = RedisServer::options().tls_port(port, &own).start();
+    let options = trusting(&own).argument(&format!("rediss://127.0.0.1:{port}"));
+    let proxy = options.clone().tls(0, &own).config("tls_auth_clients = true").start();
+    let arguments = format!("--tls -p {} SET a 1", proxy.tls_addr().port());
+    let set = |files: &PemFiles| {
+        output(Command::new("redis-cli").args(files.flags()).args(arguments.split(' '))).1
+    };
+    assert_eq!(set(&own), "OK\n");
+    assert_ne!(set(&PemFiles { ca: own.ca.clone(), ..other.own() }), "OK\n");
+    proxy.log().wait_for("is not in `tls_ca_file`");
+    let options = options.config("backend_tls_server_name = \"other.test\"").allow_log("backend");
+    options.start().log().wait_for("not valid for name");
 }

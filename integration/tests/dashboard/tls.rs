@@ -6,7 +6,7 @@ use std::process::Command;
 
 use integration::ports::free_port;
 use integration::proxy::command;
-use integration::{Authority, Identity, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use integration::{Authority, KeywayDashboard, KeywayProxy, PemFiles, RedisServer, wait_until};
 use serde_json::Value;
 
 use crate::scene::{PATIENCE, is_idle, proxy_with, sizes};
@@ -15,7 +15,7 @@ const KEYS: usize = 300;
 
 struct Scene {
     dashboard: KeywayDashboard,
-    own: Identity,
+    own: PemFiles,
     authority: Authority,
 }
 

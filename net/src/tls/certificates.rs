@@ -8,13 +8,13 @@ use base64::prelude::BASE64_STANDARD;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
-use x509_cert::Certificate;
 use x509_cert::der::Decode as _;
+use x509_cert::{Certificate, Version};
 
 use crate::watched::{Expiring, Watched};
 
@@ -46,6 +46,7 @@ impl Identity {
 
     fn parse(cert: &[u8], key: &[u8]) -> Result<Self, String> {
         let chain = certificates(cert)?;
+        chain.iter().take(1).try_for_each(check_version)?;
         let private = PrivateKeyDer::from_pem_slice(key)
             .map_err(|_| "there is no private key in PEM format without a passphrase")?;
         let certified =
@@ -87,6 +88,18 @@ impl Authorities {
             .build()
             .map_err(unusable)?;
         Ok(Self { certificates, of_servers, of_clients })
+    }
+
+    /// Whether a certificate is valid, and is one of the authorities itself. Those that sign themselves usually claim to be one.
+    pub(super) fn include(&self, der: &CertificateDer<'_>, now: UnixTime) -> bool {
+        let is_current = |parsed: Certificate| {
+            let validity = parsed.tbs_certificate().validity();
+            let [start, end] = [validity.not_before, validity.not_after]
+                .map(|time| time.to_unix_duration().as_secs());
+            (start..=end).contains(&now.as_secs())
+        };
+        self.certificates.iter().any(|known| known == der)
+            && Certificate::from_der(der).is_ok_and(is_current)
     }
 
     pub(super) fn pem(&self) -> String {
@@ -143,14 +156,20 @@ impl Trust {
 
     /// Adds the names of a certificate to the reason for its refusal.
     pub(super) fn explain(&self, error: Error, der: &CertificateDer<'_>) -> Error {
-        use CertificateError::{BadSignature, UnknownIssuer};
-        let (Error::InvalidCertificate(UnknownIssuer | BadSignature), Ok(parsed)) =
+        use CertificateError::{BadSignature, Other, UnknownIssuer};
+        if let Err(text) = check_version(der) {
+            return Error::General(text);
+        }
+        let (Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_)), Ok(parsed)) =
             (&error, Certificate::from_der(der))
         else {
             return error;
         };
         let (subject, issuer) =
             (parsed.tbs_certificate().subject(), parsed.tbs_certificate().issuer());
+        if matches!(error, Error::InvalidCertificate(Other(_))) && subject != issuer {
+            return error;
+        }
         let place = match self.file {
             Some(_) => "is not in",
             None => "the system does not know: set",
@@ -166,6 +185,16 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     let all = all.map_err(|_| "a certificate is damaged or incomplete")?;
     if all.is_empty() { Err("there is no certificate in PEM format".to_owned()) } else { Ok(all) }
+}
+
+fn check_version(der: &CertificateDer<'_>) -> Result<(), String> {
+    match Certificate::from_der(der) {
+        Ok(parsed) if parsed.tbs_certificate().version() != Version::V3 => Err(format!(
+            "the certificate of `{}` is older than X.509 version 3: sign it again with an extension, such as subjectAltName",
+            parsed.tbs_certificate().subject()
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn expiry(der: &CertificateDer<'_>) -> Option<u64> {

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use config::TlsFiles;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_name;
 use rustls::client::{ResolvesClientCert, Resumption};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, Error, SignatureScheme};
 use tokio::net::TcpStream;
@@ -151,7 +153,12 @@ impl ServerCertVerifier for TlsClient {
             Accepted::All => Ok(ServerCertVerified::assertion()),
             Accepted::Own if is_own() => Ok(ServerCertVerified::assertion()),
             Accepted::Own | Accepted::Signed => {
-                let verifier = &self.trust.authorities()?.of_servers;
+                let authorities = self.trust.authorities()?;
+                if authorities.include(cert, now) {
+                    verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
+                    return Ok(ServerCertVerified::assertion());
+                }
+                let verifier = &authorities.of_servers;
                 let verified = verifier.verify_server_cert(cert, intermediates, name, ocsp, now);
                 verified.map_err(|error| self.trust.explain(error, cert))
             }

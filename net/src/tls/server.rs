@@ -92,8 +92,11 @@ impl ClientCertVerifier for Certificates {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified =
-            self.trust.authorities()?.of_clients.verify_client_cert(cert, intermediates, now);
+        let authorities = self.trust.authorities()?;
+        if authorities.include(cert, now) {
+            return Ok(ClientCertVerified::assertion());
+        }
+        let verified = authorities.of_clients.verify_client_cert(cert, intermediates, now);
         verified.map_err(|error| self.trust.explain(error, cert))
     }
 

@@ -4,15 +4,13 @@
 
 use std::sync::Arc;
 
-use acl::{User, UserFile};
+use acl::UserFile;
 use config::Config;
 use net::watched::{Expiring, Watched};
 
-use crate::worker::{Settings, Worker};
-
 /// See the module.
 #[derive(Debug)]
-pub struct AclFile(UserFile);
+pub struct AclFile(pub(crate) UserFile);
 
 impl Expiring for AclFile {}
 
@@ -39,25 +37,5 @@ impl AclFile {
             }
         };
         config.acl_file.as_deref().map(|path| Watched::load("acl_file", &[path], parse)).transpose()
-    }
-}
-
-impl Settings {
-    /// A user of `acl_file`.
-    pub(crate) fn file_user(&self, name: &str) -> Option<Arc<User>> {
-        self.acl_file.as_ref()?.get().0.get(name).cloned()
-    }
-
-    /// The user of `acl_file` that replaces the user of the proxy.
-    #[must_use]
-    pub fn default_user(&self) -> Option<Arc<User>> {
-        self.file_user("default").filter(|_| self.session_credentials.password.is_empty())
-    }
-}
-
-impl Worker {
-    /// Whether new clients are not the user of the proxy.
-    pub(crate) fn requires_login(&self) -> bool {
-        self.shared.users.requires_password() || self.settings.default_user().is_some()
     }
 }

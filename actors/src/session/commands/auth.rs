@@ -5,7 +5,7 @@ use slog::info;
 
 use super::Call;
 use crate::audit::{AuditEntry, RefusalKind};
-use crate::auth::logins::LoginStatus;
+use crate::auth::login::LoginStatus;
 use crate::auth::users::acl_log::{AclEvent, shown};
 use crate::auth::verdict::Verdict;
 use crate::message::client_error::{CloseReason, text};

@@ -2,15 +2,13 @@
 //!
 //! Bounds: [`ARGS_MAX`] arguments of 256 bytes. Values of keys are never written.
 
-use std::sync::Arc;
-
 use command::{Args, Command, Plan};
 
 use super::{Outcome, Request, Stage};
-use crate::audit::{AuditEntry, AuditLog, RefusalKind};
+use crate::audit::replies::end;
+use crate::audit::{AuditEntry, RefusalKind};
 use crate::auth::users::acl_log::shown;
 use crate::session::SessionActor;
-use crate::session::commands::DeferredReply;
 use crate::stats::slow_log::argv::is_secret;
 
 const ARGS_MAX: usize = 32;
@@ -27,7 +25,7 @@ const OTHERS: [&str; 8] = [
     "function|restore",
 ];
 
-/// Records a command for operators. The result of one that the proxy runs follows in [`with_result`].
+/// Records a command for operators. The result of one that the proxy runs follows in `audit/replies.rs`.
 pub(super) struct AuditTrail;
 
 impl Stage for AuditTrail {
@@ -96,61 +94,4 @@ pub(super) fn note_denied(session: &SessionActor, request: &Request<'_>, error: 
         .collect();
     let entry = AuditEntry { details: keys.into(), ..session.client.record.audited(&name) };
     log.queue(&entry.ended(Some(error.to_owned())), Some(RefusalKind::Request));
-}
-
-/// Records a command that the proxy has run. Its reply is `deferred`, or else `written`.
-#[cold]
-pub(super) fn with_result(
-    log: &Arc<AuditLog>,
-    entry: AuditEntry,
-    written: &[u8],
-    deferred: Option<DeferredReply>,
-) -> Option<DeferredReply> {
-    let Some(deferred) = deferred else {
-        end(log, entry, written);
-        return None;
-    };
-    let mut running = Running { log: Arc::clone(log), entry: Some(entry) };
-    Some(Box::pin(async move {
-        let reply = deferred.await;
-        running.end(&reply);
-        reply
-    }))
-}
-
-/// A command that is also recorded if it is cancelled.
-struct Running {
-    log: Arc<AuditLog>,
-    entry: Option<AuditEntry>,
-}
-
-impl Running {
-    fn end(&mut self, reply: &[u8]) {
-        self.entry.take().into_iter().for_each(|entry| end(&self.log, entry, reply));
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(entry) = self.entry.take() {
-            self.log.queue(&AuditEntry { result: "sent", ..entry }, None);
-        }
-    }
-}
-
-fn end(log: &AuditLog, entry: AuditEntry, reply: &[u8]) {
-    // The error of ACL SETUSER can quote a password.
-    let is_quoting = entry.action == "acl|setuser";
-    let text = |error: &[u8]| {
-        shown(
-            error
-                .split(|byte| is_quoting && *byte == b'\'')
-                .next()
-                .unwrap_or_default()
-                .trim_ascii(),
-        )
-    };
-    let error = reply.strip_prefix(b"-").map(text);
-    let kind = error.is_some().then_some(RefusalKind::Request);
-    log.queue(&entry.ended(error), kind);
 }

@@ -9,7 +9,8 @@ use resp::request::RequestFramer;
 
 use super::planning::note_unready;
 use super::requests::as_u32;
-use super::{Outcome, Request, Stage, auditing, evalsha, named_backend, queueing};
+use super::{Outcome, Request, Stage, evalsha, named_backend, queueing};
+use crate::audit::replies::with_result;
 use crate::message::reply::Ticket;
 use crate::message::route_batch::RouteRequest;
 use crate::session::client_state::ClientState;
@@ -41,7 +42,8 @@ impl Stage for Statistics {
             && client.is_allowed()
             && !matches!(planned.plan, Plan::Reject(_))
         {
-            worker.shared.monitors.report(&client.record, planned.command, args);
+            let sender = (client.record.database.get(), client.record.peer);
+            worker.shared.monitors.report(sender, planned.command, args);
         }
         if let Some(command) = planned.command {
             client.record.last_command.set(Some(command.id()));
@@ -204,7 +206,7 @@ fn run_local(
             (session.stages.audited.take(), &session.worker.settings.audit)
         {
             let written = buffer.get(start..).unwrap_or_default();
-            effects.deferred = auditing::with_result(log, *entry, written, effects.deferred.take());
+            effects.deferred = with_result(log, *entry, written, effects.deferred.take());
         }
         match effects.deferred {
             Some(_) => LocalReply::Deferred,

@@ -15,14 +15,15 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use acl::{PasswordHash, User};
+use acl::{AclUser, PasswordHash};
 use command::{Args, Command, LocalCommand, Plan, Planned, TransactionCommand};
 use resp::request::{Framed, RequestFramer};
 use tokio::time::Instant;
 
 use super::{Outcome, Request, Stage, auditing};
 use crate::auth::grants::Grants;
-use crate::auth::logins::{Login, LoginStatus, is_server_user};
+use crate::auth::login::{Login, LoginStatus};
+use crate::auth::logins::is_server_user;
 use crate::auth::users::acl_log::AclEvent;
 use crate::auth::verdict::{Denial, DryRun, Verdict, required_scope};
 use crate::message::client_error::{CloseReason, text};
@@ -184,7 +185,7 @@ fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<
 
 fn denial_by_file(
     session: &SessionActor,
-    user: &User,
+    user: &AclUser,
     planned: &Planned<'_>,
     args: &Args<'_>,
 ) -> Option<Denial> {
