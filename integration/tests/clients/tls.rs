@@ -133,6 +133,27 @@ fn large_and_unread_replies_arrive_whole() {
 }
 
 #[test]
+fn a_blocked_client_that_leaves_takes_no_element() {
+    let scene = Scene::start(|options, _| options);
+    let wait_blocked = |expected: &str| {
+        wait_until("the server has so many blocked clients", DEADLINE, || {
+            let count = scene.server.info("clients", "blocked_clients");
+            if count.as_deref() == Some(expected) { Ok(()) } else { Err(count) }
+        });
+    };
+    // Further requests may be unread when it leaves.
+    for requests in ["BLPOP list 0\r\n", "BLPOP list 0\r\nPING\r\n"] {
+        let mut client = scene.client();
+        client.send(requests);
+        wait_blocked("1");
+        drop(client);
+        wait_blocked("0");
+    }
+    check(&mut scene.client(), "RPUSH list a", ":1");
+    check(&mut scene.client(), "LLEN list", ":1");
+}
+
+#[test]
 fn changed_certificates_are_used_unless_they_are_invalid() {
     let (first, second, server) = (Authority::make(), Authority::make(), RedisServer::start());
     let [old, new] = [&first, &second].map(|authority| authority.issue("proxy"));
