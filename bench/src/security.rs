@@ -19,7 +19,7 @@ use crate::targets::{Additions, Rig, TargetKind, free_addr};
 use crate::tell;
 use crate::workloads::WORKLOADS;
 
-const RULES: &str = "on >password ~other:* %R~key* ~cache:* +@read +@write -@dangerous +config";
+const RULES: &str = "on >password ~other:* %R~small* ~cache:* +@read +@write -@dangerous +config";
 
 /// Who sends the requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
