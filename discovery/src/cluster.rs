@@ -72,6 +72,10 @@ struct View {
 }
 
 impl View {
+    fn nodes(&self) -> impl Iterator<Item = &BackendAddr> {
+        self.groups.iter().flat_map(|group| group.primary.iter().chain(&group.replicas))
+    }
+
     /// The primaries that have slots.
     fn primaries(&self) -> impl Iterator<Item = &BackendAddr> {
         let with_slots = self.groups.iter().filter(|group| !group.ranges.is_empty());
@@ -86,7 +90,8 @@ struct Query {
     known: Vec<BackendAddr>,
     /// The primaries with slots in the last accepted view.
     primaries: Vec<BackendAddr>,
-    epoch: i64,
+    /// `None` before the first one.
+    epoch: Option<i64>,
     /// When that view was accepted.
     accepted: Instant,
     log: Logger,
@@ -207,7 +212,7 @@ impl Query {
         let nodes = settings.config.cluster.iter();
         let configured = nodes.filter_map(|node| node.addr.parse().ok()).collect();
         let (known, primaries) = (Vec::new(), Vec::new());
-        Self { settings, configured, known, primaries, epoch: 0, accepted: Instant::now(), log }
+        Self { settings, configured, known, primaries, epoch: None, accepted: Instant::now(), log }
     }
 
     /// Asks one node after the other, the known ones first, until one has an answer.
@@ -217,7 +222,7 @@ impl Query {
         let (mut answered, mut older) = (Vec::new(), None::<View>);
         for addr in all {
             match within(ANSWER_TIMEOUT, self.ask(&addr)).await {
-                Ok(Some(view)) if view.epoch >= self.epoch => return Some(self.accept(view)),
+                Ok(Some(view)) if self.is_current(&addr, &view) => return Some(self.accept(view)),
                 Ok(view) => {
                     debug!(self.log, "node lags behind its cluster"; "backend" => %addr);
                     answered.push(addr);
@@ -250,6 +255,15 @@ impl Query {
         None
     }
 
+    /// Whether the view of a node may be used. Until there is an epoch, the known nodes identify the cluster.
+    fn is_current(&self, asked: &BackendAddr, view: &View) -> bool {
+        let is_known = |node| self.known.contains(node);
+        match self.epoch {
+            Some(epoch) => view.epoch >= epoch,
+            None => self.known.is_empty() || is_known(asked) || view.nodes().any(is_known),
+        }
+    }
+
     /// Whether the known cluster does not exist any more. `answered` are the nodes that have a lower epoch now, or no cluster. A node
     /// that does not answer proves nothing: it may hang for a moment, while a former primary or a node of another cluster answers.
     fn is_replaced(&self, answered: &[BackendAddr]) -> bool {
@@ -258,11 +272,9 @@ impl Query {
     }
 
     fn accept(&mut self, view: View) -> Vec<Group> {
-        (self.epoch, self.accepted) = (view.epoch, Instant::now());
+        (self.epoch, self.accepted) = (Some(view.epoch), Instant::now());
         self.primaries = view.primaries().cloned().collect();
-        let nodes =
-            view.groups.iter().flat_map(|group| group.primary.iter().chain(&group.replicas));
-        self.known = nodes.cloned().collect();
+        self.known = view.nodes().cloned().collect();
         view.groups
     }
 
@@ -319,4 +331,20 @@ async fn count_databases(client: &mut RedisClient, limit: usize) -> Result<usize
         }
     }
     Ok(exists + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_view_must_be_of_the_cluster_that_has_the_slots() {
+        let [own, other] = ["a:1", "b:1"].map(|addr| addr.parse::<BackendAddr>().unwrap());
+        let log = Logger::root(slog::Discard, slog::o!());
+        let mut query = Query::new(Arc::new(Settings::default()), log);
+        let view = View { groups: Vec::new(), epoch: 7 };
+        assert!(query.is_current(&other, &view));
+        query.known = vec![own.clone()];
+        assert!(query.is_current(&own, &view) && !query.is_current(&other, &view));
+    }
 }

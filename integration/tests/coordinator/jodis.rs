@@ -151,14 +151,15 @@ fn clients_always_find_a_proxy_that_is_replaced() {
     let mut old = options.clone().start();
     wait_registered(&client, &old, DEADLINE);
     let path = path_of(&old);
+    let old_data = data_of(&old);
     let new = options.argument("--replace").start();
-    let data = data_of(&new);
     wait_until("the new process is registered", DEADLINE, || {
         let node = client.get(&path).expect("there is a node at any time");
-        if node.data == data { Ok(()) } else { Err(node) }
+        if node.data == old_data { Err(node) } else { Ok(()) }
     });
+    // Until then, the old process may accept a request to the admin API, and close its connection.
     assert!(old.wait_exit(DEADLINE).success());
-    assert!(client.exists(&path));
+    assert_eq!(client.get(&path).expect("the node stays").data, data_of(&new));
 }
 
 #[test]
