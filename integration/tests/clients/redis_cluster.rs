@@ -324,7 +324,11 @@ fn notifications_arrive_once_after_a_node_has_lost_its_slots() {
         }
     });
     // Without a reason, the proxy queries the slots only every ten seconds.
-    proxy.wait_logged_within("the cluster has changed", Duration::from_secs(5));
+    let former = format!("\"{}\"", cluster.primaries[0].addr());
+    wait_until("the proxy has seen all slots move", Duration::from_secs(5), || {
+        let is_left = proxy.admin().slots().to_string().contains(&former);
+        if is_left { Err("the node has some") } else { Ok(()) }
+    });
     let slot = |key: &String| KeySpace::Cluster.slot_of(key.as_bytes()).number();
     let mut keys = (0..).map(|number| format!("key-{number}")).filter(|key| slot(key) < 5461);
     for key in keys.by_ref().take(3) {
