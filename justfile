@@ -14,11 +14,11 @@ lint:
 
 # Run the unit and property tests.
 test *args:
-    cargo nextest run --workspace --exclude integration --exclude sim {{args}}
+    cargo nextest run --workspace --exclude keyway-integration --exclude keyway-sim {{args}}
 
 # Run the integration tests against a fresh build.
 it *args:
-    cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace --exclude sim -E 'package(integration)' {{args}}
+    cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace --exclude keyway-sim -E 'package(keyway-integration)' {{args}}
 
 # Run the test suite of Redis and write docs/reference/compatibility.md, or run some units: just compat unit/multi
 compat *units:
@@ -26,19 +26,19 @@ compat *units:
 
 # Run the simulations with this number of seeds. KEYWAY_SEED=7 repeats one seed, KEYWAY_TRACE=1 prints every event.
 sim seeds="1000":
-    KEYWAY_SEEDS={{seeds}} cargo test --profile sim --package sim --test simulation -- --nocapture rules_hold
+    KEYWAY_SEEDS={{seeds}} cargo test --profile sim --package keyway-sim --test simulation -- --nocapture rules_hold
 
 # Simulate one day of disturbances: no primary may be replaced.
 sim-day:
-    KEYWAY_DISTURBANCE=1440 cargo test --profile sim --package sim --test simulation -- --nocapture primaries_are_disturbed
+    KEYWAY_DISTURBANCE=1440 cargo test --profile sim --package keyway-sim --test simulation -- --nocapture primaries_are_disturbed
 
 # Let this many primaries fail, alone and together with others, with four promotions each, and print the time until clients are served, also with Redis Sentinels.
 failovers count="50":
-    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package integration --test dashboard -- --nocapture --test-threads 1 endurance::no_write failover::a_dead failover::the_dashboard_follows
+    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package keyway-integration --test dashboard -- --nocapture --test-threads 1 endurance::no_write failover::a_dead failover::the_dashboard_follows
 
 # Suspend processes, and hold and cut connections, for this many minutes: no primary may be replaced.
 disturbances minutes="60":
-    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_DISTURBANCE={{minutes}} cargo test --package integration --test dashboard -- --nocapture endurance::disturbances
+    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_DISTURBANCE={{minutes}} cargo test --package keyway-integration --test dashboard -- --nocapture endurance::disturbances
 
 # Run each fuzz target for this many seconds.
 fuzz-smoke seconds="10":
@@ -46,7 +46,7 @@ fuzz-smoke seconds="10":
 
 # Compare with nutcracker, haproxy and direct Redis; see bench/README.md.
 bench *args:
-    cargo build --release --package keyway --package bench && target/release/bench {{args}}
+    cargo build --release --package keyway --package keyway-bench && target/release/bench {{args}}
 
 # Build the documentation with warnings as errors.
 doc:

@@ -51,7 +51,7 @@ Examples:
 #[command(
     name = "keyway",
     verbatim_doc_comment,
-    version,
+    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("KEYWAY_BUILT_FROM"), ")"),
     styles = STYLES,
     after_help = EXAMPLES,
     arg_required_else_help = true,

@@ -10,7 +10,7 @@
 //! 5        integer            {"map": [..]}  map as key, value, key, value; in RESP2 an array
 //! ```
 //!
-//! `cargo run -p xtask -- gen-commands` writes `redis-7.0.json`, and `newer.json` with the other
+//! `cargo run -p keyway-xtask -- gen-commands` writes `redis-7.0.json`, and `newer.json` with the other
 //! commands of Redis 8 and Valkey 9. That file only has what planning needs: servers describe these
 //! commands to clients. `additions.json` is written by hand and contains the newer commands that the
 //! proxy answers with every server, and the commands of Codis.

@@ -23,7 +23,7 @@ use self::wire::{
 };
 
 #[expect(missing_docs, reason = "the names are those of the protocol")]
-#[path = "../../discovery/src/services/messages/wire.rs"]
+// A link to the file of `discovery`.
 pub mod wire;
 
 #[allow(unreachable_pub, clippy::all, clippy::str_to_string, reason = "generated code")]

@@ -1,4 +1,4 @@
-//! Self-checks and generators of the repository: `cargo run -p xtask -- <task>`.
+//! Self-checks and generators of the repository: `cargo run -p keyway-xtask -- <task>`.
 //!
 //! Each task is a module with one entry point.
 

@@ -14,7 +14,7 @@ fn check_document<C: Table>(name: &str, what: &str) {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, format!("{head}{begin}{expected}{end}{tail}")).unwrap();
     } else {
-        let help = "run: UPDATE_DOCS=1 cargo test -p config";
+        let help = "run: UPDATE_DOCS=1 cargo test -p keyway-config";
         assert!(tables == expected, "docs/{name} is out of date, {help}");
     }
 }

@@ -151,9 +151,11 @@ impl Manifest {
     fn parse(path: &str, text: &str) -> Result<Self> {
         let table: Table = text.parse().with_context(|| format!("read `{path}`"))?;
         let name = lookup(&table, &["package", "name"]).and_then(Value::as_str);
+        // The name of the folder, which the other manifests use.
+        let name = name.map(|name| name.trim_start_matches("keyway-").replace('-', "_"));
         Ok(Self {
             path: path.to_owned(),
-            name: name.with_context(|| format!("find the name in `{path}`"))?.to_owned(),
+            name: name.with_context(|| format!("find the name in `{path}`"))?,
             table,
         })
     }
@@ -224,7 +226,7 @@ mod tests {
     use super::*;
 
     fn manifest(name: &str, rest: &str) -> Manifest {
-        let text = format!("package.name = \"{name}\"\n{rest}");
+        let text = format!("package.name = \"keyway-{name}\"\n{rest}");
         Manifest::parse(&format!("{name}/Cargo.toml"), &text).unwrap()
     }
 

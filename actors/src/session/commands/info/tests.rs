@@ -136,7 +136,7 @@ fn the_document_describes_every_field() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(DOCUMENT, format!("{head}{BEGIN}{expected}")).unwrap();
     } else {
-        let command = "UPDATE_DOCS=1 cargo test -p actors the_document";
+        let command = "UPDATE_DOCS=1 cargo test -p keyway-actors the_document";
         assert!(table == expected, "docs/reference/info.md is out of date, run: {command}");
     }
 }

@@ -1,0 +1,1 @@
+../../../discovery/src/services/messages/wire.rs
