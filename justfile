@@ -56,6 +56,10 @@ doc:
 deny:
     cargo deny check
 
+# Build all files of a release in target/dist, install each, and let it serve clients. Needs root.
+release-check:
+    packaging/check
+
 # Run everything that continuous integration runs.
 ci:
     .ci/run

@@ -7,6 +7,7 @@ mod admin;
 mod backups;
 mod dashboard;
 mod ha;
+mod help;
 mod product;
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::builder::styling::{AnsiColor, Styles};
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use routing::BackendAddr;
 
 pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
@@ -38,10 +39,10 @@ const STYLES: Styles = Styles::styled()
 const EXAMPLES: &str = "\
 Examples:
   keyway proxy 127.0.0.1:6379 127.0.0.1:6380    two servers behind one address
+  keyway admin slots move --slots 0-99 --to 127.0.0.1:6381    move slots to a third server
+  keyway admin stats                            statistics of a running proxy
   keyway proxy --cluster 127.0.0.1:7000         a Redis Cluster behind one address
-  keyway proxy --config proxy.toml --fillslots slots.json    like codis-proxy 3.2
-  keyway proxy --config config.ini --topology codis1 --cpu 4 --addr :9000    like codis-proxy 1.9
-  keyway admin --proxy 127.0.0.1:11080 stats    statistics of a running proxy";
+  keyway proxy --config proxy.toml --fillslots slots.json    like codis-proxy 3.2";
 
 /// Keyway: many Redis or Valkey servers behind one address
 ///
@@ -63,6 +64,11 @@ pub(crate) struct Cli {
     pub(crate) default_config: bool,
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
+}
+
+/// The command line with the help that users see. Completions and manual pages list all options of each command.
+pub(crate) fn program() -> clap::Command {
+    Cli::command().mut_subcommand("admin", help::by_task)
 }
 
 /// A command of the program.
@@ -112,6 +118,9 @@ pub(crate) enum Command {
     Man {
         /// A command [default: the page of keyway itself]
         command: Option<Page>,
+        /// Write the pages of all commands into this directory instead
+        #[arg(long, value_name = "DIR", conflicts_with = "command")]
+        directory: Option<PathBuf>,
     },
 }
 

@@ -33,6 +33,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
         }
         Some(Command::Completions { shell }) => completions::run(shell),
         Some(Command::Metrics { .. }) => metrics::run(),
-        Some(Command::Man { command }) => man::run(command),
+        Some(Command::Man { directory: Some(directory), .. }) => man::write_all(&directory),
+        Some(Command::Man { command, directory: None }) => man::run(command),
     }
 }

@@ -38,7 +38,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser as _;
+use clap::FromArgMatches as _;
 
 use crate::cli::Cli;
 use crate::output::Failure;
@@ -65,7 +65,9 @@ fn main() -> ExitCode {
         Some((name, command)) if name == detach::HELPER => {
             detach::run_helper(command).map_err(Failure::Other)
         }
-        _ => commands::run(Cli::parse_from(arguments(given))),
+        _ => Cli::from_arg_matches(&cli::program().get_matches_from(arguments(given)))
+            .map_err(Failure::Usage)
+            .and_then(commands::run),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

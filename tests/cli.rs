@@ -64,9 +64,12 @@ fn check_usage(arguments: &[&str], expected: &str) {
 }
 
 #[test]
-fn the_version_is_one_line() {
+fn the_version_is_one_line_with_the_commit() {
     let output = run(&["--version"]);
-    let expected = format!("keyway {}\n", env!("CARGO_PKG_VERSION"));
+    let head = Command::new("git").args(["rev-parse", "HEAD"]).output();
+    let head = head.ok().filter(|head| head.status.success());
+    let commit = head.as_ref().map_or("unknown commit", |head| &text(&head.stdout)[..8]);
+    let expected = format!("keyway {} ({commit})\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(text(&output.stdout), expected);
     assert!(output.status.success());
 }
@@ -82,6 +85,15 @@ fn the_help_has_a_description_and_examples() {
         assert!(line.len() <= 100, "{line}");
     }
     assert!(output.status.success());
+}
+
+#[test]
+fn the_help_of_admin_has_tasks_and_its_general_options_once() {
+    let help = text(&run(&["admin", "--help"]).stdout).to_owned();
+    assert!(help.contains("\nReplace primaries, with a dashboard:\n  promote "), "{help}");
+    assert_eq!(help.matches("--cacert <FILE>").count(), 1, "{help}");
+    let help = text(&run(&["admin", "slots", "move", "--help"]).stdout).to_owned();
+    assert!(help.contains("--wait") && !help.contains("--cacert"), "{help}");
 }
 
 #[test]

@@ -260,6 +260,9 @@ pub struct MoverReport {
     pub bytes_moved_total: u64,
     /// Big keys found since the proxy started.
     pub big_keys_found_total: u64,
+    /// The address of the dashboard of Keyway that assigns the slots of this proxy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dashboard: Option<String>,
 }
 
 /// One move.

@@ -40,6 +40,9 @@ pub struct ProductReport {
     pub migrations: Vec<MigrationReport>,
     /// Slots whose migration waits.
     pub waiting: SlotSet,
+    /// All slots that migrate or wait for it. Earlier versions do not report them.
+    #[serde(default)]
+    pub moving: SlotSet,
     /// Whether migrations are paused.
     pub is_paused: bool,
     /// Primaries that some observers do not reach.
@@ -50,6 +53,21 @@ pub struct ProductReport {
     pub failovers: Vec<FailoverReport>,
     /// The last changes, the newest first.
     pub events: Vec<EventReport>,
+}
+
+impl ProductReport {
+    /// The group that has a server.
+    #[must_use]
+    pub fn group_of(&self, addr: &str) -> Option<&GroupReport> {
+        self.groups.iter().find(|group| group.servers.iter().any(|server| server.addr == addr))
+    }
+
+    /// All slots that migrate or wait for it, also for an earlier version.
+    #[must_use]
+    pub fn moving_slots(&self) -> SlotSet {
+        let running = self.migrations.iter().flat_map(|migration| migration.slots.iter());
+        SlotSet::of(self.moving.iter().chain(self.waiting.iter()).chain(running).collect())
+    }
 }
 
 /// A problem or a warning.

@@ -115,7 +115,7 @@ struct Options {
     #[arg(long, conflicts_with_all = ["rounds", "seconds", "only", "targets", "baseline", "floors", "fills", "migration"])]
     bulk_move: bool,
 
-    /// The server for `--bulk-move`; `.ci/servers` installs it.
+    /// The server for `--bulk-move`; `.ci/programs valkey` installs it.
     #[arg(long, value_name = "PATH", default_value = "target/valkey/bin/valkey-server")]
     valkey: PathBuf,
 

@@ -186,6 +186,18 @@ impl Table for DashboardConfig {
     const SHORT_VARIABLES: &'static [(&'static str, &'static str)] = &[("listen", "admin_addr")];
     const HAS_EARLIER_NAMES: bool = false;
     const DEFAULT_CONFIG: &'static str = "keyway dashboard --default-config";
+    const COMMON: &'static [&'static str] = &[
+        "admin_addr",
+        "users",
+        "product_name",
+        "product_auth",
+        "proxy_auth",
+        "failover",
+        "coordinator_name",
+        "coordinator_addr",
+        "state_dir",
+        "log_level",
+    ];
     const HEAD: &'static str = "\
 # Settings of a Keyway dashboard, with their defaults.
 #

@@ -23,6 +23,7 @@ mod error;
 mod foreign;
 mod ini;
 mod loader;
+mod proxy_table;
 mod reports;
 mod secret;
 mod security;

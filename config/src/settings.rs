@@ -16,12 +16,11 @@ use crate::choices::{
 };
 use crate::secret::Secret;
 use crate::state_path::StatePath;
-use crate::table::{Section, Table, settings};
+use crate::table::settings;
 use crate::types::{
     ByteCount, Count, FilePath, List, Microseconds, Milliseconds, Period, Servers, Switch, Text,
     Url,
 };
-use crate::validate::{self, Findings};
 
 const KB: usize = 1024;
 const MB: usize = 1024 * KB;
@@ -135,6 +134,10 @@ settings! {
     host_proxy: Text = String::new();
     /// Advertised address of the admin API. Empty: `admin_addr`.
     host_admin: Text = String::new();
+    /// A name by which dashboards recognize this proxy when it returns with other network
+    /// interfaces, such as the name of its pod. No two proxies with the same ports may have the
+    /// same one. Empty: the hardware addresses of the machine identify it.
+    machine_id: Text = String::new();
     /// Data center of this proxy. The admin API returns it, and `cluster_reads = "datacenter"` prefers
     /// its nodes.
     proxy_datacenter: Text = String::new();
@@ -466,30 +469,4 @@ settings! {
     session_recv_bufsize: ByteCount = 128 * KB;
     /// Codis only: size of the send buffer of a client connection.
     session_send_bufsize: ByteCount = 64 * KB;
-}
-
-impl Table for Config {
-    const PREFIX: &'static str = "KEYWAY_";
-    const SHORT_VARIABLES: &'static [(&'static str, &'static str)] =
-        &[("listen", "proxy_addr"), ("admin", "admin_addr")];
-    const HAS_EARLIER_NAMES: bool = true;
-    const DEFAULT_CONFIG: &'static str = "keyway --default-config";
-    const HEAD: &'static str = "\
-# Settings of a Keyway proxy, with their defaults.
-#
-# Durations: a string with the unit ns, us, ms, s, m, h or d: \"30s\". A number is in seconds.
-# Sizes: a string with the unit b, kb, mb, gb, tb or pb: \"64mb\". A number is in bytes.
-#
-# Flags of `keyway proxy` override environment variables, which override this file. The variable
-# of a setting is KEYWAY_ and its name in upper case, such as KEYWAY_SESSION_AUTH.
-# `keyway check FILE` validates a file.
-";
-
-    fn sections() -> &'static [Section<Self>] {
-        SECTIONS
-    }
-
-    fn check(&mut self) -> Findings {
-        validate::check(self)
-    }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::settings::Config;
-use crate::table::{Key, Table};
+use crate::table::{Key, Table, key};
 use crate::value::Shown;
 
 /// Returns a settings file with all settings, their documentation and their defaults.
@@ -11,9 +11,14 @@ use crate::value::Shown;
 pub fn default_file<C: Table>() -> String {
     let mut config = C::default();
     let mut file = C::HEAD.to_owned();
-    for section in C::sections() {
-        write_to(&mut file, format_args!("\n\n# ---- {} ----\n", section.title));
-        for key in section.keys {
+    let common = ("The settings that most people need", C::COMMON.iter().filter_map(|it| key(it)));
+    let others = C::sections().iter().map(|section| {
+        let keys = section.keys.iter().filter(|key| !C::COMMON.contains(&key.name));
+        (section.title, keys.collect())
+    });
+    for (title, keys) in std::iter::once((common.0, Vec::from_iter(common.1))).chain(others) {
+        write_to(&mut file, format_args!("\n\n# ---- {title} ----\n"));
+        for key in keys {
             file.push('\n');
             for line in key.doc {
                 write_to(&mut file, format_args!("#{line}\n"));

@@ -73,6 +73,8 @@ pub trait Table: Default + Clone + Sized + 'static {
     const HAS_EARLIER_NAMES: bool;
     /// The command that prints the default file.
     const DEFAULT_CONFIG: &'static str;
+    /// The settings with which the default file begins.
+    const COMMON: &'static [&'static str];
     /// The first lines of the default file.
     const HEAD: &'static str;
 

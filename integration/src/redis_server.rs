@@ -78,7 +78,7 @@ impl RedisOptions {
         let program = std::env::var(variable).unwrap_or_else(|_| installed());
         assert!(
             Path::new(&program).exists(),
-            "{program} is missing; get it with: .ci/servers, or set {variable}"
+            "{program} is missing; get it with: .ci/programs valkey redis8, or set {variable}"
         );
         self.program = Some(program);
         self

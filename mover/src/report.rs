@@ -14,6 +14,7 @@ use crate::record::{Batch, BigKey, BigKeyState, Difference, MoveRecord};
 pub(crate) fn report(moves: &Moves, now: Instant) -> MoverReport {
     MoverReport {
         has_state_dir: true,
+        dashboard: None,
         moving: moves.moving(),
         adopted: moves.runs().iter().filter_map(|run| adopted(run)).collect(),
         lock_sequence: moves.peers.borrow().sequence(),

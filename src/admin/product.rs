@@ -16,28 +16,7 @@ const ERROR_CHARS_MAX: usize = 40;
 
 /// Problems, warnings, groups, proxies and migrations.
 pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
-    let mut parts = Vec::new();
-    let line = |kind: &str, text: &str, mark| {
-        lay_out(&[vec![Cell::text(&format!("{kind}: {text}")).mark(mark)]], has_colours)
-    };
-    let problems = report.problems.iter().map(|text| line("problem", text, Mark::Bad));
-    let warnings = report.warnings.iter().map(|text| line("warning", text, Mark::Odd));
-    let lines: String = problems.chain(warnings).collect();
-    if !lines.is_empty() {
-        parts.push(lines);
-    }
-    let heads = ["GROUP", "SLOTS", "ROLE", "SERVER", "STATE", "VERSION"].map(head);
-    let numbers = ["KEYS", "MEMORY", "REQ/S", "LAG"].map(number_head);
-    let top: Vec<Cell> = heads.into_iter().chain(numbers).collect();
-    let servers = report.groups.iter().flat_map(|group| {
-        let empty = group.servers.is_empty().then(|| {
-            let texts = [&*group.id.to_string(), "", "", "no servers", "", "", "", "", "", ""];
-            texts.map(Cell::text).to_vec()
-        });
-        let servers = group.servers.iter().enumerate();
-        servers.map(move |(place, one)| server(group, place, one)).chain(empty)
-    });
-    parts.push(lay_out(&std::iter::once(top).chain(servers).collect::<Vec<_>>(), has_colours));
+    let mut parts = vec![problems(report, has_colours), groups(report, has_colours)];
     let heads = ["PROXY", "ADMIN API", "STATE"].map(head);
     let numbers = ["REQ/S", "CLIENTS", "CPU", "MEMORY"].map(number_head);
     let top: Vec<Cell> = heads.into_iter().chain(numbers).collect();
@@ -49,21 +28,8 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
         let rows = std::iter::once(heads.to_vec()).chain(rows);
         parts.push(lay_out(&rows.collect::<Vec<_>>(), has_colours));
     }
-    if !report.migrations.is_empty() {
-        let heads = ["FROM", "TO", "SLOTS", "STATE"].map(head);
-        let numbers = ["KEYS", "OF ABOUT", "LEFT"].map(number_head);
-        let top: Vec<Cell> = heads.into_iter().chain(numbers).collect();
-        let rows = report.migrations.iter().map(|one| migration(one, report.is_paused));
-        parts.push(lay_out(&std::iter::once(top).chain(rows).collect::<Vec<_>>(), has_colours));
-    }
-    let mut text = parts.join("\n");
-    if !report.waiting.is_empty() {
-        let paused = if report.is_paused { " (paused)" } else { "" };
-        text.push_str(&format!(
-            "\nslots that wait for their migration{paused}: {}\n",
-            report.waiting
-        ));
-    }
+    parts.extend(migrations(report, has_colours));
+    let mut text = joined(parts);
     if !report.offline.is_empty() {
         text.push_str(&format!("\noffline slots: {}\n", report.offline));
     }
@@ -76,6 +42,66 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
     };
     text.push_str(&format!("\nfailover: {} ({effect})\n", report.failover));
     text
+}
+
+/// Problems and migrations.
+pub(crate) fn migration_status(report: &ProductReport, has_colours: bool) -> String {
+    let mut report = report.clone();
+    report.warnings.clear();
+    let mut parts = vec![problems(&report, has_colours)];
+    parts.extend(migrations(&report, has_colours));
+    if report.moving_slots().is_empty() {
+        let paused = if report.is_paused { "; new migrations wait for `slots resume`" } else { "" };
+        parts.push(format!("no slot migrates{paused}\n"));
+    }
+    joined(parts)
+}
+
+/// The servers and the slots of all groups.
+pub(crate) fn groups(report: &ProductReport, has_colours: bool) -> String {
+    let heads = ["GROUP", "SLOTS", "ROLE", "SERVER", "STATE", "VERSION"].map(head);
+    let numbers = ["KEYS", "MEMORY", "REQ/S", "LAG"].map(number_head);
+    let top: Vec<Cell> = heads.into_iter().chain(numbers).collect();
+    let servers = report.groups.iter().flat_map(|group| {
+        let empty = group.servers.is_empty().then(|| {
+            let texts = [&*group.id.to_string(), "", "", "no servers", "", "", "", "", "", ""];
+            texts.map(Cell::text).to_vec()
+        });
+        let servers = group.servers.iter().enumerate();
+        servers.map(move |(place, one)| server(group, place, one)).chain(empty)
+    });
+    lay_out(&std::iter::once(top).chain(servers).collect::<Vec<_>>(), has_colours)
+}
+
+fn problems(report: &ProductReport, has_colours: bool) -> String {
+    let line = |kind: &str, text: &str, mark| {
+        lay_out(&[vec![Cell::text(&format!("{kind}: {text}")).mark(mark)]], has_colours)
+    };
+    let problems = report.problems.iter().map(|text| line("problem", text, Mark::Bad));
+    let warnings = report.warnings.iter().map(|text| line("warning", text, Mark::Odd));
+    problems.chain(warnings).collect()
+}
+
+fn migrations(report: &ProductReport, has_colours: bool) -> Vec<String> {
+    let mut parts = Vec::new();
+    if !report.migrations.is_empty() {
+        let heads = ["FROM", "TO", "SLOTS", "STATE"].map(head);
+        let numbers = ["KEYS", "OF ABOUT", "LEFT"].map(number_head);
+        let top: Vec<Cell> = heads.into_iter().chain(numbers).collect();
+        let rows = report.migrations.iter().map(|one| migration(one, report.is_paused));
+        parts.push(lay_out(&std::iter::once(top).chain(rows).collect::<Vec<_>>(), has_colours));
+    }
+    if !report.waiting.is_empty() {
+        let paused = if report.is_paused { " (paused)" } else { "" };
+        parts.push(format!("slots that wait for their migration{paused}: {}\n", report.waiting));
+    }
+    parts
+}
+
+/// The parts that are not empty, with an empty line between them.
+fn joined(mut parts: Vec<String>) -> String {
+    parts.retain(|part| !part.is_empty());
+    parts.join("\n")
 }
 
 /// The last changes.

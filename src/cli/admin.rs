@@ -11,24 +11,20 @@ use routing::BackendAddr;
 use super::product::ProductCommand;
 use super::values::{self, bytes, slots, word};
 
+/// The heading of options for moves that a proxy runs.
+const OWN_MOVES: &str = "Without a dashboard";
+
 const EXAMPLES: &str = "\
 Examples:
-  keyway admin --proxy 10.0.0.7:11080 slots
-  keyway admin --config proxy.toml fill slots.json
+  keyway admin slots move --slots 0-99,200 --to 10.0.0.3:6379 --wait
   keyway admin --proxy 10.0.0.7:11080 --json stats | jq .ops.qps
-  keyway admin --proxy 10.0.0.7:11080 --proxy 10.0.0.8:11080 \\
-      slots move --slots 0-99,200 --to 10.0.0.3:6379 --wait
   keyway admin --dashboard 10.0.0.9:18080 group add 10.0.0.5:6379 10.0.0.6:6379
   keyway admin --dashboard 10.0.0.9:18080 status";
 
 /// Inspect and control a running proxy, or a whole product
 ///
-/// Sends a request to the admin API of a proxy, of Keyway or of Codis 3.2. The commands `status`, `events`,
-/// `group`, `promote`, `maintenance`, `drill`, `assign`, `migrate`, `rebalance`, `migrations`, `proxies`, `sentinels`,
-/// `backup`, `restore` and `recover` need a dashboard.
-/// The exit status is 0 on success and 1 if the proxy refused the request or could not be
-/// reached. `slots move --wait` also exits with 3 if it skipped large keys or the target evicted keys, and with 4
-/// if the move was cancelled.
+/// A product is all that one dashboard manages: its servers, their slots, and its proxies.
+/// The exit status is 0 on success, and 1 if the request was refused or got no response.
 #[derive(Args)]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
 pub(crate) struct AdminArgs {
@@ -77,7 +73,7 @@ pub(crate) struct AdminArgs {
     pub(crate) product_auth: Option<String>,
     #[command(flatten)]
     pub(crate) tls: super::TlsArgs,
-    /// Print the JSON response of the proxy
+    /// Print the response as JSON
     #[arg(long, global = true)]
     pub(crate) json: bool,
     #[command(subcommand)]
@@ -94,6 +90,9 @@ pub(crate) enum AdminCommand {
     /// Show the statistics of the proxy and of each command
     Stats,
     /// Show the servers of all slots, or move slots to another server
+    ///
+    /// If a dashboard assigns the slots of the proxy, it runs the moves, and `pause`, `resume` and `cancel` concern all
+    /// of them.
     Slots {
         #[command(subcommand)]
         command: Option<SlotsCommand>,
@@ -149,7 +148,7 @@ pub(crate) enum AdminCommand {
 #[derive(Subcommand)]
 pub(crate) enum SlotsCommand {
     Move(Box<MoveArgs>),
-    /// Show the moves of the proxy and their progress
+    /// Show the moves and their progress
     Status {
         /// Id of a move [default: all moves]
         id: Option<u64>,
@@ -190,8 +189,11 @@ pub(crate) enum SlotsCommand {
 
 /// Move slots and their keys to another server while clients use them
 ///
-/// The first proxy runs the move and saves its state, so that it continues after a restart. Name every
-/// proxy that serves the slots. See docs/reference/slot-moves.md.
+/// Without a dashboard, name every proxy that serves the slots: the first one runs the move, and continues it after a
+/// restart. A dashboard adds the target as a new group if necessary. See docs/reference/slot-moves.md.
+///
+/// With --wait, the exit status is 4 if the move was cancelled, and 3 if a proxy skipped large keys or saw the target
+/// evict keys.
 #[derive(Args)]
 pub(crate) struct MoveArgs {
     /// Slots, such as `0-99,200`, or `all`
@@ -206,43 +208,6 @@ pub(crate) struct MoveArgs {
     /// Wait for the end and show the progress
     #[arg(long)]
     pub(crate) wait: bool,
-    /// Slots that migrate at the same time
-    #[arg(long, value_name = "N", default_value_t = MoveOptions::default().slots_at_once)]
-    pub(crate) slots_at_once: usize,
-    /// Sources from which keys are moved at the same time
-    #[arg(long, value_name = "N", default_value_t = MoveOptions::default().concurrency)]
-    pub(crate) concurrency: usize,
-    /// Maximum number of keys per second; 0: no limit
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = values::count::<u64>)]
-    pub(crate) keys_per_second: u64,
-    /// Maximum number of bytes per second, such as `20mb`; 0: no limit
-    #[arg(long, value_name = "BYTES", default_value = "0", value_parser = bytes)]
-    pub(crate) bytes_per_second: u64,
-    /// Target duration of one MIGRATE, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = MoveOptions::default().batch_time_ms, value_parser = values::milliseconds)]
-    pub(crate) batch_time: u64,
-    /// Maximum number of keys in one MIGRATE
-    #[arg(long, value_name = "N", default_value_t = MoveOptions::default().batch_keys_max, value_parser = values::count::<usize>)]
-    pub(crate) batch_keys: usize,
-    /// Maximum number of bytes in one MIGRATE
-    #[arg(long, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
-    pub(crate) batch_bytes: u64,
-    /// Larger keys are reported, and moved one by one after the others
-    #[arg(long, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
-    pub(crate) big_key_bytes: u64,
-    /// Larger keys are reported but not moved; their slots stay in migration. 0: no limit
-    #[arg(long, value_name = "BYTES", default_value = "0", value_parser = bytes)]
-    pub(crate) max_key_bytes: u64,
-    /// Keys to compare on both servers: none, sample (one in 64) or all
-    #[arg(long, default_value = "sample", value_parser = word::<Comparison>)]
-    pub(crate) verify: Comparison,
-    /// Method: auto, copy, migrate, codis-sync or codis-async
-    #[arg(long, default_value = "auto", value_parser = word::<MethodChoice>)]
-    pub(crate) method: MethodChoice,
-    /// Keys that the target already has in these slots: refuse the move, keep the keys, or delete them
-    /// before the move
-    #[arg(long, default_value = "refuse", value_parser = word::<StrayKeys>)]
-    pub(crate) stray: StrayKeys,
     /// Move keys even if the target does not have room for them and evicts keys; only for caches
     #[arg(long)]
     pub(crate) allow_eviction: bool,
@@ -251,4 +216,41 @@ pub(crate) struct MoveArgs {
     /// `--stray delete`: also delete keys that the source does not have
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Slots that migrate at the same time
+    #[arg(long, help_heading = OWN_MOVES, value_name = "N", default_value_t = MoveOptions::default().slots_at_once)]
+    pub(crate) slots_at_once: usize,
+    /// Sources from which keys are moved at the same time
+    #[arg(long, help_heading = OWN_MOVES, value_name = "N", default_value_t = MoveOptions::default().concurrency)]
+    pub(crate) concurrency: usize,
+    /// Maximum number of keys per second; 0: no limit
+    #[arg(long, help_heading = OWN_MOVES, value_name = "N", default_value_t = 0, value_parser = values::count::<u64>)]
+    pub(crate) keys_per_second: u64,
+    /// Maximum number of bytes per second, such as `20mb`; 0: no limit
+    #[arg(long, help_heading = OWN_MOVES, value_name = "BYTES", default_value = "0", value_parser = bytes)]
+    pub(crate) bytes_per_second: u64,
+    /// Target duration of one MIGRATE, in milliseconds
+    #[arg(long, help_heading = OWN_MOVES, value_name = "MS", default_value_t = MoveOptions::default().batch_time_ms, value_parser = values::milliseconds)]
+    pub(crate) batch_time: u64,
+    /// Maximum number of keys in one MIGRATE
+    #[arg(long, help_heading = OWN_MOVES, value_name = "N", default_value_t = MoveOptions::default().batch_keys_max, value_parser = values::count::<usize>)]
+    pub(crate) batch_keys: usize,
+    /// Maximum number of bytes in one MIGRATE
+    #[arg(long, help_heading = OWN_MOVES, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
+    pub(crate) batch_bytes: u64,
+    /// Larger keys are reported, and moved one by one after the others
+    #[arg(long, help_heading = OWN_MOVES, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
+    pub(crate) big_key_bytes: u64,
+    /// Larger keys are reported but not moved; their slots stay in migration. 0: no limit
+    #[arg(long, help_heading = OWN_MOVES, value_name = "BYTES", default_value = "0", value_parser = bytes)]
+    pub(crate) max_key_bytes: u64,
+    /// Keys to compare on both servers: none, sample (one in 64) or all
+    #[arg(long, help_heading = OWN_MOVES, default_value = "sample", value_parser = word::<Comparison>)]
+    pub(crate) verify: Comparison,
+    /// Method: auto, copy, migrate, codis-sync or codis-async
+    #[arg(long, help_heading = OWN_MOVES, default_value = "auto", value_parser = word::<MethodChoice>)]
+    pub(crate) method: MethodChoice,
+    /// Keys that the target already has in these slots: refuse the move, keep the keys, or delete them
+    /// before the move
+    #[arg(long, help_heading = OWN_MOVES, default_value = "refuse", value_parser = word::<StrayKeys>)]
+    pub(crate) stray: StrayKeys,
 }

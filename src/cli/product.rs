@@ -60,7 +60,7 @@ pub(crate) enum ProductCommand {
         #[arg(long, visible_alias = "force")]
         yes: bool,
     },
-    /// Migrate slots to another group
+    /// Move slots to a group, by its number
     Migrate {
         /// The group that receives them
         #[arg(long, value_name = "GROUP")]
@@ -102,7 +102,7 @@ pub(crate) enum ProductCommand {
         #[arg(long)]
         allow_eviction: bool,
     },
-    /// Control the migrations of the product
+    /// Limit, pause or cancel migrations, or delete the keys that prevent one
     Migrations {
         #[command(subcommand)]
         command: MigrationsCommand,
@@ -157,6 +157,15 @@ pub(crate) enum GroupCommand {
         /// Also if clients will not find the keys of a server
         #[arg(long)]
         yes: bool,
+    },
+    /// Add those of these groups and replicas that are missing; removes nothing
+    ///
+    /// For tools that repeat their steps. The first server of a new group is its primary. The first groups get all
+    /// slots, later ones get theirs with `rebalance`.
+    Ensure {
+        /// The servers of one group, separated by commas
+        #[arg(value_name = "HOST:PORT,...", required = true, value_parser = values::servers)]
+        groups: Vec<::std::vec::Vec<BackendAddr>>,
     },
     /// Create a group with this number and this primary, without slots
     Create {

@@ -25,6 +25,11 @@ pub(super) fn server(text: &str) -> Result<BackendAddr, String> {
     addr.parse::<BackendAddr>().map_err(|error| error.to_string())
 }
 
+/// Parses the addresses of servers, separated by commas.
+pub(super) fn servers(text: &str) -> Result<Vec<BackendAddr>, String> {
+    text.split(',').map(server).collect()
+}
+
 /// Parses the address of a Sentinel.
 pub(super) fn sentinel(text: &str) -> Result<BackendAddr, String> {
     secure_addr(Peer::SENTINEL, text)

@@ -1,13 +1,14 @@
 //! `keyway admin`: sends a request to a running proxy and shows the response.
 
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, Read as _};
 use std::path::Path;
 
+use admin_api::Model;
 use admin_api::servers::BackendReport;
 use admin_api::slots::{is_saved_file, parse_file, parse_request};
 use anyhow::{Context as _, Result, anyhow, bail};
 use config::{Config, DashboardConfig, Secret};
-use routing::KeySpace;
+use routing::{BackendAddr, KeySpace};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -48,14 +49,7 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
         *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
     }
     if let AdminCommand::Product(command) = &args.command {
-        let default = || DashboardConfig::default().admin_addr.parse();
-        let addr = args.dashboard.clone().map_or_else(default, Ok)?;
-        return product::run(&addr, args.login.as_deref(), command, args.json);
-    }
-    if args.dashboard.is_some() && args.proxy.is_empty() {
-        let text = "this command concerns one proxy: name it with --proxy, or use `status`, `group`, \
-                    `promote`, `maintenance`, `drill`, `migrate`, `rebalance`, `migrations`, `proxies` or `events`";
-        return Err(Failure::Usage(usage_error_of("admin", text)));
+        return product::run(&dashboard_addr(&args)?, args.login.as_deref(), command, args.json);
     }
     actix_rt::System::new().block_on(run_async(&args, config))
 }
@@ -72,6 +66,17 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         (None, Some(config)) => config.admin_addr.clone(),
         (None, None) => Config::default().admin_addr,
     };
+    if let AdminCommand::Slots { command } = &args.command
+        && let Some(dashboard) = manager(args, config.as_ref(), &addr, command.as_ref()).await?
+    {
+        let dashboard = product::Client::new(&dashboard, args.login.as_deref());
+        return product::slots::run(dashboard, command.as_ref(), args.json).await;
+    }
+    if args.dashboard.is_some() && args.proxy.is_empty() {
+        let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
+                    for the commands of a dashboard";
+        return Err(Failure::Usage(usage_error_of("admin", text)));
+    }
     if let AdminCommand::Slots { command: Some(command) } = &args.command {
         if matches!(command, SlotsCommand::Forget { .. }) {
             for other in args.proxy.iter().skip(1) {
@@ -100,6 +105,50 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
     };
     let end = if text.ends_with('\n') { "" } else { "\n" };
     Ok(output::print(format!("{text}{end}").as_bytes())?)
+}
+
+fn dashboard_addr(args: &AdminArgs) -> Result<BackendAddr> {
+    let default = || DashboardConfig::default().admin_addr.parse();
+    Ok(args.dashboard.clone().map_or_else(default, Ok)?)
+}
+
+/// The dashboard that executes a command for slots. `None`: the proxy at `addr` does.
+async fn manager(
+    args: &AdminArgs,
+    config: Option<&Config>,
+    addr: &str,
+    command: Option<&SlotsCommand>,
+) -> Result<Option<BackendAddr>> {
+    if !product::slots::is_for_dashboards(command) {
+        return Ok(None);
+    }
+    // In the container of a dashboard, KEYWAY_ADMIN is the address on which a proxy would listen.
+    let is_named = args.proxy.iter().any(|proxy| !proxy.as_str().starts_with("0.0.0.0:"));
+    let (is_named, given) = (is_named || config.is_some(), dashboard_addr(args)?);
+    if args.dashboard.is_some() && !is_named {
+        return Ok(Some(given));
+    }
+    let Ok(proxy) = authenticate(addr, args, config).await else {
+        let dashboard = product::Client::new(&given, args.login.as_deref());
+        let is_used = !is_named && dashboard.product().await.is_ok();
+        return Ok(is_used.then_some(given));
+    };
+    // A proxy shows its own slots.
+    let leader = if command.is_some() { super::slots::dashboard_of(&proxy).await } else { None };
+    let Some(leader) = leader else { return Ok(None) };
+    if args.dashboard.is_none() && args.login.is_none() {
+        return Ok(Some(leader.parse()?));
+    }
+    // The login only goes to an address that the user has chosen.
+    if args.dashboard.is_none() && given.as_str() != leader {
+        bail!("a dashboard assigns the slots of {addr}: add --dashboard {leader}");
+    }
+    let report = product::Client::new(&given, args.login.as_deref()).product().await?;
+    let model: Model = read(&proxy.get("model").await?)?;
+    if !report.proxies.iter().any(|one| one.token == model.token) {
+        bail!("the proxy {addr} does not belong to the dashboard {given}, but to {leader}");
+    }
+    Ok(Some(given))
 }
 
 fn check_proxies(args: &AdminArgs) -> Result<()> {
@@ -204,7 +253,7 @@ fn shown(
     addr: &str,
     down: &[String],
 ) -> Result<String> {
-    let has_colours = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let has_colours = output::has_colours();
     let context = || format!("read the response of {addr}");
     Ok(match command {
         AdminCommand::Ping => format!("{addr}: OK"),

@@ -1,11 +1,19 @@
 //! `keyway man`: prints a manual page in roff.
 
+use std::path::Path;
+
 use anyhow::Context as _;
 use clap::{CommandFactory as _, ValueEnum as _};
 use clap_mangen::Man;
 
 use crate::cli::{Cli, Page};
 use crate::output::{self, Failure};
+
+/// Writes the pages of all commands.
+pub(crate) fn write_all(directory: &Path) -> Result<(), Failure> {
+    let written = clap_mangen::generate_to(Cli::command(), directory);
+    Ok(written.with_context(|| format!("write to `{}`", directory.display()))?)
+}
 
 /// Prints the page of a command, or of the program.
 pub(crate) fn run(page: Option<Page>) -> Result<(), Failure> {

@@ -1,11 +1,12 @@
 //! `keyway admin --dashboard`: sends requests to a dashboard and shows the product.
 
 mod client;
-mod drain;
+mod ensure;
 mod orders;
+mod progress;
+pub(super) mod slots;
 
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
 
 use admin_api::client::parse;
 use admin_api::http::Method;
@@ -43,7 +44,7 @@ async fn execute(
     command: &ProductCommand,
     is_json: bool,
 ) -> Result<String> {
-    let has_colours = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let has_colours = output::has_colours();
     match command {
         ProductCommand::Status => {
             let report = dashboard.product().await?;
@@ -68,43 +69,54 @@ async fn execute(
         ProductCommand::Backups(crate::cli::BackupCommand::Backup { file }) => {
             super::backups::save(dashboard, file, is_json).await
         }
+        ProductCommand::Group { command: GroupCommand::Ensure { groups } } => {
+            let orders = ensure::run(dashboard, groups).await?;
+            let lines = orders.iter().map(|order| format!("{}: {order}: done\n", dashboard.addr));
+            Ok(match is_json {
+                true => serde_json::to_string(&orders)?,
+                false if orders.is_empty() => format!("{}: no server is missing", dashboard.addr),
+                false => lines.collect(),
+            })
+        }
         ProductCommand::Maintenance { .. } | ProductCommand::Drill { .. } => {
             let body = dashboard.order(&order(dashboard, command).await?).await?;
             let text = || parse::<String>(body.as_bytes());
             Ok(if is_json { body } else { text().map_err(|error| anyhow!("{error}"))? })
         }
-        command => {
-            let order = order(dashboard, command).await?;
-            if let ProductCommand::Migrations {
-                command: MigrationsCommand::Resume { allow_eviction: true },
-            } = command
-            {
-                dashboard.order(&Order::AllowEviction).await?;
-            }
-            let is_confirmed = command.confirmation().is_some_and(|(_, is_given)| is_given);
-            let body = dashboard.migration_order(&order, is_confirmed).await?;
-            let mut is_queued = order.is_queued();
-            if let ProductCommand::Group {
-                command: GroupCommand::Drain { group, wait: true, .. },
-            } = command
-            {
-                drain::wait(dashboard, *group).await?;
-                is_queued = false;
-            }
-            if has_second_step(command) {
-                let resynced = dashboard.order(&Order::ResyncSentinels).await;
-                resynced.context("the change is stored, but is not complete everywhere")?;
-            }
-            if is_json {
-                return Ok(body);
-            }
-            // Some results need an explanation, such as lost writes.
-            let result = parse::<String>(body.as_bytes()).ok().filter(|text| text != "OK");
-            let text = described(command, &order);
-            let state = if is_queued { "queued, see `status`" } else { "done" };
-            Ok(format!("{}: {text}: {}", dashboard.addr, result.as_deref().unwrap_or(state)))
-        }
+        command => change(dashboard, command, is_json).await,
     }
+}
+
+/// Executes a command that has one order.
+async fn change(dashboard: &Client<'_>, command: &ProductCommand, is_json: bool) -> Result<String> {
+    let order = order(dashboard, command).await?;
+    if let ProductCommand::Migrations {
+        command: MigrationsCommand::Resume { allow_eviction: true },
+    } = command
+    {
+        dashboard.order(&Order::AllowEviction).await?;
+    }
+    let is_confirmed = command.confirmation().is_some_and(|(_, is_given)| is_given);
+    let body = dashboard.migration_order(&order, is_confirmed).await?;
+    let mut is_queued = order.is_queued();
+    if let ProductCommand::Group { command: GroupCommand::Drain { group, wait: true, .. } } =
+        command
+    {
+        progress::wait_drained(dashboard, *group).await?;
+        is_queued = false;
+    }
+    if has_second_step(command) {
+        let resynced = dashboard.order(&Order::ResyncSentinels).await;
+        resynced.context("the change is stored, but is not complete everywhere")?;
+    }
+    if is_json {
+        return Ok(body);
+    }
+    // Some results need an explanation, such as lost writes.
+    let result = parse::<String>(body.as_bytes()).ok().filter(|text| text != "OK");
+    let text = described(command, &order);
+    let state = if is_queued { "queued, see `status`" } else { "done" };
+    Ok(format!("{}: {text}: {}", dashboard.addr, result.as_deref().unwrap_or(state)))
 }
 
 /// Starts a rebalance, or shows its plan and why it would be refused.

@@ -32,7 +32,7 @@ const POLLS_PER_LINE: u32 = 10;
 const STATUS_INCOMPLETE: u8 = 3;
 
 /// The exit status of a move that was cancelled, or adopted by another proxy.
-const STATUS_CANCELLED: u8 = 4;
+pub(super) const STATUS_CANCELLED: u8 = 4;
 
 /// Runs a command.
 pub(crate) async fn run(
@@ -40,7 +40,7 @@ pub(crate) async fn run(
     args: &AdminArgs,
     command: &SlotsCommand,
 ) -> Result<(), Failure> {
-    let has_colours = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let has_colours = output::has_colours();
     let addr = proxy.addr();
     match command {
         SlotsCommand::Move(move_args) => return start(proxy, args, move_args).await,
@@ -78,7 +78,7 @@ pub(crate) async fn run(
 /// The path of the report about moves.
 const MOVES: &str = "slots/moves/{xauth}";
 
-fn print(text: &str) -> Result<()> {
+pub(super) fn print(text: &str) -> Result<()> {
     let end = if text.ends_with('\n') { "" } else { "\n" };
     Ok(output::print(format!("{text}{end}").as_bytes())?)
 }
@@ -86,6 +86,11 @@ fn print(text: &str) -> Result<()> {
 fn parse(body: &str) -> Result<Vec<MoveReport>> {
     let report: MoverReport = serde_json::from_str(body).context("read the report about moves")?;
     Ok(report.moves)
+}
+
+/// The dashboard of Keyway that assigns the slots of a proxy. A codis-proxy has no such report.
+pub(super) async fn dashboard_of(proxy: &Proxy) -> Option<String> {
+    serde_json::from_str::<MoverReport>(&proxy.get(MOVES).await.ok()?).ok()?.dashboard
 }
 
 async fn find(proxy: &Proxy, id: u64) -> Result<MoveReport> {
@@ -223,24 +228,28 @@ fn request(args: &MoveArgs, proxies: Vec<String>) -> MoveRequest {
         to: args.to.to_string(),
         group: args.group,
         proxies,
-        options: MoveOptions {
-            slots_at_once: args.slots_at_once,
-            concurrency: args.concurrency,
-            keys_per_second: args.keys_per_second,
-            bytes_per_second: args.bytes_per_second,
-            batch_time_ms: args.batch_time,
-            batch_keys_max: args.batch_keys,
-            batch_bytes_max: args.batch_bytes,
-            big_key_bytes: args.big_key_bytes,
-            max_key_bytes: args.max_key_bytes,
-            verify: args.verify,
-            method: args.method,
-            stray: args.stray,
-            allow_eviction: args.allow_eviction,
-            allow_scripts: false,
-            allow_key_loss: false,
-        },
+        options: options(args),
         adopts: None,
+    }
+}
+
+pub(super) fn options(args: &MoveArgs) -> MoveOptions {
+    MoveOptions {
+        slots_at_once: args.slots_at_once,
+        concurrency: args.concurrency,
+        keys_per_second: args.keys_per_second,
+        bytes_per_second: args.bytes_per_second,
+        batch_time_ms: args.batch_time,
+        batch_keys_max: args.batch_keys,
+        batch_bytes_max: args.batch_bytes,
+        big_key_bytes: args.big_key_bytes,
+        max_key_bytes: args.max_key_bytes,
+        verify: args.verify,
+        method: args.method,
+        stray: args.stray,
+        allow_eviction: args.allow_eviction,
+        allow_scripts: false,
+        allow_key_loss: false,
     }
 }
 
@@ -279,7 +288,7 @@ async fn wait(proxy: &Proxy, args: &AdminArgs, id: u64) -> Result<(), Failure> {
     if args.json {
         print(&serde_json::to_string(&ended).context("write the report")?)?;
     } else {
-        let has_colours = io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+        let has_colours = output::has_colours();
         print(&moves::details(&ended, has_colours))?;
     }
     match &*ended.state {

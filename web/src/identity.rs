@@ -37,13 +37,7 @@ impl Identity {
         data: SocketAddr,
         admin: SocketAddr,
     ) -> Result<Self, AddressError> {
-        let token = auth::proxy_token(
-            &auth::mac_addresses(),
-            &config.product_name,
-            &addresses::codis_text(data, config.proto_type),
-            // A codis-proxy ignores `proto_type` for its admin port.
-            &addresses::codis_text(admin, ProtoType::Tcp),
-        );
+        let token = token(config, data, admin);
         let system = rustix::system::uname();
         let hostname = system.nodename().to_string_lossy().into_owned();
         let sys = [system.sysname(), system.nodename(), system.release(), system.version()]
@@ -77,6 +71,18 @@ impl Identity {
     }
 }
 
+fn token(config: &Config, data: SocketAddr, admin: SocketAddr) -> String {
+    let product = &config.product_name;
+    if !config.machine_id.is_empty() {
+        let [data, admin] = [data, admin].map(|addr| addr.port().to_string());
+        return auth::proxy_token(std::slice::from_ref(&config.machine_id), product, &data, &admin);
+    }
+    let data = addresses::codis_text(data, config.proto_type);
+    // A codis-proxy ignores `proto_type` for its admin port.
+    let admin = addresses::codis_text(admin, ProtoType::Tcp);
+    auth::proxy_token(&auth::mac_addresses(), product, &data, &admin)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -102,6 +108,18 @@ mod tests {
         assert_ne!(first.xauths, identity(&Config::default()).xauths);
         assert!(!format!("{first:?}").contains("s3cret"));
         assert!(!format!("{first:?}").contains(first.xauths[0].expose()));
+    }
+
+    #[test]
+    fn a_machine_id_replaces_the_addresses_in_the_token_but_not_the_ports() {
+        let of = |id: &str, data: &str| {
+            let config = Config { machine_id: id.to_owned(), ..Config::default() };
+            token(&config, data.parse().unwrap(), "127.0.0.1:11080".parse().unwrap())
+        };
+        assert_eq!(of("a", "127.0.0.1:1"), of("a", "127.0.0.2:1"));
+        assert_ne!(of("a", "127.0.0.1:1"), of("b", "127.0.0.1:1"));
+        assert_ne!(of("a", "127.0.0.1:1"), of("a", "127.0.0.1:2"));
+        assert_ne!(of("", "127.0.0.1:1"), of("", "127.0.0.2:1"));
     }
 
     #[test]

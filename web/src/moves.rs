@@ -7,7 +7,7 @@ use actix_web::http::StatusCode;
 use actix_web::web::Payload;
 use actix_web::{HttpRequest, web};
 use actors::topology::QuerySlots;
-use admin_api::moves::{Included, MoveRequest};
+use admin_api::moves::{Included, MoveRequest, MoverReport};
 use mover::{
     AdoptMoves, ControlMove, ForgetProxy, IncludeProxy, MoveControl, MoverActor, MoverError,
     StartMove,
@@ -99,7 +99,8 @@ pub(crate) async fn forget(request: HttpRequest, admin: AdminData) -> Response {
 /// `GET slots/moves`: all moves.
 pub(crate) async fn list(request: HttpRequest, admin: AdminData) -> Response {
     check_xauth(&request, &admin)?;
-    Ok(reply::json(&view::moves(&admin).await?))
+    let dashboard = admin.registration.dashboard();
+    Ok(reply::json(&MoverReport { dashboard, ..view::moves(&admin).await? }))
 }
 
 /// `PUT slots/move/{id}/pause`, `resume`, `cancel` and `allow-eviction`.
@@ -131,7 +132,7 @@ pub(crate) fn mover(admin: &Admin) -> Result<&actix::Addr<MoverActor>, Refusal> 
 
 /// A dashboard would undo the move within seconds, and leave its keys behind.
 fn check_own_slots(admin: &Admin) -> Result<(), Refusal> {
-    let text = "a dashboard assigns the slots of this proxy: use `keyway admin migrate` with that dashboard";
+    let text = "a dashboard assigns the slots of this proxy: move them with that dashboard";
     admin.registration.joined().map_or(Ok(()), |_| Err(Refusal::new(text)))
 }
 

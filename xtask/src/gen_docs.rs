@@ -33,7 +33,9 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         return fs::write(&path, document).context("write docs/reference/commands.md");
     }
     if fs::read_to_string(&path).context("read docs/reference/commands.md")? != document {
-        bail!("docs/reference/commands.md is out of date: run `cargo run -p keyway-xtask -- gen-docs`");
+        bail!(
+            "docs/reference/commands.md is out of date: run `cargo run -p keyway-xtask -- gen-docs`"
+        );
     }
     Ok(())
 }

@@ -40,6 +40,9 @@ fn check_default_file<C: Table>() {
         assert!(file.contains(&format!("\n{} = ", key.name)), "{}", key.name);
         assert!(!meaning(key).is_empty(), "{}", key.name);
     }
+    let names = file.lines().filter(|line| !line.starts_with('#'));
+    let names: Vec<_> = names.filter_map(|line| Some(line.split_once(" = ")?.0)).collect();
+    assert!(names.starts_with(C::COMMON) && names.len() == keys::<C>().count(), "{names:?}");
     for line in file.lines() {
         assert!(line.chars().count() <= 100, "{line}");
     }

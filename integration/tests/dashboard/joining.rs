@@ -101,9 +101,12 @@ fn an_added_proxy_brings_its_slots_and_replicas_and_returns_after_a_restart() {
     assert_eq!(servers(&product), json!([[one.addr(), replica.addr()], [two.addr()]]));
     assert_eq!(sizes(&product), [768, 256]);
     check_keys(&mut proxy.client(), 200, 1);
-    let order = ["move", "--slots", "0", "--to", &two.addr().to_string()];
-    let moved = run_slots(&[proxy.admin_addr().to_string()], &order);
-    assert!(String::from_utf8_lossy(&moved.stderr).contains("a dashboard assigns"), "{moved:?}");
+    // Only the dashboard moves its slots from now on.
+    let adopted = run_slots(&[proxy.admin_addr().to_string()], &["adopt"]);
+    assert!(
+        String::from_utf8_lossy(&adopted.stderr).contains("a dashboard assigns"),
+        "{adopted:?}"
+    );
 
     proxy.terminate();
     assert_eq!(proxy_count(&dashboard), 0);

@@ -5,6 +5,7 @@ mod balance;
 mod chaos;
 mod codis_api;
 mod codis_product;
+mod command_line;
 mod copies;
 mod dialogs;
 mod drain;

@@ -20,25 +20,33 @@ const PROGRAMS: [(&str, &str, &[&str], &[&str]); 2] = [
     ),
 ];
 
-/// Adds the names in the help of a command and of its subcommands.
-fn add_help(path: &[&str], names: &mut Names) {
+/// Adds the names in the help of a command and of its subcommands. `general` has the flags with variables that the help
+/// of an outer command lists for all its subcommands.
+fn add_help(path: &[&str], general: &[(String, String)], names: &mut Names) {
     let help = printed(&[path, &["--help"]].concat());
     let prefix = [&["keyway"], path].concat().join(" ");
-    let mut section = "";
+    let (mut section, mut last_flag) = ("", String::new());
+    let (mut general, mut commands) = (general.to_vec(), Vec::new());
+    for (_, variable) in general.iter().filter(|it| is_accepted(&format!("{prefix} {}", it.0))) {
+        names.insert(format!("{variable}=VALUE {prefix}"));
+    }
     for line in help.lines() {
         let text = line.trim_start();
         let indent = line.len() - text.len();
         let mut words = text.split([' ', ',', '[', ']', '=']);
         if indent == 0 && text.ends_with(':') {
             section = text;
-        } else if section == "Commands:" && indent == 2 {
+        } else if section != "Examples:" && indent == 2 && text.starts_with(char::is_lowercase) {
             if let Some(command) = words.next().filter(|command| *command != "help") {
                 names.insert(format!("{prefix} {command}"));
-                add_help(&[path, &[command]].concat(), names);
+                commands.push(command);
             }
         } else if section != "Examples:" && text.starts_with('-') && matches!(indent, 2 | 6) {
             let flags = words.take_while(|word| word.is_empty() || word.starts_with('-'));
-            names.extend(flags.filter(|it| !it.is_empty()).map(|flag| format!("{prefix} {flag}")));
+            for flag in flags.filter(|it| !it.is_empty()) {
+                names.insert(format!("{prefix} {flag}"));
+                flag.clone_into(&mut last_flag);
+            }
         } else if text.starts_with("[alias") {
             let flags = words.filter(|word| word.starts_with('-'));
             names.extend(flags.map(|flag| format!("{prefix} {flag}")));
@@ -46,7 +54,13 @@ fn add_help(path: &[&str], names: &mut Names) {
         if let Some((_, rest)) = text.split_once("[env: ") {
             let variable = rest.split(['=', ']']).next().unwrap_or_default();
             names.insert(format!("{variable}=VALUE {prefix}"));
+            if section == "General options:" {
+                general.push((last_flag.clone(), variable.to_owned()));
+            }
         }
+    }
+    for command in commands {
+        add_help(&[path, &[command]].concat(), &general, names);
     }
 }
 
@@ -88,7 +102,7 @@ fn add_variables(names: &mut Names) {
 
 fn names() -> Names {
     let mut names = Names::new();
-    add_help(&[], &mut names);
+    add_help(&[], &[], &mut names);
     add_variables(&mut names);
     names
 }

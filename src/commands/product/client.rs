@@ -43,7 +43,7 @@ impl<'a> Client<'a> {
         Self { confirmation, ..self }
     }
 
-    pub(super) async fn product(&self) -> Result<ProductReport> {
+    pub(crate) async fn product(&self) -> Result<ProductReport> {
         let body = self.request(Method::GET, "/api/keyway/product", &[], Vec::new()).await?;
         serde_json::from_str(&body).with_context(|| format!("read the response of {}", self.addr))
     }

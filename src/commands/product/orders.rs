@@ -113,6 +113,7 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
         GroupCommand::Add { servers, .. } => {
             Order::AddServers { addrs: servers.iter().map(ToString::to_string).collect() }
         }
+        GroupCommand::Ensure { .. } => bail!("this command has several orders"),
         GroupCommand::Create { group, server, datacenter } => {
             // An empty group remains if its server was refused.
             let groups = dashboard.product().await?.groups;
@@ -153,10 +154,6 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
 }
 
 async fn group_of(dashboard: &Client<'_>, server: &BackendAddr) -> Result<u16> {
-    let report = dashboard.product().await?;
-    let has_server = |group: &&admin_api::product::GroupReport| {
-        group.servers.iter().any(|one| one.addr == server.as_str())
-    };
-    let group = report.groups.iter().find(has_server).map(|group| group.id);
+    let group = dashboard.product().await?.group_of(server.as_str()).map(|group| group.id);
     group.with_context(|| format!("no group has the server {server}"))
 }

@@ -133,6 +133,7 @@ pub(super) fn report(
         sentinels: product.sentinels().servers.iter().map(|one| sentinel(one, overview)).collect(),
         migrations: migrations.collect(),
         waiting: slots(&|slot| slot.action.state == ActionState::Pending && !is_copied(slot)),
+        moving: slots(&|slot| slot.action.state != ActionState::Nothing),
         is_paused: overview.is_paused,
         silent_primaries: overview.silent_primaries.iter().map(silent_primary).collect(),
         failovers: overview.failovers.iter().rev().map(failover).collect(),

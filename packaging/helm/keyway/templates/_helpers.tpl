@@ -1,0 +1,192 @@
+{{/* The prefix of all names. The name of a pod of a StatefulSet must leave room for a hash in a label. */}}
+{{- define "keyway.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-keyway" .Release.Name) (contains "keyway" .Release.Name) }}
+{{- if gt (len $name) 40 }}{{ fail (printf "the name %s has more than 40 characters: shorten the name of the release" $name) }}{{ end }}
+{{- $name }}
+{{- end }}
+
+{{- define "keyway.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "keyway.image" -}}
+image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- end }}
+
+{{/* (list $ COMPONENT) */}}
+{{- define "keyway.labels" -}}
+app.kubernetes.io/name: keyway
+app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/component: {{ last . }}
+{{- end }}
+
+{{/* The name and the labels of an object: (list $ COMPONENT SUFFIX) */}}
+{{- define "keyway.metadata" -}}
+{{- $ := first . -}}
+name: {{ include "keyway.name" $ }}{{ last . }}
+namespace: {{ $.Release.Namespace | quote }}
+labels:
+  {{- include "keyway.labels" (list $ (index . 1)) | nindent 2 }}
+  app.kubernetes.io/version: {{ $.Chart.AppVersion | quote }}
+  app.kubernetes.io/managed-by: {{ $.Release.Service }}
+{{- end }}
+
+{{/* What all pods have in common: (list $ COMPONENT VALUES) */}}
+{{- define "keyway.pod" -}}
+{{- $ := first . }}{{ $values := last . -}}
+automountServiceAccountToken: false
+# The variables for services would begin with KEYWAY_, like those for settings.
+enableServiceLinks: false
+imagePullSecrets: {{ toJson $.Values.image.pullSecrets }}
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: { type: RuntimeDefault }
+nodeSelector: {{ toJson $values.nodeSelector }}
+tolerations: {{ toJson $values.tolerations }}
+{{- with $values.affinity }}
+affinity: {{ toJson . }}
+{{- else }}
+affinity:
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels: {{- include "keyway.labels" (list $ (index . 1)) | nindent 14 }}
+{{- end }}
+{{- end }}
+
+{{- define "keyway.restrictions" -}}
+securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: { drop: [ALL] } }
+{{- end }}
+
+{{/* Variables from the secret, except those without a key: (list $ (dict VARIABLE KEY ...)) */}}
+{{- define "keyway.secrets" -}}
+{{- $ := first . }}
+{{- range $variable, $key := last . }}
+{{- if $key }}
+- name: {{ $variable }}
+  valueFrom:
+    secretKeyRef: { name: {{ include "keyway.secret" $ }}, key: {{ quote $key }} }
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "keyway.secret" -}}
+{{ .Values.auth.secret | default (include "keyway.name" .) }}
+{{- end }}
+
+{{- define "keyway.podName" -}}
+- name: POD_NAME
+  valueFrom:
+    fieldRef: { fieldPath: metadata.name }
+{{- end }}
+
+{{/* The variables with which `keyway admin` reaches the dashboard. */}}
+{{- define "keyway.adminVariables" -}}
+{{- include "keyway.secrets" (list . (dict "ADMIN_PASSWORD" .Values.auth.adminKey)) }}
+- { name: KEYWAY_LOGIN, value: "admin:$(ADMIN_PASSWORD)" }
+- { name: KEYWAY_DASHBOARD, value: "{{ include "keyway.dashboard" . }}:18080" }
+{{- if .Values.tls.admin }}
+- { name: KEYWAY_CACERT, value: /etc/keyway-tls/ca.crt }
+{{- end }}
+{{- end }}
+
+{{- define "keyway.dashboard" -}}
+{{ include "keyway.name" . }}-dashboard.{{ include "keyway.domain" . }}
+{{- end }}
+
+{{- define "keyway.tlsMount" -}}
+{{- if .Values.tls.secret }}
+- { name: tls, mountPath: /etc/keyway-tls, readOnly: true }
+{{- end }}
+{{- end }}
+
+{{- define "keyway.tlsVolume" -}}
+{{- if .Values.tls.secret }}
+- name: tls
+  secret: { secretName: {{ quote .Values.tls.secret }}, defaultMode: 288 }
+{{- end }}
+{{- end }}
+
+{{/* A settings file, from the defaults of a component and the settings of the user: (list $ DEFAULTS SETTINGS) */}}
+{{- define "keyway.settings" -}}
+{{- $ := first . }}{{ $tls := $.Values.tls }}
+{{- $all := dict "product_name" ($.Values.productName | default $.Release.Name) }}
+{{- range $prefix, $isUsed := dict "tls" (or $tls.clients $tls.admin) "backend_tls" $tls.servers "coordinator_tls" $tls.coordinator }}
+{{- if $isUsed }}
+{{- if not $tls.secret }}{{ fail "TLS needs tls.secret" }}{{ end }}
+{{- range $kind, $file := dict "cert" "tls.crt" "key" "tls.key" "ca" "ca.crt" }}
+{{- $_ := set $all (printf "%s_%s_file" $prefix $kind) (printf "/etc/keyway-tls/%s" $file) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- range $layer := concat (list (dict "admin_tls" $tls.admin "backend_tls" $tls.servers "coordinator_tls" $tls.coordinator)) (rest .) }}
+{{- range $name, $value := $layer }}{{ $_ := set $all $name $value }}{{ end }}
+{{- end }}
+{{- range $name, $value := $all }}
+{{ $name }} = {{ toRawJson $value }}
+{{- end }}
+{{- end }}
+
+{{/* The probes of a proxy or a dashboard. */}}
+{{- define "keyway.probes" -}}
+{{- $scheme := ternary "HTTPS" "HTTP" .Values.tls.admin -}}
+startupProbe:
+  httpGet: { path: /healthz, port: admin, scheme: {{ $scheme }} }
+  periodSeconds: 1
+  failureThreshold: 60
+livenessProbe:
+  httpGet: { path: /healthz, port: admin, scheme: {{ $scheme }} }
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: { path: /readyz, port: admin, scheme: {{ $scheme }} }
+  periodSeconds: 2
+  timeoutSeconds: 2
+  # Slots are locked for a moment when they change, and all proxies would leave their service together.
+  failureThreshold: 10
+{{- end }}
+
+{{/* A service that gives each pod a name, also before it is ready and while it stops: (list $ COMPONENT SUFFIX PORT) */}}
+{{- define "keyway.names" -}}
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "keyway.metadata" (initial .) | nindent 2 }}
+    keyway/names: "true"
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "keyway.labels" (slice . 0 2) | nindent 4 }}
+  ports: [{{ toJson (last .) }}]
+{{- end }}
+
+{{/* (list $ COMPONENT MAX_UNAVAILABLE) */}}
+{{- define "keyway.budget" -}}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- include "keyway.metadata" (list (first .) (index . 1) (printf "-%s" (index . 1))) | nindent 2 }}
+spec:
+  maxUnavailable: {{ last . }}
+  selector:
+    matchLabels: {{- include "keyway.labels" (initial .) | nindent 6 }}
+{{- end }}
+
+{{- define "keyway.volumeClaim" -}}
+volumeClaimTemplates:
+  - metadata: { name: data }
+    spec:
+      accessModes: [ReadWriteOnce]
+      {{- with .storageClass }}
+      storageClassName: {{ quote . }}
+      {{- end }}
+      resources:
+        requests: { storage: {{ .size }} }
+{{- end }}

@@ -1,0 +1,71 @@
+//! `--wait`: polls the product until migrations have ended. It can be interrupted.
+
+use std::time::Duration;
+
+use admin_api::product::{ProblemReport, ProductReport};
+use anyhow::{Result, bail};
+use tokio::time::sleep;
+
+use super::Client;
+use crate::commands::slots::{FAILED_POLLS_MAX, show, warn};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What a report shows.
+pub(super) enum Step<T> {
+    /// With a line about the progress.
+    Running(String),
+    Ended(T),
+}
+
+/// Returns when the group is removed.
+pub(super) async fn wait_drained(dashboard: &Client<'_>, id: u16) -> Result<()> {
+    let step = |report: &ProductReport| match report.groups.iter().find(|group| group.id == id) {
+        None => Ok(Step::Ended(())),
+        Some(group) if !group.is_draining => bail!("the drain of group {id} was cancelled"),
+        Some(group) => Ok(Step::Running(format!("group {id} has {} slots", group.slots.len()))),
+    };
+    follow(dashboard, step).await
+}
+
+/// Polls until the end. The progress and its problems go to standard error.
+pub(super) async fn follow<T>(
+    dashboard: &Client<'_>,
+    step: impl Fn(&ProductReport) -> Result<Step<T>>,
+) -> Result<T> {
+    let (mut failed, mut last_line, mut last_problems) = (0, String::new(), Vec::new());
+    loop {
+        match dashboard.product().await {
+            // Without its coordinator, a dashboard shows an earlier state.
+            Ok(report) if report.outdated_for.is_some() && failed < FAILED_POLLS_MAX => failed += 1,
+            Ok(report) if report.outdated_for.is_some() => {
+                bail!("the dashboard has lost its coordinator, the migrations may continue later");
+            }
+            Ok(report) => {
+                failed = 0;
+                match step(&report)? {
+                    Step::Ended(result) => return Ok(result),
+                    Step::Running(line) if line != last_line => {
+                        show(&format!("{line}\n"));
+                        last_line = line;
+                    }
+                    Step::Running(_) => {}
+                }
+                let is_relevant =
+                    |one: &ProblemReport| !one.is_warning || one.kind == "paused_migrations";
+                let problems = report.details.into_iter().filter(is_relevant);
+                let problems: Vec<String> = problems.map(|one| one.text).collect();
+                problems
+                    .iter()
+                    .filter(|text| !last_problems.contains(*text))
+                    .for_each(|text| warn(text));
+                last_problems = problems;
+            }
+            Err(error) if failed >= FAILED_POLLS_MAX => {
+                bail!("cannot read the progress, the migrations may still run: {error:#}");
+            }
+            Err(_) => failed += 1,
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,161 @@
+//! `keyway admin slots` for proxies whose slots a dashboard assigns.
+//!
+//! The dashboard runs the migrations. `--wait` only polls their progress, so it can be interrupted.
+
+use admin_api::SlotSet;
+use admin_api::moves::MoveOptions;
+use admin_api::product::{GroupReport, ProductReport};
+use anyhow::{Context as _, Result, bail};
+use dashboard::{Allowed, Order};
+use routing::SlotId;
+use serde_json::json;
+
+use super::{Client, progress};
+use crate::admin::product;
+use crate::cli::{MoveArgs, SlotsCommand};
+use crate::commands::slots::{STATUS_CANCELLED, options, print, show};
+use crate::output::{self, Failure};
+
+/// Whether a dashboard can execute the command. Only the moves of proxies have ids.
+pub(crate) fn is_for_dashboards(command: Option<&SlotsCommand>) -> bool {
+    matches!(
+        command,
+        None | Some(
+            SlotsCommand::Move(_)
+                | SlotsCommand::Status { id: None }
+                | SlotsCommand::Pause { id: None }
+                | SlotsCommand::Resume { id: None, .. }
+                | SlotsCommand::Cancel { id: None }
+        )
+    )
+}
+
+/// Runs a command for which [`is_for_dashboards`] holds.
+pub(crate) async fn run(
+    dashboard: Client<'_>,
+    command: Option<&SlotsCommand>,
+    is_json: bool,
+) -> Result<(), Failure> {
+    let report = dashboard.product().await?;
+    let (order, result) = match command {
+        Some(SlotsCommand::Move(args)) => return start(dashboard, report, args, is_json).await,
+        Some(SlotsCommand::Pause { .. }) => (
+            Order::PauseMigrations { is_paused: true },
+            "all migrations are paused; their slots are still served",
+        ),
+        Some(SlotsCommand::Resume { allow_eviction, .. }) => {
+            if *allow_eviction {
+                dashboard.order(&Order::AllowEviction).await?;
+            }
+            (Order::PauseMigrations { is_paused: false }, "the migrations continue")
+        }
+        Some(SlotsCommand::Cancel { .. }) => {
+            let slots: Vec<u16> = report.moving_slots().iter().map(SlotId::number).collect();
+            if slots.is_empty() {
+                return Err(anyhow::anyhow!("{}: no slot migrates", dashboard.addr).into());
+            }
+            (Order::CancelMigrations { slots }, "all migrations are being cancelled")
+        }
+        _ if is_json => return Ok(print(&serde_json::to_string(&report)?)?),
+        Some(_) => return Ok(print(&product::migration_status(&report, output::has_colours()))?),
+        None => return Ok(print(&product::groups(&report, output::has_colours()))?),
+    };
+    let body = dashboard.order(&order).await?;
+    Ok(print(&if is_json { body } else { format!("{}: {result}", dashboard.addr) })?)
+}
+
+async fn start(
+    dashboard: Client<'_>,
+    mut report: ProductReport,
+    args: &MoveArgs,
+    is_json: bool,
+) -> Result<(), Failure> {
+    check_options(args)?;
+    let dashboard = dashboard.with_confirmation(Some(("--yes", args.yes)));
+    if target(&report, args)?.is_none() {
+        add_target(&dashboard, &report, args).await?;
+        report = dashboard.product().await?;
+    }
+    let group = target(&report, args)?.with_context(|| format!("no group has {}", args.to))?;
+    let (id, new) = (group.id, args.slots.iter().filter(|slot| !group.slots.contains(*slot)));
+    let slots: Vec<(u16, u16)> = new.map(|slot| (slot.number(), id)).collect();
+    let mut state = if slots.is_empty() { "done" } else { "queued" };
+    if !slots.is_empty() {
+        let allow = Allowed { eviction: args.allow_eviction, scripts: false };
+        dashboard.migration_order(&Order::Migrate { slots, allow }, args.yes).await?;
+    }
+    if args.wait {
+        state = if wait(&dashboard, &args.slots, id).await? { "done" } else { "cancelled" };
+    }
+    let (addr, slots) = (dashboard.addr, &args.slots);
+    print(&match is_json {
+        true => json!({"dashboard": addr.as_str(), "group": id, "slots": slots, "state": state})
+            .to_string(),
+        false => {
+            let hint = if state == "queued" { ", see `slots status`" } else { "" };
+            format!("{addr}: migrate slots {slots} to group {id}: {state}{hint}")
+        }
+    })?;
+    if state == "cancelled" { Err(Failure::Status(STATUS_CANCELLED)) } else { Ok(()) }
+}
+
+/// Refuses the options that a dashboard would ignore.
+fn check_options(args: &MoveArgs) -> Result<()> {
+    if args.keys_per_second > 0 || args.bytes_per_second > 0 {
+        bail!(
+            "a dashboard runs this move, and has one rate for all: set it with `migrations limit`"
+        );
+    }
+    if (MoveOptions { allow_eviction: false, ..options(args) }) != MoveOptions::default() {
+        bail!(
+            "a dashboard runs this move, so its settings apply: only --slots, --to, --group, --wait, \
+             --allow-eviction and --yes are possible"
+        );
+    }
+    Ok(())
+}
+
+/// The group whose primary is the target. `None`: the product does not have this server.
+fn target<'r>(report: &'r ProductReport, args: &MoveArgs) -> Result<Option<&'r GroupReport>> {
+    let to = args.to.as_str();
+    let Some(group) = report.group_of(to) else { return Ok(None) };
+    if let Some(primary) = group.servers.first().filter(|primary| primary.addr != to) {
+        bail!("{to} is a replica in group {}: name its primary {}", group.id, primary.addr);
+    }
+    if args.group.is_some_and(|given| given != u32::from(group.id)) {
+        bail!("{to} belongs to group {}: leave out --group", group.id);
+    }
+    Ok(Some(group))
+}
+
+async fn add_target(dashboard: &Client<'_>, report: &ProductReport, args: &MoveArgs) -> Result<()> {
+    let addr = args.to.to_string();
+    if let Some(group) = args.group {
+        let group = u16::try_from(group).context("the number of the group is too large")?;
+        match report.groups.iter().find(|one| one.id == group).map(|one| one.servers.first()) {
+            Some(Some(other)) => bail!("group {group} has the primary {}", other.addr),
+            Some(None) => {}
+            None => drop(dashboard.order(&Order::CreateGroup { group }).await?),
+        }
+        dashboard.order(&Order::AddServer { group, addr, datacenter: String::new() }).await?;
+    } else {
+        dashboard.order(&Order::AddServers { addrs: vec![addr] }).await?;
+    }
+    show(&format!("{} was added to the product as a new group\n", args.to));
+    Ok(())
+}
+
+/// Waits until none of the slots migrates. Returns whether the group has all of them.
+async fn wait(dashboard: &Client<'_>, slots: &SlotSet, id: u16) -> Result<bool> {
+    let step = |report: &ProductReport| {
+        let own = report.groups.iter().find(|group| group.id == id).map(|group| &group.slots);
+        let arrived =
+            slots.iter().filter(|slot| own.is_some_and(|own| own.contains(*slot))).count();
+        let moving = report.moving_slots();
+        Ok(match slots.iter().any(|slot| moving.contains(slot)) {
+            true => progress::Step::Running(format!("{arrived} of {} slots", slots.len())),
+            false => progress::Step::Ended(arrived == slots.len()),
+        })
+    };
+    progress::follow(dashboard, step).await
+}
