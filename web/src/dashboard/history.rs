@@ -7,7 +7,7 @@
 //! The points are computed from the answers that the leader has anyway: no server or proxy gets another request. They
 //! are only in its memory, so a new leader starts without any.
 //!
-//! Supervision: started by `src/dashboard.rs`, runs until the process ends.
+//! Supervision: started by `program/src/dashboard.rs`, runs until the process ends.
 //!
 //! Bounds: those of `series.rs`; [`GROUPS_MAX`] groups per response.
 

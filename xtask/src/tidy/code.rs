@@ -24,8 +24,8 @@ const IMPURE: [&[&str]; 7] = [
 
 /// The only files that may start actors.
 const STARTERS: [&str; 6] = [
-    "src/wiring.rs",
-    "src/dashboard.rs",
+    "program/src/wiring.rs",
+    "program/src/dashboard.rs",
     "actors/src/supervisor.rs",
     "actors/src/router/backends.rs",
     "actors/src/router/migrating.rs",
@@ -209,7 +209,7 @@ mod tests {
         let text = "fn f() {\na.start();\nAActor::start_in_arbiter(b, c);\na.map(Actor::start);\n\
             Supervisor::start(a);\nAActor::create(a);\nSyncArbiter::start(1, a) }";
         check(starts, "actors/src/session.rs", text, &[2, 3, 4, 5, 6, 7]);
-        check(starts, "src/wiring.rs", text, &[]);
+        check(starts, "program/src/wiring.rs", text, &[]);
         check(starts, "actors/tests/a.rs", text, &[]);
         check(starts, "actors/src/a.rs", "fn f() { Proxy::start(a); a.start; }", &[]);
     }

@@ -10,9 +10,11 @@ use super::source::Tree;
 
 /// The allowed dependencies between crates, as in `ARCHITECTURE.md`. The tools (`bench`, `fuzz`,
 /// `xtask`) are not restricted.
-const DIRECTIONS: [(&str, &[&str]); 21] = [
+const DIRECTIONS: [(&str, &[&str]); 22] = [
+    // It chooses the features of the others.
+    ("keyway", &["program", "coordinator", "discovery"]),
     (
-        "keyway",
+        "program",
         &[
             "web",
             "dashboard",
@@ -99,11 +101,11 @@ const DIRECTIONS: [(&str, &[&str]); 21] = [
 const RESERVED: [(&str, &[&str]); 6] = [
     ("actix-web", &["web"]),
     ("awc", &["admin_api"]),
-    ("actix", &["keyway", "web", "dashboard", "admin_api", "actors", "discovery", "mover", "sim"]),
+    ("actix", &["program", "web", "dashboard", "admin_api", "actors", "discovery", "mover", "sim"]),
     (
         "tokio",
         &[
-            "keyway",
+            "program",
             "web",
             "dashboard",
             "admin_api",

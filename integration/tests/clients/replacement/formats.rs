@@ -18,7 +18,8 @@ use super::options;
 use crate::blocking::wait_blocked;
 
 /// The messages between two processes of this release.
-const RECORDED: &str = include_str!("../../../../src/replacement/format/08a45204-proxy.txt");
+const RECORDED: &str =
+    include_str!("../../../../program/src/replacement/format/08a45204-proxy.txt");
 
 /// The connection to the other process. Descriptors that arrive are closed.
 struct Link(UnixStream);

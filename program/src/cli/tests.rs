@@ -19,7 +19,7 @@ fn program() -> Command {
 }
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
 }
 
 fn pages(folder: &Path) -> Vec<PathBuf> {
@@ -136,5 +136,8 @@ fn the_reference_describes_the_command_line() {
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(&path, &text).unwrap();
     }
-    assert!(fs::read_to_string(&path).unwrap() == text, "run: UPDATE_DOCS=1 cargo test -p keyway");
+    assert!(
+        fs::read_to_string(&path).unwrap() == text,
+        "run: UPDATE_DOCS=1 cargo test -p keyway-program"
+    );
 }

@@ -52,7 +52,7 @@ Examples:
 #[command(
     name = "keyway",
     verbatim_doc_comment,
-    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("KEYWAY_BUILT_FROM"), ")"),
+    version,
     styles = STYLES,
     after_help = EXAMPLES,
     arg_required_else_help = true,

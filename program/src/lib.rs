@@ -1,0 +1,117 @@
+//! The `keyway` program.
+//!
+//! Exit status: 0 on success, 1 on failure, 2 if the command line or the settings of the proxy are invalid.
+//! The help of some commands lists further values, and docs/operating/upgrade.md the one after a reload.
+
+mod admin;
+mod auto_online;
+mod backends;
+mod banner;
+mod cli;
+mod commands;
+mod coordination;
+mod dashboard;
+mod fleet;
+mod limits;
+mod logging;
+#[cfg(feature = "mimalloc")]
+mod memory;
+mod notify;
+mod output;
+mod pidfile;
+mod proxy;
+mod refused_commands;
+mod replacement;
+mod runtime;
+mod security;
+mod services;
+mod settings;
+mod slots;
+mod sockets;
+mod start;
+mod state;
+mod state_path;
+mod stray_keys;
+mod wiring;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::FromArgMatches as _;
+
+use crate::cli::Cli;
+use crate::output::Failure;
+use crate::replacement::detach;
+
+/// The same exit status as for an invalid command line.
+const STATUS_INVALID_SETTINGS: u8 = 2;
+
+/// Other programs that a link to this program can replace, and the commands that do their work.
+const REPLACED: &[(&str, &str)] = &[
+    ("codis-proxy", "proxy"),
+    ("reborn-proxy", "proxy"),
+    ("codis-dashboard", "dashboard"),
+    ("codis-ha", "ha"),
+];
+
+/// Runs the command of the arguments of the process. `version` is the text of `--version`.
+#[must_use]
+pub fn main(version: &'static str) -> ExitCode {
+    let given: Vec<OsString> = std::env::args_os().collect();
+    let result = match given.split_first() {
+        Some((name, command)) if name == detach::HELPER => {
+            detach::run_helper(command).map_err(Failure::Other)
+        }
+        _ => Cli::from_arg_matches(
+            &cli::program().version(version).get_matches_from(arguments(given)),
+        )
+        .map_err(Failure::Usage)
+        .and_then(commands::run),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(Failure::Usage(error)) => error.exit(),
+        Err(Failure::Status(status)) => ExitCode::from(status),
+        Err(Failure::Settings(error)) => failed(&error, ExitCode::from(STATUS_INVALID_SETTINGS)),
+        Err(Failure::Other(error)) => failed(&error, ExitCode::FAILURE),
+    }
+}
+
+fn failed(error: &anyhow::Error, status: ExitCode) -> ExitCode {
+    output::report("error", &format!("{error:#}"));
+    status
+}
+
+/// The command line. With the name of another program, this one runs the command that replaces it.
+fn arguments(mut arguments: Vec<OsString>) -> Vec<OsString> {
+    let name = arguments.first().and_then(|program| Path::new(program).file_name());
+    let replaced = name.and_then(|name| REPLACED.iter().find(|(known, _)| name == *known));
+    if let Some((_, command)) = replaced
+        && arguments.get(1).is_none_or(|first| first != "--version")
+    {
+        arguments.insert(1, command.into());
+    }
+    arguments
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(given: &str, expected: &str) {
+        let given = given.split(' ').map(OsString::from).collect();
+        let expected: Vec<OsString> = expected.split(' ').map(OsString::from).collect();
+        assert_eq!(arguments(given), expected);
+    }
+
+    #[test]
+    fn a_link_with_the_name_of_another_program_replaces_it() {
+        check("/opt/bin/codis-proxy --ncpu=4", "/opt/bin/codis-proxy proxy --ncpu=4");
+        check("codis-proxy", "codis-proxy proxy");
+        check("codis-proxy --version", "codis-proxy --version");
+        check("codis-dashboard --ncpu=4", "codis-dashboard dashboard --ncpu=4");
+        check("codis-ha --interval=5", "codis-ha ha --interval=5");
+        check("keyway proxy h:1", "keyway proxy h:1");
+    }
+}
