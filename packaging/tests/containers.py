@@ -61,7 +61,7 @@ class Container:
     def __init__(self, engine, name, address, image, variables, volumes):
         self.case, self.name, self.address = engine.case, name, address
         mounts, of_image, self.entry_point = engine.image(image)
-        self.variables = {name: self.local(value) for name, value in (of_image | variables).items()}
+        self.variables = of_image | variables
         self.sandbox = ["bwrap", "--die-with-parent", "--unshare-user", "--uid", "65532", "--gid", "65532"]
         self.sandbox += ["--unshare-pid", "--unshare-uts", "--hostname", name, "--chdir", "/", *mounts]
         self.sandbox += ["--ro-bind", engine.hosts, "/etc/hosts", "--ro-bind", engine.nsswitch, "/etc/nsswitch.conf"]
@@ -76,7 +76,8 @@ class Container:
         """Starts its process 1."""
         reader, writer = os.pipe()
         command = [*self.sandbox, "--as-pid-1", "--info-fd", str(writer), *map(self.local, command)]
-        self.process = self.case.start(self.name, *command, env=self.variables, pass_fds=[writer])
+        variables = {name: self.local(value) for name, value in self.variables.items()}
+        self.process = self.case.start(self.name, *command, env=variables, pass_fds=[writer])
         os.close(writer)
         with open(reader) as info:
             self.pid = json.load(info)["child-pid"]

@@ -78,6 +78,7 @@ async fn serve(
         config: config::public_json(config).into(),
         users: config.users.clone(),
         proxy_password,
+        product_password: config.product_auth.clone(),
         has_codis_tools: config.codis_tools,
         hosts: config.admin_hosts.clone(),
         set_log_level: Arc::new(move |to| level.set(to)),

@@ -80,6 +80,8 @@ pub struct DashboardAdmin {
     pub users: Vec<User>,
     /// The password of the product, which registering proxies have.
     pub proxy_password: Secret,
+    /// `product_auth`. A proxy that has it uses it for its proofs, also if it has `admin_auth`.
+    pub product_password: Secret,
     /// Whether Codis' tools need no user.
     pub has_codis_tools: bool,
     /// Additional host names, separated by commas.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use integration::admin::HttpReply;
 use integration::proxy::command;
-use integration::{DEADLINE, Deadline, KeywayDashboard, RedisServer};
+use integration::{DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::codis_api::xauth;
-use crate::scene::proxy_of;
+use crate::scene::{proxy_of, proxy_with};
 
 #[test]
 fn viewers_read_and_operators_change_the_product() {
@@ -129,4 +129,17 @@ fn passwords_can_be_hashes_in_a_file_and_changes_are_audited() {
     let guess = "Authorization: Basic Ym9iOndyb25n";
     assert_eq!(dashboard.client().request("GET", "/", &[guess], b"").status, 401);
     assert!(time.elapsed() >= Duration::from_millis(200), "guesses are slowed down");
+}
+
+#[test]
+fn a_proxy_with_both_passwords_registers_and_signs_off() {
+    let dir = TempDir::new().expect("make a folder");
+    let variables = [("USERS", "a:operator:b"), ("PRODUCT_AUTH", "one"), ("PROXY_AUTH", "two")];
+    let variables = variables.map(|(name, it)| (format!("KEYWAY_DASHBOARD_{name}"), it.to_owned()));
+    let dashboard = KeywayDashboard::with_variables(dir.path(), variables);
+    let options = KeywayProxy::options().config("product_auth = 'one'\nadmin_auth = 'two'");
+    let mut proxy = proxy_with(&dashboard, options);
+    proxy.request_stop();
+    proxy.wait_logged("the proxy has signed off");
+    assert!(proxy.wait_exit(DEADLINE).success());
 }

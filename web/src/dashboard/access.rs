@@ -25,7 +25,7 @@ use admin_api::auth::{PROOF_HEADER, fleet_proof};
 use admin_api::liveness::LIVENESS_PATH;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use config::{User, UserRole};
+use config::{Secret, User, UserRole};
 use tokio::time::sleep;
 
 use super::DashboardAdmin;
@@ -102,9 +102,13 @@ fn is_registration(request: &HttpRequest, admin: &DashboardAdmin) -> bool {
     let rest = REGISTRATION.iter().find_map(|prefix| request.path().strip_prefix(prefix));
     let Some(rest) = rest else { return false };
     let addr = rest.rsplit('/').next().unwrap_or_default().to_owned();
-    let proof = fleet_proof(&admin.model.product_name, &admin.proxy_password, &[addr]);
+    let addrs = [addr];
+    let proof = |password: &Secret| fleet_proof(&admin.model.product_name, password, &addrs);
     let given = header(request, HeaderName::from_static(PROOF_HEADER)).unwrap_or_default();
-    guess(request, || proof.matches(given.as_bytes())) == Some(true)
+    let other = Some(&admin.product_password).filter(|password| !password.is_empty());
+    let mut passwords = other.into_iter().chain([&admin.proxy_password]);
+    guess(request, || passwords.any(|password| proof(password).matches(given.as_bytes())))
+        == Some(true)
 }
 
 /// Wrong passwords are limited for each address, and answered late.

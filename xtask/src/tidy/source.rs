@@ -72,6 +72,10 @@ fn read_folder(root: &Path, folder: &str, texts: &mut Vec<(String, String)>) -> 
         if name.starts_with('.') || SKIPPED.contains(&path.as_str()) {
             continue;
         }
+        // The file that a link names is checked in its own place.
+        if entry.file_type()?.is_symlink() {
+            continue;
+        }
         if entry.file_type()?.is_dir() {
             read_folder(root, &path, texts)?;
         } else if SUFFIXES.iter().any(|suffix| name.ends_with(suffix)) {
