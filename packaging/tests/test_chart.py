@@ -37,6 +37,7 @@ class Chart(Case):
         for values, reason in [
             ({"dashboard": {"replicas": 3}}, "several dashboards need dashboard.coordinator"),
             ({"tls": {"clients": True}}, "TLS needs tls.secret"),
+            ({"image": {"tag": 20261227}}, "image.tag must be text"),
             ({"groups": [["server:6379"]]}, "set auth.secret"),
         ]:
             self.assertRaisesRegex(AssertionError, reason, render, values)

@@ -18,7 +18,8 @@ use std::path::PathBuf;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::builder::styling::{AnsiColor, Styles};
-use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
 use routing::BackendAddr;
 
 pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
@@ -64,6 +65,20 @@ pub(crate) struct Cli {
     pub(crate) default_config: bool,
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
+}
+
+impl Cli {
+    /// The arguments. For commands that a proxy and a dashboard both execute, a flag overrides a variable.
+    pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut cli = Self::from_arg_matches(matches)?;
+        if let (Some(Command::Admin(args)), Some((_, admin))) = (&mut cli.command, matches.subcommand()) {
+            let is_flag = |name| admin.value_source(name) == Some(ValueSource::CommandLine);
+            if args.command.may_be_for_dashboards() && is_flag("dashboard") && !is_flag("proxy") && !is_flag("config") {
+                (args.proxy, args.config) = (Vec::new(), None);
+            }
+        }
+        Ok(cli)
+    }
 }
 
 /// The command line with the help that users see. Completions and manual pages list all options of each command.

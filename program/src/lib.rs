@@ -38,8 +38,6 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::FromArgMatches as _;
-
 use crate::cli::Cli;
 use crate::output::Failure;
 use crate::replacement::detach;
@@ -63,11 +61,9 @@ pub fn main(version: &'static str) -> ExitCode {
         Some((name, command)) if name == detach::HELPER => {
             detach::run_helper(command).map_err(Failure::Other)
         }
-        _ => Cli::from_arg_matches(
-            &cli::program().version(version).get_matches_from(arguments(given)),
-        )
-        .map_err(Failure::Usage)
-        .and_then(commands::run),
+        _ => Cli::read(&cli::program().version(version).get_matches_from(arguments(given)))
+            .map_err(Failure::Usage)
+            .and_then(commands::run),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -76,6 +76,13 @@ fn a_move_that_the_dashboard_would_run_differently_is_refused() {
     let foreign = format!("{line} --dashboard {}", other.dashboard.addr());
     check_refused(&scene, &foreign, "does not belong to the dashboard");
     check_refused(&scene, &format!("--proxy {proxy} slots cancel"), "no slot migrates");
+    check_refused(&scene, &format!("--proxy {proxy} slots cancel 7"), "they have no ids");
+    // The flag overrides the variable.
+    let mut shown = command(scene.dir.path());
+    shown.env("KEYWAY_ADMIN", proxy.to_string());
+    shown.args(["admin", "--dashboard", &other.dashboard.addr().to_string(), "slots"]);
+    let shown = shown.output().expect("run keyway");
+    assert!(String::from_utf8_lossy(&shown.stdout).contains("0-1023"), "{shown:?}");
 
     let mut admin = scene.proxies[0].admin();
     let path = format!("/api/proxy/slots/move/{}", admin.xauth());

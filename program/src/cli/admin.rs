@@ -144,6 +144,26 @@ pub(crate) enum AdminCommand {
     Product(ProductCommand),
 }
 
+impl AdminCommand {
+    /// Whether either a proxy or its dashboard executes this command.
+    pub(crate) fn may_be_for_dashboards(&self) -> bool {
+        match self {
+            Self::Slots { command } => matches!(
+                command,
+                None | Some(
+                    SlotsCommand::Move(_)
+                        // Only the moves of proxies have ids.
+                        | SlotsCommand::Status { id: None }
+                        | SlotsCommand::Pause { id: None }
+                        | SlotsCommand::Resume { id: None, .. }
+                        | SlotsCommand::Cancel { id: None }
+                )
+            ),
+            _ => false,
+        }
+    }
+}
+
 /// A command for slots.
 #[derive(Subcommand)]
 pub(crate) enum SlotsCommand {

@@ -119,7 +119,7 @@ async fn manager(
     addr: &str,
     command: Option<&SlotsCommand>,
 ) -> Result<Option<BackendAddr>> {
-    if !product::slots::is_for_dashboards(command) {
+    if !args.command.may_be_for_dashboards() {
         return Ok(None);
     }
     // In the container of a dashboard, KEYWAY_ADMIN is the address on which a proxy would listen.

@@ -101,6 +101,9 @@ async fn find(proxy: &Proxy, id: u64) -> Result<MoveReport> {
 
 /// Pauses, resumes or cancels a move.
 async fn control(proxy: &Proxy, args: &AdminArgs, id: Option<u64>, action: &str) -> Result<()> {
+    if dashboard_of(proxy).await.is_some() {
+        bail!("a dashboard runs the moves of {}, and they have no ids: leave it out", proxy.addr());
+    }
     let id = match id {
         Some(id) => id,
         None => only_open(&parse(&proxy.get(MOVES).await?)?, proxy.addr())?,

@@ -2,6 +2,7 @@
 {{- define "keyway.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-keyway" .Release.Name) (contains "keyway" .Release.Name) }}
 {{- if gt (len $name) 40 }}{{ fail (printf "the name %s has more than 40 characters: shorten the name of the release" $name) }}{{ end }}
+{{- if not (regexMatch "^[a-z][-a-z0-9]*$" $name) }}{{ fail (printf "%s cannot be the name of a service: begin the name of the release with a letter, and use no dots" $name) }}{{ end }}
 {{- $name }}
 {{- end }}
 
@@ -10,6 +11,7 @@
 {{- end }}
 
 {{- define "keyway.image" -}}
+{{- if not (kindIs "string" (.Values.image.tag | default "")) }}{{ fail "image.tag must be text: put it in quotes, or use --set-string" }}{{ end -}}
 image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- end }}

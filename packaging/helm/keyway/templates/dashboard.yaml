@@ -11,6 +11,11 @@
 {{- else if gt (int $dashboard.replicas) 1 }}
 {{- fail "several dashboards need dashboard.coordinator: each would have a product of its own" }}
 {{- end }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $service }}
+{{- if eq (empty .spec.volumeClaimTemplates) (empty $coordinator.name) }}
+{{- fail "the dashboard would start without its product: make a backup, delete its StatefulSet, upgrade, and restore the backup" }}
+{{- end }}
+{{- end }}
 {{- $own := deepCopy $dashboard.settings }}
 {{- with $own.admin_hosts }}{{ $_ := set $own "admin_hosts" (printf "%s, %s" $hosts .) }}{{ end }}
 {{- $settings := include "keyway.settings" (list . $defaults $own) }}

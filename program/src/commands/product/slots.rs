@@ -16,21 +16,7 @@ use crate::cli::{MoveArgs, SlotsCommand};
 use crate::commands::slots::{STATUS_CANCELLED, options, print, show};
 use crate::output::{self, Failure};
 
-/// Whether a dashboard can execute the command. Only the moves of proxies have ids.
-pub(crate) fn is_for_dashboards(command: Option<&SlotsCommand>) -> bool {
-    matches!(
-        command,
-        None | Some(
-            SlotsCommand::Move(_)
-                | SlotsCommand::Status { id: None }
-                | SlotsCommand::Pause { id: None }
-                | SlotsCommand::Resume { id: None, .. }
-                | SlotsCommand::Cancel { id: None }
-        )
-    )
-}
-
-/// Runs a command for which [`is_for_dashboards`] holds.
+/// Runs a command that a dashboard can execute.
 pub(crate) async fn run(
     dashboard: Client<'_>,
     command: Option<&SlotsCommand>,
