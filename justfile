@@ -20,6 +20,11 @@ test *args:
 it *args:
     cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace --exclude keyway-sim -E 'package(keyway-integration)' {{args}}
 
+# Let each framework work while the product grows from one server to three.
+frameworks:
+    .ci/packages sidekiq:ruby-sidekiq php:php-cli /usr/share/doc/php-redis:php-redis && integration/clients/install frameworks
+    cargo build --package keyway && cargo test --package keyway-integration --test clients -- --include-ignored --test-threads 2 frameworks::
+
 # Run the test suite of Redis and write docs/reference/compatibility.md, or run some units: just compat unit/multi
 compat *units:
     cargo build --profile fast --features samaritan-discovery --package keyway && KEYWAY_BIN=target/fast/keyway integration/redis_suite/run {{units}}

@@ -45,7 +45,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use bytes::{Bytes, BytesMut};
 
-use routing::{BackendAddr, KeySpace, SlotId};
+use routing::{BackendAddr, SlotId};
 use smallvec::smallvec;
 
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
@@ -118,7 +118,7 @@ impl MigratorActor {
         forward_to: Recipient<ForwardFor>,
         drained_to: Recipient<SlotsDrained>,
     ) -> Self {
-        let waiting_by_slot = SlotCounts::new(worker.commands.key_space());
+        let waiting_by_slot = SlotCounts::new(&worker);
         Self {
             worker,
             forward_to,
@@ -380,13 +380,16 @@ fn keys_of(worker: &Worker, database: u16, frame: &Bytes) -> Keys {
 
 /// The number of waiting requests by slot. A request counts once for each of its keys.
 struct SlotCounts {
-    key_space: KeySpace,
+    worker: Rc<Worker>,
     counts: Vec<u32>,
 }
 
 impl SlotCounts {
-    fn new(key_space: KeySpace) -> Self {
-        Self { key_space, counts: vec![0; usize::from(key_space.slot_count())] }
+    fn new(worker: &Rc<Worker>) -> Self {
+        Self {
+            worker: Rc::clone(worker),
+            counts: vec![0; usize::from(worker.commands.key_space().slot_count())],
+        }
     }
 
     fn add(&mut self, keys: &Keys) {
@@ -398,8 +401,10 @@ impl SlotCounts {
     }
 
     fn update(&mut self, keys: &Keys, change: impl Fn(u32) -> u32) {
-        for (_, key) in keys {
-            if let Some(count) = self.counts.get_mut(self.key_space.slot_of(key).index()) {
+        for (database, key) in keys {
+            if let Some(count) =
+                self.counts.get_mut(self.worker.current_slot_of(*database, key).index())
+            {
                 *count = change(*count);
             }
         }

@@ -45,6 +45,7 @@ mod migrating;
 pub(crate) mod named;
 mod own_writes;
 mod parking;
+mod placement;
 mod redirect;
 pub(crate) mod reservations;
 mod retry;
@@ -278,7 +279,7 @@ impl RouterActor {
         let must_follow = (!self.parking.is_empty() && self.parking.must_follow(session))
             || self.redirected.must_follow(session);
         match self.route_of(&request) {
-            SlotRoute::Offline => batch.fail(request.ticket, 0, RequestFailure::SlotOffline),
+            SlotRoute::Offline => batch.fail(request.ticket, 0, self.offline_failure()),
             SlotRoute::Held => self.park_request(batch, request),
             _ if must_follow => self.park_request(batch, request),
             SlotRoute::Migrating(route) => self.migrate(batch, request, route),

@@ -26,6 +26,7 @@ mod dedicated;
 pub mod expected_primaries;
 pub(crate) mod idle_conns;
 mod replicas;
+mod request_keys;
 mod scripts;
 pub(crate) mod slot_owners;
 pub(crate) mod survey;
@@ -55,6 +56,7 @@ use answers::{AnswerLimits, Answers};
 pub(crate) use conversation::Conversation;
 pub(crate) use dedicated::DedicatedConn;
 pub(crate) use replicas::ReservedServers;
+pub(crate) use request_keys::RequestKeys;
 
 pub(crate) use crate::router::reservations::{Recall, Reservation};
 pub(crate) use crate::servers::slot_owners::ServerList;
@@ -307,7 +309,9 @@ impl Servers {
     /// # Errors
     /// A slot has no server, is held for too long, or is on another server than the others.
     pub(crate) async fn reserve(&self, slots: &[SlotId]) -> Result<Reservation, RequestFailure> {
-        self.until_not_held(|| ReserveSlots(slots.to_vec())).await
+        let reserve =
+            || ReserveSlots { slots: slots.to_vec(), rule_changes: None, may_split: false };
+        self.until_not_held(reserve).await?.pop().ok_or(RequestFailure::SlotOffline)
     }
 
     /// The database and the protocol version that the client has selected.

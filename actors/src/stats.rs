@@ -13,6 +13,7 @@
 
 pub mod counter;
 pub mod error_code;
+pub(crate) mod key_uses;
 pub mod latency;
 pub(crate) mod monitors;
 pub mod readiness;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 use actix::{Addr, MailboxError};
 use hot_keys::{HotKeyRate, Window};
+use routing::placement::KeyUse;
 use serde::Serialize;
 
 use crate::backend_conn::BackendStatus;
@@ -199,6 +201,22 @@ impl Workers {
         });
         let scripts = readiness::scripts(self.shared.script_calls());
         async move { readiness::joined(answers.await.into_iter().flatten().chain(scripts)) }
+    }
+
+    /// Samples of requests whose keys are in several slots.
+    pub fn key_uses(&self) -> impl Future<Output = Vec<KeyUse>> + 'static {
+        let answers = self.ask(|supervisor| {
+            supervisor
+                .worker()
+                .stats
+                .readiness
+                .borrow()
+                .key_uses
+                .iter()
+                .cloned()
+                .collect::<Vec<_>>()
+        });
+        async move { answers.await.concat() }
     }
 
     /// Adds the requests until now to the hot keys.

@@ -17,6 +17,7 @@
 //! | `SwitchPrimaries` | SentinelActor        | a fill of the slots of replaced primaries         |
 //! | `LockSlots`       | membership           | a fill that locks all slots: requests wait        |
 //! | `ChangeLock`      | admin server         | a round for a lock that several proxies share     |
+//! | `SetRules`        | admin server         | a round over all slots with new placement rules   |
 //! | `QuerySlots`      | admin server         | returns the current table                         |
 //! | `QueryFills`      | admin server         | returns the pending fills and the held slots      |
 //! | `Freeze`, `Thaw`  | replacement          | ends and allows updates, see `replacement`        |
@@ -45,6 +46,7 @@ mod cut_off;
 mod plan;
 mod replacement;
 mod round;
+mod rules;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -64,6 +66,7 @@ use self::plan::Plan;
 use self::replacement::Frozen;
 pub use self::replacement::{Freeze, Predecessor, Thaw};
 use self::round::{run_round, save_slots};
+pub use self::rules::SetRules;
 use crate::router::RouterActor;
 
 /// The maximum number of fills that wait for the current one.
@@ -146,6 +149,12 @@ pub enum FillError {
          assignment on all proxies first"
     )]
     Moved(SlotId),
+    /// Placement rules cannot change during a migration.
+    #[error("slot {0} migrates, nothing was changed: wait for the end of its move")]
+    Migrating(SlotId),
+    /// A migration cannot begin while they change.
+    #[error("the placement rules are being changed, nothing was changed: see `placement list`")]
+    RulesPending,
 }
 
 /// Replaces failed or demoted primaries, on all workers or on none. The rest of each assignment stays
@@ -227,6 +236,7 @@ enum Order {
     Switch(Vec<PrimarySwitch>),
     Lock(LockSlots),
     Shared(ChangeLock),
+    Rules(SetRules),
 }
 
 /// A waiting order with the channel for its result.
@@ -437,6 +447,9 @@ impl TopologyActor {
         let _ = table.fill(self.epoch, plan.changes.iter().cloned());
         if let Some(locks) = &plan.locks {
             table.set_locks(locks.clone());
+        }
+        if let Some(rules) = &plan.rules {
+            table.set_rules(rules.as_ref().clone());
         }
         let round = Round { epoch: self.epoch, table, plan, answer };
         let (me, routers, timeout) = (ctx.address(), self.routers.clone(), self.timeout);

@@ -14,6 +14,7 @@ mod lifecycle;
 pub(crate) mod load;
 pub(crate) mod log_limit;
 mod pause;
+mod placement;
 mod replica_leases;
 mod spares;
 mod subjects;
@@ -34,6 +35,7 @@ use config::{Compression, Config, CrossSlot};
 use net::Credentials;
 use net::watched::{Watched, WatchedFiles};
 use resp::request::{Framed, RequestFramer, RequestLimits};
+use routing::placement::Placement;
 use routing::{BackendAddr, KeySpace};
 use slog::Logger;
 use tokio::time::Instant;
@@ -64,6 +66,7 @@ pub use self::command_counts::CommandCounts;
 pub use self::counters::{CommandCounters, WorkerCounters};
 pub use self::lifecycle::Lifecycle;
 pub(crate) use self::pause::{Pause, PauseOrder};
+pub use self::placement::SharedPlacement;
 pub use self::replica_leases::ReplicaLeases;
 use self::subjects::{WorkerIo, WorkerServers, WorkerStats};
 pub use self::thresholds::Thresholds;
@@ -185,6 +188,8 @@ pub struct Shared {
     pub lease: Lease,
     /// The processes that may be used as primaries.
     pub expected_primaries: ExpectedPrimaries,
+    /// The placement rules.
+    pub placement: SharedPlacement,
     /// The servers that currently migrate keys for requests.
     pub(crate) move_turns: MoveTurns,
     /// The Redis version of the backends, if it was detected after the start.
@@ -275,6 +280,7 @@ impl Shared {
             handshakes_failed: AtomicU64::new(0),
             lease: Lease::endless(started),
             expected_primaries: ExpectedPrimaries::default(),
+            placement: SharedPlacement::default(),
             move_turns: MoveTurns::default(),
             redis_version: OnceLock::new(),
             blocked_clients: BlockedClients::default(),
@@ -380,6 +386,7 @@ impl Worker {
             },
             servers: WorkerServers {
                 is_cluster: !shared.settings.config.cluster.is_empty(),
+                placement: RefCell::new(Placement::new(shared.commands.key_space(), &[])),
                 ..WorkerServers::default()
             },
             shared,

@@ -240,7 +240,9 @@ impl AuthenticatedClient {
 
     fn request(&self, method: Method, path: &str) -> ClientRequest {
         let path = path.replace("{xauth}", self.xauth.expose());
-        self.client.request(method, &format!("/api/proxy/{path}"))
+        self.client
+            .request(method, &format!("/api/proxy/{path}"))
+            .insert_header((crate::placement::KNOWS_RULES_HEADER, "1"))
     }
 }
 

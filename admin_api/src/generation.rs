@@ -13,6 +13,7 @@
 //!
 //! Bounds: the last [`EPOCHS_MAX`] leaders that have changed the product.
 
+use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
 /// The header of a slot update with an [`Announcement`] in JSON.
@@ -85,6 +86,8 @@ pub struct Announcement {
     pub dashboard: String,
     /// Those of its store.
     pub generations: Generations,
+    /// The placement rules. `None` from earlier versions.
+    pub placement: Option<RuleSet>,
 }
 
 /// What a proxy keeps of the last announcement.
@@ -117,6 +120,10 @@ pub struct RegistrationStats {
     pub has_dashboard_argument: bool,
     /// Whether it is stopping, and its last request has ended.
     pub has_ended: bool,
+    /// Its placement rules.
+    pub placement: RuleSet,
+    /// What is wrong with them, or with the keys of scripts.
+    pub placement_problem: Option<String>,
 }
 
 #[cfg(test)]

@@ -38,6 +38,7 @@ pub mod lease;
 pub mod liveness;
 mod model;
 pub mod moves;
+pub mod placement;
 pub mod primaries;
 pub mod product;
 pub mod readiness;

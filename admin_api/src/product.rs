@@ -1,5 +1,6 @@
 //! The state of a product, as a dashboard reports it to its page and to `keyway admin`.
 
+use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
 use crate::moves::CopyReport;
@@ -36,6 +37,12 @@ pub struct ProductReport {
     /// The Sentinels.
     #[serde(default)]
     pub sentinels: Vec<SentinelReport>,
+    /// The placement rules.
+    #[serde(default)]
+    pub placement: RuleSet,
+    /// The rules that each framework needs.
+    #[serde(default)]
+    pub presets: std::collections::BTreeMap<String, Vec<String>>,
     /// The running migrations.
     pub migrations: Vec<MigrationReport>,
     /// Slots whose migration waits.

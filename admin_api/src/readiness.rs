@@ -1,5 +1,6 @@
 //! `/keyway/readiness`: the commands that work only because one server has all slots, and scripts.
 
+use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
 use crate::client::{ApiError, AuthenticatedClient, parse};
@@ -25,6 +26,9 @@ pub struct ReadinessReport {
     pub databases: Option<u32>,
     /// It can take part in the switch of slots that another proxy has copied. False from earlier versions.
     pub supports_copy: bool,
+    /// Its placement rules.
+    #[serde(skip_serializing_if = "RuleSet::is_empty")]
+    pub placement: RuleSet,
 }
 
 impl ReadinessReport {

@@ -54,6 +54,9 @@ pub struct KeyLocation {
     pub key: String,
     /// Its slot.
     pub slot: u16,
+    /// The placement rule that decides it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rule: Option<String>,
     /// The state of the slot: `normal`, `held`, `locked`, `migrating` or `offline`.
     pub state: Cow<'static, str>,
     /// The group of the primary.

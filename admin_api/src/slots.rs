@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use parse::{ParseError, parse_file, parse_request};
-pub use saved::{SAVED_FORMAT, is_saved_file, saved_format};
+pub use saved::{SAVED_FORMAT, is_saved_file, saved_format, saved_rules};
 
 mod parse;
 mod saved;

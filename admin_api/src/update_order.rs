@@ -31,10 +31,7 @@ impl UpdateOrder {
     /// # Errors
     /// It is invalid, or a newer one has arrived.
     pub fn note(&self, text: &str) -> Result<(), OrderError> {
-        let number = |text: &str| text.parse::<u64>().ok();
-        let parts = text.split_once('-');
-        let parts = parts.and_then(|(epoch, sequence)| Some((number(epoch)?, number(sequence)?)));
-        let new = parts.ok_or(OrderError::Invalid)?;
+        let new = parse(text)?;
         // The value is always valid, even after a panic.
         let mut newest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if new <= *newest {
@@ -43,6 +40,23 @@ impl UpdateOrder {
         *newest = new;
         Ok(())
     }
+
+    /// Checks that an update which was noted before is still the newest one.
+    ///
+    /// # Errors
+    /// It is not.
+    pub fn check(&self, text: &str) -> Result<(), OrderError> {
+        let is_newest = parse(text)? == *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_newest { Ok(()) } else { Err(OrderError::Late) }
+    }
+}
+
+fn parse(text: &str) -> Result<(u64, u64), OrderError> {
+    let number = |text: &str| text.parse::<u64>().ok();
+    let parts = text
+        .split_once('-')
+        .and_then(|(epoch, sequence)| Some((number(epoch)?, number(sequence)?)));
+    parts.ok_or(OrderError::Invalid)
 }
 
 #[cfg(test)]

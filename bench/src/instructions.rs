@@ -41,6 +41,13 @@ const BUDGETS: [(&str, u64, u64); 4] = [
     ("mget10-p16", 10_900, 755),
 ];
 
+/// Ten placement rules. The keys of the workload only match the last one, and two others have to look at them.
+const RULES: &str =
+    r"bull:{*}:* rq:* arq:* celery*=c unacked*=c _kombu.*=c *.pidbox*=c queue:* keyword:* key:{*}";
+
+/// The workload that also runs with these rules, and by which factor they may raise its instructions.
+const RULES_BUDGET: (&str, f64) = ("get64-p16", 1.15);
+
 /// The functions that count hot keys, and the one that is called once per key.
 const HOT_KEYS_MODULE: &str = "actors::session::hot_keys::";
 const KEY_FUNCTION: &str = "actors::session::hot_keys::count_key";
@@ -59,7 +66,7 @@ struct Counts {
 
 /// Measures all workloads with a budget. Returns the report as Markdown, and whether all budgets are met.
 pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(String, bool)> {
-    let rig = Rig::start_in_callgrind(processes, programs)?;
+    let rig = Rig::start_in_callgrind(processes, programs, "")?;
     let target = rig.target(TargetKind::Keyway)?;
     load::fill(target)?;
     let load = Load { processes, programs, rig: &rig, seconds: 1, client: "" };
@@ -67,17 +74,36 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
         "| workload | instructions per request | budget | per counted key | budget | |\n\
                     |---|--:|--:|--:|--:|---|\n"
             .to_owned();
-    let mut are_met = true;
+    let (mut are_met, mut without_rules) = (true, None);
     for (name, budget, key_budget) in BUDGETS {
         let workload = WORKLOADS.iter().find(|workload| workload.name == name);
         let workload = workload.with_context(|| format!("there is no workload `{name}`"))?;
         let (used, per_key) = count(&load, workload)?;
+        if name == RULES_BUDGET.0 {
+            without_rules = Some((workload, used));
+        }
         let is_met = used <= budget as f64 && per_key <= key_budget as f64;
         are_met &= is_met;
         let result = if is_met { "ok" } else { "exceeded" };
         let (title, used, per_key) = (workload.title, significant(used), significant(per_key));
         writeln!(text, "| {title} | {used} | {budget} | {per_key} | {key_budget} | {result} |")?;
     }
+    drop(rig);
+    let rig = Rig::start_in_callgrind(processes, programs, RULES)?;
+    load::fill(rig.target(TargetKind::Keyway)?)?;
+    let (workload, plain) = without_rules.context("the workload for rules has no budget")?;
+    let (used, _) =
+        count(&Load { processes, programs, rig: &rig, seconds: 1, client: "" }, workload)?;
+    let budget = plain * RULES_BUDGET.1;
+    are_met &= used <= budget;
+    let result = if used <= budget { "ok" } else { "exceeded" };
+    writeln!(
+        text,
+        "| {}, ten placement rules | {} | {} | | | {result} |",
+        workload.title,
+        significant(used),
+        significant(budget)
+    )?;
     Ok((text, are_met))
 }
 

@@ -139,8 +139,20 @@ impl Rig {
     }
 
     /// Starts only Keyway, in callgrind, which does not count yet.
-    pub(crate) fn start_in_callgrind(processes: &Processes, programs: &Programs) -> Result<Self> {
-        Self::with_workers(processes, programs, &[TargetKind::Keyway], 1, false)
+    pub(crate) fn start_in_callgrind(
+        processes: &Processes,
+        programs: &Programs,
+        rules: &str,
+    ) -> Result<Self> {
+        let variables =
+            Vec::from_iter((!rules.is_empty()).then(|| ("KEYWAY_PLACEMENT", rules.to_owned())));
+        let mut rig = Self {
+            additions: Additions { variables, ..Additions::default() },
+            ..Self::empty(1, false)?
+        };
+        rig.start_backends(processes, programs, false)?;
+        rig.start_targets(processes, programs, &[TargetKind::Keyway])?;
+        Ok(rig)
     }
 
     /// Starts only Keyway, with a `state_dir`.

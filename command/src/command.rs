@@ -236,7 +236,10 @@ impl Command {
     pub fn only_key(&self, args: usize) -> Option<usize> {
         let is_forwarded =
             self.policy == Policy::Keyed && self.sub_commands.is_empty() && self.takes(args);
-        self.key_rule.single().filter(|_| is_forwarded && !self.is_unknown())
+        // With placement rules, the slot of a key can depend on its database.
+        self.key_rule
+            .single()
+            .filter(|_| is_forwarded && !self.is_unknown() && self.name() != "move")
     }
 
     /// Whether the command accepts this number of arguments.

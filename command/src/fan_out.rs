@@ -25,8 +25,8 @@ use std::ops::Range;
 
 use resp::encode;
 use resp::request::Span;
-use routing::KeySpace;
 use routing::SlotId;
+use routing::placement::KeySlots;
 use smallvec::SmallVec;
 use smallvec::smallvec;
 
@@ -71,7 +71,7 @@ pub(crate) enum FanOut {
 }
 
 /// Returns the keys of a request. `None` if there are none, or a key of MSET has no value.
-fn items(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> Option<Vec<Item>> {
+fn items(slots: KeySlots<'_>, kind: FanOutKind, args: &Args<'_>) -> Option<Vec<Item>> {
     let step = if kind == FanOutKind::Mset { 2 } else { 1 };
     let keys = args.len().saturating_sub(1);
     if keys == 0 || !keys.is_multiple_of(step) {
@@ -81,7 +81,7 @@ fn items(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> Option<Vec<I
     let (mut index, mut start) = (1, args.span(0)?.end + 2);
     while index <= keys {
         let end = args.span(index + step - 1)?.end + 2;
-        let slot = key_space.slot_of(args.get(index)?);
+        let slot = slots.slot_of(args.get(index)?);
         items.push(Item { slot, encoded: Span { start, end } });
         (index, start) = (index + step, end);
     }
@@ -101,17 +101,17 @@ pub struct Part {
 
 impl FanOutRequest {
     /// Finds the keys of a request and their slots.
-    pub(crate) fn plan(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> FanOut {
+    pub(crate) fn plan(slots: KeySlots<'_>, kind: FanOutKind, args: &Args<'_>) -> FanOut {
         if with_options::has_options(kind) {
-            return with_options::plan(key_space, kind, args);
+            return with_options::plan(slots, kind, args);
         }
         // Most requests have one key and must not allocate.
         if let (2, Some(key)) = (args.len(), args.get(1))
             && kind != FanOutKind::Mset
         {
-            return FanOut::OneSlot(key_space.slot_of(key));
+            return FanOut::OneSlot(slots.slot_of(key));
         }
-        let Some(items) = items(key_space, kind, args) else {
+        let Some(items) = items(slots, kind, args) else {
             return FanOut::WrongArity;
         };
         match items.split_first() {
@@ -124,10 +124,10 @@ impl FanOutRequest {
 
     /// Prepares a request for splitting by key, even if all keys are in the same slot. `None` if it
     /// has only one key or is invalid.
-    pub(crate) fn by_key(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> Option<Self> {
+    pub(crate) fn by_key(slots: KeySlots<'_>, kind: FanOutKind, args: &Args<'_>) -> Option<Self> {
         let request = match with_options::has_options(kind) {
-            true => with_options::parse(key_space, kind, args)?,
-            false => Self { kind: Some(kind), options: 0, items: items(key_space, kind, args)? },
+            true => with_options::parse(slots, kind, args)?,
+            false => Self { kind: Some(kind), options: 0, items: items(slots, kind, args)? },
         };
         (request.items.len() > 1).then_some(request)
     }

@@ -29,6 +29,7 @@ use std::sync::atomic::Ordering;
 
 use resp::value::Value as Reply;
 use routing::KeySpace;
+use routing::placement::KeySlots;
 use serde_json::Value;
 use smallvec::SmallVec;
 
@@ -270,8 +271,7 @@ impl Learned {
     }
 
     /// How to handle a request.
-    pub(crate) fn plan(&self, table: &CommandTable, args: &Args<'_>) -> Plan {
-        let key_space = table.key_space();
+    pub(crate) fn plan(&self, table: &CommandTable, args: &Args<'_>, slots: KeySlots<'_>) -> Plan {
         let called = match self.called(args) {
             Ok(called) => called,
             Err(rejection) => return Plan::Reject(rejection),
@@ -290,12 +290,12 @@ impl Learned {
             return Plan::Reject(Rejection::UnnamedKeys { command });
         }
         if let Some(kind) = called.fan_out()
-            && let FanOut::ManySlots(request) = FanOutRequest::plan(key_space, kind, args)
+            && let FanOut::ManySlots(request) = FanOutRequest::plan(slots, kind, args)
         {
             return Plan::FanOut(request);
         }
         let keys = self.keys(args);
-        let mut slots = keys.iter().map(|key| key_space.slot_of(key));
+        let mut slots = keys.iter().map(|key| slots.slot_of(key));
         let Some(slot) = slots.next() else {
             return Plan::Reject(Rejection::UnknownKeys { command });
         };

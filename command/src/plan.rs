@@ -13,6 +13,7 @@ use std::collections::HashSet;
 
 use routing::KeySpace;
 use routing::SlotId;
+use routing::placement::KeySlots;
 use smallvec::SmallVec;
 
 use crate::Args;
@@ -106,19 +107,25 @@ pub struct Planned<'t> {
 const COMPARED_KEYS_MAX: usize = 16;
 
 impl CommandTable {
-    /// Decides how to handle a request.
+    /// Decides how to handle a request, as if there were no placement rules.
     #[must_use]
     pub fn plan<'t>(&'t self, args: &Args<'_>) -> Planned<'t> {
+        self.plan_in(args, self.key_space().into())
+    }
+
+    /// Decides how to handle a request.
+    #[must_use]
+    pub fn plan_in<'t>(&'t self, args: &Args<'_>, slots: KeySlots<'_>) -> Planned<'t> {
         let command = match self.resolve(args) {
             Ok(command) => command,
             Err(rejection) => {
-                return Planned { command: None, plan: plan_unknown(self, rejection, args) };
+                return Planned { command: None, plan: plan_unknown(self, rejection, args, slots) };
             }
         };
         let plan = if self.rules.compresses_values && compares_values(command, args) {
             Plan::Reject(refused_because_of_compression(&command.name))
         } else {
-            plan_command(self, command, args)
+            plan_command(self, command, args, slots)
         };
         Planned { command: Some(command), plan }
     }
@@ -127,9 +134,14 @@ impl CommandTable {
     /// [value](crate::compared_value), which is never stored compressed.
     #[cold]
     #[must_use]
-    pub fn plan_uncompressed<'t>(&self, planned: Planned<'t>, args: &Args<'_>) -> Planned<'t> {
+    pub fn plan_uncompressed<'t>(
+        &self,
+        planned: Planned<'t>,
+        args: &Args<'_>,
+        slots: KeySlots<'_>,
+    ) -> Planned<'t> {
         match planned.command {
-            Some(command) => Planned { plan: plan_command(self, command, args), ..planned },
+            Some(command) => Planned { plan: plan_command(self, command, args, slots), ..planned },
             None => planned,
         }
     }
@@ -138,10 +150,15 @@ impl CommandTable {
     /// can execute the request.
     #[cold]
     #[must_use]
-    pub fn plan_on_one_server<'t>(&self, planned: Planned<'t>, args: &Args<'_>) -> Planned<'t> {
+    pub fn plan_on_one_server<'t>(
+        &self,
+        planned: Planned<'t>,
+        args: &Args<'_>,
+        slots: KeySlots<'_>,
+    ) -> Planned<'t> {
         match (planned.command, &planned.plan) {
             (Some(command), Plan::Reject(rejection)) if rejection.is_about_slots() => {
-                Planned { command: Some(command), plan: unsplit(self, command, args) }
+                Planned { command: Some(command), plan: unsplit(self, command, args, slots) }
             }
             (None, Plan::Reject(rejection)) if rejection.is_about_slots() => {
                 Planned { command: None, plan: Learned::plan_on_one_server(self.key_space()) }
@@ -191,13 +208,13 @@ impl CommandTable {
     /// Prepares a request with several keys for splitting by key. `None` if it has only one key or
     /// cannot be split.
     #[must_use]
-    pub fn by_key(&self, args: &Args<'_>) -> Option<FanOutRequest> {
+    pub fn by_key(&self, args: &Args<'_>, slots: KeySlots<'_>) -> Option<FanOutRequest> {
         let kind = match self.resolve(args).map(Command::policy) {
             Ok(Policy::FanOut(kind)) => kind,
             Ok(_) => return None,
             Err(_) => Learned::of(self, args)?.fan_out()?,
         };
-        FanOutRequest::by_key(self.key_space(), kind, args)
+        FanOutRequest::by_key(slots, kind, args)
     }
 
     /// Finds the command or subcommand of a request. Returns the container if there is no
@@ -239,19 +256,29 @@ pub fn command_keys<'a>(command: &Command, args: &Args<'a>) -> SmallVec<[&'a [u8
 
 /// Plans a request with a command of the table.
 #[inline(always)]
-fn plan_command(table: &CommandTable, command: &Command, args: &Args<'_>) -> Plan {
+fn plan_command(
+    table: &CommandTable,
+    command: &Command,
+    args: &Args<'_>,
+    slots: KeySlots<'_>,
+) -> Plan {
     if !command.takes(args.len()) {
         return Plan::Reject(Rejection::wrong_arity(command));
     }
-    plan_of(table.key_space(), command, args)
-        .unwrap_or_else(|rejection| one_server(table, rejection, command, args))
+    plan_of(slots, command, args)
+        .unwrap_or_else(|rejection| one_server(table, rejection, command, args, slots))
 }
 
 /// Plans a request whose command the table does not contain, if a server has described it.
 #[cold]
-fn plan_unknown(table: &CommandTable, rejection: Rejection, args: &Args<'_>) -> Plan {
+fn plan_unknown(
+    table: &CommandTable,
+    rejection: Rejection,
+    args: &Args<'_>,
+    slots: KeySlots<'_>,
+) -> Plan {
     let Some(learned) = Learned::of(table, args) else { return Plan::Reject(rejection) };
-    learned.plan(table, args)
+    learned.plan(table, args, slots)
 }
 
 /// Whether the server would compare compressed values.
@@ -276,28 +303,28 @@ fn one_server(
     rejection: Rejection,
     command: &Command,
     args: &Args<'_>,
+    slots: KeySlots<'_>,
 ) -> Plan {
     let is_allowed = table.dialect().ignores_slots() && !table.is_strict();
     if !is_allowed || !rejection.is_about_slots() {
         return Plan::Reject(rejection);
     }
-    unsplit(table, command, args)
+    unsplit(table, command, args, slots)
 }
 
 /// The plan for a request with keys in several slots, if one server has all of them.
-fn unsplit(table: &CommandTable, command: &Command, args: &Args<'_>) -> Plan {
+fn unsplit(table: &CommandTable, command: &Command, args: &Args<'_>, slots: KeySlots<'_>) -> Plan {
     if matches!(command.policy, Policy::Blocking | Policy::KeyedUnlessBlocking)
         && (command.policy == Policy::Blocking || keys::has_block_option(args))
     {
         return Plan::Local(LocalCommand::Blocking);
     }
-    let key_space = table.key_space();
-    if command.policy == Policy::Sort && sort::check_patterns(key_space, args).is_err() {
+    if command.policy == Policy::Sort && sort::check_patterns(slots, args).is_err() {
         // The patterns can name any key.
-        return Plan::FanOut(FanOutRequest::unsplittable(key_space.slots()));
+        return Plan::FanOut(FanOutRequest::unsplittable(slots.key_space().slots()));
     }
     let keys = table.request_keys(args);
-    let slots = keys.iter().map(|key| key_space.slot_of(key));
+    let slots = keys.iter().map(|key| slots.slot_of(key));
     let request = FanOutRequest::unsplittable(slots);
     if command.policy == Policy::EvalSha {
         let slot = request.slots().next().unwrap_or(KEYLESS_SLOT);
@@ -308,25 +335,28 @@ fn unsplit(table: &CommandTable, command: &Command, args: &Args<'_>) -> Plan {
 
 /// Plans a request with a valid number of arguments according to the policy of its command.
 #[inline]
-fn plan_of(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Plan, Rejection> {
+fn plan_of(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Plan, Rejection> {
     match command.policy {
-        Policy::Keyed => forward(key_space, command, args),
-        Policy::Blocking => blocking(key_space, command, args),
-        Policy::KeyedUnlessBlocking if keys::has_block_option(args) => {
-            blocking(key_space, command, args)
+        Policy::Keyed if slots.has_rules() && leaves_slot(slots, command, args) => {
+            Err(Rejection::CrossSlot)
         }
-        Policy::KeyedUnlessBlocking => forward(key_space, command, args),
+        Policy::Keyed => forward(slots, command, args),
+        Policy::Blocking => blocking(slots, command, args),
+        Policy::KeyedUnlessBlocking if keys::has_block_option(args) => {
+            blocking(slots, command, args)
+        }
+        Policy::KeyedUnlessBlocking => forward(slots, command, args),
         Policy::EvalSha => {
-            forward_slot(key_space, command, args).map(|slot| Plan::EvalSha { slot, keys: None })
+            forward_slot(slots, command, args).map(|slot| Plan::EvalSha { slot, keys: None })
         }
         Policy::Sort => {
-            let plan = forward(key_space, command, args)?;
-            sort::check_patterns(key_space, args)?;
+            let plan = forward(slots, command, args)?;
+            sort::check_patterns(slots, args)?;
             Ok(plan)
         }
-        Policy::FanOut(kind) => match FanOutRequest::plan(key_space, kind, args) {
+        Policy::FanOut(kind) => match FanOutRequest::plan(slots, kind, args) {
             FanOut::WrongArity => Err(Rejection::wrong_arity(command)),
-            FanOut::Whole => forward(key_space, command, args),
+            FanOut::Whole => forward(slots, command, args),
             FanOut::OneSlot(slot) => Ok(Plan::Forward { slot, access: command.access }),
             FanOut::ManySlots(request) => Ok(Plan::FanOut(request)),
         },
@@ -334,9 +364,9 @@ fn plan_of(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Pl
         Policy::Publish(kind) => {
             let [channel, message] = [1, 2].map(|index| args.get(index).unwrap_or_default());
             // Subscribers only get a keyspace notification from the server of its key.
-            let of_key = key_space.slot_of_notification(channel, message);
+            let of_key = slots.slot_of_notification(channel, message);
             let slot = of_key.filter(|_| kind == TopicKind::Channel);
-            let slot = slot.unwrap_or_else(|| key_space.slot_of(channel));
+            let slot = slot.unwrap_or_else(|| slots.slot_of_channel(channel));
             Ok(Plan::Publish { slot, kind })
         }
         Policy::AnyBackend => Ok(Plan::Forward { slot: KEYLESS_SLOT, access: command.access }),
@@ -348,10 +378,11 @@ fn plan_of(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Pl
         // A container requires a subcommand, so this is an invalid number of arguments.
         Policy::Container => Err(Rejection::wrong_arity(command)),
         Policy::Operator(_) => Err(Rejection::refused(command, RefusalReason::OperatorCommands)),
-        Policy::ClusterSlot if command.is_supported && key_space == KeySpace::Cluster => {
+        Policy::ClusterSlot if command.is_supported && slots.key_space() == KeySpace::Cluster => {
             // Any node returns the error for an invalid slot.
             let number = args.get(2).and_then(|slot| std::str::from_utf8(slot).ok()?.parse().ok());
-            let slot = number.and_then(|number| key_space.slot(number)).unwrap_or(KEYLESS_SLOT);
+            let slot =
+                number.and_then(|number| KeySpace::Cluster.slot(number)).unwrap_or(KEYLESS_SLOT);
             Ok(Plan::Forward { slot, access: Access::Write })
         }
         Policy::Cluster(_) | Policy::ClusterSlot | Policy::ClusterDisabled => {
@@ -361,24 +392,39 @@ fn plan_of(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Pl
     }
 }
 
+/// Whether MOVE or COPY would write a key that has another slot in its new database.
+fn leaves_slot(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> bool {
+    let is_option =
+        |index: &usize| args.get(*index).is_some_and(|word| word.eq_ignore_ascii_case(b"db"));
+    let (new_key, database) = match command.name() {
+        "move" => (1, Some(2)),
+        "copy" => (2, (3..args.len()).rfind(is_option).map(|index| index + 1)),
+        _ => return false,
+    };
+    let database =
+        database.and_then(|index| std::str::from_utf8(args.get(index)?).ok()?.parse().ok());
+    let key = |index| args.get(index).unwrap_or_default();
+    database.is_some_and(|it| slots.in_database(it).slot_of(key(new_key)) != slots.slot_of(key(1)))
+}
+
 /// Runs a command that may block, if its keys are all in the same slot.
-fn blocking(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Plan, Rejection> {
-    forward(key_space, command, args).map(|_| Plan::Local(LocalCommand::Blocking))
+fn blocking(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Plan, Rejection> {
+    forward(slots, command, args).map(|_| Plan::Local(LocalCommand::Blocking))
 }
 
 /// Forwards a request whose keys are all in the same slot.
-fn forward(key_space: KeySpace, command: &Command, args: &Args<'_>) -> Result<Plan, Rejection> {
+fn forward(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Plan, Rejection> {
     let access = command.access;
     if let Some(index) = command.key_rule.single() {
-        let slot = args.get(index).map_or(KEYLESS_SLOT, |key| key_space.slot_of(key));
+        let slot = args.get(index).map_or(KEYLESS_SLOT, |key| slots.slot_of(key));
         return Ok(Plan::Forward { slot, access });
     }
-    forward_slot(key_space, command, args).map(|slot| Plan::Forward { slot, access })
+    forward_slot(slots, command, args).map(|slot| Plan::Forward { slot, access })
 }
 
 /// The slot of a request whose keys are all in the same slot.
 fn forward_slot(
-    key_space: KeySpace,
+    slots: KeySlots<'_>,
     command: &Command,
     args: &Args<'_>,
 ) -> Result<SlotId, Rejection> {
@@ -388,7 +434,7 @@ fn forward_slot(
     // 7.0 returns its own error text, before it executes anything.
     let _unfindable = keys::find(command, args, &mut positions);
     let keys = positions.iter().filter_map(|key| args.get(key.index));
-    let mut slots = keys.map(|key| key_space.slot_of(key));
+    let mut slots = keys.map(|key| slots.slot_of(key));
     let slot = slots.next().unwrap_or(KEYLESS_SLOT);
     if slots.any(|other| other != slot) {
         return Err(Rejection::CrossSlot);

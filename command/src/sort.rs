@@ -12,7 +12,7 @@
 #[cfg(test)]
 mod tests;
 
-use routing::KeySpace;
+use routing::placement::KeySlots;
 
 use crate::Args;
 use crate::Rejection;
@@ -56,14 +56,14 @@ pub(crate) fn options<'a>(args: &Args<'a>) -> impl Iterator<Item = SortOption<'a
 }
 
 /// Refuses patterns that may read keys in other slots than the sorted key.
-pub(crate) fn check_patterns(key_space: KeySpace, args: &Args<'_>) -> Result<(), Rejection> {
+pub(crate) fn check_patterns(slots: KeySlots<'_>, args: &Args<'_>) -> Result<(), Rejection> {
     let key = args.get(1).unwrap_or_default();
     for option in options(args) {
         match option {
-            SortOption::By(pattern) if !stays_in_slot(key_space, pattern, key) => {
+            SortOption::By(pattern) if !stays_in_slot(slots, pattern, key) => {
                 return Err(Rejection::SortBy);
             }
-            SortOption::Get(pattern) if !stays_in_slot(key_space, pattern, key) => {
+            SortOption::Get(pattern) if !stays_in_slot(slots, pattern, key) => {
                 return Err(Rejection::SortGet);
             }
             SortOption::By(_) | SortOption::Get(_) | SortOption::Store(_) => {}
@@ -73,15 +73,14 @@ pub(crate) fn check_patterns(key_space: KeySpace, args: &Args<'_>) -> Result<(),
 }
 
 /// Whether all keys that the pattern can produce are in the slot of `key`.
-fn stays_in_slot(key_space: KeySpace, pattern: &[u8], key: &[u8]) -> bool {
+fn stays_in_slot(slots: KeySlots<'_>, pattern: &[u8], key: &[u8]) -> bool {
     let mut pieces = pattern.splitn(2, |byte| *byte == b'*');
     let before = pieces.next().unwrap_or_default();
     if pieces.next().is_none() {
         return true;
     }
-    // The hash tag is the part between the first `{` and the next `}`. Both must be before the `*`,
-    // so that the element cannot change it.
-    key_space.hash_tag(before).is_some() && key_space.slot_of(before) == key_space.slot_of(key)
+    // The element must not be able to change the slot.
+    slots.slot_of_beginning(before) == Some(slots.slot_of(key))
 }
 
 /// Whether the server compares or stores values of other keys, which may be compressed.

@@ -424,6 +424,21 @@ impl Choice for CrossSlot {
         &[("auto", Self::Auto), ("strict", Self::Strict), ("merge", Self::Merge)];
 }
 
+/// Transactions with keys on several servers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum CrossSlotTransactions {
+    /// They are refused.
+    #[default]
+    Refuse,
+    /// Those without WATCH run as one transaction per server.
+    Split,
+}
+
+impl Choice for CrossSlotTransactions {
+    const WORDS: &'static [(&'static str, Self)] =
+        &[("refuse", Self::Refuse), ("split", Self::Split)];
+}
+
 display_as_word!(
     ClientCertificates,
     KeyNames,
@@ -440,5 +455,6 @@ display_as_word!(
     CoordinatorLoss,
     MigrationMethod,
     ReplicaReads,
-    CrossSlot
+    CrossSlot,
+    CrossSlotTransactions
 );

@@ -110,6 +110,9 @@ settings! {
     /// `product_name`, below `$STATE_DIRECTORY` (which systemd sets), `$XDG_STATE_HOME/keyway` or
     /// `~/.local/state/keyway`.
     state_dir: StatePath = StatePath::Auto;
+    /// Placement rules for a new product, such as `["preset:celery", "cart:{*}:*"]`: keys that lie
+    /// together (docs/clients/frameworks.md). Later, `keyway admin placement` changes them.
+    placement: List = String::new();
 
     ["Slot migrations"]
 
@@ -218,6 +221,7 @@ impl Table for DashboardConfig {
         findings.require_product_name(&self.product_name);
         self.parse_addresses(&mut findings);
         self.tls().check(&mut findings);
+        crate::placement::check_rules(&self.placement, &mut findings);
         let needs_addr = self.coordinator_name != StoreName::Directory;
         findings.require(
             !needs_addr || !self.coordinator_addr.is_empty(),

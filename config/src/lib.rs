@@ -23,6 +23,7 @@ mod error;
 mod foreign;
 mod ini;
 mod loader;
+mod placement;
 mod proxy_table;
 mod reports;
 mod secret;
@@ -44,8 +45,8 @@ pub use addr::{AddrError, check_connectable, check_server};
 pub use backend_url::{BackendUrl, BackendUrlError};
 pub use choices::{
     ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
-    CrossSlot, FailoverMode, KeyNames, LogFormat, LogLevel, MigrationMethod, ProtoType,
-    ReplicaReads, StoreName, Topology,
+    CrossSlot, CrossSlotTransactions, FailoverMode, KeyNames, LogFormat, LogLevel, MigrationMethod,
+    ProtoType, ReplicaReads, StoreName, Topology,
 };
 pub use dashboard::DashboardConfig;
 pub use datacenters::datacenters;

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use crate::choices::{
     ClientCertificates, ClusterReads, Compat, Compression, CoordinatorLoss, CoordinatorName,
-    CrossSlot, KeyNames, LogFormat, LogLevel, MigrationMethod, ProtoType, ReplicaReads, Topology,
+    CrossSlot, CrossSlotTransactions, KeyNames, LogFormat, LogLevel, MigrationMethod, ProtoType,
+    ReplicaReads, Topology,
 };
 use crate::secret::Secret;
 use crate::state_path::StatePath;
@@ -347,6 +348,12 @@ settings! {
     /// with several servers, the proxy itself computes SUNION, SINTER, SDIFF, SINTERCARD, ZUNION,
     /// ZINTER, ZDIFF, PFCOUNT, XREAD and SORT.
     cross_slot: CrossSlot = CrossSlot::Auto;
+    /// Transactions with keys on several servers. `refuse`: they get a CROSSSLOT error. `split`: those
+    /// without WATCH run as one transaction per server, so they are atomic per server only.
+    cross_slot_transactions: CrossSlotTransactions = CrossSlotTransactions::Refuse;
+    /// Placement rules for a first start, such as `["preset:celery", "cart:{*}:*"]`: keys that lie
+    /// together (docs/clients/frameworks.md). Later, `keyway admin placement` changes them.
+    placement: List = String::new();
 
     ["Reads from replicas"]
 

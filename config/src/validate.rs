@@ -139,6 +139,7 @@ pub(crate) fn check(config: &mut Config) -> Findings {
     check_backends(config, &mut findings);
     check_servers(config, &mut findings);
     check_cluster(config, &mut findings);
+    crate::placement::check(config, &mut findings);
     check_time_order(config, &mut findings);
     check_ineffective(config, &mut findings);
     reports::check(config, &mut findings);

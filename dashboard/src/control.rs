@@ -72,6 +72,8 @@ pub(crate) struct Control {
     product: Rc<RefCell<Product>>,
     /// Held while a change is checked and stored.
     turn: Mutex<()>,
+    /// Held while the placement rules are changed.
+    pub(crate) placing: Mutex<()>,
     /// Held while a proxy is updated, by token. So one that does not answer delays no other.
     filling: RefCell<BTreeMap<String, Arc<Mutex<()>>>>,
     /// The updates that this leader has sent.
@@ -126,6 +128,7 @@ impl Control {
             leases: Rc::new(leases),
             product: Rc::new(RefCell::new(product)),
             turn: Mutex::default(),
+            placing: Mutex::default(),
             filling: RefCell::default(),
             updates: Rc::default(),
             outdated: RefCell::default(),
@@ -464,6 +467,7 @@ impl Control {
 
     fn apply(&self, changes: &[ProductChange]) {
         self.product.borrow_mut().apply(changes);
+        self.announce();
         self.changed.notify_waiters();
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod new_servers;
 pub(crate) mod old_product;
 pub(crate) mod order;
+pub(crate) mod placement;
 mod record;
 mod slots;
 mod text;
@@ -10,6 +11,7 @@ mod text;
 use std::collections::BTreeSet;
 
 use coordinator::codis3::SyncState;
+use routing::placement::RuleEdit;
 
 use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
@@ -96,6 +98,12 @@ async fn execute(
             sentinels::remove(control, &addr, is_forced).await?;
         }
         Order::ResyncSentinels => sentinels::configure_all(control).await?,
+        Order::ChangePlacement { add, remove, before } => {
+            placement::change(control, &RuleEdit { add, remove, before }).await?;
+        }
+        Order::SuggestPlacement => {
+            return placement::advise(control).await.map(OrderResult::Advice);
+        }
         Order::SignOffProxy { .. } | Order::Backup => {
             return crate::proxies::proxy_orders::execute(control, order, consent).await;
         }
@@ -156,6 +164,9 @@ async fn import(
     groups: &[(u16, Vec<String>)],
     slots: &[(u16, u16)],
 ) -> Result<(), DashboardError> {
+    if !control.read(|product| product.placement().is_empty()) {
+        return Err(Refusal::new("the keys of the old product do not lie where the placement rules say: remove the rules first").into());
+    }
     // A name of the old product may have no meaning on this machine.
     for addr in groups.iter().filter_map(|(_, addrs)| addrs.first()) {
         new_servers::check(control, addr).await?;

@@ -30,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::SlotSet;
 use coordinator::codis3::{Group, GroupId, Proxy, Sentinels, Slot};
 use routing::KeySpace;
+use routing::placement::RuleSet;
 use thiserror::Error;
 
 mod batches;
@@ -104,6 +105,8 @@ pub enum ProductChange {
     RemoveProxy(String),
     /// The Sentinels have changed.
     Sentinels(Sentinels),
+    /// The placement rules have changed.
+    Placement(RuleSet),
 }
 
 /// See the module.
@@ -115,6 +118,7 @@ pub struct Product {
     /// By token.
     proxies: BTreeMap<String, Proxy>,
     sentinels: Sentinels,
+    placement: RuleSet,
     /// Slots that are locked for the switch of a copy. Not stored.
     held: BTreeSet<u16>,
 }
@@ -127,6 +131,7 @@ impl Default for Product {
             groups: BTreeMap::new(),
             proxies: BTreeMap::new(),
             sentinels: Sentinels::default(),
+            placement: RuleSet::default(),
             held: BTreeSet::new(),
         }
     }
@@ -153,6 +158,7 @@ impl Product {
                 }
                 ProductChange::RemoveProxy(token) => drop(self.proxies.remove(token)),
                 ProductChange::Sentinels(sentinels) => self.sentinels = sentinels.clone(),
+                ProductChange::Placement(rules) => self.placement = rules.clone(),
             }
         }
     }
@@ -192,6 +198,12 @@ impl Product {
     #[must_use]
     pub fn sentinels(&self) -> &Sentinels {
         &self.sentinels
+    }
+
+    /// The placement rules.
+    #[must_use]
+    pub fn placement(&self) -> &RuleSet {
+        &self.placement
     }
 
     /// A new or restarted proxy. A known proxy keeps its number.

@@ -21,6 +21,7 @@ use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
 use admin_api::liveness::{LIVENESS_PATH, LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
 use admin_api::moves::MoverReport;
+use admin_api::placement::{NO_RULES, PLACEMENT_PATH, PlacementReport};
 use admin_api::primaries::PrimariesForm;
 use admin_api::readiness::ReadinessReport;
 use admin_api::stats::Stats;
@@ -253,6 +254,20 @@ impl Proxies {
     /// Reads what the clients of a proxy use. A `codis-proxy` has no such report.
     pub(crate) async fn readiness(&self, proxy: &Proxy) -> Option<ReadinessReport> {
         timeout(READINESS_TIMEOUT, ReadinessReport::read(&self.client(proxy))).await.ok()?.ok()
+    }
+
+    /// Reads the placement rules of a proxy, and the keys that its clients use together.
+    pub(crate) async fn placement(&self, proxy: &Proxy) -> Result<PlacementReport, String> {
+        let reason = match timeout(READINESS_TIMEOUT, self.client(proxy).get(PLACEMENT_PATH))
+            .await
+            .map(|body| parse(&body?))
+        {
+            Ok(Ok(report)) => return Ok(report),
+            Ok(Err(ApiError::Status(STATUS_NOT_FOUND))) => NO_RULES.to_owned(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => late(READINESS_TIMEOUT),
+        };
+        Err(format!("the proxy {}: {reason}", proxy.admin_addr))
     }
 
     /// Asks a proxy which servers do not answer it.

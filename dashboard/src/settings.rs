@@ -6,6 +6,7 @@ use config::{FailoverMode, Secret};
 use coordinator::Timeouts;
 use coordinator::codis3::Dashboard;
 use net::Credentials;
+use routing::placement::RuleSet;
 
 /// See the module.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub struct DashboardSettings {
     pub proxy_password: Secret,
     /// The credentials for the Redis servers.
     pub credentials: Credentials,
+    /// The placement rules of a new product.
+    pub placement: RuleSet,
     /// Whether slots are copied if that is possible.
     pub copies_slots: bool,
     /// The maximum number of slots whose keys move one by one at the same time.

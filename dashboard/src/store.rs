@@ -49,6 +49,8 @@ pub(crate) enum Document {
     Plan,
     /// The format version of all nodes of the product.
     Format,
+    /// The placement rules.
+    Placement,
     /// The generations that the product has had.
     Generations,
     /// The proxies whose slots are newer than the product.
@@ -147,6 +149,17 @@ impl Store {
             let sentinels = codis3::Sentinels::decode(&path, &bytes)?;
             product.apply(&[ProductChange::Sentinels(sentinels)]);
         }
+        let path = self.document(Document::Placement)?;
+        if let Some(bytes) = self.read(&path).await? {
+            let damaged = |error: serde_json::Error| CoordinatorError::Value {
+                path,
+                expected: "placement rules",
+                cause: error.to_string(),
+            };
+            product.apply(&[ProductChange::Placement(
+                serde_json::from_slice(&bytes).map_err(damaged)?,
+            )]);
+        }
         // Damaged ones count as none: then the proxies are newer, and the product is recovered from them.
         let generations = self.load_document(Document::Generations).await?;
         self.generations.replace(serde_json::from_slice(&generations).unwrap_or_default());
@@ -174,6 +187,8 @@ impl Store {
         generations.count(self.epoch.number, accepted);
         let encoded = serde_json::to_vec(&generations).unwrap_or_default();
         let documents = obsolete.iter().map(|name| (*name, None));
+        let documents =
+            documents.chain(format::after(changes).map(|data| (Document::Format, Some(data))));
         let documents = documents.chain([(Document::Generations, Some(encoded))]);
         let nodes = changes.iter().map(|change| self.encode(change));
         let nodes = nodes.chain(documents.map(|(name, data)| Ok((self.document(name)?, data))));
@@ -270,6 +285,7 @@ impl Store {
             Document::Maintenance => "maintenance",
             Document::Plan => "plan",
             Document::Format => "format",
+            Document::Placement => "placement",
             Document::Generations => "generations",
             Document::NewerProxies => "newer",
             Document::Departed => "departed",
@@ -336,6 +352,10 @@ impl Store {
             ProductChange::Proxy(proxy) => (paths.proxy(&proxy.token)?, Some(proxy.encode())),
             ProductChange::RemoveProxy(token) => (paths.proxy(token)?, None),
             ProductChange::Sentinels(sentinels) => (paths.sentinels(), Some(sentinels.encode())),
+            ProductChange::Placement(rules) => (
+                self.document(Document::Placement)?,
+                Some(serde_json::to_vec(rules).unwrap_or_default()),
+            ),
         })
     }
 }

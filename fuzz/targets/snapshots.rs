@@ -19,7 +19,7 @@ struct Hashed {
 }
 
 impl Visitor for Hashed {
-    fn destination(&mut self, name: &[u8]) -> Option<RdbFormat> {
+    fn destination(&mut self, _: u32, name: &[u8]) -> Option<RdbFormat> {
         (name.len() % 2 == 1).then_some(self.destination)
     }
 

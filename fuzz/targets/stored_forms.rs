@@ -1,4 +1,4 @@
-//! Tests parsing the nodes of a coordinator with random bytes.
+//! Tests parsing the nodes of a coordinator, and placement rules, with random bytes.
 //!
 //! Properties:
 //! * parsing does not panic or loop forever;
@@ -11,6 +11,7 @@ use coordinator::codis1;
 use coordinator::codis3;
 use coordinator::codis3::Stored;
 use libfuzzer_sys::fuzz_target;
+use routing::placement::{Placement, PlacementRule};
 
 fuzz_target!(|input: &[u8]| {
     let Some((&[form], bytes)) = input.split_first_chunk() else {
@@ -29,6 +30,11 @@ fuzz_target!(|input: &[u8]| {
         _ => check::<codis3::Jodis>(bytes),
     }
     if let Ok(text) = std::str::from_utf8(bytes) {
+        if let Ok(rule) = text.parse::<PlacementRule>() {
+            assert_eq!(rule.to_string().parse().as_ref(), Ok(&rule));
+            let placement = Placement::new(routing::KeySpace::Codis, &[rule]);
+            assert!(placement.of(form).slot_of(input).index() < routing::SLOTS);
+        }
         let me = codis1::Proxy { id: "p".to_owned(), pid: 1, ..codis1::Proxy::default() };
         let _ = codis1::is_receiver(&[text.to_owned()], &me);
         let _ = codis1::Sequence::of_name(text);

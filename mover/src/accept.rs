@@ -179,6 +179,14 @@ pub(crate) async fn ask_readiness(
         if request.options.allow_eviction && report.databases.is_none() {
             return Err(unfit("its version does not support `--allow-eviction`: upgrade it first"));
         }
+        if report.placement.next.is_some() {
+            return Err(unfit("a change of its placement rules is not complete: repeat it"));
+        }
+        if reports.first().is_some_and(|own: &ReadinessReport| own.placement != report.placement) {
+            return Err(unfit(
+                "it has other placement rules than this proxy, or its version knows none",
+            ));
+        }
         reports.push(report);
     }
     Ok(reports)
@@ -228,7 +236,7 @@ fn new_record(
 
 /// Checks that every proxy saves its slots and has no move of its own for these slots. Returns the
 /// slots of all their moves.
-async fn check_movers(
+pub(crate) async fn check_movers(
     moves: &Moves,
     proxies: &[Named],
     slots: &SlotSet,

@@ -11,6 +11,7 @@
 //! | `EndLock`      | admin server | the outcome of a lock is known                                     |
 //! | `ForgetProxy`  | admin server | moves and locks stop waiting for a proxy                           |
 //! | `IncludeProxy` | admin server | a proxy has restarted: all moves include it                        |
+//! | `ChangeRules`, `SuggestRules` | admin server | see `placement.rs`                                  |
 //! | `AwaitSlots`   | wiring       | returns when the slot table of this proxy is up to date            |
 //! | `HaltMoves`    | wiring       | the proxy stops: no new step begins                                |
 //! | `SuspendMoves`, `ResumeMoves` | wiring | another process takes over, or has failed to          |
@@ -136,7 +137,7 @@ struct NextMove;
 
 /// See the module.
 pub struct MoverActor {
-    moves: Rc<Moves>,
+    pub(crate) moves: Rc<Moves>,
     leases: Rc<Leases>,
     /// Locks that were open when the process ended.
     open_locks: Vec<LockForm>,

@@ -7,7 +7,9 @@ use std::rc::Rc;
 use admin_api::SlotForm;
 use admin_api::SlotSet;
 use admin_api::moves::{Included, LockForm};
+use admin_api::placement::{NO_RULES, PlacementReport};
 use admin_api::readiness::ReadinessReport;
+use routing::placement::RuleSet;
 use routing::slot_lock::{LockOrder, LockState};
 use thiserror::Error;
 
@@ -63,6 +65,16 @@ pub trait ProxyControl {
 
     /// What its clients use. Refused by versions that cannot share locks.
     fn readiness(&self) -> Asked<'_, ReadinessReport>;
+
+    /// Its placement rules, and the keys that its clients use together.
+    fn placement(&self) -> Asked<'_, PlacementReport> {
+        Box::pin(std::future::ready(Err(ControlError::Refused(NO_RULES.to_owned()))))
+    }
+
+    /// Sets its placement rules. Returns when they are in effect and saved.
+    fn set_placement(&self, _rules: RuleSet) -> Asked<'_, ()> {
+        Box::pin(std::future::ready(Err(ControlError::Refused(NO_RULES.to_owned()))))
+    }
 }
 
 /// The proxies of a product.

@@ -18,6 +18,7 @@
 //! | `work.rs`            | a batch with its two servers                                         |
 //! | `adoption.rs`        | continues the moves of a lost proxy                                  |
 //! | `peers.rs`           | the proxies of the last lock, and its sequence                       |
+//! | `placement.rs`       | changes and suggests placement rules                                 |
 //! | `rejoin.rs`          | updates the slots of a proxy after a restart                         |
 //! | `report.rs`          | reports for the admin API                                            |
 //! | `control.rs`         | the interface to the admin APIs of proxies                           |
@@ -41,6 +42,7 @@ mod lock;
 mod moves;
 mod options;
 mod peers;
+mod placement;
 mod recheck;
 mod record;
 mod rejoin;
@@ -62,5 +64,6 @@ pub use error::MoverError;
 pub use journal::FILE as JOURNAL_FILE;
 pub use moves::MoverDependencies;
 pub use options::{CONCURRENCY_MAX, PROXIES_MAX};
+pub use placement::{ChangeRules, SuggestRules};
 pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};

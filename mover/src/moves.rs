@@ -50,6 +50,8 @@ pub struct MoverDependencies {
     pub fleet: Rc<dyn Fleet>,
     /// Returns the credentials of a server.
     pub credentials_of: CredentialsOf,
+    /// Returns the current placement rules.
+    pub rules: Rc<dyn Fn() -> routing::placement::RuleSet>,
     /// Identifies this proxy in connection names at servers: letters and digits.
     pub name: String,
     /// The log.

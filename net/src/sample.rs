@@ -32,7 +32,7 @@ pub async fn sample(
     addr: &BackendAddr,
     credentials: &Credentials,
     databases: &[Database],
-    mut visit: impl FnMut(&[u8]),
+    mut visit: impl FnMut(u32, &[u8]),
 ) -> Result<(), ClientError> {
     let keepalive = Duration::ZERO;
     let mut client = Connector::new(addr)
@@ -48,7 +48,7 @@ pub async fn sample(
             let reply = client.execute(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT]).await?;
             let Some([next, keys]) = reply.as_array() else { break };
             for key in keys.as_array().into_iter().flatten().filter_map(Value::as_bytes) {
-                visit(key);
+                visit(database.index, key);
                 count += 1;
             }
             cursor = next.as_bytes().unwrap_or(b"0").to_vec();

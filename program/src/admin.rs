@@ -10,6 +10,7 @@
 
 pub(crate) mod client;
 pub(crate) mod moves;
+pub(crate) mod placement;
 pub(crate) mod product;
 pub(crate) mod tables;
 pub(crate) mod text;

@@ -8,6 +8,7 @@ mod backups;
 mod dashboard;
 mod ha;
 mod help;
+mod placement;
 mod product;
 #[cfg(test)]
 mod tests;
@@ -19,13 +20,16 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use clap::{
+    ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum,
+};
 use routing::BackendAddr;
 
 pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
 pub(crate) use backups::BackupCommand;
 pub(crate) use dashboard::{DashboardArgs, DashboardCommand, ImportArgs};
 pub(crate) use ha::HaArgs;
+pub(crate) use placement::PlacementCommand;
 pub(crate) use product::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
@@ -71,9 +75,15 @@ impl Cli {
     /// The arguments. For commands that a proxy and a dashboard both execute, a flag overrides a variable.
     pub(crate) fn read(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut cli = Self::from_arg_matches(matches)?;
-        if let (Some(Command::Admin(args)), Some((_, admin))) = (&mut cli.command, matches.subcommand()) {
+        if let (Some(Command::Admin(args)), Some((_, admin))) =
+            (&mut cli.command, matches.subcommand())
+        {
             let is_flag = |name| admin.value_source(name) == Some(ValueSource::CommandLine);
-            if args.command.may_be_for_dashboards() && is_flag("dashboard") && !is_flag("proxy") && !is_flag("config") {
+            if args.command.may_be_for_dashboards()
+                && is_flag("dashboard")
+                && !is_flag("proxy")
+                && !is_flag("config")
+            {
                 (args.proxy, args.config) = (Vec::new(), None);
             }
         }

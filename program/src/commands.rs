@@ -11,6 +11,7 @@ mod hash_password;
 mod import;
 mod man;
 mod metrics;
+mod placement;
 mod product;
 mod proxy;
 mod slots;

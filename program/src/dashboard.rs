@@ -157,6 +157,7 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
     let password = passwords.into_iter().find(|password| !password.is_empty());
     DashboardSettings {
         model,
+        placement: config.first_rules(),
         files: security.files.clone(),
         proxy_password: password.cloned().unwrap_or_default(),
         credentials: Credentials {

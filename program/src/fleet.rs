@@ -10,10 +10,12 @@ use std::time::Duration;
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse};
 use admin_api::http::{HttpClient, Method};
 use admin_api::moves::{Included, LockForm};
+use admin_api::placement::{NO_RULES, PLACEMENT_PATH, PlacementReport};
 use admin_api::readiness::ReadinessReport;
 use admin_api::{SlotForm, SlotSet, slots};
 use config::{Config, Secret};
 use mover::{Asked, ControlError, Fleet, MoverState, ProxyControl};
+use routing::placement::RuleSet;
 use routing::slot_lock::{LockOrder, LockState};
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -197,6 +199,25 @@ impl ProxyControl for HttpProxy {
         Box::pin(async move {
             let client = self.authenticated().await.map_err(control_error)?;
             ReadinessReport::read(&client).await.map_err(control_error)
+        })
+    }
+
+    fn placement(&self) -> Asked<'_, PlacementReport> {
+        Box::pin(async move {
+            let client = self.authenticated().await.map_err(control_error)?;
+            client.get(PLACEMENT_PATH).await.and_then(|body| parse(&body)).map_err(|error| {
+                match error {
+                    ApiError::Status(404) => ControlError::Refused(NO_RULES.to_owned()),
+                    error => control_error(error),
+                }
+            })
+        })
+    }
+
+    fn set_placement(&self, rules: RuleSet) -> Asked<'_, ()> {
+        Box::pin(async move {
+            let client = self.authenticated().await.map_err(control_error)?;
+            client.put(PLACEMENT_PATH, json(&rules)?).await.map(drop).map_err(control_error)
         })
     }
 

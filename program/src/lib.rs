@@ -23,6 +23,7 @@ mod proxy;
 mod refused_commands;
 mod replacement;
 mod runtime;
+mod script_watch;
 mod security;
 mod services;
 mod settings;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use config::{BackendUrl, BackendUrlError, Config};
 use net::Credentials;
+use routing::placement::RuleSet;
 use routing::{BackendAddr, KeySpace, SlotTable, TLS_SCHEME, host_and_port};
 
 use crate::cli::ProxyArgs;
@@ -41,7 +42,7 @@ pub(crate) enum Slots {
         database: u32,
     },
     /// Read from a file.
-    Filled(Vec<SlotForm>),
+    Filled(Vec<SlotForm>, RuleSet),
     /// The nodes of a Redis Cluster know them. At least one node.
     Cluster(Vec<BackendUrl>),
     /// None: a dashboard assigns them later.
@@ -53,7 +54,7 @@ impl Slots {
     pub(crate) fn source(&self) -> Source {
         match self {
             Self::Spread { .. } => Source::Servers,
-            Self::Filled(_) => Source::File,
+            Self::Filled(..) => Source::File,
             Self::Cluster(_) => Source::Cluster,
             Self::Offline => Source::Dashboard,
         }
@@ -93,19 +94,30 @@ impl Slots {
             audit: security.audit,
             config,
         };
-        let table = match self {
+        let mut rules = settings.config.first_rules();
+        let mut table = match self {
             Self::Spread { servers, database } => {
                 settings.database_initial = u16::try_from(database).context("use the database")?;
                 spread(&servers, &mut settings)?
             }
-            Self::Filled(forms) => filled(&forms)?,
+            Self::Filled(forms, of_file) => {
+                rules = if of_file.is_empty() { rules } else { of_file };
+                filled(&forms)?
+            }
             Self::Cluster(nodes) => {
+                let splits =
+                    settings.config.cross_slot_transactions == config::CrossSlotTransactions::Split;
+                anyhow::ensure!(
+                    rules.is_empty() && !splits,
+                    "`placement` and `cross_slot_transactions` cannot be used with a Redis Cluster"
+                );
                 addresses(&nodes, &mut settings)?;
                 settings.config.cluster = nodes;
                 SlotTable::offline_in(KeySpace::Cluster)
             }
             Self::Offline => SlotTable::offline_in(KEY_SPACE),
         };
+        table.set_rules(rules);
         Ok((settings, table))
     }
 }
@@ -140,9 +152,13 @@ fn filled(forms: &[SlotForm]) -> anyhow::Result<SlotTable> {
 pub(crate) fn load(args: &ProxyArgs, config: &Config) -> Result<Slots, Failure> {
     check_source(args, config)?;
     if let Some(path) = &args.fillslots {
-        let slots = slots::parse_file(&path.display().to_string(), &read(path)?, KEY_SPACE)
+        let (name, text) = (path.display().to_string(), read(path)?);
+        let slots = slots::parse_file(&name, &text, KEY_SPACE)
             .map_err(|error| Failure::Settings(error.into()))?;
-        return Ok(Slots::Filled(slots));
+        return Ok(Slots::Filled(
+            slots,
+            slots::saved_rules(&text).context(name).map_err(Failure::Settings)?,
+        ));
     }
     // The command line takes precedence over the settings.
     let is_given = args.slots_argument().is_some();

@@ -159,7 +159,14 @@ impl Start {
             && (source != Source::Dashboard || matches!(place, Place::Configured(_)));
         let chosen = choose(source, &given, saved, dir)?;
         let is_saved = chosen.is_some();
+        let first_rules = given.rules().rules.clone();
         let table = chosen.unwrap_or(given);
+        if first_rules.iter().any(|rule| !table.rules().rules.contains(rule)) {
+            warn!(
+                log,
+                "the given placement rules only apply to a first start: use `keyway admin placement add`"
+            );
+        }
         if !replaces && matches!(source, Source::Servers | Source::File) {
             let first = is_saved.then(|| first.as_ref().unwrap_or(&table));
             other_states::check(config, place.path(), &table, first, log)?;
@@ -276,7 +283,7 @@ fn choose(
     }
     if source == Source::File {
         let dir = dir.to_owned();
-        return if is_same(&current, &first) {
+        return if is_same(&current, &first) && current.rules() == given.rules() {
             Ok(None)
         } else {
             Err(RefusedStart::ChangedFile { dir })

@@ -8,7 +8,7 @@
 //! | `dashboard.json`   | the dashboard that the proxy has joined, and the generation of the slots   |
 //! | `slots.json.before-dashboard` | the slots that the proxy had before                             |
 //!
-//! A slot file has a format version, the slots and the locks, so both are updated atomically. `--fillslots` also
+//! A slot file has a format version, the slots, the locks and the placement rules, so all are updated atomically. `--fillslots` also
 //! reads it. A file with an older format is kept as `NAME.format-N` when it is replaced.
 
 use std::path::{Path, PathBuf};
@@ -21,6 +21,7 @@ use admin_api::slots::{self, SAVED_FORMAT};
 use anyhow::{Context as _, Result};
 use mover::{JOURNAL_FILE, StateDir, StateError, state_file};
 use routing::locked_slots::Assignments;
+use routing::placement::RuleSet;
 use routing::slot_lock::LockState;
 use routing::{KeySpace, SlotId, SlotLock, SlotTable};
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,9 @@ pub(crate) const SLOTS_FILE: &str = "slots.json";
 
 /// The name of the file with the slots of the first start.
 const FIRST_SLOTS_FILE: &str = "first-slots.json";
+
+/// The format of a slot file without placement rules.
+const PLAIN_FORMAT: u64 = 1;
 
 /// The name of the file that marks the slots as those of a dashboard.
 pub(crate) const JOINED_FILE: &str = "dashboard.json";
@@ -195,7 +199,8 @@ fn file_text(table: &SlotTable) -> serde_json::Result<Vec<u8>> {
         #[serde(flatten)]
         state: SavedState,
     }
-    serde_json::to_vec_pretty(&SlotFile { format: SAVED_FORMAT, state: SavedState::of(table) })
+    let format = if table.rules().is_empty() { PLAIN_FORMAT } else { SAVED_FORMAT };
+    serde_json::to_vec_pretty(&SlotFile { format, state: SavedState::of(table) })
 }
 
 /// The format of a slot file. `None`: it is damaged.
@@ -206,7 +211,7 @@ fn format_of(bytes: &[u8]) -> Option<u64> {
 /// Keeps a copy of a slot file if it has an older format, so that an operator can return to the older version.
 fn keep_older_format(path: &Path) -> Result<(), StateError> {
     match state_file::read(path)?.as_deref().and_then(format_of) {
-        Some(format) if format < SAVED_FORMAT => state_file::keep_copy(path, format),
+        Some(format) if format < PLAIN_FORMAT => state_file::keep_copy(path, format),
         _ => Ok(()),
     }
 }
@@ -224,7 +229,7 @@ fn slots(path: &Path) -> Result<Option<SlotTable>> {
             serde_json::from_str(text).with_context(|| path.display().to_string())?
         } else {
             let slots = slots::parse_file(&path.display().to_string(), text, KEY_SPACE)?;
-            SavedState { slots, locks: Vec::new() }
+            SavedState { slots, locks: Some(Vec::new()), placement: None }
         };
         saved.table(KEY_SPACE, 1)
     };
@@ -241,6 +246,17 @@ fn assigned(table: &SlotTable) -> Vec<SlotForm> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SavedState {
     slots: Vec<SlotForm>,
+    /// Missing with rules: versions that know none need this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locks: Option<Vec<SavedLock>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement: Option<SavedPlacement>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct SavedPlacement {
+    #[serde(flatten)]
+    rules: RuleSet,
     locks: Vec<SavedLock>,
 }
 
@@ -257,11 +273,20 @@ struct SavedLock {
 
 impl SavedState {
     pub(crate) fn of(table: &SlotTable) -> Self {
-        Self { slots: assigned(table), locks: table.locks().iter().map(SavedLock::of).collect() }
+        let (slots, locks) = (assigned(table), table.locks().iter().map(SavedLock::of).collect());
+        match table.rules().clone() {
+            rules if rules.is_empty() => Self { slots, locks: Some(locks), placement: None },
+            rules => Self { slots, locks: None, placement: Some(SavedPlacement { rules, locks }) },
+        }
     }
 
     pub(crate) fn table(&self, key_space: KeySpace, epoch: u64) -> Result<SlotTable> {
-        let locks = self.locks.iter().map(SavedLock::lock).collect::<Result<Vec<_>>>()?;
+        let locks = self.placement.as_ref().map(|it| &it.locks).or(self.locks.as_ref());
+        let locks = locks
+            .context("missing field `locks`")?
+            .iter()
+            .map(SavedLock::lock)
+            .collect::<Result<Vec<_>>>()?;
         let mut slots = slots::assignments(&self.slots, key_space)?;
         let open = locks.iter().filter(|lock| lock.is_open());
         let leased: Vec<SlotId> =
@@ -272,6 +297,7 @@ impl SavedState {
         let mut table = SlotTable::offline_in(key_space);
         table.fill(epoch, slots)?;
         table.set_locks(locks);
+        table.set_rules(self.placement.as_ref().map(|it| it.rules.clone()).unwrap_or_default());
         Ok(table)
     }
 }

@@ -15,7 +15,7 @@ use admin_api::SlotSet;
 use config::Config;
 use net::client::within;
 use net::sample::sample;
-use routing::{BackendAddr, SlotId, SlotTable, slot_of};
+use routing::{BackendAddr, SlotId, SlotTable};
 use slog::{Logger, info};
 
 use crate::backends::Probed;
@@ -68,7 +68,10 @@ pub(crate) async fn check(
         tasks.push(actix_rt::spawn(async move {
             let mut examined =
                 Examined::new(addr.clone(), databases.iter().map(|it| it.keys).sum());
-            let visit = |key: &[u8]| examined.add(key, &table);
+            let placement = table.placement();
+            let visit = |database, key: &[u8]| {
+                examined.add(key, placement.of(database).current_slot_of(key), &table);
+            };
             let result = within(TIMEOUT, sample(&addr, &credentials, &databases, visit)).await;
             (examined, result)
         }));
@@ -94,8 +97,7 @@ impl Examined {
         Self { addr, keys, count: 0, slots: BTreeSet::new(), strays: 0, example: String::new() }
     }
 
-    fn add(&mut self, key: &[u8], table: &SlotTable) {
-        let slot = slot_of(key);
+    fn add(&mut self, key: &[u8], slot: SlotId, table: &SlotTable) {
         self.count += 1;
         self.slots.insert(slot);
         if table.assignment(slot).primary.as_ref() != Some(&self.addr) {

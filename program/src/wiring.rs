@@ -391,13 +391,20 @@ async fn follow_sentinels(
     Ok(sentinels)
 }
 
-/// Follows the Redis Cluster, if the servers are one.
+/// Follows the Redis Cluster, if the servers are one. Its nodes refuse the keys of scripts that other servers must be watched for.
 fn watch_cluster(
     shared: &Arc<Shared>,
     topology: &Addr<TopologyActor>,
     log: &Logger,
 ) -> Option<ClusterWatch> {
     let is_cluster = !shared.settings.config.cluster.is_empty();
+    if !is_cluster {
+        actix_rt::spawn(crate::script_watch::run(
+            Arc::clone(shared),
+            topology.clone(),
+            log.clone(),
+        ));
+    }
     is_cluster.then(|| ClusterWatch::start(Arc::clone(shared), topology.clone(), log.clone()))
 }
 
@@ -411,10 +418,11 @@ fn mover(
 ) -> anyhow::Result<MoverActor> {
     let config = &shared.settings.config;
     let fleet = AdminFleet::new(config, &admin.identity, admin.socket.local_addr()?);
-    let settings = Arc::clone(&shared.settings);
+    let (settings, shared) = (Arc::clone(&shared.settings), Arc::clone(shared));
     let dependencies = MoverDependencies {
         fleet: Rc::new(fleet),
         credentials_of: Rc::new(move |addr| settings.credentials_of(addr).clone()),
+        rules: Rc::new(move || shared.placement.rules()),
         name: admin.identity.model.token.chars().take(MOVER_NAME_CHARS).collect(),
         log: log.clone(),
     };

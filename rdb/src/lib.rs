@@ -142,7 +142,7 @@ pub enum ValuePart<'a> {
 /// Receives keys.
 pub trait Visitor {
     /// The format of the server that receives this key. `None` skips it.
-    fn destination(&mut self, name: &[u8]) -> Option<RdbFormat>;
+    fn destination(&mut self, database: u32, name: &[u8]) -> Option<RdbFormat>;
 
     /// Receives the next part of a key.
     fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>);

@@ -132,7 +132,7 @@ pub fn read_payload(
     if CHECKSUM.checksum(covered) != u64::from_le_bytes(*checksum) {
         return Err(RdbError::Invalid("its checksum is wrong"));
     }
-    let Some(destination) = visitor.destination(&key.name) else { return Ok(()) };
+    let Some(destination) = visitor.destination(key.database, &key.name) else { return Ok(()) };
     let mut cursor = RdbCursor { rest: value };
     let step = SnapshotStep::Choice { number: cursor.byte()?, destination };
     let mut parser = SnapshotParser::new(step, RdbFormat(u16::from_le_bytes([low, high])), key);
@@ -216,7 +216,7 @@ impl SnapshotParser {
             number => {
                 let reader = ValueReader::new(self.format.encoding(number)?);
                 let name = cursor.string()?.text()?;
-                let Some(destination) = visitor.destination(&name) else {
+                let Some(destination) = visitor.destination(self.key.database, &name) else {
                     return Ok(SnapshotStep::Value { reader, destination: None });
                 };
                 self.key.name.clear();

@@ -12,7 +12,7 @@ struct Described {
 }
 
 impl Visitor for Described {
-    fn destination(&mut self, name: &[u8]) -> Option<RdbFormat> {
+    fn destination(&mut self, _: u32, name: &[u8]) -> Option<RdbFormat> {
         (!name.starts_with(b"-")).then_some(self.destination)
     }
 

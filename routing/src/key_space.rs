@@ -19,6 +19,7 @@ use memchr::memchr;
 
 use crate::SlotId;
 use crc::{crc16, crc32};
+pub(crate) use notification::notified_key;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

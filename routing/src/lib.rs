@@ -1,6 +1,7 @@
 //! Slots, backends, and the table that assigns backends to slots.
 //!
 //! * [`key_space`]: the number of slots and the hash function, of Codis or of Redis Cluster.
+//! * [`placement`]: rules that say which bytes of a key are hashed.
 //! * [`slot`]: the number of a slot.
 //! * [`addr`]: the address of a backend.
 //! * [`directions`]: the directions in which keys migrate, which must not form a cycle.
@@ -17,6 +18,7 @@ pub mod directions;
 mod error;
 pub mod key_space;
 pub mod locked_slots;
+pub mod placement;
 pub mod slot;
 pub mod slot_lock;
 pub mod slot_move;

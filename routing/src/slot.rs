@@ -7,6 +7,9 @@ use std::fmt;
 pub struct SlotId(u16);
 
 impl SlotId {
+    /// In no key space: the slot of keys that pending placement rules would give to another server.
+    pub const UNPLACED: Self = Self(u16::MAX);
+
     /// The slot of [`KeySpace::Codis`](crate::KeySpace::Codis) with this number, for tests and tools;
     /// `None` if there is none. Other code uses [`KeySpace::slot`](crate::KeySpace::slot).
     #[must_use]

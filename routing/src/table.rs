@@ -10,6 +10,7 @@
 //! T-2 the epoch never decreases.
 
 use crate::locked_slots::SlotLock;
+use crate::placement::{Placement, RuleSet};
 use crate::{BackendAddr, KeySpace, RoutingError, SlotId};
 
 /// The source of a migrating slot.
@@ -91,6 +92,7 @@ pub struct SlotTable {
     epoch: u64,
     entries: Vec<SlotAssignment>,
     locks: Vec<SlotLock>,
+    rules: RuleSet,
 }
 
 impl SlotTable {
@@ -104,7 +106,7 @@ impl SlotTable {
     #[must_use]
     pub fn offline_in(key_space: KeySpace) -> Self {
         let entries = vec![SlotAssignment::default(); usize::from(key_space.slot_count())];
-        Self { key_space, epoch: 0, entries, locks: Vec::new() }
+        Self { key_space, epoch: 0, entries, locks: Vec::new(), rules: RuleSet::default() }
     }
 
     /// Creates a table with the slots distributed evenly over primaries, in contiguous ranges.
@@ -153,6 +155,28 @@ impl SlotTable {
     /// Replaces the lock records.
     pub fn set_locks(&mut self, locks: Vec<SlotLock>) {
         self.locks = locks;
+    }
+
+    /// The placement rules.
+    #[must_use]
+    pub fn rules(&self) -> &RuleSet {
+        &self.rules
+    }
+
+    /// Replaces the placement rules.
+    pub fn set_rules(&mut self, rules: RuleSet) {
+        self.rules = rules;
+    }
+
+    /// Where keys lie.
+    #[must_use]
+    pub fn placement(&self) -> Placement {
+        Placement::pending(self.key_space, &self.rules, || {
+            let first_with = |slot: &SlotAssignment| {
+                self.entries.iter().position(|it| it.primary == slot.primary)
+            };
+            self.entries.iter().map(|slot| first_with(slot).unwrap_or_default()).collect()
+        })
     }
 
     /// Iterates over all slots with their assignments, in order.

@@ -78,7 +78,7 @@ impl KeyTransfer {
         let databases = if may_have_one { source.databases().await? } else { Vec::new() };
         for database in databases {
             source.select(database).await?;
-            let mut scan = Scan::new(self.context.key_space);
+            let mut scan = Scan::new(&self.context.placement);
             while !scan.is_over() {
                 if self.must_stop() {
                     return Ok(());

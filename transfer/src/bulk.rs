@@ -130,7 +130,7 @@ impl Bulk<'_> {
     async fn move_small(&mut self, database: u32) -> Result<Transferred, ServerError> {
         self.source.select(database).await?;
         self.target.select(database).await?;
-        let mut scan = Scan::new(self.transfer.context.key_space);
+        let mut scan = Scan::new(&self.transfer.context.placement);
         while !scan.is_over() {
             if self.transfer.must_stop() {
                 return Ok(Transferred::Interrupted);

@@ -72,10 +72,13 @@ impl KeyCensus {
         let mut conn = ServerConn::connect(addr, &(context.credentials_of)(addr), None).await?;
         for database in conn.databases().await? {
             conn.select(database).await?;
-            let mut scan = Scan::new(context.key_space);
+            let mut scan = Scan::new(&context.placement);
             while !scan.is_over() {
                 for key in scan.next_keys(&mut conn).await? {
-                    *self.by_slot.entry(context.key_space.slot_of(&key).number()).or_default() += 1;
+                    *self
+                        .by_slot
+                        .entry(context.placement.of(database).slot_of(&key).number())
+                        .or_default() += 1;
                 }
             }
         }

@@ -56,7 +56,7 @@ pub async fn check_clients(
             let is_only =
                 |report: &ReadinessReport| report.only_server.as_deref() == Some(source.as_str());
             if proxies.iter().any(is_only)
-                && slots.len() < usize::from(transfer.context.key_space.slot_count())
+                && slots.len() < usize::from(transfer.context.placement.key_space().slot_count())
             {
                 let text = format!(
                     "clients use scripts or functions ({names}), and {source} has all keys so far. With several servers, a \
@@ -225,9 +225,7 @@ async fn check_rest(transfer: &KeyTransfer) -> Result<(), TransferError> {
 
 async fn method_back(transfer: &KeyTransfer) -> Result<Method, ServerError> {
     let mut source = transfer.connect(&transfer.request.source).await?;
-    let (target, choice) = (&transfer.request.target, transfer.request.options.method);
-    prepare::method_back(&mut source, choice, target, &(transfer.context.credentials_of)(target))
-        .await
+    prepare::method_back(&mut source, transfer).await
 }
 
 /// The text of the condition that a check has found to be missing.

@@ -60,6 +60,7 @@ use crate::key_transfer::KeyTransfer;
 use crate::prepare::Method;
 use crate::server::{ServerConn, ServerError};
 use changes::Changes;
+pub(crate) use changes::command_table;
 use feed::Feed;
 use records::CopyRecord;
 use replay::Replay;
@@ -94,7 +95,7 @@ const HOLD_DELAY_MAX: Duration = Duration::from_secs(10);
 type KeyId = (u32, Vec<u8>);
 
 /// Returns the index and the format of the target of a key. `None`: it stays on the source.
-type Route = Rc<dyn Fn(&[u8]) -> Option<(usize, RdbFormat)>>;
+type Route = Rc<dyn Fn(u32, &[u8]) -> Option<(usize, RdbFormat)>>;
 
 /// How far the records are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -341,14 +342,14 @@ impl SlotCopy {
 }
 
 fn route(first: &KeyTransfer, targets: &[CopyTarget]) -> Route {
-    let key_space = first.context.key_space;
+    let placement = first.context.placement.clone();
     let of_slot = |slot| {
         let mut targets = targets.iter().enumerate();
         let found = targets.find(|(_, target)| target.transfer.request.slots.contains(slot));
         found.map(|(index, target)| (index, target.version.format()))
     };
-    let by_slot: Vec<_> = key_space.slots().map(of_slot).collect();
-    Rc::new(move |key| *by_slot.get(usize::from(key_space.slot_of(key).number()))?)
+    let by_slot: Vec<_> = placement.key_space().slots().map(of_slot).collect();
+    Rc::new(move |database, key| *by_slot.get(placement.of(database).slot_of(key).index())?)
 }
 
 /// The error for a reply that the server should not have sent.

@@ -207,12 +207,12 @@ impl KeyTransfer {
 
     pub(crate) fn note_big_key(&self, database: u32, key: &[u8], bytes: u64, was_moved: bool) {
         self.notes.blocking.note(database, key, bytes, was_moved);
-        let slot = self.context.key_space.slot_of(key);
+        let slot = self.context.placement.of(database).slot_of(key);
         self.observer.found_big_key(slot, database, &key_text(key), bytes, was_moved);
     }
 
     pub(crate) fn note_compared(&self, database: u32, key: &[u8], result: ComparedKey) {
-        let slot = self.context.key_space.slot_of(key);
+        let slot = self.context.placement.of(database).slot_of(key);
         self.observer.compared(slot, database, &key_text(key), result);
     }
 }

@@ -28,6 +28,7 @@
 //! | `codis.rs`           | moves keys between Codis servers                                     |
 //! | `compare.rs`         | compares keys on both servers                                        |
 //! | `look.rs`            | searches servers for keys; `scan.rs`                                 |
+//! | `placement.rs`       | changes and suggests placement rules                                 |
 //! | `observer.rs`        | what the driver decides and learns while keys move                   |
 //! | `server.rs`          | a connection to a server                                             |
 //!
@@ -51,6 +52,7 @@ mod look;
 mod memory;
 mod migrate_command;
 mod observer;
+mod placement;
 mod prepare;
 mod rate_limiter;
 mod request;
@@ -77,6 +79,7 @@ pub use key_transfer::{KeyTransfer, fence};
 pub use look::count_keys;
 pub use memory::{Obstacle, ObstacleKind, TransferNotes};
 pub use observer::{ComparedKey, TransferObserver};
+pub use placement::{SlotPrimaries, advise, change_rules, misplaced_write};
 pub use prepare::{Method, check_servers};
 pub use rate_limiter::TransferLimits;
 pub use request::{Prepared, Remaining, TransferContext, TransferRequest, Transferred};

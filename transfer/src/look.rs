@@ -17,11 +17,11 @@ use crate::server::{ServerConn, ServerError};
 pub(crate) async fn check_source(transfer: &KeyTransfer) -> Result<Remaining, ServerError> {
     let mut conn = transfer.connect(&transfer.request.source).await?;
     let max = transfer.request.options.max_key_bytes;
-    let key_space = transfer.context.key_space;
+    let placement = &transfer.context.placement;
     let mut skipped = Vec::new();
     for database in conn.databases().await? {
         conn.select(database).await?;
-        let mut scan = Scan::new(key_space);
+        let mut scan = Scan::new(placement);
         while !scan.is_over() {
             if transfer.must_stop() {
                 return Ok(Remaining::Interrupted);
@@ -34,7 +34,7 @@ pub(crate) async fn check_source(transfer: &KeyTransfer) -> Result<Remaining, Se
                     None => {}
                     Some(size) if max > 0 && size > max => {
                         transfer.note_big_key(database, key, size, false);
-                        skipped.push(key_space.slot_of(key));
+                        skipped.push(placement.of(database).slot_of(key));
                     }
                     Some(_) => return Ok(Remaining::Keys),
                 }
@@ -64,7 +64,7 @@ pub async fn count_keys(
     let (begun, mut keys, mut seen) = (Instant::now(), 0, 0);
     for database in &databases {
         conn.select(database.index).await?;
-        let mut scan = Scan::new(context.key_space);
+        let mut scan = Scan::new(&context.placement);
         while !scan.is_over() {
             if must_stop() {
                 return Ok(None);

@@ -205,7 +205,7 @@ async fn estimate(
     let (mut bytes, mut seen) = (0, 0);
     for database in databases.iter().map(|database| database.index) {
         source.select(database).await?;
-        let mut scan = Scan::new(transfer.context.key_space);
+        let mut scan = Scan::new(&transfer.context.placement);
         while !scan.is_over() {
             let keys = scan.next_of(source, &transfer.request.slots).await?;
             for (key, size) in keys.iter().zip(sizes(source, &keys).await?) {

@@ -39,6 +39,19 @@ impl Method {
     }
 }
 
+/// The methods for keys that move one by one. The commands of Codis servers compute slots without placement rules.
+pub(crate) fn key_methods(transfer: &KeyTransfer) -> Result<MethodChoice, ServerError> {
+    match transfer.request.options.method {
+        choice if !transfer.context.placement.has_rules() => Ok(choice),
+        MethodChoice::CodisSync | MethodChoice::CodisAsync => Err(ServerError::Unfit(
+            "the methods of Codis servers know no placement rules: choose another one".to_owned(),
+        )),
+        MethodChoice::Auto | MethodChoice::Copy | MethodChoice::Migrate => {
+            Ok(MethodChoice::Migrate)
+        }
+    }
+}
+
 /// Finds the method that a server supports.
 pub(crate) async fn method(
     conn: &mut ServerConn,
@@ -147,10 +160,10 @@ pub(crate) async fn check_roles(
 /// # Errors
 /// A server does not answer, or is unfit.
 pub async fn check_servers(transfer: &KeyTransfer) -> Result<Method, TransferError> {
-    let TransferRequest { source, target, options, .. } = &transfer.request;
+    let TransferRequest { source, target, .. } = &transfer.request;
     let (mut source_conn, mut target_conn) = transfer.connect_both().await?;
     check_roles(&mut source_conn, &mut target_conn).await?;
-    let (choice, credentials) = (options.method, (transfer.context.credentials_of)(target));
+    let (choice, credentials) = (key_methods(transfer)?, (transfer.context.credentials_of)(target));
     let found = checked_method(&mut source_conn, choice, target, &credentials).await?;
     // Both servers need the commands of Codis.
     if found != Method::Migrate && method(&mut target_conn, choice).await? == Method::Migrate {
@@ -169,12 +182,13 @@ pub async fn check_servers(transfer: &KeyTransfer) -> Result<Method, TransferErr
 /// requests may have moved keys by a method that the proxies chose.
 pub(crate) async fn method_back(
     conn: &mut ServerConn,
-    choice: MethodChoice,
-    target: &BackendAddr,
-    credentials: &Credentials,
+    transfer: &KeyTransfer,
 ) -> Result<Method, ServerError> {
-    let chosen = method(conn, choice).await?;
+    let target = &transfer.request.target;
+    let credentials = &(transfer.context.credentials_of)(target);
+    let chosen = method(conn, key_methods(transfer)?).await?;
     if chosen == Method::Migrate
+        && !transfer.context.placement.has_rules()
         && migrate_command::refusal(conn, target, credentials).await?.is_some()
         && let Ok(other) = method(conn, MethodChoice::CodisSync).await
     {

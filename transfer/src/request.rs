@@ -2,7 +2,8 @@
 
 use admin_api::SlotSet;
 use admin_api::moves::MoveOptions;
-use routing::{BackendAddr, KeySpace};
+use routing::BackendAddr;
+use routing::placement::Placement;
 use slog::Logger;
 
 use crate::server::CredentialsOf;
@@ -27,7 +28,7 @@ pub struct TransferRequest {
 #[derive(Clone)]
 pub struct TransferContext {
     /// Maps keys to slots.
-    pub key_space: KeySpace,
+    pub placement: Placement,
     /// Returns the credentials of a server.
     pub credentials_of: CredentialsOf,
     /// The name of the connections that move keys, without spaces.

@@ -7,7 +7,7 @@
 use admin_api::SlotSet;
 use net::probe::Database;
 use resp::value::Value;
-use routing::KeySpace;
+use routing::placement::Placement;
 
 use crate::server::{Questions, ServerConn, ServerError};
 use crate::trial::is_trial_key;
@@ -21,7 +21,7 @@ const ELEMENT_BYTES: u64 = 64;
 /// A scan of the selected database.
 #[derive(Debug)]
 pub(crate) struct Scan {
-    key_space: KeySpace,
+    placement: Placement,
     cursor: Vec<u8>,
     is_over: bool,
     /// The keys so far, of all slots.
@@ -29,8 +29,8 @@ pub(crate) struct Scan {
 }
 
 impl Scan {
-    pub(crate) fn new(key_space: KeySpace) -> Self {
-        Self { key_space, cursor: b"0".to_vec(), is_over: false, seen: 0 }
+    pub(crate) fn new(placement: &Placement) -> Self {
+        Self { placement: placement.clone(), cursor: b"0".to_vec(), is_over: false, seen: 0 }
     }
 
     /// True at the end of the scan.
@@ -74,7 +74,7 @@ impl Scan {
         slots: &SlotSet,
     ) -> Result<Vec<Vec<u8>>, ServerError> {
         let mut keys = self.next_keys(conn).await?;
-        keys.retain(|key| slots.contains(self.key_space.slot_of(key)));
+        keys.retain(|key| slots.contains(self.placement.of(conn.database()).slot_of(key)));
         Ok(keys)
     }
 }

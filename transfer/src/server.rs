@@ -183,6 +183,11 @@ impl ServerConn {
         ServerError::Lost { addr: self.addr.clone(), command, reason: error.to_string() }
     }
 
+    /// The selected database.
+    pub(crate) fn database(&self) -> u32 {
+        self.database
+    }
+
     /// Selects a database, unless it is selected already.
     pub(crate) async fn select(&mut self, database: u32) -> Result<(), ServerError> {
         if self.database != database {

@@ -35,10 +35,10 @@ impl KeyTransfer {
 
     /// Finds the method that the source supports, and checks the options that it needs.
     pub async fn method(&self) -> Result<Method, TransferError> {
-        let TransferRequest { source, target, options, .. } = &self.request;
+        let TransferRequest { source, target, .. } = &self.request;
         let credentials = (self.context.credentials_of)(target);
         let mut conn = self.connect(source).await?;
-        prepare::checked_method(&mut conn, options.method, target, &credentials).await
+        prepare::checked_method(&mut conn, prepare::key_methods(self)?, target, &credentials).await
     }
 
     /// Moves all keys of the slots. Clients may use them meanwhile.
@@ -46,13 +46,11 @@ impl KeyTransfer {
     /// # Errors
     /// A server does not answer or refuses a request. Some keys may have moved.
     pub async fn move_keys(&self) -> Result<Transferred, TransferError> {
-        let TransferRequest { source, target, options, .. } = &self.request;
-        let mut conn = self.connect(source).await?;
+        let mut conn = self.connect(&self.request.source).await?;
         let method = if self.is_rollback {
-            let credentials = (self.context.credentials_of)(target);
-            prepare::method_back(&mut conn, options.method, target, &credentials).await?
+            prepare::method_back(&mut conn, self).await?
         } else {
-            prepare::method(&mut conn, options.method).await?
+            prepare::method(&mut conn, prepare::key_methods(self)?).await?
         };
         let moved = match method {
             Method::Migrate => bulk::move_keys(self).await?,

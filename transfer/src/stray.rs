@@ -158,7 +158,7 @@ async fn compare_all(
     for database in target.databases().await? {
         target.select(database).await?;
         let has_database = source.select(database).await.is_ok();
-        let mut scan = Scan::new(transfer.context.key_space);
+        let mut scan = Scan::new(&transfer.context.placement);
         while !scan.is_over() {
             let keys = scan.next_of(&mut target, slots).await?;
             let found = match has_database {
@@ -275,7 +275,7 @@ async fn find(
     let (mut source, mut target) = transfer.connect_both().await?;
     for database in target.databases().await? {
         target.select(database).await?;
-        let mut scan = Scan::new(transfer.context.key_space);
+        let mut scan = Scan::new(&transfer.context.placement);
         while !scan.is_over() {
             let keys = scan.next_of(&mut target, slots).await?;
             let Some(first) = keys.first() else { continue };
@@ -303,12 +303,12 @@ async fn delete(
     slots: &SlotSet,
     allows_loss: bool,
 ) -> Result<(), ServerError> {
-    let (key_space, mut deleted) = (transfer.context.key_space, 0);
+    let (placement, mut deleted) = (&transfer.context.placement, 0);
     let source_addr = &transfer.request.source;
     let mut source = if allows_loss { None } else { Some(transfer.connect(source_addr).await?) };
     for database in conn.databases().await? {
         conn.select(database).await?;
-        let mut scan = Scan::new(key_space);
+        let mut scan = Scan::new(placement);
         while !scan.is_over() {
             let keys = scan.next_of(conn, slots).await?;
             if keys.is_empty() {

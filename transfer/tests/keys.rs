@@ -88,7 +88,7 @@ impl Servers {
             keeps_target: true,
         };
         let context = TransferContext {
-            key_space: KeySpace::Codis,
+            placement: routing::placement::Placement::default(),
             credentials_of: Rc::new(|_| Credentials::default()),
             name: "keyway-test-1".to_owned(),
             log: Logger::root(Discard, o!()),

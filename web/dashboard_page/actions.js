@@ -3,6 +3,7 @@
 import { allowed, ask, check, field, inform, input, refresh, select, showRefusal, startDialog, value } from "./dialog.js";
 import { byId, sentence } from "./elements.js";
 import { assign, drill, maintain, remedy, removeGroup, replicaReads } from "./group_dialogs.js";
+import { addRules, removeRule, suggestRules } from "./placement.js";
 import { sizeOf, targetsFor } from "./product.js";
 import { slotNumbers } from "./ranges.js";
 
@@ -191,6 +192,9 @@ const dialogs = {
     effect: () => `All slots stay in their groups. ${WAY_BACK} ${NO_DOWNTIME}`,
     order: () => ({ order: "cancel_migrations", slots: Array.from({ length: 1024 }, (_, slot) => slot) }),
   }),
+  "add-rules": addRules,
+  "remove-rule": removeRule,
+  "suggest-rules": () => suggestRules(send),
   "add-sentinels": () => ask({
     title: "Add Sentinels",
     confirm: "Add",

@@ -33,6 +33,7 @@ function problemsOf(live) {
   for (const { id, error } of live.moves.filter(({ error }) => error)) {
     add("warn", `Slot migration ${id} is stuck.`, error);
   }
+  if (live.placement_problem) add("bad", "Some keys cannot be reached.", live.placement_problem);
   for (const { text } of live.coordinator?.alarms ?? []) add("warn", text);
   const rank = { bad: 0, warn: 1 };
   return found.sort((a, b) => rank[a.kind] - rank[b.kind]);

@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use crate::admin::{ACTOR_TIMEOUT, Admin, no_response};
 use crate::coordinator::check_source_of_slots;
 use crate::meter::ResetStats;
+use crate::placement;
 use crate::registration::{after_fill, before_fill};
 use crate::reply::{self, Refusal, Response};
 use crate::security::{log_command, log_refusal, verify_xauth};
@@ -96,20 +97,26 @@ pub(crate) async fn fill_slots(
     body: Payload,
 ) -> Response {
     accept_for_slots(&request, &admin, "fillslots")?;
+    placement::check_sender(&request, &admin)?;
     let body = read(&request, body).await?;
     let key_space = admin.shared.commands.key_space();
     let forms = slots::parse_request("body", &body, key_space).map_err(refused)?;
     let changes = slots::assignments(&forms, key_space).map_err(refused)?;
     let announcement = before_fill(&request, &admin).await?;
-    if changes.is_empty() {
-        return after_fill(announcement, &admin).await;
-    }
-    // ORDER: no other request runs between the check and the message to the actor.
+    // ORDER: no other request runs between the check and the messages to the actor.
     if let Some(number) = request.headers().get(UPDATE_HEADER) {
         order.note(number.to_str().unwrap_or_default()).map_err(refused)?;
     }
-    let cut_off_after = cut_off(&request)?;
-    let fill = FillSlots { changes, cut_off_after };
+    let fill = FillSlots { changes, cut_off_after: cut_off(&request)? };
+    // The slots must not be used with other rules, so they are only sent afterwards.
+    if placement::follow(announcement.as_ref().and_then(|it| it.placement.as_ref()), &admin).await?
+        && let Some(number) = request.headers().get(UPDATE_HEADER)
+    {
+        order.check(number.to_str().unwrap_or_default()).map_err(refused)?;
+    }
+    if fill.changes.is_empty() {
+        return after_fill(announcement, &admin).await;
+    }
     let filled = if forms.iter().any(|form| form.refuse_cycle) {
         admin.topology.send(BeginMigration(fill)).timeout(FILL_TIMEOUT).await
     } else {

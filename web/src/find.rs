@@ -48,6 +48,7 @@ fn location(
     KeyLocation {
         key: str::from_utf8(key).map_or_else(|_| crate::hot_keys::text(key), str::to_owned),
         slot: slot.number(),
+        rule: None,
         state: state.into(),
         group: Some(assignment.group).filter(|group| *group > 0),
         primary: assignment.primary.as_ref().map(ToString::to_string),
@@ -56,7 +57,7 @@ fn location(
     }
 }
 
-/// `/keyway/find?key=KEY`, or `?hex=DIGITS` with the bytes of the key.
+/// `/keyway/find?key=KEY`, or `?hex=DIGITS` with the bytes of the key. `database=N` matters for placement rules.
 pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Response {
     if !may_read(&request, &admin) {
         return Ok(unauthorized());
@@ -67,9 +68,17 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
         return Ok(reply::text(StatusCode::BAD_REQUEST, help));
     };
     let view = View::now(&admin).await?;
-    let slot = view.table.key_space().slot_of(&key);
+    let database =
+        request.query_string().split('&').find_map(|pair| pair.strip_prefix("database="));
+    let Ok(database) = database.map_or(Ok(admin.shared.settings.database_initial), str::parse)
+    else {
+        return Ok(reply::text(StatusCode::BAD_REQUEST, "`database` must be a number\n"));
+    };
+    let placement = view.table.placement();
+    let slots = placement.of(database);
+    let (slot, rule) = (slots.current_slot_of(&key), slots.rule_of(&key).map(ToString::to_string));
     let found = view.slots().find(|(id, ..)| *id == slot);
     Ok(found.map_or_else(reply::not_found, |(_, assignment, state)| {
-        reply::json(&location(&key, slot, assignment, state))
+        reply::json(&KeyLocation { rule, ..location(&key, slot, assignment, state) })
     }))
 }

@@ -57,6 +57,7 @@ mod meter;
 mod metrics;
 mod moves;
 mod page;
+mod placement;
 pub mod primaries;
 mod push;
 mod queries;
@@ -166,6 +167,10 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/api/proxy/slots/include/{addr}/{xauth}", put().to(moves::include))
         .route("/api/proxy/slots/lock/{order}/{xauth}", put().to(locks::change))
         .route("/api/proxy/slots/lease/{id}/{xauth}", put().to(locks::renew))
+        .route("/api/proxy/placement/{xauth}", get().to(placement::report))
+        .route("/api/proxy/placement/{xauth}", put().to(placement::set))
+        .route("/api/proxy/placement/change/{xauth}", web::post().to(placement::change))
+        .route("/api/proxy/placement/suggest/{xauth}", web::post().to(placement::suggest))
         .route("/api/proxy/sentinels/{xauth}", put().to(commands::set_sentinels))
         .route("/api/proxy/sentinels/{xauth}/rewatch", put().to(commands::rewatch_sentinels))
         .default_service(web::to(queries::not_found));

@@ -61,6 +61,9 @@ pub(crate) struct Live {
     slow_requests: Vec<SlowLine>,
     /// The commands that would fail with several servers.
     unready_commands: Vec<UnreadyCommand>,
+    /// What is wrong with the placement rules, or with the keys of scripts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) placement_problem: Option<String>,
     moves: Vec<MoveLine>,
     coordinator: Option<CoordinatorForm>,
 }
@@ -149,6 +152,7 @@ impl Live {
             hot_keys: view.hot_keys,
             slow_requests,
             unready_commands,
+            placement_problem: None,
             moves: view.mover.moves.into_iter().map(move_line).collect(),
             coordinator: view.coordinator.map(|report| CoordinatorForm::of(report, now)),
         }

@@ -28,6 +28,7 @@ type AdminData = web::Data<Admin>;
 /// `PUT slots/lock/{order}`: changes a lock.
 pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     accept_for_slots(&request, &admin, "slots/lock")?;
+    crate::placement::check_sender(&request, &admin)?;
     let name = request.match_info().get("order").unwrap_or_default();
     let unknown = || Refusal::new(format!("unknown lock request `{name}`"));
     let order = LockOrder::of_name(name).ok_or_else(unknown)?;

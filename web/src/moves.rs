@@ -131,7 +131,7 @@ pub(crate) fn mover(admin: &Admin) -> Result<&actix::Addr<MoverActor>, Refusal> 
 }
 
 /// A dashboard would undo the move within seconds, and leave its keys behind.
-fn check_own_slots(admin: &Admin) -> Result<(), Refusal> {
+pub(crate) fn check_own_slots(admin: &Admin) -> Result<(), Refusal> {
     let text = "a dashboard assigns the slots of this proxy: move them with that dashboard";
     admin.registration.joined().map_or(Ok(()), |_| Err(Refusal::new(text)))
 }

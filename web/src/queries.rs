@@ -153,7 +153,8 @@ pub(crate) async fn live(request: HttpRequest, admin: AdminData) -> Response {
         return Ok(unauthorized());
     }
     let (slowest, unready) = tokio::join!(slow::slowest(&admin), readiness::commands(&admin));
-    let live = Live::of(View::now(&admin).await?, slowest, unready, SystemTime::now());
+    let mut live = Live::of(View::now(&admin).await?, slowest, unready, SystemTime::now());
+    live.placement_problem = admin.shared.placement.problem();
     Ok(reply::compact_json(&live))
 }
 
@@ -219,7 +220,7 @@ pub(crate) async fn stats(request: HttpRequest, admin: AdminData) -> Response {
         Some(text) => parse_flags(text)?,
         None => Flags::default(),
     };
-    let registration = admin.registration.stats(&request);
+    let registration = admin.registration.stats(&request, &admin.shared.placement);
     Ok(reply::json(&Stats { registration, ..current_stats(&admin, flags).await? }))
 }
 

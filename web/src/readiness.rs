@@ -18,7 +18,13 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     let only_server = slot_table(&admin).await?.only_server().map(ToString::to_string);
     let databases = u32::try_from(admin.shared.settings.databases()).ok();
     let commands = commands(&admin).await;
-    Ok(reply::json(&ReadinessReport { only_server, commands, databases, supports_copy: true }))
+    Ok(reply::json(&ReadinessReport {
+        only_server,
+        commands,
+        databases,
+        supports_copy: true,
+        placement: admin.shared.placement.rules(),
+    }))
 }
 
 /// The commands of all workers.

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_web::{HttpRequest, web};
+use actors::worker::SharedPlacement;
 use admin_api::client::UPDATE_HEADER;
 use admin_api::generation::{
     Announcement, FROM_DASHBOARD, GENERATION_HEADER, Joined, RegistrationStats,
@@ -109,7 +110,11 @@ impl Registration {
     }
 
     /// The statistics for a request of a dashboard; `None` for other requests.
-    pub(crate) fn stats(&self, request: &HttpRequest) -> Option<RegistrationStats> {
+    pub(crate) fn stats(
+        &self,
+        request: &HttpRequest,
+        placement: &SharedPlacement,
+    ) -> Option<RegistrationStats> {
         if request.query_string().split_once('=') != Some(FROM_DASHBOARD) {
             return None;
         }
@@ -120,6 +125,8 @@ impl Registration {
             has_own_slots: state.joined.is_none() && self.first_slots != FirstSlots::Missing,
             has_dashboard_argument: self.has_dashboard_argument,
             has_ended: state.has_ended,
+            placement: placement.rules(),
+            placement_problem: placement.problem(),
         })
     }
 

@@ -122,7 +122,7 @@ impl DryRun {
         let (command, keys) = (commands.plan(args).command, commands.request_keys(args));
         let mut servers = Vec::new();
         for key in &keys {
-            let owner = worker.servers.slot_owners.of(commands.key_space().slot_of(key));
+            let owner = worker.servers.slot_owners.of(worker.current_slot_of(database, key));
             let addr = owner.and_then(|id| worker.stats.backends.addr_of(id));
             servers.extend(addr.filter(|addr| !servers.contains(addr)));
         }

@@ -35,6 +35,8 @@ pub enum RequestFailure {
     KeysApart,
     /// The request cannot be split, its keys are in several slots, and some of these migrate.
     KeysMigrate,
+    /// Pending placement rules would give a key another server.
+    RulesChange,
     /// Slots of the request migrate in a way that requires one request per key, and it has too many.
     TooManyKeys,
     /// The backend is unreachable; the request was not sent.
@@ -59,7 +61,7 @@ pub enum RequestFailure {
 
 impl RequestFailure {
     /// Every failure, in the order of the variants.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::SlotOffline,
         Self::SlotHeld,
         Self::HeldTooLong,
@@ -72,6 +74,7 @@ impl RequestFailure {
         Self::KeyMoving,
         Self::KeysApart,
         Self::KeysMigrate,
+        Self::RulesChange,
         Self::TooManyKeys,
         Self::BackendDown,
         Self::BackendBusy,
@@ -100,6 +103,7 @@ impl RequestFailure {
             Self::KeyMoving => "key_moving",
             Self::KeysApart => "keys_apart",
             Self::KeysMigrate => "keys_migrate",
+            Self::RulesChange => "rules_change",
             Self::TooManyKeys => "too_many_keys",
             Self::BackendDown => "backend_down",
             Self::BackendBusy => "backend_busy",
@@ -146,6 +150,7 @@ impl RequestFailure {
             | Self::KeyMoving
             | Self::KeysApart
             | Self::KeysMigrate
+            | Self::RulesChange
             | Self::TooManyKeys
             | Self::ScriptRunning
             | Self::NoSuchDatabase
@@ -195,6 +200,9 @@ impl RequestFailure {
             }
             Self::KeysMigrate => {
                 "TRYAGAIN Keys in request don't hash to the same slot, and some of their slots migrate"
+            }
+            Self::RulesChange => {
+                "TRYAGAIN placement rules for the key are being changed, the request was not executed"
             }
             Self::TooManyKeys => {
                 "TRYAGAIN slots of the request migrate, and it has too many keys for that"

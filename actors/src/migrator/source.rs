@@ -79,6 +79,8 @@ impl MigratorActor {
     /// source that are not known yet.
     pub(super) fn method(&self, migration: &Migration) -> Option<MoveMethod> {
         match self.worker.settings.config.migration_method {
+            // The commands of Codis servers compute slots without rules.
+            _ if self.worker.servers.placement.borrow().has_rules() => Some(MoveMethod::Migrate),
             MigrationMethod::Migrate => Some(MoveMethod::Migrate),
             MigrationMethod::Sync => Some(MoveMethod::Sync),
             MigrationMethod::SemiAsync => Some(MoveMethod::SemiAsync),

@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actix::prelude::*;
+use routing::placement::RuleSet;
 use routing::{BackendAddr, SlotAssignment, SlotId};
 use slog::{debug, error};
 
@@ -54,6 +55,8 @@ pub struct CommitFill {
     pub epoch: u64,
     /// Every slot of the round with its new assignment.
     pub changes: Arc<[(SlotId, SlotAssignment)]>,
+    /// New placement rules. Such a round has all slots.
+    pub rules: Option<Arc<RuleSet>>,
 }
 
 /// Closes the connections that a round waits for. Their requests in flight fail, except reads of a
@@ -113,6 +116,9 @@ impl Handler<CommitFill> for RouterActor {
         if !is_current(self.filling.as_ref(), commit.epoch) {
             debug!(self.worker.log, "commit of an earlier round ignored"; "epoch" => commit.epoch);
             return;
+        }
+        if let Some(rules) = &commit.rules {
+            self.set_rules(rules);
         }
         self.filling = None;
         if let Err(stale) = self.table.fill(commit.epoch, commit.changes.iter().cloned()) {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 use command::Access;
 use routing::SlotId;
+use routing::placement::KeySlots;
 
 use super::batch::BatchContext;
 use super::routes::{RouteIndex, SlotRoute};
@@ -68,9 +69,11 @@ impl RouterActor {
         }
         let is_split_by_key = self.routes.is_split_by_key(route);
         if is_split_by_key && request.fan_out.is_none() {
-            let commands = &self.worker.commands;
-            let frame = request.frame(&batch.data);
-            let keys = self.worker.with_args(frame, |args| commands.by_key(args)).flatten();
+            let (worker, frame) = (&self.worker, request.frame(&batch.data));
+            let by_key = |slots: KeySlots<'_>| {
+                worker.with_args(frame, |args| worker.commands.by_key(args, slots))
+            };
+            let keys = worker.with_slots(batch.mode.database, by_key).flatten();
             request.fan_out = keys.map(Box::new);
         }
         match request.fan_out.take() {

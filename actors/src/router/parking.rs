@@ -136,6 +136,11 @@ impl<S> Parking<S> {
         taken
     }
 
+    /// Each request with its mode and its bytes, which stay as they are. The caller routes all of them again.
+    pub(super) fn entries_mut(&mut self) -> impl Iterator<Item = (ConnMode, &[u8], &mut Waiting)> {
+        self.entries.iter_mut().map(|parked| (parked.mode, &parked.frame[..], &mut parked.waiting))
+    }
+
     /// The session of each request.
     pub(super) fn sessions(&self) -> impl Iterator<Item = &S> {
         self.entries.iter().map(|parked| &parked.session)

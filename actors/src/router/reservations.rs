@@ -5,7 +5,7 @@
 //! slot waits until the reservation is dropped (U-1). The holder is notified by [`Recall`], because a
 //! blocking command could otherwise delay the round.
 //!
-//! Bounds: one reservation per client.
+//! Bounds: one reservation per client and server.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -18,11 +18,16 @@ use super::{RouterActor, take_batches};
 use crate::backend_conn::fence::FenceToken;
 use crate::message::client_error::RequestFailure;
 
-/// Reserves the server of some slots; slot 0 if there are none. Refused with `SlotHeld` while one of them
-/// is held. Several slots must have the same server, and must not migrate.
+/// Reserves the server of some slots; slot 0 if there are none. Refused with `SlotHeld` while one of them is held.
 #[derive(Message)]
-#[rtype(result = "Result<Reservation, RequestFailure>")]
-pub(crate) struct ReserveSlots(pub(crate) Vec<SlotId>);
+#[rtype(result = "Result<Vec<Reservation>, RequestFailure>")]
+pub(crate) struct ReserveSlots {
+    pub(crate) slots: Vec<SlotId>,
+    /// If they are the slots of keys: how often the placement rules had changed then (INVARIANT R-5).
+    pub(crate) rule_changes: Option<u64>,
+    /// Each server gets a reservation. Otherwise several slots must have the same server, and must not migrate.
+    pub(crate) may_split: bool,
+}
 
 /// What the holder of a reservation must do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +44,8 @@ pub(crate) enum Recall {
 /// See the module.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    is_migrating: bool,
+    /// Those of its slots that migrate.
+    migrating: Vec<SlotId>,
     shared: Arc<Shared>,
 }
 
@@ -69,7 +75,21 @@ impl Reservation {
     /// Whether the slot migrates to the server. Only keys of requests on shared connections have moved
     /// there already.
     pub(crate) fn is_migrating(&self) -> bool {
-        self.is_migrating
+        !self.migrating.is_empty()
+    }
+
+    /// The slots that migrate, each with its target.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = (SlotId, BackendAddr)> {
+        self.migrating.iter().map(|slot| (*slot, self.shared.server.clone()))
+    }
+
+    /// Its slots, in order.
+    pub(crate) fn slots(&self) -> &[SlotId] {
+        &self.shared.slots
+    }
+
+    pub(crate) fn has_slot(&self, slot: SlotId) -> bool {
+        self.shared.slots.binary_search(&slot).is_ok()
     }
 
     /// Waits until the holder must do at least this. Returns false if the reservation was dropped before.
@@ -127,41 +147,55 @@ impl Reservations {
 }
 
 impl Handler<ReserveSlots> for RouterActor {
-    type Result = Result<Reservation, RequestFailure>;
+    type Result = Result<Vec<Reservation>, RequestFailure>;
 
     fn handle(&mut self, reserve: ReserveSlots, _ctx: &mut Self::Context) -> Self::Result {
         take_batches(self);
         self.check_lease();
-        let mut slots = reserve.0;
+        let ReserveSlots { mut slots, rule_changes, may_split } = reserve;
+        if self.is_lease_over
+            || rule_changes.is_some_and(|it| it != self.worker.servers.rule_changes.get())
+        {
+            return Err(RequestFailure::SlotHeld);
+        }
         slots.sort_unstable();
         slots.dedup();
         if slots.is_empty() {
             slots.push(SlotId::default());
         }
-        let (mut server, mut is_migrating) = (None, false);
+        // Each server with its slots, and those of them that migrate.
+        let mut servers: Vec<(&BackendAddr, Vec<SlotId>, Vec<SlotId>)> = Vec::new();
         for slot in &slots {
-            match self.routes.of_slot(*slot) {
-                _ if self.is_lease_over => return Err(RequestFailure::SlotHeld),
+            let migrating = match self.routes.of_slot(*slot) {
                 SlotRoute::Held => return Err(RequestFailure::SlotHeld),
-                SlotRoute::Offline => return Err(RequestFailure::SlotOffline),
+                SlotRoute::Offline => return Err(self.offline_failure()),
                 // The source executes requests for keys that it still has, so there is no single server.
                 SlotRoute::Migrating(route) if self.routes.is_split_by_key(route) => {
                     return Err(RequestFailure::MoveFailed);
                 }
-                SlotRoute::Migrating(_) if slots.len() > 1 => {
+                SlotRoute::Migrating(_) if slots.len() > 1 && !may_split => {
                     return Err(RequestFailure::KeysMigrate);
                 }
-                SlotRoute::Migrating(_) => is_migrating = true,
-                SlotRoute::Backends(_) => {}
-            }
-            let primary = self.table.assignment(*slot).primary.as_ref();
-            if server.is_some_and(|server| Some(server) != primary) {
+                SlotRoute::Migrating(_) => Some(*slot),
+                SlotRoute::Backends(_) => None,
+            };
+            let primary =
+                self.table.assignment(*slot).primary.as_ref().ok_or(RequestFailure::SlotOffline)?;
+            if let Some((_, own, moving)) =
+                servers.iter_mut().find(|(server, ..)| *server == primary)
+            {
+                own.push(*slot);
+                moving.extend(migrating);
+            } else if may_split || servers.is_empty() {
+                servers.push((primary, vec![*slot], migrating.into_iter().collect()));
+            } else {
                 return Err(RequestFailure::KeysApart);
             }
-            server = primary;
         }
-        let server = server.cloned().ok_or(RequestFailure::SlotOffline)?;
-        let shared = self.reservations.add(slots, server);
-        Ok(Reservation { is_migrating, shared })
+        let reserved = servers.into_iter().map(|(server, slots, migrating)| Reservation {
+            migrating,
+            shared: self.reservations.add(slots, server.clone()),
+        });
+        Ok(reserved.collect())
     }
 }

@@ -44,7 +44,8 @@ impl RouterActor {
     }
 
     fn retry_route(&self, batch: &BatchContext, request: &ForwardRequest) -> RetryRoute {
-        let keys = keys_of(&self.worker, request.bytes(&batch.data, &batch.parts));
+        let keys =
+            keys_of(&self.worker, batch.mode.database, request.bytes(&batch.data, &batch.parts));
         let route = match &keys {
             Some(keys) => self.retry_route_of_slots(keys.slots()),
             None => self.retry_route_of_slots(std::iter::once(request.slot)),
@@ -74,7 +75,7 @@ impl RouterActor {
             let route = match self.routes.of_slot(slot) {
                 SlotRoute::Held => return RetryRoute::Wait,
                 SlotRoute::Offline => {
-                    failure = Some(RequestFailure::SlotOffline);
+                    failure = Some(self.offline_failure());
                     continue;
                 }
                 SlotRoute::Migrating(route) => RetryRoute::Migrator(route),
@@ -93,14 +94,16 @@ impl RouterActor {
 }
 
 /// The keys of a request; `None` if they are in one slot.
-fn keys_of(worker: &Worker, frame: &[u8]) -> Option<FanOutRequest> {
-    worker.with_args(frame, |args| match worker.commands.plan(args).plan {
-        Plan::FanOut(keys) => Some(keys),
-        Plan::EvalSha { keys, .. } => keys.map(|keys| *keys),
-        Plan::Local(_)
-        | Plan::Forward { .. }
-        | Plan::Publish { .. }
-        | Plan::NamedBackend
-        | Plan::Reject(_) => None,
+fn keys_of(worker: &Worker, database: u16, frame: &[u8]) -> Option<FanOutRequest> {
+    worker.with_args(frame, |args| {
+        match worker.with_slots(database, |slots| worker.commands.plan_in(args, slots)).plan {
+            Plan::FanOut(keys) => Some(keys),
+            Plan::EvalSha { keys, .. } => keys.map(|keys| *keys),
+            Plan::Local(_)
+            | Plan::Forward { .. }
+            | Plan::Publish { .. }
+            | Plan::NamedBackend
+            | Plan::Reject(_) => None,
+        }
     })?
 }

@@ -95,7 +95,12 @@ impl Routes {
             let Some(primary) = &assignment.primary else {
                 continue;
             };
-            let migration = Migration::of(assignment, policy.migration_method);
+            let method = if table.rules().is_empty() {
+                policy.migration_method
+            } else {
+                MigrationMethod::Migrate
+            };
+            let migration = Migration::of(assignment, method);
             let mark = if migration.is_some() { MIGRATING } else { 0 };
             let backends = (primary, replica_groups(assignment, policy.is_primary_only), migration);
             let index = seen.iter().rposition(|known| *known == backends).unwrap_or_else(|| {

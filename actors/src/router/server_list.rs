@@ -36,6 +36,8 @@ pub(super) fn publish_table(router: &mut RouterActor) {
         worker.tracking.invalidate_all();
     }
     router.server_list = servers;
+    worker.servers.placement.replace(table.placement());
+    worker.shared.placement.set_rules(table.rules());
     // A node of a Redis Cluster refuses requests with several slots, even if it has all of them.
     let is_strict = worker.commands.is_strict() || worker.servers.is_cluster;
     worker.servers.has_one_server.set(!is_strict && table.only_server().is_some());

@@ -14,7 +14,7 @@ use command::Protocol;
 use net::client::within;
 use net::{ClientError, Credentials};
 use resp::value::Value;
-use routing::{BackendAddr, SlotId};
+use routing::BackendAddr;
 use tokio::time::{Instant, sleep};
 
 use super::{REDIRECTED_PAUSE, Servers};
@@ -85,12 +85,16 @@ impl DedicatedConn {
     }
 
     /// The node of a Redis Cluster to which the reserved one has redirected a request or a transaction with ASK.
-    pub(crate) fn importing_node(&self, reply: &[u8], slots: &[SlotId]) -> Option<BackendAddr> {
+    pub(crate) fn importing_node(&self, reply: &[u8]) -> Option<BackendAddr> {
         let refusal = reply.strip_prefix(DISCARDED).or_else(|| reply.strip_prefix(b"-"))?;
         if !self.worker.servers.is_cluster || self.is_importing() {
             return None;
         }
-        match Redirection::parse(&[b"-", refusal].concat(), *slots.first()?, &self.key.0)? {
+        match Redirection::parse(
+            &[b"-", refusal].concat(),
+            *self.reservation.slots().first()?,
+            &self.key.0,
+        )? {
             Redirection::Ask(node) if self.worker.shared.redirects.nodes().contains(&node) => {
                 Some(node)
             }

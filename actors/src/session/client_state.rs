@@ -147,6 +147,14 @@ impl ClientState {
         self.topics.as_ref()
     }
 
+    /// The database of the next request. An open transaction may have selected another one.
+    #[inline]
+    pub(super) fn next_database(&self) -> u16 {
+        let selected =
+            self.transaction.queued().and_then(|queue| queue.database_at(queue.requests_len));
+        selected.unwrap_or(self.record.database.get())
+    }
+
     /// The mode of the backend connections for this client.
     #[inline]
     pub(super) fn mode(&self) -> ConnMode {

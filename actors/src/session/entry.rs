@@ -137,8 +137,11 @@ fn enter(
     batch: &mut Batch,
 ) -> bool {
     let args = Args::new(data.get(frame.clone()).unwrap_or_default(), spans);
+    let planned = session
+        .worker
+        .with_slots(session.client.next_database(), |slots| commands.plan_in(&args, slots));
     let mut request = Request {
-        planned: named_backend::plan(commands.plan(&args), &args, commands.dialect()),
+        planned: named_backend::plan(planned, &args, commands.dialect()),
         unready: None,
         is_queued: false,
         ticket: session.window.next_ticket(),

@@ -67,10 +67,11 @@ pub(super) fn count(
         Some(command) => command_keys(command, args),
         None => commands.request_keys(args),
     };
-    let key_space = commands.key_space();
+    let database = session.client.record.database.get();
     let count = u32::try_from(keys.len()).unwrap_or(u32::MAX);
     for key in &keys {
-        count_key(session, command, (key, key_space.slot_of(key)), (ticket, len, count));
+        let slot = session.worker.current_slot_of(database, key);
+        count_key(session, command, (key, slot), (ticket, len, count));
     }
 }
 

@@ -16,10 +16,11 @@ use command::{
 };
 use resp::value::Value;
 use routing::SlotId;
+use routing::placement::KeySlots;
 
 use crate::auth::grants::ScriptUser;
 use crate::auth::secret_parameters::{may_get_secret, sets_password};
-use crate::servers::DedicatedConn;
+use crate::servers::{DedicatedConn, RequestKeys};
 use crate::stats::readiness::Reason;
 use crate::subscribers::topic::Topic;
 use crate::worker::Thresholds;
@@ -90,8 +91,12 @@ pub(super) struct Queue {
     pub(super) runs_script: bool,
     /// The user as which the server has to run the requests.
     pub(super) script_user: Option<ScriptUser>,
-    pub(super) keys: Vec<Box<[u8]>>,
-    /// The slots of the keys, without duplicates.
+    /// Where each request for the server ends.
+    ends: Vec<usize>,
+    pub(super) keys: RequestKeys,
+    /// Its keys may be on several servers.
+    splits: bool,
+    /// The slots that the keys had when they were queued, without duplicates.
     pub(super) slots: Vec<SlotId>,
     /// The databases that the transaction selects, by the position of the request for the server.
     selected: Vec<(usize, u16)>,
@@ -189,7 +194,7 @@ impl Transaction {
         planned: &Planned<'_>,
         args: &Args<'_>,
         frame: &[u8],
-        limits: QueueLimits,
+        limits: QueueLimits<'_>,
     ) -> Result<Option<Reason>, QueueError> {
         let Some(queue) = &mut self.0 else { return Ok(None) };
         let is_allowed = planned.command.is_none_or(Command::is_allowed_in_transaction);
@@ -284,7 +289,11 @@ fn database(args: &Args<'_>, databases: usize) -> Option<u16> {
 
 /// What a transaction may contain.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct QueueLimits {
+pub(super) struct QueueLimits<'p> {
+    /// Those of the keys of the request.
+    pub(super) slots: KeySlots<'p>,
+    /// The transaction can run as one per server.
+    pub(super) splits: bool,
     /// All slots are on one server, so the keys may be in any slots.
     pub(super) has_one_server: bool,
     /// The number of databases that clients can select.
@@ -300,7 +309,7 @@ impl Queue {
         planned: &Planned<'_>,
         args: &Args<'_>,
         frame: &[u8],
-        limits: QueueLimits,
+        limits: QueueLimits<'_>,
     ) -> Result<Option<Reason>, QueueError> {
         if self.bytes + frame.len() > limits.bytes_max {
             return Err(QueueError::Text(TOO_LARGE));
@@ -335,21 +344,23 @@ impl Queue {
         if self.is_complete {
             return Err(QueueError::Text(AFTER_ALL_SERVERS));
         }
-        let keys = commands.request_keys(args);
+        let (keys, slots_before) = (commands.request_keys(args), self.slots.len().max(1));
         for key in &keys {
-            let slot = commands.key_space().slot_of(key);
+            let slot = limits.slots.slot_of(key);
             if !self.slots.contains(&slot) {
-                if !self.slots.is_empty() {
-                    if !limits.has_one_server {
-                        return Err(QueueError::Rejected(Rejection::CrossSlot));
-                    }
-                    reason = reason.or(Some(Reason::Transaction));
-                }
                 self.slots.push(slot);
             }
         }
-        self.keys.extend(keys.into_iter().map(Box::from));
+        self.keys.names.extend(keys.into_iter().map(Box::from));
+        self.splits = limits.splits;
+        if self.slots.len() > slots_before && !self.may_split() {
+            if !limits.has_one_server {
+                return Err(QueueError::Rejected(Rejection::CrossSlot));
+            }
+            reason = reason.or(Some(Reason::Transaction));
+        }
         self.requests.extend_from_slice(frame);
+        self.ends.push(self.requests.len());
         self.requests_len += 1;
         self.shapes.push(commands.reply_shape(args));
         Ok(reason)
@@ -360,7 +371,7 @@ impl Queue {
         &mut self,
         local: LocalCommand,
         args: &Args<'_>,
-        limits: QueueLimits,
+        limits: QueueLimits<'_>,
     ) -> Result<Place, QueueError> {
         use AllServersCommand::{ScriptFlush, ScriptLoad, SwapDb, Wait};
         Ok(match local {
@@ -380,6 +391,7 @@ impl Queue {
             }
             LocalCommand::Select if let Some(database) = database(args, limits.databases) => {
                 self.selected.push((self.requests_len, database));
+                self.keys.databases.push((self.keys.names.len(), database));
                 Place::Server(None)
             }
             // A server does not block within a transaction.
@@ -405,6 +417,17 @@ impl Queue {
                 Place::Proxy { runs_first: false }
             }
         })
+    }
+
+    /// Whether it runs as one transaction for each server of its keys.
+    pub(super) fn may_split(&self) -> bool {
+        self.splits && self.slots.len() > 1 && !self.has_select()
+    }
+
+    /// The encoded requests for the server.
+    pub(super) fn each_request(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = std::iter::once(&0).chain(&self.ends);
+        starts.zip(&self.ends).filter_map(|(start, end)| self.requests.get(*start..*end))
     }
 
     /// Whether the transaction selects another database.
@@ -445,8 +468,8 @@ impl Queue {
 pub(super) enum Watched {
     #[default]
     Nothing,
-    /// The server watches them for this connection.
-    Keys { conn: Box<DedicatedConn>, slots: Vec<SlotId> },
+    /// The server watches them for this connection. `keys` has one for each slot, but not all.
+    Keys { conn: Box<DedicatedConn>, keys: RequestKeys },
     /// The slot of a key gets another server, or the server is lost: EXEC fails.
     Changed,
 }

@@ -14,6 +14,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use command::{Args, Command, CommandId, CommandTable, FanOutRequest, Plan, Rejection};
+use routing::placement::Placement;
+
+use super::key_uses::KeyUses;
 
 /// The most keys in an example.
 const EXAMPLE_KEYS_MAX: usize = 4;
@@ -108,7 +111,10 @@ impl Name {
 /// The findings of one worker.
 // BOUND: the number of commands of the servers times the number of reasons.
 #[derive(Debug, Default)]
-pub(crate) struct Readiness(BTreeMap<(Name, Reason), Entry>);
+pub(crate) struct Readiness {
+    entries: BTreeMap<(Name, Reason), Entry>,
+    pub(crate) key_uses: KeyUses,
+}
 
 impl Readiness {
     /// Counts a request.
@@ -121,15 +127,26 @@ impl Readiness {
     ) {
         let given = || String::from_utf8_lossy(args.get(0).unwrap_or_default()).to_lowercase();
         let name = command.map_or_else(|| Name::Learned(given()), |it| Name::Listed(it.id()));
-        let entry = self.0.entry((name, reason)).or_insert_with_key(|(name, _)| Entry {
+        let entry = self.entries.entry((name, reason)).or_insert_with_key(|(name, _)| Entry {
             calls: 0,
             example: example(commands, name.text(commands), args),
         });
         entry.calls += 1;
     }
 
+    /// Forgets what new placement rules have fixed.
+    pub(crate) fn retain_apart(&mut self, commands: &CommandTable, placement: &Placement) {
+        self.key_uses.retain_apart(placement);
+        let remains = |command: &str| self.key_uses.iter().any(|sample| sample.command == command);
+        self.entries.retain(|(name, reason), _| match (name, reason) {
+            (Name::Listed(_), Reason::Keys) => remains(name.text(commands)),
+            (_, Reason::Transaction) => remains("exec"),
+            _ => true,
+        });
+    }
+
     pub(crate) fn findings(&self, commands: &CommandTable) -> Vec<Finding> {
-        let findings = self.0.iter().map(|((name, reason), entry)| Finding {
+        let findings = self.entries.iter().map(|((name, reason), entry)| Finding {
             command: name.text(commands).to_owned(),
             reason: *reason,
             calls: entry.calls,

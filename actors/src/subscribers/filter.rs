@@ -138,8 +138,10 @@ impl<'s> Filter<'s> {
 
     /// The slot that a message is about, if it is a keyspace notification.
     fn slot_of(&self, message: &Message<'_>) -> Option<SlotId> {
-        let key_space = self.subscribers.worker.commands.key_space();
-        let slot = key_space.slot_of_notification(message.channel, message.text);
+        let slot = self
+            .subscribers
+            .worker
+            .with_slots(0, |slots| slots.slot_of_notification(message.channel, message.text));
         slot.filter(|_| message.topic.kind != TopicKind::SlotChannel)
     }
 

@@ -66,7 +66,11 @@ impl TopologyActor {
                 {
                     closes_cycle(&self.table, &self.reversing, &change.migrating)
                 }
-                Order::Fill(_) | Order::Switch(_) | Order::Lock(_) | Order::Shared(_) => None,
+                Order::Fill(_)
+                | Order::Switch(_)
+                | Order::Lock(_)
+                | Order::Shared(_)
+                | Order::Rules(_) => None,
             };
             let Some(slot) = refused else {
                 return Some((order, answer));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use routing::locked_slots::{Assignments, Refused};
+use routing::placement::RuleSet;
 use routing::slot_lock::{LockOrder, LockState};
 use routing::{BackendAddr, SlotAssignment, SlotId, SlotLock, SlotSource, SlotTable};
 
@@ -17,6 +18,8 @@ pub(super) struct Plan {
     pub(super) locks: Option<Vec<SlotLock>>,
     /// The new state of the lock for a [`ChangeLock`].
     pub(super) lock: Option<LockState>,
+    /// The new placement rules, if they change.
+    pub(super) rules: Option<Arc<RuleSet>>,
     /// When the connections of requests in flight are closed; `None`: never.
     pub(super) cut_off_after: Option<Duration>,
     /// The table is saved before the update takes effect instead of after it.
@@ -29,7 +32,27 @@ impl Plan {
             Refused::Held(slot) => FillError::Locked(slot),
             Refused::Moved(slot) => FillError::Moved(slot),
         };
+        let begins_migration = match &order {
+            Order::Begin(_) => true,
+            Order::Shared(lock) => lock.change.order == LockOrder::Lock,
+            _ => false,
+        };
+        if begins_migration && table.rules().next.is_some() {
+            return Err(FillError::RulesPending);
+        }
         Ok(match order {
+            Order::Rules(set) if set.rules == *table.rules() => {
+                Self { lock: Some(LockState::default()), ..Self::plain(Vec::new(), None) }
+            }
+            Order::Rules(set) => {
+                let mut moving =
+                    table.assignments().filter(|(_, slot)| slot.is_migrating() || slot.is_locked);
+                if let Some((slot, _)) = moving.next().filter(|_| !set.is_from_dashboard) {
+                    return Err(FillError::Migrating(slot));
+                }
+                let all = table.assignments().map(|(slot, same)| (slot, same.clone())).collect();
+                Self { rules: Some(Arc::new(set.rules)), ..Self::plain(all, None) }
+            }
             Order::Fill(fill) | Order::Begin(fill) => {
                 let slots: Vec<SlotId> = fill.changes.iter().map(|(slot, _)| *slot).collect();
                 table.check_unlocked(slots.iter().copied()).map_err(refused)?;
@@ -56,7 +79,7 @@ impl Plan {
 
     fn plain(changes: Assignments, cut_off_after: Option<Duration>) -> Self {
         let (locks, lock, is_saved_first) = (None, None, false);
-        Self { changes: changes.into(), locks, lock, cut_off_after, is_saved_first }
+        Self { changes: changes.into(), locks, lock, rules: None, cut_off_after, is_saved_first }
     }
 
     /// Whether the lock has the requested state already.

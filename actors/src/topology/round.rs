@@ -49,7 +49,8 @@ pub(super) async fn run_round(
     // If a router is slow, the round does not wait for it: the commit is in its mailbox, and its
     // worker has no requests of these slots in flight.
     let changes = Arc::clone(&round.plan.changes);
-    let committed = ask_all(routers, CommitFill { epoch, changes });
+    let committed =
+        ask_all(routers, CommitFill { epoch, changes, rules: round.plan.rules.clone() });
     let _ = tokio::time::timeout(COMMIT_TIMEOUT, committed).await;
     Ok(Filled { epoch, held: started.elapsed(), lock })
 }

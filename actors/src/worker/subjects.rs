@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use hot_keys::Sampler;
 use net::pipe::Pipes;
 use routing::BackendAddr;
+use routing::placement::Placement;
 use tokio::sync::watch;
 
 use super::{OutPool, spares};
@@ -59,4 +60,8 @@ pub(crate) struct WorkerServers {
     pub(crate) with_slots: watch::Sender<Vec<BackendAddr>>,
     pub(crate) scripts: LoadedScripts,
     pub(crate) slot_owners: SlotOwners,
+    /// Where keys lie. The router updates it.
+    pub(crate) placement: RefCell<Placement>,
+    /// How often the placement rules have changed.
+    pub(crate) rule_changes: Cell<u64>,
 }

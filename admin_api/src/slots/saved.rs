@@ -4,14 +4,16 @@
 //! {"format": 1, "slots": [{"id": 0, "backend_addr": "10.0.0.1:6379"}], "locks": []}
 //! ```
 //!
+//! Format 2 has the locks and the rules in the field `placement`, so versions that ignore the format refuse it, too.
 //! Format 0 has no version: it is the array alone, or the object without `format`. New fields that older
 //! versions may ignore need no new format.
 
+use routing::placement::RuleSet;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// The format that this version writes, and the newest one that it reads.
-pub const SAVED_FORMAT: u64 = 1;
+/// The newest format that this version reads. Only files with placement rules have it.
+pub const SAVED_FORMAT: u64 = 2;
 
 /// The fields that all formats have in common.
 #[derive(Default, Deserialize)]
@@ -41,6 +43,23 @@ impl<'a> Head<'a> {
 #[must_use]
 pub fn is_saved_file(text: &str) -> bool {
     text.trim_start().starts_with('{')
+}
+
+/// The placement rules in a slot file.
+///
+/// # Errors
+/// They are invalid.
+pub fn saved_rules(text: &str) -> serde_json::Result<RuleSet> {
+    #[derive(Deserialize)]
+    struct File {
+        #[serde(default)]
+        placement: RuleSet,
+    }
+    if is_saved_file(text) {
+        serde_json::from_str(text).map(|file: File| file.placement)
+    } else {
+        Ok(RuleSet::default())
+    }
 }
 
 /// The format of a slot file. `None`: the file is damaged.

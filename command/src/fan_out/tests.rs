@@ -69,13 +69,17 @@ fn many_keys_are_split_in_linear_order() {
 #[test]
 fn a_request_for_one_slot_can_be_split_by_key() {
     let request = Request::words("MSET {t}a 1 {t}b 2 {t}a 3");
-    let fan_out = table().by_key(&request.args()).unwrap();
+    let fan_out = table().by_key(&request.args(), table().key_space().into()).unwrap();
     assert_eq!(fan_out.keys(), 3);
     let mut out = Vec::new();
     let (parts, _) = fan_out.split(&request.frame, |place, _| place, &mut out).unwrap();
     let last = &out[parts[2].range.clone()];
     assert_eq!((parts.len(), last), (3, &b"*3\r\n$4\r\nMSET\r\n$4\r\n{t}a\r\n$1\r\n3\r\n"[..]));
     for whole in ["MGET a", "MSET a 1", "SINTER {t}a {t}b", "MSET a", "NOSUCH a b"] {
-        assert_eq!(table().by_key(&Request::words(whole).args()), None, "{whole}");
+        assert_eq!(
+            table().by_key(&Request::words(whole).args(), table().key_space().into()),
+            None,
+            "{whole}"
+        );
     }
 }

@@ -9,7 +9,7 @@
 
 use resp::encode;
 use resp::request::Span;
-use routing::KeySpace;
+use routing::placement::KeySlots;
 use smallvec::SmallVec;
 
 use super::{FanOut, FanOutRequest, Item, Part, encode_beginning};
@@ -30,14 +30,14 @@ pub(super) const fn has_options(kind: FanOutKind) -> bool {
 }
 
 #[cold]
-pub(super) fn plan(key_space: KeySpace, kind: FanOutKind, args: &Args<'_>) -> FanOut {
+pub(super) fn plan(slots: KeySlots<'_>, kind: FanOutKind, args: &Args<'_>) -> FanOut {
     let is_apart = |request: &FanOutRequest| request.slots().min() != request.slots().max();
-    parse(key_space, kind, args).filter(is_apart).map_or(FanOut::Whole, FanOut::ManySlots)
+    parse(slots, kind, args).filter(is_apart).map_or(FanOut::Whole, FanOut::ManySlots)
 }
 
 /// `None` if the request is invalid, or has a condition that concerns all its keys.
 pub(super) fn parse(
-    key_space: KeySpace,
+    slots: KeySlots<'_>,
     kind: FanOutKind,
     args: &Args<'_>,
 ) -> Option<FanOutRequest> {
@@ -56,7 +56,7 @@ pub(super) fn parse(
     };
     let items = (first..end).step_by(step).map(|index| {
         let (start, end) = (args.span(index - 1)?.end + 2, args.span(index + step - 1)?.end + 2);
-        Some(Item { slot: key_space.slot_of(args.get(index)?), encoded: Span { start, end } })
+        Some(Item { slot: slots.slot_of(args.get(index)?), encoded: Span { start, end } })
     });
     let (items, options) = (items.collect::<Option<Vec<_>>>()?, args.skip(end));
     let bytes: usize = options.iter().map(<[u8]>::len).sum();
@@ -105,7 +105,7 @@ mod tests {
     #[track_caller]
     fn check(kind: FanOutKind, line: &str, expected: [&str; 2]) {
         let (request, mut out) = (Request::words(line), Vec::new());
-        let keys = parse(KeySpace::Codis, kind, &request.args()).unwrap();
+        let keys = parse(routing::KeySpace::Codis.into(), kind, &request.args()).unwrap();
         let (parts, _) = keys.split(&request.frame, |place, _| place % 2, &mut out).unwrap();
         let seen: Vec<_> = parts.iter().map(|part| out[part.range.clone()].to_vec()).collect();
         assert_eq!(seen, expected.map(|line| Request::words(line).frame));

@@ -270,3 +270,22 @@ fn slots_are_those_of_the_key_space() {
     // With an empty tag, the whole key is hashed, so the pattern may read keys of any slot.
     assert!(matches!(plan("sort k by {}w_*"), Plan::Reject(Rejection::SortBy)));
 }
+
+#[test]
+fn placement_rules_decide_the_slots_of_all_kinds_of_requests() {
+    let rules = routing::placement::RuleSet::parse(["rq:*", "*@2"]).unwrap();
+    let placement = routing::placement::Placement::new(KeySpace::Codis, &rules.rules);
+    let table = CommandTable::load().unwrap();
+    let plan = |line| table.plan_in(&Request::words(line).args(), placement.of(0_u32)).plan;
+    let slot = slot_of(b"rq:");
+    for line in
+        ["RENAME rq:a rq:b", "MSET rq:a 1 rq:b 2", "SORT rq:a BY rq:w:* STORE rq:b", "MOVE rq:a 2"]
+    {
+        assert_eq!(plan(line), Plan::Forward { slot, access: Access::Write }, "{line}");
+    }
+    assert_eq!(plan("SPUBLISH rq:a x"), Plan::Publish { slot, kind: TopicKind::SlotChannel });
+    for line in ["RENAME rq:a b", "MOVE a 2", "COPY a a REPLACE DB 2"] {
+        assert_eq!(plan(line), Plan::Reject(Rejection::CrossSlot), "{line}");
+    }
+    assert_eq!(plan("SORT rq:a BY r*"), Plan::Reject(Rejection::SortBy));
+}

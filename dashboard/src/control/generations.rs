@@ -22,6 +22,7 @@ use admin_api::generation::{Announcement, Generation};
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
+use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use slog::warn;
 use tokio::task::JoinSet;
@@ -47,6 +48,8 @@ pub(crate) struct ProxyTable {
     pub(crate) generation: Generation,
     pub(crate) is_online: bool,
     pub(crate) sentinels: Vec<String>,
+    #[serde(default)]
+    pub(crate) placement: RuleSet,
     /// Empty if they are unknown.
     pub(crate) slots: Vec<SlotForm>,
 }
@@ -54,7 +57,16 @@ pub(crate) struct ProxyTable {
 impl ProxyTable {
     pub(crate) fn new(proxy: &Proxy, stats: &Stats, slots: Vec<SlotForm>) -> Self {
         let (generation, sentinels) = (generation_of(stats), stats.sentinels.servers.clone());
-        Self { proxy: proxy.clone(), generation, is_online: stats.online, sentinels, slots }
+        let placement =
+            stats.registration.as_ref().map(|it| it.placement.clone()).unwrap_or_default();
+        Self {
+            proxy: proxy.clone(),
+            generation,
+            is_online: stats.online,
+            sentinels,
+            placement,
+            slots,
+        }
     }
 
     pub(crate) fn has_slots(&self) -> bool {
@@ -198,7 +210,6 @@ impl Control {
         self.write_or_resign(self.store.supersede(&changes, accepted, &obsolete)).await?;
         self.standing.is_replaced.set(true);
         self.standing.newer.borrow_mut().retain(|_, table| !generations.includes(table.generation));
-        self.announce();
         self.apply(&changes);
         Ok(())
     }
@@ -256,9 +267,14 @@ impl Control {
         self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await
     }
 
-    /// Lets all later updates have the generation of the store.
+    /// Lets all later updates have the generation of the store, and the placement rules.
     pub(super) fn announce(&self) {
         let dashboard = self.settings.model.admin_addr.clone();
-        self.proxies.announce(Announcement { dashboard, generations: self.store.generations() });
+        let placement = Some(self.read(|product| product.placement().clone()));
+        self.proxies.announce(Announcement {
+            dashboard,
+            generations: self.store.generations(),
+            placement,
+        });
     }
 }

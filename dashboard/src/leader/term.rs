@@ -89,6 +89,7 @@ impl Leader {
             // INVARIANT G-2: an outdated leader only observes.
             return Ok(leader);
         }
+        crate::orders::placement::begin(&control).await;
         control.spawn(Rc::clone(&leader.migrations).run(Rc::clone(&control)));
         control.spawn(replication::run(Rc::clone(&control)));
         let observer = || Rc::clone(&leader.observer);

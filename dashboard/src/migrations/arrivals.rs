@@ -32,7 +32,9 @@ pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferCo
     let credentials = control.servers.credentials().clone();
     let (low, high) = (source.min(target), source.max(target));
     TransferContext {
-        key_space: KEY_SPACE,
+        placement: control.read(|product| {
+            routing::placement::Placement::new(KEY_SPACE, &product.placement().rules)
+        }),
         credentials_of: Rc::new(move |_| credentials.clone()),
         // The same for every leader and both directions: a new transfer ends the connections of an old one.
         name: format!("keyway-dashboard-{product_name}-{low}-{high}"),

@@ -74,6 +74,10 @@ pub(crate) async fn check(
     let moved = transfers.iter().filter(|one| !one.is_copy());
     codis_proxies::check_sources(control, moved.map(|one| &one.request().source)).await?;
     let reports = ask_readiness(control).await;
+    guard::check(
+        consent,
+        crate::orders::placement::risk_of_growth(control, slots.len(), &reports).await,
+    )?;
     if let Ok(Err(TransferError::Unfit { text })) =
         timeout(CHECK_TIMEOUT, check_request(&transfers, &reports)).await
     {

@@ -1,5 +1,7 @@
 //! The requests of operators, and their results. `orders.rs` executes them.
 
+use admin_api::placement::PlacementAdvice;
+use routing::placement::PlacementRule;
 use serde::{Deserialize, Serialize};
 
 use crate::product::{RebalancePlan, Share};
@@ -104,6 +106,17 @@ pub enum Order {
         #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
         allow: Allowed,
     },
+    /// Changes the placement rules, unless that would hide keys.
+    ChangePlacement {
+        #[serde(default)]
+        add: Vec<PlacementRule>,
+        #[serde(default)]
+        remove: Vec<PlacementRule>,
+        #[serde(default)]
+        before: Option<PlacementRule>,
+    },
+    /// Returns the rules that the clients of all proxies need. Changes nothing.
+    SuggestPlacement,
     /// Adds Sentinels, which monitor all groups from then on.
     AddSentinels { addrs: Vec<String> },
     /// Removes a Sentinel. With `is_forced`, also if it does not answer.
@@ -161,7 +174,7 @@ impl Order {
 }
 
 /// The result of an order.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub enum OrderResult {
     /// It was executed.
     Done,
@@ -169,6 +182,8 @@ pub enum OrderResult {
     Plan(RebalancePlan),
     /// A message for the operator.
     Text(String),
+    /// Suggested placement rules.
+    Advice(PlacementAdvice),
 }
 
 /// The risks that an operator accepts for a migration.

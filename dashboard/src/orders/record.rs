@@ -25,6 +25,7 @@ impl Record {
     pub(super) fn begin(control: &Control, migrations: &Migrations, order: &Order) -> Option<Self> {
         if let Order::Rebalance { is_confirmed: false, .. }
         | Order::CheckMigrations { .. }
+        | Order::SuggestPlacement
         | Order::Backup = order
         {
             return None;

@@ -65,6 +65,14 @@ impl fmt::Display for Order {
             Self::RemoveSentinel { addr, .. } => write!(f, "remove the Sentinel {addr}"),
             Self::ResyncSentinels => write!(f, "configure all Sentinels"),
             Self::SignOffProxy { addr } => write!(f, "sign off the proxy {addr}"),
+            Self::ChangePlacement { add, remove, .. } => {
+                let changes = [("add", add), ("remove", remove)].into_iter();
+                let texts = changes.flat_map(|(verb, rules)| {
+                    rules.iter().map(move |rule| format!("{verb} `{rule}`"))
+                });
+                write!(f, "change the placement rules: {}", Vec::from_iter(texts).join(", "))
+            }
+            Self::SuggestPlacement => write!(f, "suggest placement rules"),
             Self::Backup => write!(f, "save a backup"),
             Self::Restore { .. } => write!(f, "restore a backup"),
             Self::Recover { keeps_product: false } => write!(f, "take the state from the proxies"),

@@ -118,6 +118,9 @@ impl Product {
     /// INVARIANT D-1.
     fn idle_slot(&self, id: u16) -> Result<&Slot, Refusal> {
         let slot = self.slot(id)?;
+        if self.placement.next.is_some() {
+            return Err(Refusal::new("the placement rules are being changed: try again"));
+        }
         if slot.action.state == ActionState::Nothing {
             return Ok(slot);
         }

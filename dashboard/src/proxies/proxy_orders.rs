@@ -151,6 +151,11 @@ pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
             let text =
                 |text| Problem::new("file", format!("the proxy {}: {text}", proxy.admin_addr));
             problems.extend(stats.into_iter().flat_map(|stats| &stats.problems).map(text));
+            let misplaced =
+                stats.and_then(|stats| stats.registration.as_ref()?.placement_problem.as_ref());
+            problems.extend(misplaced.map(|text| {
+                Problem::new("placement", format!("the proxy {}: {text}", proxy.admin_addr))
+            }));
         }
     });
     problems
@@ -196,6 +201,9 @@ pub(crate) async fn execute(
 pub(crate) async fn bring_online(control: &Control, proxy: &Proxy) -> Result<(), String> {
     let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
     control.fill_proxy(proxy).await.map_err(failed)?;
+    crate::orders::placement::check_proxy(control, proxy)
+        .await
+        .map_err(|refusal| refusal.to_string())?;
     control.enroll(proxy, true).await.map_err(failed)?;
     crate::proxies::expectations::send_first(control, proxy).await;
     codis_proxies::check_joining(control, proxy).await.map_err(|refusal| refusal.to_string())?;

@@ -7,13 +7,27 @@ use coordinator::CoordinatorError;
 use serde::{Deserialize, Serialize};
 
 use super::{Document, Store};
+use crate::product::ProductChange;
 
-/// The format that this version writes, and the newest one that it reads.
-const FORMAT: u64 = 1;
+/// The newest format that this version reads. Only a product with placement rules has it.
+const FORMAT: u64 = 2;
 
 #[derive(Serialize, Deserialize)]
 struct FormatNode {
     format: u64,
+}
+
+fn encoded(has_rules: bool) -> Vec<u8> {
+    serde_json::to_vec(&FormatNode { format: if has_rules { FORMAT } else { 1 } })
+        .unwrap_or_default()
+}
+
+/// The node after some changes, if they concern it.
+pub(super) fn after(changes: &[ProductChange]) -> Option<Vec<u8>> {
+    changes.iter().rev().find_map(|change| match change {
+        ProductChange::Placement(rules) => Some(encoded(!rules.is_empty())),
+        _ => None,
+    })
 }
 
 impl Store {
@@ -21,8 +35,7 @@ impl Store {
     pub(super) async fn check_format(&self) -> Result<(), CoordinatorError> {
         let data = self.load_document(Document::Format).await?;
         if data.is_empty() {
-            let data = serde_json::to_vec(&FormatNode { format: FORMAT }).unwrap_or_default();
-            return self.save_document(Document::Format, data).await;
+            return self.save_document(Document::Format, encoded(false)).await;
         }
         let path = self.document(Document::Format)?;
         match serde_json::from_slice(&data) {

@@ -18,25 +18,34 @@ const PROGRAM_DEADLINE: Duration = Duration::from_secs(60);
 const FEATURES: [&str; 7] =
     ["connection", "types", "pipeline", "transaction", "blocking", "large_values", "reconnect"];
 
-/// The folder with the installed libraries.
-fn folder() -> PathBuf {
+/// The folder in which the libraries for a folder of programs are installed.
+fn libraries(programs: &str) -> PathBuf {
     // target/<profile>/deps/<test> -> target/client-programs
     let test = std::env::current_exe().expect("find the test");
-    let folder = test.ancestors().nth(3).expect("the target folder").join("client-programs");
+    let name = if programs == "clients" { "client-programs" } else { programs };
+    let folder = test.ancestors().nth(3).expect("the target folder").join(name);
     assert!(folder.exists(), "run integration/clients/install, which creates {}", folder.display());
     folder
 }
 
 pub(crate) fn python(program: &str) -> Command {
-    let mut command = Command::new(folder().join("python/bin/python"));
-    command.arg(format!("{}/clients/{program}", env!("CARGO_MANIFEST_DIR")));
+    python_in("clients", program)
+}
+
+pub(crate) fn python_in(programs: &str, program: &str) -> Command {
+    let mut command = Command::new(libraries(programs).join("python/bin/python"));
+    command.arg("-B").arg(format!("{}/{programs}/{program}", env!("CARGO_MANIFEST_DIR")));
     command
 }
 
 pub(crate) fn node(program: &str) -> Command {
+    node_in("clients", program)
+}
+
+pub(crate) fn node_in(programs: &str, program: &str) -> Command {
     let mut command = Command::new("node");
     command.args(["--preserve-symlinks", "--preserve-symlinks-main"]);
-    command.arg(folder().join("node").join(program));
+    command.arg(libraries(programs).join("node").join(program));
     command
 }
 

@@ -12,14 +12,14 @@ fn run(scene: &Scene, line: &str) -> Output {
 }
 
 #[track_caller]
-fn printed(scene: &Scene, line: &str) -> String {
+pub(crate) fn printed(scene: &Scene, line: &str) -> String {
     let output = run(scene, line);
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[track_caller]
-fn check_refused(scene: &Scene, line: &str, reason: &str) {
+pub(crate) fn check_refused(scene: &Scene, line: &str, reason: &str) {
     let output = run(scene, line);
     let is_named = String::from_utf8_lossy(&output.stderr).contains(reason);
     assert!(is_named && output.status.code() == Some(1), "{line}: {output:?}");

@@ -25,6 +25,7 @@ mod moving_failovers;
 mod outages;
 mod page;
 mod page_states;
+mod placement;
 mod promotions;
 mod real_servers;
 mod restarts;

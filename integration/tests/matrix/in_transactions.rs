@@ -28,7 +28,8 @@ struct Difference {
 
 const DIFFERENCES: [Difference; 3] = [
     Difference {
-        error: "-CROSSSLOT Keys in request don't hash to the same slot\r\n",
+        error: "-CROSSSLOT Keys in request don't hash to the same slot: add placement rules, or set \
+                      cross_slot_transactions to split\r\n",
         reason: "a transaction runs on one server, which does not have all of these keys",
         with_one_server: false,
         is_expected: |command, request| {

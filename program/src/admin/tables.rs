@@ -80,6 +80,7 @@ fn commands(commands: &[CommandOps]) -> Vec<Vec<Cell>> {
 pub(crate) fn location(location: &KeyLocation, has_colours: bool) -> String {
     let KeyLocation { key, slot, state, primary, migrating_from, .. } = location;
     let mut rows = vec![line("key", key), line("slot", &slot.to_string()), line("state", state)];
+    rows.extend(location.rule.iter().map(|rule| line("rule", rule)));
     rows.extend(primary.iter().map(|addr| line("server", addr)));
     rows.extend(migrating_from.iter().map(|addr| line("migrating from", addr)));
     lay_out(&rows, has_colours)

@@ -8,6 +8,7 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use routing::BackendAddr;
 
+use super::placement::PlacementCommand;
 use super::product::ProductCommand;
 use super::values::{self, bytes, slots, word};
 
@@ -30,7 +31,7 @@ Examples:
 pub(crate) struct AdminArgs {
     /// Admin address of the proxy [default: from the configuration file, or 127.0.0.1:11080]
     ///
-    /// `slots move` and `slots adopt` accept several: the first proxy runs the move, the others take
+    /// `slots move`, `slots adopt` and `placement` accept several: the first proxy runs the move, the others take
     /// part in it. `slots forget` sends the request to all of them.
     #[arg(long, value_name = "ADDR", env = "KEYWAY_ADMIN", value_delimiter = ',', global = true, value_parser = values::proxy_url)]
     pub(crate) proxy: Vec<BackendAddr>,
@@ -103,11 +104,22 @@ pub(crate) enum AdminCommand {
     Find {
         /// The key
         key: std::ffi::OsString,
+        /// Its database, if placement rules depend on it
+        #[arg(long, value_name = "N")]
+        database: Option<u16>,
     },
     /// List the commands that would fail with several servers, and scripts
     ///
     /// The former work only because one server has all slots. Scripts can lose keys that they do not declare.
+    /// Also suggests placement rules. With --dashboard, it covers all proxies.
     Readiness,
+    /// Show, change or suggest the rules that keep keys on one server
+    ///
+    /// Without a dashboard, name every proxy that serves the slots. See docs/clients/frameworks.md.
+    Placement {
+        #[command(subcommand)]
+        command: PlacementCommand,
+    },
     /// Show the keys with the most requests
     Hotkeys {
         /// The number of keys
@@ -159,6 +171,7 @@ impl AdminCommand {
                         | SlotsCommand::Cancel { id: None }
                 )
             ),
+            Self::Readiness | Self::Placement { .. } => true,
             _ => false,
         }
     }

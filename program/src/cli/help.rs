@@ -9,7 +9,7 @@ const GENERAL_OPTIONS: &str = "General options";
 /// The headings and their commands.
 const TASKS: [(&str, &[&str]); 6] = [
     ("Look at a proxy", &["stats", "backends", "find", "hotkeys", "model", "ping"]),
-    ("Move slots, with or without a dashboard", &["slots", "readiness"]),
+    ("Move slots, with or without a dashboard", &["slots", "readiness", "placement"]),
     ("Control a proxy", &["fill", "start", "shutdown", "loglevel", "reset"]),
     (
         "Manage servers and proxies, with a dashboard",

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use admin_api::Model;
 use admin_api::servers::BackendReport;
-use admin_api::slots::{is_saved_file, parse_file, parse_request};
+use admin_api::slots::{is_saved_file, parse_file, parse_request, saved_rules};
 use anyhow::{Context as _, Result, anyhow, bail};
 use config::{Config, DashboardConfig, Secret};
 use routing::{BackendAddr, KeySpace};
@@ -13,10 +13,11 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::placement::{self, Owner};
 use super::product;
 use crate::admin::client::{Client, Proxy};
 use crate::admin::tables;
-use crate::cli::{AdminArgs, AdminCommand, SlotsCommand};
+use crate::cli::{AdminArgs, AdminCommand, PlacementCommand, SlotsCommand};
 use crate::output::{self, Failure};
 use crate::security::use_as_client;
 use crate::settings::{self, usage_error_of};
@@ -66,11 +67,17 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         (None, Some(config)) => config.admin_addr.clone(),
         (None, None) => Config::default().admin_addr,
     };
-    if let AdminCommand::Slots { command } = &args.command
-        && let Some(dashboard) = manager(args, config.as_ref(), &addr, command.as_ref()).await?
-    {
+    if let Some(dashboard) = manager(args, config.as_ref(), &addr).await? {
         let dashboard = product::Client::new(&dashboard, args.login.as_deref());
-        return product::slots::run(dashboard, command.as_ref(), args.json).await;
+        return match &args.command {
+            AdminCommand::Slots { command } => {
+                product::slots::run(dashboard, command.as_ref(), args.json).await
+            }
+            AdminCommand::Placement { command } => {
+                Ok(placement::run(&Owner::Dashboard(dashboard), command, args.json).await?)
+            }
+            _ => Ok(placement::readiness(dashboard, args.json).await?),
+        };
     }
     if args.dashboard.is_some() && args.proxy.is_empty() {
         let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
@@ -87,6 +94,15 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         let proxy = authenticate(&addr, args, config.as_ref()).await?;
         return super::slots::run(&proxy, args, command).await;
     }
+    if let AdminCommand::Placement { command } = &args.command {
+        let proxy = authenticate(&addr, args, config.as_ref()).await?;
+        return Ok(placement::run(
+            &Owner::Proxy(&proxy, super::slots::others(args)),
+            command,
+            args.json,
+        )
+        .await?);
+    }
     let text = if matches!(args.command, AdminCommand::Model) {
         let body = Client::new(&addr).model().await?;
         if args.json { body } else { shown(&args.command, &body, None, &addr, &[])? }
@@ -96,6 +112,10 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         match &args.command {
             AdminCommand::Backends if args.json => backends_of::<Value>(&body)?.to_string(),
             _ if args.json => body,
+            AdminCommand::Readiness => {
+                let offer = placement::offer(&proxy, Vec::new(), output::has_colours()).await;
+                shown(&args.command, &body, None, &addr, &[])? + &offer
+            }
             AdminCommand::Slots { .. } => {
                 let down = backends_down(&proxy).await;
                 shown(&args.command, &body, None, &addr, &down)?
@@ -112,12 +132,11 @@ fn dashboard_addr(args: &AdminArgs) -> Result<BackendAddr> {
     Ok(args.dashboard.clone().map_or_else(default, Ok)?)
 }
 
-/// The dashboard that executes a command for slots. `None`: the proxy at `addr` does.
+/// The dashboard that executes the command. `None`: the proxy at `addr` does.
 async fn manager(
     args: &AdminArgs,
     config: Option<&Config>,
     addr: &str,
-    command: Option<&SlotsCommand>,
 ) -> Result<Option<BackendAddr>> {
     if !args.command.may_be_for_dashboards() {
         return Ok(None);
@@ -133,8 +152,13 @@ async fn manager(
         let is_used = !is_named && dashboard.product().await.is_ok();
         return Ok(is_used.then_some(given));
     };
-    // A proxy shows its own slots.
-    let leader = if command.is_some() { super::slots::dashboard_of(&proxy).await } else { None };
+    let shows_own = matches!(
+        args.command,
+        AdminCommand::Slots { command: None }
+            | AdminCommand::Readiness
+            | AdminCommand::Placement { command: PlacementCommand::List }
+    );
+    let leader = if shows_own { None } else { super::slots::dashboard_of(&proxy).await };
     let Some(leader) = leader else { return Ok(None) };
     if args.dashboard.is_none() && args.login.is_none() {
         return Ok(Some(leader.parse()?));
@@ -158,11 +182,11 @@ fn check_proxies(args: &AdminArgs) -> Result<()> {
             command: Some(
                 SlotsCommand::Move(_) | SlotsCommand::Adopt | SlotsCommand::Forget { .. }
             )
-        }
+        } | AdminCommand::Placement { .. }
     );
     if args.proxy.len() > 1 && !accepts_several {
         bail!(
-            "several proxies given: only `slots move`, `slots adopt` and `slots forget` accept more \
+            "several proxies given: only `slots move`, `slots adopt`, `slots forget` and `placement` accept more \
              than one"
         );
     }
@@ -199,11 +223,14 @@ async fn request(
             let count = count.to_string();
             proxy.page("/keyway/hotkeys", &[("n", &count), ("window", window)]).await
         }
-        AdminCommand::Find { key } => {
+        AdminCommand::Find { key, database } => {
             let digits = key.as_encoded_bytes().iter().map(|byte| format!("{byte:02x}"));
             let digits = digits.collect::<Vec<_>>().concat();
             let parameter = key.to_str().map_or(("hex", digits.as_str()), |text| ("key", text));
-            proxy.page("/keyway/find", &[parameter]).await
+            let database = database.map(|number| number.to_string());
+            let query: Vec<_> =
+                database.iter().map(|it| ("database", it.as_str())).chain([parameter]).collect();
+            proxy.page("/keyway/find", &query).await
         }
         AdminCommand::Fill { .. } => {
             let body = slots.map(|file| file.bytes.clone()).unwrap_or_default();
@@ -217,7 +244,9 @@ async fn request(
         }
         AdminCommand::Reset => put(proxy, "stats/reset/{xauth}").await,
         // These have their own function.
-        AdminCommand::Product(_) => bail!("this command needs a dashboard"),
+        AdminCommand::Product(_) | AdminCommand::Placement { .. } => {
+            bail!("this command needs a dashboard")
+        }
     }
 }
 
@@ -283,7 +312,9 @@ fn shown(
         AdminCommand::Start => format!("{addr}: online"),
         AdminCommand::Shutdown => format!("{addr}: shutting down, finishing requests in flight"),
         AdminCommand::Loglevel { level } => format!("{addr}: log level set to {level}"),
-        AdminCommand::Reset | AdminCommand::Product(_) => format!("{addr}: statistics reset"),
+        AdminCommand::Reset | AdminCommand::Product(_) | AdminCommand::Placement { .. } => {
+            format!("{addr}: statistics reset")
+        }
     })
 }
 
@@ -314,6 +345,11 @@ impl SlotFile {
             return Err(anyhow!("{name} is larger than {SLOT_FILE_BYTES_MAX} bytes"));
         }
         if is_saved_file(&text) {
+            if !saved_rules(&text)?.is_empty() {
+                bail!(
+                    "{name} has placement rules, which `fill` does not set: start the proxy with `--fillslots` instead"
+                );
+            }
             // A request is an array.
             text = serde_json::to_string(&parse_file(&name, &text, KEY_SPACE)?)?;
         }

@@ -138,7 +138,7 @@ struct Started {
 }
 
 /// Fails if the move would end the time of a single server, and clients use commands that need it.
-async fn check_readiness(proxy: &Proxy, args: &MoveArgs) -> Result<()> {
+async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> Result<()> {
     // Older proxies have no such report.
     let Ok(body) = proxy.page(READINESS_PATH, &[]).await else { return Ok(()) };
     let mut report: ReadinessReport =
@@ -153,15 +153,16 @@ async fn check_readiness(proxy: &Proxy, args: &MoveArgs) -> Result<()> {
     if args.yes {
         return Ok(());
     }
+    show(&super::placement::offer(proxy, others.to_vec(), io::stderr().is_terminal()).await);
     bail!(
-        "these commands will fail, because their keys will be on several servers: change the keys \
-         (docs/clients/keys-and-slots.md), or add --yes to move the slots anyway"
+        "these commands will fail, because their keys will be on several servers: add placement rules \
+         (docs/clients/frameworks.md), or add --yes to move the slots anyway"
     )
 }
 
 async fn start(proxy: &Proxy, args: &AdminArgs, move_args: &MoveArgs) -> Result<(), Failure> {
-    check_readiness(proxy, move_args).await?;
     let others = others(args);
+    check_readiness(proxy, &others, move_args).await?;
     let send = async |accepted: Accepted| {
         let mut request = request(move_args, others.clone());
         request.options.allow_scripts = accepted.scripts;
@@ -221,7 +222,7 @@ pub(super) fn warn(text: &str) {
 }
 
 /// The other proxies that take part in a move.
-fn others(args: &AdminArgs) -> Vec<String> {
+pub(super) fn others(args: &AdminArgs) -> Vec<String> {
     args.proxy.iter().skip(1).map(ToString::to_string).collect()
 }
 

@@ -4,6 +4,7 @@
 //! |-------:|-----------------------------------------------------------------|
 //! |      1 | those without a number                                          |
 //! |      2 | also `Subscriber` and `Released`                                |
+//! |      3 | the slots may have placement rules                              |
 //!
 //! `Begin` has the newest format that the new process reads, and is itself in the oldest format that this process
 //! accepts. The old process answers in the newest format that both have. So both an upgrade and a rollback work, and
@@ -24,7 +25,7 @@ pub(super) struct NewerFormat(Format);
 
 impl Format {
     /// The newest one that this version reads and writes.
-    pub(super) const NEWEST: Self = Self(2);
+    pub(super) const NEWEST: Self = Self(3);
 
     /// The format for a process that reads at most this one.
     pub(super) fn common(self) -> Self {
@@ -33,6 +34,10 @@ impl Format {
 
     pub(super) fn has_subscribers(self) -> bool {
         self >= Self(2)
+    }
+
+    pub(super) fn has_rules(self) -> bool {
+        self >= Self(3)
     }
 
     /// Checks the field `format` of a message, whatever its other fields are.

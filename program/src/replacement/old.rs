@@ -167,7 +167,7 @@ impl Replaceable {
         let Received { message: Request::Take, .. } = next(link).await? else {
             bail!("unexpected message");
         };
-        let taken = self.freeze_and_wait(link, pid).await;
+        let taken = self.freeze_and_wait(link, pid, format).await;
         if !matches!(taken, Ok(true)) {
             self.thaw().await;
         } else if !self.shared.settings.config.cluster.is_empty() {
@@ -191,7 +191,12 @@ impl Replaceable {
 
     /// Ends the updates of slots and sends the table. Returns true when the new process serves clients, and
     /// false if it was refused.
-    async fn freeze_and_wait(&self, link: &mut Link, pid: i32) -> anyhow::Result<bool> {
+    async fn freeze_and_wait(
+        &self,
+        link: &mut Link,
+        pid: i32,
+        format: Format,
+    ) -> anyhow::Result<bool> {
         if let Some(mover) = &self.mover
             && let Err(error) = mover.send(SuspendMoves).await?
         {
@@ -202,6 +207,11 @@ impl Replaceable {
         let table = table.context("slots are still being updated: try again")??;
         if table.locks().iter().any(routing::SlotLock::is_open) {
             let text = "a slot migration has locked slots: try again in a few seconds";
+            link.send(&Answer::Refused(text.to_owned()), b"", &[]).await?;
+            return Ok(false);
+        }
+        if !table.rules().is_empty() && !format.has_rules() {
+            let text = "the proxy has placement rules, which the new version does not know: remove them first";
             link.send(&Answer::Refused(text.to_owned()), b"", &[]).await?;
             return Ok(false);
         }

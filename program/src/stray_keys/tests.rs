@@ -1,3 +1,5 @@
+use routing::slot_of;
+
 use super::*;
 
 const ADMIN_ELSEWHERE: &str = "10.0.0.9:11080";
@@ -18,7 +20,7 @@ fn explained(actual: &[&str], given: &[&str], config: &Config) -> String {
         let server =
             servers.iter_mut().find(|server| Some(&server.addr) == owner.as_ref()).unwrap();
         server.keys += 1;
-        server.add(key.as_bytes(), &gets);
+        server.add(key.as_bytes(), slot_of(key.as_bytes()), &gets);
     }
     explain(&servers, &given, config)
 }
@@ -57,8 +59,8 @@ fn the_error_names_the_slot_file_for_other_distributions() {
     let table = SlotTable::spread(&["h:1".parse().unwrap(), "h:2".parse().unwrap()]).unwrap();
     let mut servers = ["h:1", "h:2"].map(|addr| Examined::new(addr.parse().unwrap(), 2));
     for server in &mut servers {
-        server.add(b"a", &table);
-        server.add(b"b", &table);
+        server.add(b"a", slot_of(b"a"), &table);
+        server.add(b"b", slot_of(b"b"), &table);
     }
     let text = explain(&servers, &primaries(&table), &Config::default());
     assert!(text.contains("\n  keyway proxy --fillslots slots.json\n"), "{text}");
@@ -80,6 +82,6 @@ fn every_present_server_gives_the_same_number_of_slots() {
 #[test]
 fn control_characters_in_keys_are_escaped() {
     let mut server = Examined::new("h:1".parse().unwrap(), 1);
-    server.add(b"a\n\x1b[1m", &SlotTable::offline());
+    server.add(b"a\n\x1b[1m", slot_of(b"a\n\x1b[1m"), &SlotTable::offline());
     assert_eq!((server.strays, server.example.as_str()), (1, "a\\n\\u{1b}[1m"));
 }

@@ -13,22 +13,17 @@
 
 use memchr::memchr;
 
-use super::KeySpace;
-use crate::SlotId;
-
-impl KeySpace {
-    /// The slot of the key that a keyspace notification is about. `None` for other messages.
-    #[must_use]
-    #[inline]
-    pub fn slot_of_notification(self, channel: &[u8], message: &[u8]) -> Option<SlotId> {
-        key_of(channel.strip_prefix(b"__")?, message).map(|key| self.slot_of(key))
-    }
+/// The database and the key that a keyspace notification is about. `None` for other messages.
+#[inline]
+pub(crate) fn notified_key<'m>(channel: &'m [u8], message: &'m [u8]) -> Option<(u32, &'m [u8])> {
+    let (kind, rest) = split(channel.strip_prefix(b"__")?, b'@')?;
+    let (digits, rest) =
+        rest.split_at(rest.iter().take_while(|byte| byte.is_ascii_digit()).count());
+    let add = |sum: u32, digit: &u8| sum.saturating_mul(10).saturating_add(u32::from(digit - b'0'));
+    Some((digits.iter().fold(0, add), key_of(kind, rest.strip_prefix(b"__:")?, message)?))
 }
 
-fn key_of<'m>(channel: &'m [u8], message: &'m [u8]) -> Option<&'m [u8]> {
-    let (kind, rest) = split(channel, b'@')?;
-    let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let rest = rest.get(digits..)?.strip_prefix(b"__:")?;
+fn key_of<'m>(kind: &[u8], rest: &'m [u8], message: &'m [u8]) -> Option<&'m [u8]> {
     match kind {
         b"keyspace" | b"subkeyspace" => Some(rest),
         b"keyevent" => Some(message),
@@ -54,14 +49,15 @@ mod tests {
 
     #[track_caller]
     fn check(channel: &str, message: &str, key: Option<&str>) {
-        let slot = KeySpace::Cluster.slot_of_notification(channel.as_bytes(), message.as_bytes());
-        assert_eq!(slot, key.map(|key| KeySpace::Cluster.slot_of(key.as_bytes())), "{channel}");
+        let found = notified_key(channel.as_bytes(), message.as_bytes());
+        assert_eq!(found.map(|(_, key)| key), key.map(str::as_bytes), "{channel}");
     }
 
     #[test]
     fn the_key_is_found_in_each_kind_of_notification() {
         check("__keyspace@0__:a__:b", "set", Some("a__:b"));
         check("__keyevent@15__:set", "a", Some("a"));
+        assert_eq!(notified_key(b"__keyevent@15__:set", b"a"), Some((15, &b"a"[..])));
         check("__subkeyspace@0__:a|b", "hset|2:f1", Some("a|b"));
         check("__subkeyevent@0__:hset", "4:a|:b|2:f1,2:f2", Some("a|:b"));
         check("__subkeyspaceitem@0__:a\nf\n1", "hset", Some("a"));

@@ -222,6 +222,7 @@ impl Site {
             let deps = MoverDependencies {
                 fleet: Rc::new(SimFleet { own: index, site: Rc::clone(self) }),
                 credentials_of: Rc::new(|_| Credentials::default()),
+                rules: Rc::new(Default::default),
                 name: format!("p{index}"),
                 log: log(),
             };

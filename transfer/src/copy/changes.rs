@@ -25,6 +25,11 @@ const WITHOUT_EFFECT: [&str; 5] = ["ping", "multi", "exec", "replconf", "script"
 
 static TABLE: LazyLock<Option<CommandTable>> = LazyLock::new(|| CommandTable::load().ok());
 
+/// The table of commands.
+pub(crate) fn command_table() -> Option<&'static CommandTable> {
+    TABLE.as_ref()
+}
+
 /// A framer for the requests that a server replicates.
 pub(super) fn framer() -> RequestFramer {
     let bytes_max = u32::MAX as usize;
@@ -37,14 +42,16 @@ pub(super) fn framer() -> RequestFramer {
 }
 
 /// False if a request certainly changes no key that moves.
-pub(super) fn may_concern(args: &Args<'_>, route: &Route) -> bool {
+pub(super) fn may_concern(database: u32, args: &Args<'_>, route: &Route) -> bool {
     if WITHOUT_EFFECT.iter().any(|name| args.is_word(0, name)) {
         return false;
     }
     match TABLE.as_ref().and_then(|table| table.replicated(args)) {
+        // They can write to another database, in which the key may have another slot.
+        Some((command, _)) if matches!(command.name(), "move" | "copy") => true,
         Some((command, keys)) if !keys.is_empty() && !command.runs_script() => {
             let mut written = keys.iter().filter(|key| key.is_written);
-            written.any(|key| args.get(key.index).and_then(|key| route(key)).is_some())
+            written.any(|key| args.get(key.index).and_then(|key| route(database, key)).is_some())
         }
         _ => true,
     }

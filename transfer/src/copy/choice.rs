@@ -38,6 +38,7 @@ impl KeyTransfer {
         let (mut source, mut target) = self.connect_both().await?;
         check_roles(&mut source, &mut target).await?;
         if choice == MethodChoice::Auto
+            && !self.context.placement.has_rules()
             && is_codis(&mut source).await?
             && is_codis(&mut target).await?
         {

@@ -311,7 +311,8 @@ impl FeedReader {
             }));
         }
         let database = database.unwrap_or(0);
-        Ok(may_concern(&args, &self.route).then_some(CopyRecord::Change { database, request }))
+        Ok(may_concern(database, &args, &self.route)
+            .then_some(CopyRecord::Change { database, request }))
     }
 
     async fn send(&self, socket: &mut Socket, bytes: &[u8]) -> Result<(), TransferError> {

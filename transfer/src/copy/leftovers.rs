@@ -42,8 +42,9 @@ pub(crate) async fn fence(
 ) -> Result<(), ServerError> {
     conn.fence_if(|name| {
         let other = name.strip_prefix(NAME_PREFIX).and_then(|rest| rest.split_once(':'));
-        let other =
-            other.and_then(|(_, other)| SlotSet::parse(other, transfer.context.key_space).ok());
+        let other = other.and_then(|(_, other)| {
+            SlotSet::parse(other, transfer.context.placement.key_space()).ok()
+        });
         other.is_some_and(|other| other.iter().any(|slot| slots.contains(slot)))
     })
     .await
@@ -117,7 +118,7 @@ impl Leftovers {
         for database in self.conn.databases().await? {
             self.conn.select(database).await?;
             let (mut scan, mut questions) =
-                (Scan::new(self.transfer.context.key_space), Questions::new("EXISTS"));
+                (Scan::new(&self.transfer.context.placement), Questions::new("EXISTS"));
             let sampled_max = sampled + SAMPLE_KEYS;
             while !scan.is_over() && sampled < sampled_max {
                 for key in scan.next_of(&mut self.conn, slots).await? {
@@ -168,7 +169,7 @@ impl Leftovers {
         let mut deleted = 0;
         for database in self.conn.databases().await? {
             self.conn.select(database).await?;
-            let mut scan = Scan::new(self.transfer.context.key_space);
+            let mut scan = Scan::new(&self.transfer.context.placement);
             while !scan.is_over() {
                 let keys = scan.next_of(&mut self.conn, slots).await?;
                 self.conn.delete(&keys).await?;

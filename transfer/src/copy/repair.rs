@@ -162,7 +162,8 @@ impl SlotCopy {
 
     /// Gives a group the count that a reply of `XINFO GROUPS` has for it, if both servers count.
     fn rewrite_count(&mut self, key: &KeyId, group: &[u8], groups: &Value) {
-        let target = (self.replay.route)(&key.1).and_then(|(at, _)| self.replay.targets.get(at));
+        let target =
+            (self.replay.route)(key.0, &key.1).and_then(|(at, _)| self.replay.targets.get(at));
         let counts = target.is_some_and(|target| target.version.redis.0 >= 7);
         for info in groups.as_array().filter(|_| counts).unwrap_or_default() {
             let (pairs, _) = info.as_array().unwrap_or_default().as_chunks();

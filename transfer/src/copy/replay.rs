@@ -105,7 +105,7 @@ impl Replay {
 
     /// Selects a database on the target of a key.
     fn target_of(&mut self, database: u32, key: &[u8]) -> Option<(usize, &mut CopyTarget)> {
-        let (index, _) = (self.route)(key)?;
+        let (index, _) = (self.route)(database, key)?;
         let target = self.targets.get_mut(index)?;
         if target.conn.select_in(&mut target.requests, database) {
             self.awaited.push((index, Awaited::Select));
@@ -161,7 +161,7 @@ impl Replay {
         let Change { database, request, keys, effect, mut fields, growth } = change;
         let Some((first, _)) = keys.first().cloned() else { return };
         let checked = self.note_effect(&keys, &effect);
-        let target = |key: &KeyId| (self.route)(&key.1).map(|(index, _)| index);
+        let target = |key: &KeyId| (self.route)(key.0, &key.1).map(|(index, _)| index);
         let is_apart = keys.iter().any(|(key, _)| target(key) != target(&first));
         if is_apart || effect == Effect::Unknown || target(&first).is_none() {
             let awaited = AwaitedChange { keys, ..AwaitedChange::default() };
@@ -292,7 +292,7 @@ impl Replay {
             && (is_independent || !keys.iter().any(is_suspect));
         let field_ttls = replies.get(checks).and_then(Value::as_array).unwrap_or_default();
         for (key, _) in keys.into_iter().filter(|(_, is_written)| *is_written) {
-            if (self.route)(&key.1).is_none() {
+            if (self.route)(key.0, &key.1).is_none() {
                 continue;
             }
             if let Some(is_written) = self.watched.get_mut(&key) {

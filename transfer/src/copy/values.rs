@@ -107,8 +107,8 @@ fn piece<'a>(key: &'a KeyHeader, request: &'a [u8], end: Option<ValueEnd>) -> Co
 }
 
 impl Visitor for ValueWriter {
-    fn destination(&mut self, name: &[u8]) -> Option<RdbFormat> {
-        (self.route)(name).map(|(_, format)| format)
+    fn destination(&mut self, database: u32, name: &[u8]) -> Option<RdbFormat> {
+        (self.route)(database, name).map(|(_, format)| format)
     }
 
     fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>) {

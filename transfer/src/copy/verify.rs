@@ -87,7 +87,7 @@ impl SlotCopy {
             databases = self.source.conn.databases().await?;
         }
         for database in databases {
-            let mut scan = Scan::new(self.source.transfer.context.key_space);
+            let mut scan = Scan::new(&self.source.transfer.context.placement);
             while !scan.is_over() {
                 self.source.conn.select(database).await?;
                 let keys = scan.next_keys(&mut self.source.conn).await?;
@@ -120,7 +120,7 @@ impl SlotCopy {
     ) -> Result<(), TransferError> {
         let mut groups: BTreeMap<(usize, u32), Vec<Vec<u8>>> = BTreeMap::new();
         for (database, name) in keys {
-            if let Some((target, _)) = (self.replay.route)(&name) {
+            if let Some((target, _)) = (self.replay.route)(database, &name) {
                 groups.entry((target, database)).or_default().push(name);
             }
         }

@@ -28,7 +28,7 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 12] = [
+const FILES: [File; 13] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
@@ -41,6 +41,7 @@ const FILES: [File; 12] = [
     script!("group_dialogs.js"),
     script!("groups.js"),
     script!("notices.js"),
+    script!("placement.js"),
     script!("product.js"),
     script!("ranges.js"),
     script!("texts.js"),

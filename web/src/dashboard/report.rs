@@ -131,6 +131,11 @@ pub(super) fn report(
         offline: slots(&|slot| slot.group_id == 0),
         proxies: product.proxies().into_iter().map(|one| proxy(one, overview)).collect(),
         sentinels: product.sentinels().servers.iter().map(|one| sentinel(one, overview)).collect(),
+        placement: product.placement().clone(),
+        presets: routing::placement::PRESETS
+            .iter()
+            .map(|it| (it.name.to_owned(), it.rules().map(String::from).collect()))
+            .collect(),
         migrations: migrations.collect(),
         waiting: slots(&|slot| slot.action.state == ActionState::Pending && !is_copied(slot)),
         moving: slots(&|slot| slot.action.state != ActionState::Nothing),

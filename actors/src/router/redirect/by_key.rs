@@ -44,7 +44,11 @@ pub(super) fn send(router: &mut RouterActor, reply_to: &ReplyTo, refused: &Refus
     if now_ms < refused.since_ms + WAIT_MS && !stalled.contains_key(&request.slot) {
         return false;
     }
-    let keys = worker.with_args(&refused.frame, |args| worker.commands.by_key(args)).flatten();
+    let keys = worker
+        .with_args(&refused.frame, |args| {
+            worker.commands.by_key(args, routing::KeySpace::Cluster.into())
+        })
+        .flatten();
     let mut data = Vec::new();
     let keys = keys.filter(|keys| keys.keys() <= KEYS_SPLIT_MAX);
     let split = keys.and_then(|keys| keys.split(&refused.frame, |place, _| place, &mut data));

@@ -86,12 +86,7 @@ impl Layout {
         range.map_or(&NO_SERVERS, |(_, servers)| servers)
     }
 
-    /// Whether a key on this server belongs to one of its slots.
-    pub(crate) fn has_key(&self, server: &BackendAddr, key: &[u8]) -> bool {
-        self.of(self.key_space.slot_of(key)).contains(server)
-    }
-
-    /// Whether all keys on this server do.
+    /// Whether all keys on this server belong to its slots.
     pub(crate) fn has_all_slots(&self, server: &BackendAddr) -> bool {
         self.ranges.iter().all(|(_, servers)| servers.contains(server))
     }

@@ -63,7 +63,7 @@ struct Answer {
 pub(super) fn block(call: &mut Call<'_>) {
     let (request, format) = (Request::new(call), call.format);
     if call.command.name().starts_with("xread") {
-        call.report_untracked(&request.keys);
+        call.report_untracked(&request.keys.names);
     }
     let mut command = Blocking {
         servers: call.servers(),
@@ -94,7 +94,7 @@ impl Blocking {
             let started = Instant::now();
             let mut answer = self.attempt(&mut conn).await?;
             if !answer.is_unblocked
-                && let Some(node) = conn.importing_node(&answer.reply, &self.request.slots)
+                && let Some(node) = conn.importing_node(&answer.reply)
             {
                 conn = conn.follow_ask(node).await?;
                 answer = self.attempt(&mut conn).await?;
@@ -140,7 +140,7 @@ impl Blocking {
         tokio::select! {
             biased;
             () = self.interruption.requested(self.least_cause()) => Ok(None),
-            conn = open(&self.servers, &self.request.keys, &self.request.slots) => conn.map(Some),
+            conn = open(&self.servers, &self.request.keys) => conn.map(Some),
         }
     }
 

@@ -1,11 +1,13 @@
 //! Opens a dedicated connection to the server of the keys of a request, after they have moved there.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use command::Access;
 use routing::SlotId;
 
 use crate::message::client_error::RequestFailure;
-use crate::servers::{DedicatedConn, Reservation, Servers};
+use crate::servers::{DedicatedConn, RequestKeys, Reservation, Servers};
 
 /// How often the keys of a migrating slot are moved again because the slot has changed meanwhile.
 const ATTEMPTS_MAX: usize = 5;
@@ -13,45 +15,59 @@ const ATTEMPTS_MAX: usize = 5;
 /// See the module.
 pub(super) async fn open(
     servers: &Servers,
-    keys: &[Box<[u8]>],
-    slots: &[SlotId],
+    keys: &RequestKeys,
 ) -> Result<DedicatedConn, RequestFailure> {
-    let reservation = reserve(servers, keys, slots).await?;
-    servers.connect(reservation).await
+    servers.connect(reserve(servers, keys).await?).await
 }
 
 /// Reserves the server of these keys. If their slot migrates, they are moved to the target first.
 pub(super) async fn reserve(
     servers: &Servers,
-    keys: &[Box<[u8]>],
-    slots: &[SlotId],
+    keys: &RequestKeys,
 ) -> Result<Reservation, RequestFailure> {
-    let mut target = None;
+    reserve_each(servers, keys, false).await?.pop().ok_or(RequestFailure::SlotOffline)
+}
+
+/// The same with one reservation for each server, if the request `may_split`.
+pub(super) async fn reserve_each(
+    servers: &Servers,
+    keys: &RequestKeys,
+    may_split: bool,
+) -> Result<Vec<Reservation>, RequestFailure> {
+    let mut moved = Vec::new();
     for _ in 0..ATTEMPTS_MAX {
-        let reservation = servers.reserve(slots).await?;
-        if !reservation.is_migrating() || target.as_ref() == Some(reservation.server()) {
-            return Ok(reservation);
+        let reservations = servers.reserve_keys(keys, may_split).await?;
+        let targets: Vec<_> = reservations.iter().flat_map(Reservation::targets).collect();
+        if targets.iter().all(|target| moved.contains(target)) {
+            return Ok(reservations);
         }
-        target = Some(reservation.server().clone());
-        // ORDER: without the reservation, because the request waits if the slot changes.
-        drop(reservation);
-        move_keys(servers, keys, slots).await?;
+        moved = targets;
+        // ORDER: without the reservations, because the request waits if a slot changes.
+        drop(reservations);
+        move_keys(servers, keys).await?;
     }
     Err(RequestFailure::HeldTooLong)
 }
 
-/// Moves the keys of a migrating slot to its target: every request on a shared connection does so.
-pub(super) async fn move_keys(
-    servers: &Servers,
-    keys: &[Box<[u8]>],
-    slots: &[SlotId],
-) -> Result<(), RequestFailure> {
-    if keys.is_empty() {
+/// Moves the keys of migrating slots to their targets: every request on a shared connection does so.
+pub(super) async fn move_keys(servers: &Servers, keys: &RequestKeys) -> Result<(), RequestFailure> {
+    let mut by_slot: BTreeMap<SlotId, Vec<Box<[u8]>>> = BTreeMap::new();
+    for (slot, key) in servers.slots_of(keys).into_iter().zip(&keys.names) {
+        by_slot.entry(slot).or_default().push(key.clone());
+    }
+    let requests: Vec<_> =
+        by_slot.iter().map(|(slot, keys)| (*slot, with_keys(b"EXISTS", keys))).collect();
+    if requests.is_empty() {
         return Ok(());
     }
-    let slot = slots.first().copied().unwrap_or_default();
-    let answer = servers.forward(slot, Access::Write, with_keys(b"EXISTS", keys)).await;
-    if answer.starts_with(b":") { Ok(()) } else { Err(RequestFailure::MoveFailed) }
+    let answers = servers
+        .forward_each(Access::Write, requests.iter().map(|(slot, it)| (*slot, &it[..])))
+        .await;
+    if answers.iter().all(|it| it.starts_with(b":")) {
+        Ok(())
+    } else {
+        Err(RequestFailure::MoveFailed)
+    }
 }
 
 /// Whether a connection may be used for further keys. A node that imports a slot executes every request after ASKING,

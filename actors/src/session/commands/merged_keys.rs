@@ -23,7 +23,6 @@ mod streams;
 use bytes::Bytes;
 use command::Access;
 use resp::value::Value;
-use routing::KeySpace;
 
 use super::{Call, OnDisconnect, parse_integer};
 use crate::servers::Servers;
@@ -56,10 +55,9 @@ pub(super) fn merge(call: &mut Call<'_>) {
     let format = call.format;
     let args: Vec<Box<[u8]>> = call.args.iter().map(Box::from).collect();
     let name = call.command.name().to_owned();
-    let key_space = call.worker.commands.key_space();
     let keys = call.worker.commands.request_keys(call.args);
     let keys: Vec<Box<[u8]>> = keys.into_iter().map(Box::from).collect();
-    let mut source = Source { servers: call.servers(), key_space, bytes: 0 };
+    let mut source = Source { servers: call.servers(), bytes: 0 };
     call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();
         let mut reply = ReplyWriter::new(&mut encoded, format);
@@ -85,7 +83,6 @@ pub(super) fn merge(call: &mut Call<'_>) {
 /// Reads keys from their servers.
 struct Source {
     servers: Servers,
-    key_space: KeySpace,
     /// The size of all values so far.
     bytes: usize,
 }
@@ -98,7 +95,7 @@ impl Source {
         }
         let mut encoded = Vec::new();
         resp::encode::request(&mut encoded, request);
-        let slot = self.key_space.slot_of(key);
+        let slot = self.servers.slot_of(key);
         let reply = self.servers.forward(slot, Access::Read, Bytes::from(encoded)).await;
         self.bytes = self.bytes.saturating_add(reply.len());
         Ok(reply)
@@ -111,8 +108,7 @@ impl Source {
             if self.bytes > BYTES_MAX {
                 return Err(Failure::TooLarge);
             }
-            let some =
-                some.iter().map(|(key, request)| (self.key_space.slot_of(key), &request[..]));
+            let some = some.iter().map(|(key, request)| (self.servers.slot_of(key), &request[..]));
             let some = self.servers.forward_each(Access::Read, some).await;
             let bytes = some.iter().map(Bytes::len).sum();
             self.bytes = self.bytes.saturating_add(bytes);

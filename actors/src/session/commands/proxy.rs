@@ -49,7 +49,7 @@ fn write_findings(findings: &[Finding], reply: &mut ReplyWriter<'_>) {
 /// `PROXY SLOT key`: the slot of a key and its servers.
 fn slot(call: &mut Call<'_>) {
     let key = call.args.get(2).unwrap_or_default();
-    let slot = call.worker.commands.key_space().slot_of(key);
+    let slot = call.worker.current_slot_of(call.client.record.database.get(), key);
     call.ask(call.links.router.send(QueryTable), move |table, reply| {
         let assignment = table.assignment(slot);
         reply.map(4);
@@ -87,6 +87,8 @@ struct Explanation {
     command: String,
     handling: String,
     keys: Vec<(Vec<u8>, SlotId)>,
+    /// The keys that a placement rule concerns, with this rule.
+    rules: Vec<(Vec<u8>, String)>,
     /// The slots to whose servers the request is sent.
     slots: Vec<SlotId>,
     may_use_replicas: bool,
@@ -102,18 +104,23 @@ fn explain(call: &mut Call<'_>) {
 
 fn explanation(call: &Call<'_>, args: &Args<'_>) -> Explanation {
     let commands = &call.worker.commands;
-    let mut planned = commands.plan(args);
+    let placement = call.worker.servers.placement.borrow();
+    let slots = placement.of(call.client.record.database.get());
+    let mut planned = commands.plan_in(args, slots);
     let reason = Reason::of(&planned.plan);
     if call.worker.servers.has_one_server.get() {
-        planned = commands.plan_on_one_server(planned, args);
+        planned = commands.plan_on_one_server(planned, args, slots);
     }
-    let key_space = commands.key_space();
     let keys = commands.request_keys(args);
     // Commands that are not in the table have the name that the client has given.
     let given = || String::from_utf8_lossy(args.get(0).unwrap_or_default()).to_lowercase();
     let mut explained = Explanation {
         command: planned.command.map_or_else(given, |command| command.name().to_owned()),
-        keys: keys.iter().map(|key| (key.to_vec(), key_space.slot_of(key))).collect(),
+        keys: keys.iter().map(|key| (key.to_vec(), slots.current_slot_of(key))).collect(),
+        rules: keys
+            .iter()
+            .filter_map(|key| Some((key.to_vec(), slots.rule_of(key)?.to_string())))
+            .collect(),
         ..Explanation::default()
     };
     if let Some(reason) = reason {
@@ -165,7 +172,7 @@ fn explanation(call: &Call<'_>, args: &Args<'_>) -> Explanation {
 
 impl Explanation {
     fn write(&self, table: &SlotTable, reply: &mut ReplyWriter<'_>) {
-        reply.map(5);
+        reply.map(5 + usize::from(!self.rules.is_empty()));
         reply.bulk(b"command");
         reply.bulk(self.command.as_bytes());
         reply.bulk(b"handling");
@@ -191,6 +198,15 @@ impl Explanation {
         reply.array(warnings.len());
         for warning in warnings {
             reply.bulk(warning.as_bytes());
+        }
+        if !self.rules.is_empty() {
+            reply.bulk(b"rules");
+            reply.array(self.rules.len());
+            for (key, rule) in &self.rules {
+                reply.array(2);
+                reply.bulk(key);
+                reply.bulk(rule.as_bytes());
+            }
         }
     }
 

@@ -19,9 +19,9 @@ const WRONG_ARITY: &str = "ERR wrong number of arguments for 'SLOTSMAPPING' comm
 
 pub(super) fn hash_key(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     reply.array(call.args.len() - 1);
-    let key_space = call.worker.commands.key_space();
+    let database = call.client.record.database.get();
     for key in call.args.iter().skip(1) {
-        reply.integer(key_space.slot_of(key).number().into());
+        reply.integer(call.worker.current_slot_of(database, key).number().into());
     }
 }
 

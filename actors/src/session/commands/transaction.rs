@@ -11,7 +11,9 @@
 //! follows ASK.
 
 mod script;
+mod split;
 mod steps;
+mod watch;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,21 +22,22 @@ use bytes::Bytes;
 use net::ClientError;
 use net::client::within;
 use resp::value::Value;
-use routing::SlotId;
 
-use super::dedicated::{move_keys, open, reserve, serves, with_keys};
+use super::dedicated::{move_keys, open, reserve, reserve_each};
 use super::{Call, OnDisconnect};
 use crate::backend_conn::DISCARDED;
 use crate::message::client_error::{RequestFailure, text};
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
 use crate::session::entry::queueing::refusal_of_slot;
 use crate::session::reply_writer::ReplyWriter;
-use crate::session::transaction::{Queue, Watched, WatchedKeys};
+use crate::session::transaction::{Queue, Watched};
 use crate::subscribers::topic::Topic;
 use steps::{Changes, answer_step, insert_locals, run_first};
 
 pub(super) use script::script;
 pub(super) use steps::converted;
+use watch::cover;
+pub(super) use watch::watch;
 
 const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
@@ -77,119 +80,12 @@ fn update_primary_reads(call: &mut Call<'_>) {
     call.client.update_primary_reads(&call.worker.settings, call.worker.clock.now_ms());
 }
 
-pub(super) fn watch(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
-    if call.client.transaction.is_open() {
-        return reply.error("ERR WATCH inside MULTI is not allowed");
-    }
-    let (servers, format) = (call.servers(), call.format);
-    let key_space = call.worker.commands.key_space();
-    let keys: Vec<Box<[u8]>> = call.args.iter().skip(1).map(Box::from).collect();
-    let slots: Vec<SlotId> = keys.iter().map(|key| key_space.slot_of(key)).collect();
-    let watched = WatchedKeys::clone(&call.client.watched);
-    call.defer(OnDisconnect::Finish, async move {
-        let mut encoded = Vec::new();
-        let mut reply = ReplyWriter::new(&mut encoded, format);
-        match add_watched(&servers, &watched, &keys, slots).await {
-            Ok(answer) => reply.buffer().extend_from_slice(&answer),
-            Err(failure) => reply.error(failure.to_client(format.dialect)),
-        }
-        encoded
-    });
-}
-
-/// Watches keys, in addition to those that are watched already. If this fails, EXEC fails, too.
-async fn add_watched(
-    servers: &Servers,
-    watched: &WatchedKeys,
-    keys: &[Box<[u8]>],
-    mut slots: Vec<SlotId>,
-) -> Result<Bytes, RequestFailure> {
-    let is_first = matches!(*watched.borrow(), Watched::Nothing);
-    let mut conn = match watched.replace(Watched::Changed) {
-        Watched::Changed => return Ok(Bytes::from_static(b"+OK\r\n")),
-        Watched::Nothing => {
-            *watched.borrow_mut() = Watched::Nothing;
-            open(servers, keys, &slots).await?
-        }
-        Watched::Keys { conn, slots: old } => {
-            let Some(conn) = cover(servers, *conn, &old, keys, &slots).await? else {
-                return Ok(Bytes::from_static(b"+OK\r\n"));
-            };
-            slots.extend(old);
-            conn
-        }
-    };
-    let request = with_keys(b"WATCH", keys);
-    let watch = async |conn: &mut DedicatedConn| {
-        let answered = async {
-            conn.change_mode(servers.mode()).await?;
-            conn.send_asking().await?;
-            conn.send(&request).await?;
-            conn.read().await
-        };
-        within(servers.reply_timeout(), answered).await.map_err(|error| failed(&error))
-    };
-    let mut answer = watch(&mut conn).await?;
-    if is_first && let Some(node) = conn.importing_node(&answer, &slots) {
-        conn = conn.follow_ask(node).await?;
-        answer = watch(&mut conn).await?;
-    }
-    if servers.is_redirected(&answer).await {
-        // EXEC fails, so the client tries again.
-        *watched.borrow_mut() = Watched::Changed;
-        return Ok(Bytes::from_static(b"+OK\r\n"));
-    }
-    if answer.starts_with(b"-") {
-        return Ok(answer);
-    }
-    let recalled = conn.reservation.recalled(Recall::Finish);
-    *watched.borrow_mut() = Watched::Keys { conn: Box::new(conn), slots };
-    // Weak, because the keys contain the reservation for which the task waits.
-    let watched = Rc::downgrade(watched);
-    actix_rt::spawn(async move {
-        // False if the connection is not used any more.
-        if recalled.await
-            && let Some(watched) = watched.upgrade()
-            && matches!(*watched.borrow(), Watched::Keys { .. })
-        {
-            *watched.borrow_mut() = Watched::Changed;
-        }
-    });
-    Ok(answer)
-}
-
-/// Extends the reservation of a connection to more slots. `None` if the slots are changing, or the keys
-/// are on both nodes of a migration: the watched keys count as changed.
-async fn cover(
-    servers: &Servers,
-    mut conn: DedicatedConn,
-    old: &[SlotId],
-    keys: &[Box<[u8]>],
-    slots: &[SlotId],
-) -> Result<Option<DedicatedConn>, RequestFailure> {
-    if slots.iter().all(|slot| old.contains(slot)) {
-        return Ok(serves(servers, &conn, keys).await.then_some(conn));
-    }
-    let all: Vec<SlotId> = old.iter().chain(slots).copied().collect();
-    // The new reservation would wait for a change of the slots, which waits for the old one.
-    let recalled = conn.reservation.recalled(Recall::Finish);
-    let reservation = tokio::select! {
-        reservation = reserve(servers, keys, &all) => reservation?,
-        _ = recalled => return Ok(None),
-    };
-    if reservation.server() != conn.reservation.server() || conn.is_importing() {
-        return Err(RequestFailure::KeysApart);
-    }
-    // ORDER: the old reservation ends when the new one exists.
-    conn.reservation = reservation;
-    Ok(Some(conn))
-}
-
 pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let Some(mut queue) = call.client.transaction.take() else {
         return reply.error("ERR EXEC without MULTI");
     };
     let watched = call.client.watched.take();
+    note_keys(call, &watched, &queue);
     if queue.has_error {
         update_primary_reads(call);
         return match refusal_of_slot(call.worker, queue.slots.first()) {
@@ -205,7 +101,7 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     // CLIENT CACHING within a transaction concerns its requests.
     call.client.is_marked = false;
     if !is_tracked(&servers, &watched, &queue) {
-        call.report_untracked(&queue.keys);
+        call.report_untracked(&queue.keys.names);
     }
     let record = Rc::clone(&call.client.record);
     let (shared, codec) = (Arc::clone(&call.worker.shared), call.worker.value_codec.clone());
@@ -256,6 +152,31 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     });
 }
 
+/// Records the keys of a transaction if they are in several slots.
+fn note_keys(call: &Call<'_>, watched: &Watched, queue: &Queue) {
+    let (watched, is_elsewhere) = match watched {
+        Watched::Keys { conn, keys } => {
+            let slots = conn.reservation.slots();
+            (
+                &keys.names[..],
+                slots.iter().chain(&queue.slots).any(|slot| Some(slot) != slots.first()),
+            )
+        }
+        Watched::Nothing => (&[][..], false),
+        Watched::Changed => return,
+    };
+    if (is_elsewhere || queue.slots.len() > 1) && !queue.has_select() {
+        let keys = watched.iter().chain(&queue.keys.names).map(|key| &**key);
+        let mut readiness = call.worker.stats.readiness.borrow_mut();
+        readiness.key_uses.note(
+            "exec",
+            call.client.record.database.get(),
+            keys,
+            watched.is_empty(),
+        );
+    }
+}
+
 /// The result of EXEC.
 enum Outcome {
     /// A watched key has changed: nothing was executed.
@@ -269,12 +190,16 @@ fn is_tracked(servers: &Servers, watched: &Watched, queue: &Queue) -> bool {
     let has_room = queue.requests_len < usize::from(u16::MAX - 2);
     let is_simple =
         matches!(watched, Watched::Nothing) && queue.scripts.is_empty() && !queue.has_select();
-    servers.is_tracking() && is_simple && has_room && queue.script_user.is_none()
+    servers.is_tracking()
+        && is_simple
+        && has_room
+        && queue.script_user.is_none()
+        && !queue.may_split()
 }
 
 /// Executes the requests for the server on the connection on which it tracks the client.
 async fn execute_tracked(servers: &Servers, queue: &Queue) -> Result<Outcome, RequestFailure> {
-    let reservation = reserve(servers, &queue.keys, &queue.slots).await?;
+    let reservation = reserve(servers, &queue.keys).await?;
     let requests = Bytes::from([MULTI, &queue.requests, EXEC].concat());
     let len = u16::try_from(queue.requests_len + 2).unwrap_or(u16::MAX);
     let mut answers = servers.ask_on_tracking_conn(reservation.server(), &requests, len).await;
@@ -338,19 +263,18 @@ async fn execute(
     }
     let (conn, watches) = match watched {
         Watched::Changed => return Ok(Outcome::Changed),
-        Watched::Nothing => (open(servers, &queue.keys, &queue.slots).await?, false),
-        Watched::Keys { conn, slots } => {
-            match cover(servers, *conn, &slots, &queue.keys, &queue.slots).await? {
-                Some(conn) => (conn, true),
-                None => return Ok(Outcome::Changed),
-            }
-        }
+        Watched::Nothing if queue.may_split() => return execute_split(servers, queue).await,
+        Watched::Nothing => (open(servers, &queue.keys).await?, false),
+        Watched::Keys { conn, keys } => match cover(servers, *conn, &keys, &queue.keys).await? {
+            Some(conn) => (conn, true),
+            None => return Ok(Outcome::Changed),
+        },
     };
     if watches && conn.reservation.is_migrating() {
         // The request would wait for a change of the slot, which waits for the reservation.
         let recalled = conn.reservation.recalled(Recall::Finish);
         tokio::select! {
-            moved = move_keys(servers, &queue.keys, &queue.slots) => moved?,
+            moved = move_keys(servers, &queue.keys) => moved?,
             _ = recalled => return Ok(Outcome::Changed),
         }
     }
@@ -363,13 +287,42 @@ async fn execute(
         Some((conn, answer))
             if !watches
                 && !queue.has_select()
-                && let Some(node) = conn.importing_node(&answer, &queue.slots) =>
+                && let Some(node) = conn.importing_node(&answer) =>
         {
             transact(servers, conn.follow_ask(node).await?, false, queue).await?
         }
         executed => executed,
     };
-    let Some((mut conn, answer)) = executed else { return Ok(Outcome::Changed) };
+    Ok(finish(executed, queue))
+}
+
+/// Executes a transaction that may have keys on several servers.
+async fn execute_split(servers: &Servers, queue: &Queue) -> Result<Outcome, RequestFailure> {
+    // Each failed attempt closes the idle connections of a server.
+    let tries = servers.worker().servers.with_slots.borrow().len() + 1;
+    for _ in 0..tries {
+        let outcome = match <[_; 1]>::try_from(reserve_each(servers, &queue.keys, true).await?) {
+            Ok([only]) => {
+                let mut conn = servers.connect(only).await?;
+                match begun(servers, &mut conn, queue).await? {
+                    Some(answer) => {
+                        Some(finish(Some(run_queue(servers, conn, answer, queue).await?), queue))
+                    }
+                    None => None,
+                }
+            }
+            Err(several) => split::execute(servers, several, queue).await?,
+        };
+        if let Some(outcome) = outcome {
+            return Ok(outcome);
+        }
+    }
+    Err(RequestFailure::BackendDown)
+}
+
+/// Releases the connection of a transaction.
+fn finish(executed: Option<(DedicatedConn, Bytes)>, queue: &Queue) -> Outcome {
+    let Some((mut conn, answer)) = executed else { return Outcome::Changed };
     let is_converting = conn.is_converting();
     if let Some(database) = queue.selected_database(&answer) {
         conn.note_database(database);
@@ -379,9 +332,9 @@ async fn execute(
         conn.release();
     }
     if matches!(&answer[..], b"*-1\r\n" | b"_\r\n") {
-        return Ok(Outcome::Changed);
+        return Outcome::Changed;
     }
-    Ok(Outcome::Executed { answer, is_converting })
+    Outcome::Executed { answer, is_converting }
 }
 
 /// Sends MULTI and, if the server accepts it, the transaction. Returns the last reply; `None` if the server does not
@@ -393,34 +346,68 @@ async fn transact(
     queue: &Queue,
 ) -> Result<Option<(DedicatedConn, Bytes)>, RequestFailure> {
     let limit = servers.reply_timeout();
-    let begun = async |conn: &mut DedicatedConn| {
-        conn.change_mode(servers.mode()).await?;
-        servers.load_missing(conn, &queue.scripts).await?;
-        if let Some(user) = &queue.script_user
-            && let Err(reason) = user.log_in(conn).await?
-        {
-            return Ok(script::refusal(&reason));
-        }
-        conn.send_asking().await?;
-        conn.send(MULTI).await?;
-        conn.read().await
-    };
-    let answer = match within(limit, begun(&mut conn)).await {
+    let answer = match within(limit, begin(servers, &mut conn, queue)).await {
         Ok(answer) => answer,
         Err(_) if watches => return Ok(None),
         // The server has closed an idle connection.
         Err(_) => {
             // ORDER: a change of the slot may wait for the old reservation.
             drop(conn);
-            conn = open(servers, &queue.keys, &queue.slots).await?;
-            within(limit, begun(&mut conn)).await.map_err(|_| RequestFailure::BackendDown)?
+            conn = open(servers, &queue.keys).await?;
+            within(limit, begin(servers, &mut conn, queue))
+                .await
+                .map_err(|_| RequestFailure::BackendDown)?
         }
     };
-    if answer.starts_with(b"-") {
-        return Ok(Some((conn, answer)));
+    run_queue(servers, conn, answer, queue).await.map(Some)
+}
+
+/// Prepares a connection, and returns the reply to MULTI.
+async fn begin(
+    servers: &Servers,
+    conn: &mut DedicatedConn,
+    queue: &Queue,
+) -> Result<Bytes, ClientError> {
+    conn.change_mode(servers.mode()).await?;
+    servers.load_missing(conn, &queue.scripts).await?;
+    if let Some(user) = &queue.script_user
+        && let Err(reason) = user.log_in(conn).await?
+    {
+        return Ok(script::refusal(&reason));
     }
-    let executed = within(limit, execute_queue(&mut conn, queue)).await;
-    Ok(Some((conn, executed.map_err(|error| failed(&error))?)))
+    conn.send_asking().await?;
+    conn.send(MULTI).await?;
+    conn.read().await
+}
+
+/// The same within the time limit. `None`: the server has closed the connection, and the idle ones are closed, too.
+async fn begun(
+    servers: &Servers,
+    conn: &mut DedicatedConn,
+    queue: &Queue,
+) -> Result<Option<Bytes>, RequestFailure> {
+    match within(servers.reply_timeout(), begin(servers, conn, queue)).await {
+        Ok(answer) => Ok(Some(answer)),
+        Err(ClientError::Timeout(_)) => Err(RequestFailure::BackendDown),
+        Err(_) => {
+            servers.worker().servers.idle_conns.close_all(conn.server());
+            Ok(None)
+        }
+    }
+}
+
+/// Executes the requests, unless `begun`, the reply to MULTI, is an error. Returns the last reply.
+async fn run_queue(
+    servers: &Servers,
+    mut conn: DedicatedConn,
+    begun: Bytes,
+    queue: &Queue,
+) -> Result<(DedicatedConn, Bytes), RequestFailure> {
+    if begun.starts_with(b"-") {
+        return Ok((conn, begun));
+    }
+    let executed = within(servers.reply_timeout(), execute_queue(&mut conn, queue)).await;
+    Ok((conn, executed.map_err(|error| failed(&error))?))
 }
 
 /// Sends the requests of a transaction, and returns the reply to EXEC.

@@ -90,13 +90,14 @@ fn enter_series(
     let tag = Tag::forwarded(command, known.beginning.args(), wrapped(worker.clock.now_us()));
     let access = session.client.access(command.access(), worker.clock.now_ms());
     let reply = session.reply_sizes.expected(tag.may_be_large);
-    let (key_space, mut count) = (worker.commands.key_space(), 0);
+    let placement = worker.servers.placement.borrow();
+    let (slots, mut count) = (placement.of(session.client.record.database.get()), 0);
     let orders_reads = worker.servers.is_cluster && worker.settings.config.uses_cluster_replicas();
     loop {
         let (start, bytes) = (as_u32(position), as_u32(len));
         let args = Args::new(rest, spans);
         let key = args.get(known.key).unwrap_or_default();
-        let slot = key_space.slot_of(key);
+        let slot = slots.slot_of(key);
         if orders_reads && replica_reads::must_wait_for_slots(session, &[slot], command.access()) {
             break;
         }

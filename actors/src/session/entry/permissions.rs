@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use acl::{AclUser, PasswordHash};
 use command::{Args, Command, LocalCommand, Plan, Planned, TransactionCommand};
-use resp::request::{Framed, RequestFramer};
 use tokio::time::Instant;
 
 use super::{Outcome, Request, Stage, auditing};
@@ -254,11 +253,8 @@ fn for_each_queued(session: &SessionActor, mut visit: impl FnMut(&Args<'_>, Opti
             session.worker.with_args(frame, |args| visit(args, step.database));
         }
     }
-    let mut framer = RequestFramer::new(session.worker.settings.request_limits());
-    let (mut rest, mut spans, mut position) = (&queue.requests[..], Vec::new(), 0);
-    while let Ok(Framed::Request { len }) = framer.next(rest, &mut spans) {
-        visit(&Args::new(rest, &spans), queue.database_at(position));
-        (rest, position) = (rest.get(len..).unwrap_or_default(), position + 1);
+    for (position, request) in queue.each_request().enumerate() {
+        session.worker.with_args(request, |args| visit(args, queue.database_at(position)));
     }
 }
 

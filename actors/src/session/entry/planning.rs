@@ -64,19 +64,28 @@ fn plan_again<'t>(
     {
         return None;
     }
+    let placement = session.worker.servers.placement.borrow();
+    let slots = placement.of(session.client.next_database());
     if matches!(planned.plan, Plan::Reject(Refused { refusal: RefusalReason::Compression, .. }))
         && let Some((codec, value)) = session.worker.value_codec.as_ref().zip(compared_value(args))
         && codec.is_never_compressed(value)
     {
-        return Some((commands.plan_uncompressed(planned, args), None));
+        return Some((commands.plan_uncompressed(planned, args, slots), None));
     }
     let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
+    let is_merged = merges && commands.can_merge(&planned, args);
+    let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
+    if let Some((Reason::Keys, command)) = reason.zip(planned.command)
+        && session.client.is_allowed()
+    {
+        let (keys, mut readiness) =
+            (commands.request_keys(args), session.worker.stats.readiness.borrow_mut());
+        readiness.key_uses.note(command.name(), session.client.next_database(), keys, false);
+    }
     if !session.worker.servers.has_one_server.get() {
         return Some((if merges { commands.plan_merged(planned, args) } else { planned }, None));
     }
-    let is_merged = merges && commands.can_merge(&planned, args);
-    let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
-    Some((commands.plan_on_one_server(planned, args), reason))
+    Some((commands.plan_on_one_server(planned, args, slots), reason))
 }
 
 /// Records a request that would fail with several servers, unless the client may not send it.

@@ -3,7 +3,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use command::{Args, Command, CommandId, CommandTable, LocalCommand, Plan, Planned};
+use command::{Args, Command, CommandId, CommandTable, LocalCommand, Plan, Planned, Rejection};
+use config::CrossSlotTransactions;
 use routing::SlotId;
 
 use super::{Outcome, Request, Stage};
@@ -13,12 +14,15 @@ use crate::servers::Servers;
 use crate::session::commands::{OnDisconnect, after_invalidations};
 use crate::session::dialect_rules::{Databases, DialectRules};
 use crate::session::refused_transaction::TransactionReply;
-use crate::session::transaction::{QueueError, QueueLimits};
+use crate::session::transaction::{QueueError, QueueLimits, Watched};
 use crate::session::{SessionActor, hot_keys};
 use crate::stats::reject_reason::RejectReason;
 use crate::worker::Worker;
 
 const QUEUED: &[u8] = b"+QUEUED\r\n";
+
+const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: add placement rules, or set \
+                          cross_slot_transactions to split";
 
 /// Queues the requests between MULTI and EXEC.
 pub(super) struct TransactionQueue;
@@ -74,7 +78,13 @@ fn queue(
     args: &Args<'_>,
     frame: &[u8],
 ) {
+    let placement = session.worker.servers.placement.borrow().clone();
+    let slots = placement.of(session.client.next_database());
     let limits = QueueLimits {
+        slots,
+        splits: session.worker.settings.config.cross_slot_transactions
+            == CrossSlotTransactions::Split
+            && matches!(*session.client.watched.borrow(), Watched::Nothing),
         has_one_server: session.worker.servers.has_one_server.get(),
         databases: match DialectRules::of(commands.dialect()).databases {
             Databases::Many => session.worker.settings.databases(),
@@ -84,7 +94,7 @@ fn queue(
     };
     if session.worker.shared.busy_servers.is_any()
         && let keys = commands.request_keys(args)
-        && let slot = keys.first().map(|key| commands.key_space().slot_of(key))
+        && let slot = keys.first().map(|key| slots.slot_of(key))
         && let Some(refusal) = refusal_of_slot(&session.worker, slot.as_ref())
     {
         // Without the proxy, the client would get the same answer instead of QUEUED.
@@ -112,9 +122,11 @@ fn queue(
         };
         return session.reply_later(ticket, Box::pin(reply), OnDisconnect::Finish, Vec::new());
     }
+    let has_remedy = !session.worker.servers.is_cluster;
     session.reply(ticket, |reply| match queued {
         Ok(_) => reply.simple_string("QUEUED"),
         Err(QueueError::Text(text)) => reply.error(text),
+        Err(QueueError::Rejected(Rejection::CrossSlot)) if has_remedy => reply.error(CROSS_SLOT),
         Err(QueueError::Rejected(rejection)) => {
             rejection.encode_in(commands.dialect(), args, reply.buffer());
         }

@@ -21,7 +21,13 @@ fn queued(
         let args = Args::new(&frame, &spans);
         let planned = table.plan(&args);
         assert!(transaction.queues(&planned));
-        let limits = QueueLimits { has_one_server, databases: 16, bytes_max: 200 };
+        let limits = QueueLimits {
+            slots: table.key_space().into(),
+            splits: false,
+            has_one_server,
+            databases: 16,
+            bytes_max: 200,
+        };
         last = transaction.queue(&table, &planned, &args, &frame, limits);
     }
     (last, transaction.take().unwrap())

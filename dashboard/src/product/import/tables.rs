@@ -90,7 +90,7 @@ impl Product {
         Ok(new)
     }
 
-    /// The changes that give this product the groups, slots and Sentinels of another one.
+    /// The changes that give this product the groups, slots, Sentinels and rules of another one.
     pub(crate) fn changes_to(&self, new: &Self) -> Vec<ProductChange> {
         // ORDER: if only a part is stored, no slot has a group that does not exist.
         let groups = new.groups().filter(|group| self.group(group.id) != Some(group));
@@ -101,6 +101,10 @@ impl Product {
             .chain(slots.map(|(new, _)| ProductChange::Slot(new.clone())))
             .chain(removed.copied().map(ProductChange::RemoveGroup))
             .chain(sentinels.cloned().map(ProductChange::Sentinels))
+            .chain(
+                (new.placement != self.placement)
+                    .then(|| ProductChange::Placement(new.placement.clone())),
+            )
             .collect()
     }
 }

@@ -4,14 +4,15 @@
 
 use admin_api::generation::Generation;
 use coordinator::codis3::{ActionState, Group, PromotingState, Proxy, Sentinels, Slot, SyncState};
+use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::control::Control;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
 
-/// The format that this version writes, and the newest one that it reads.
-const FORMAT: u64 = 1;
+/// The newest format that this version reads. Only a backup with placement rules has it.
+const FORMAT: u64 = 2;
 
 /// See the module.
 #[derive(Serialize, Deserialize)]
@@ -24,6 +25,8 @@ pub(super) struct Backup {
     slots: Vec<Slot>,
     pub(super) proxies: Vec<Proxy>,
     sentinels: Vec<String>,
+    #[serde(default, skip_serializing_if = "RuleSet::is_empty")]
+    placement: RuleSet,
 }
 
 /// The backup of the current product, in JSON.
@@ -36,7 +39,8 @@ pub(super) fn write(control: &Control) -> Result<String, Refusal> {
         }
         let is_used = |slot: &&Slot| slot.group_id != 0 || slot.action.target_id != 0;
         Ok(Backup {
-            format: FORMAT,
+            format: if product.placement().rules.is_empty() { 1 } else { FORMAT },
+            placement: RuleSet::of(product.placement().rules.clone()),
             product_name: control.settings.model.product_name.clone(),
             generation: control.store.generations().current(),
             groups: product.groups().cloned().collect(),
@@ -52,7 +56,7 @@ impl Backup {
     pub(super) fn parse(json: Value) -> Result<Self, Refusal> {
         if let Some(format) = json.get("format").and_then(Value::as_u64).filter(|it| *it > FORMAT) {
             return Err(Refusal::new(format!(
-                "the backup has format {format}, but this version only reads format {FORMAT}: use a newer one"
+                "the backup has format {format}, but this version only reads formats up to {FORMAT}: use a newer one"
             )));
         }
         let backup: Self = serde_json::from_value(json).map_err(invalid)?;
@@ -76,7 +80,10 @@ impl Backup {
             .and_then(|()| self.add_slots(&mut product))
             .map_err(invalid)?;
         let sentinels = Sentinels { servers: self.sentinels.clone(), out_of_sync: true };
-        product.apply(&[ProductChange::Sentinels(sentinels)]);
+        product.apply(&[
+            ProductChange::Sentinels(sentinels),
+            ProductChange::Placement(self.placement.clone()),
+        ]);
         Ok(product)
     }
 

@@ -24,8 +24,8 @@ use crate::control::{Control, ProxyTable, all_slots, generation_of};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
-use crate::orders::new_servers;
 use crate::orders::order::Order;
+use crate::orders::{new_servers, placement};
 use crate::problems::{Problem, Remedy};
 use crate::product::{KEY_SPACE, Refusal};
 use crate::proxies::codis_proxies;
@@ -80,6 +80,7 @@ pub(crate) async fn add_proxy(
     }
     control.meet(&proxy, &stats).await?;
     codis_proxies::check_joining(control, &proxy).await?;
+    placement::check_proxy(control, &proxy).await?;
     let brought = brought_table(control, &proxy, &stats, consent).await;
     if let Err(DashboardError::Unconfirmed(risk)) = &brought {
         control.refused_proxies.note(&proxy.admin_addr, risk.clone());
@@ -150,7 +151,16 @@ async fn brought_table(
             let risk = format!("the proxy {addr} has other slots than the product, so {loss}");
             guard::require(consent, risk)?;
         }
+        let risk =
+            control.read(|product| placement::risk_of_rules(&table.placement, product.placement()));
+        guard::check(consent, risk.map(|risk| format!("on the proxy {addr}, {risk}")))?;
         return Ok(None);
+    }
+    if table.placement.next.is_some() {
+        return Err(Refusal::new(format!(
+            "a change of the placement rules of the proxy {addr} is not complete: repeat it"
+        ))
+        .into());
     }
     if table.slots.iter().any(|slot| slot.locked || !slot.migrate_from.is_empty()) {
         let risk = format!(

@@ -11,12 +11,14 @@ use std::time::Duration;
 use admin_api::SlotForm;
 use admin_api::generation::Generation;
 use coordinator::codis3::{ActionState, Proxy};
+use routing::placement::RuleSet;
 
 use super::backups::Backup;
 use super::tables;
 use crate::control::{Control, ProxyTable, all_slots};
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
+use crate::orders::placement::risk_of_rules;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,14 +38,15 @@ pub(super) async fn recover(
     let newer = || all.iter().filter(|table| !generations.includes(table.generation));
     if keeps_product {
         let slots = control.read(|product| product.all_forms(&Proxy::default()));
-        confirm_loss(control, newer(), &slots, consent).await?;
+        let rules = control.read(|product| product.placement().clone());
+        confirm_loss(control, newer(), (&slots, &rules), consent).await?;
         let text = "the proxies have the slots of this dashboard";
         return replace(control, &all, None, text, |_| Ok(Vec::new())).await;
     }
     let best = ProxyTable::best(newer());
     let best = best.ok_or_else(|| Refusal::new("no proxy with newer slots answers: try again"))?;
     let later = all.iter().filter(|table| table.generation > best.generation);
-    confirm_loss(control, later, &best.slots, consent).await?;
+    confirm_loss(control, later, (&best.slots, &best.placement), consent).await?;
     let groups = tables::groups_of(control, &best.slots, true).await?;
     let migrating = best.slots.iter().filter(|slot| !slot.migrate_from.is_empty()).count();
     let text = format!(
@@ -69,11 +72,17 @@ pub(super) async fn restore(
     // Other proxies have no clients, and older slots than the product.
     let is_in_use =
         |table: &&ProxyTable| table.is_online || !generations.includes(table.generation);
-    confirm_loss(control, all.iter().filter(is_in_use), &slots, consent).await?;
+    confirm_loss(control, all.iter().filter(is_in_use), (&slots, new.placement()), consent).await?;
     let is_current = control.may_act();
     let old = control.read(|product| product.all_forms(&Proxy::default()));
     if is_current && let Some(loss) = tables::hidden_keys(control, &old, &slots).await {
         guard::require(consent, format!("the product has other slots than the backup, so {loss}"))?;
+    }
+    if is_current && control.read(Product::has_assigned_slots) {
+        guard::check(
+            consent,
+            control.read(|product| risk_of_rules(product.placement(), new.placement())),
+        )?;
     }
     let plan = |product: &Product| {
         let is_busy = product.slots().iter().any(|slot| slot.action.state != ActionState::Nothing)
@@ -110,17 +119,23 @@ async fn read_tables(control: &Control, others: Vec<Proxy>) -> Vec<ProxyTable> {
     tables.into_values().collect()
 }
 
-/// Requires a confirmation if one of these proxies has other slots than `new`.
+/// Requires a confirmation if one of these proxies has other slots than `new`, or other rules.
 async fn confirm_loss(
     control: &Control,
     proxies: impl Iterator<Item = &ProxyTable>,
-    new: &[SlotForm],
+    (new, rules): (&[SlotForm], &RuleSet),
     consent: Consent,
 ) -> Result<(), DashboardError> {
     for table in proxies {
         if let Some(loss) = tables::hidden_keys(control, &table.slots, new).await {
             let addr = &table.proxy.admin_addr;
             return guard::require(consent, format!("the proxy {addr} has other slots, so {loss}"));
+        }
+        if let Some(risk) = risk_of_rules(&table.placement, rules).filter(|_| table.has_slots()) {
+            return guard::require(
+                consent,
+                format!("on the proxy {}, {risk}", table.proxy.admin_addr),
+            );
         }
     }
     Ok(())

@@ -116,6 +116,7 @@ pub(super) fn take_over(
     groups: &BTreeMap<u16, Vec<String>>,
 ) -> Result<Vec<ProductChange>, Refusal> {
     let mut new = product.with_table(&table.slots, groups)?;
+    new.apply(&[ProductChange::Placement(table.placement.clone())]);
     if !table.sentinels.is_empty() {
         let servers = table.sentinels.clone();
         new.apply(&[ProductChange::Sentinels(Sentinels { servers, out_of_sync: true })]);

@@ -133,6 +133,7 @@ impl Dashboard {
         };
         let settings = DashboardSettings {
             model,
+            placement: routing::placement::RuleSet::default(),
             files: net::watched::WatchedFiles::default(),
             proxy_password: Secret::new(PASSWORD),
             credentials: Credentials::default(),

@@ -6,7 +6,7 @@ use routing::BackendAddr;
 
 use super::Failure;
 use crate::message::client_error::RequestFailure;
-use crate::servers::slot_owners::Layout;
+use crate::servers::{ServerList, Servers};
 
 /// Keys of several servers.
 #[derive(Debug, Default)]
@@ -66,11 +66,17 @@ impl Elements {
     }
 
     /// Removes the keys of slots that their server does not serve.
-    pub(super) fn served_by(self, server: &BackendAddr, layout: &Layout) -> Self {
-        if layout.has_all_slots(server) {
+    pub(super) fn served_by(
+        self,
+        servers: &Servers,
+        list: &ServerList,
+        server: &BackendAddr,
+    ) -> Self {
+        if list.layout.has_all_slots(server) {
             return self;
         }
-        let is_served = |key: &&[u8]| text_of(key).is_some_and(|key| layout.has_key(server, key));
+        let is_served =
+            |key: &&[u8]| text_of(key).is_some_and(|key| servers.is_served(list, server, key));
         Self::of_strings(&self.strings().filter(is_served).collect::<Vec<_>>())
     }
 

@@ -155,7 +155,7 @@ async fn keys_of(
     // ORDER: a key that migrates after this is found on its source, any other one later.
     for group in [&list.sources, &list.primaries] {
         for (server, reply) in group.iter().zip(all_read(servers.ask_all(group, request).await)?) {
-            found.append(&Elements::of(&reply)?.served_by(server, &list.layout));
+            found.append(&Elements::of(&reply)?.served_by(servers, list, server));
         }
     }
     Ok(found)

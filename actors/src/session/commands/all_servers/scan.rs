@@ -141,7 +141,7 @@ async fn step(
             } else {
                 scan.read(servers, server, start, None).await?
             };
-            (page.keys.served_by(server, &list.layout), page.next)
+            (page.keys.served_by(servers, list, server), page.next)
         }
         // The server has no slots anymore, or the cursor is not from a proxy.
         None => (Elements::default(), 0),

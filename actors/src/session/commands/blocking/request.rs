@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use command::{Access, ReplyShape};
 use resp::value::Value;
-use routing::SlotId;
 use tokio::time::Instant;
 
-use crate::servers::Servers;
+use crate::servers::{RequestKeys, Servers};
 use crate::session::commands::Call;
 
 /// The shortest time limit. Zero means no limit, and Redis 7.0 rounds 0.001 down to it.
@@ -31,7 +30,7 @@ enum Unit {
 struct RelativeId {
     /// The index of the id.
     index: usize,
-    slot: SlotId,
+    key: Box<[u8]>,
     /// The encoded request for the last entry of the stream.
     query: Vec<u8>,
     /// The id of this entry, as soon as it is known.
@@ -41,8 +40,7 @@ struct RelativeId {
 /// See the module.
 pub(super) struct Request {
     args: Vec<Box<[u8]>>,
-    pub(super) keys: Vec<Box<[u8]>>,
-    pub(super) slots: Vec<SlotId>,
+    pub(super) keys: RequestKeys,
     /// The shape of its reply, for servers without RESP3.
     pub(super) shape: &'static ReplyShape,
     /// The index of the time limit.
@@ -60,10 +58,6 @@ impl Request {
         let (commands, name) = (&call.worker.commands, call.command.name());
         let args: Vec<Box<[u8]>> = call.args.iter().map(Box::from).collect();
         let keys = commands.request_keys(call.args);
-        let slot_of = |key: &[u8]| commands.key_space().slot_of(key);
-        let mut slots: Vec<SlotId> = keys.iter().map(|key| slot_of(key)).collect();
-        slots.sort_unstable();
-        slots.dedup();
         let has_fractions = call.worker.shared.is_redis_at_least(FRACTIONS_SINCE);
         let seconds = if has_fractions { Unit::Seconds } else { Unit::WholeSeconds };
         let (limit_index, unit) = match name {
@@ -81,13 +75,12 @@ impl Request {
             .map(|(index, key)| {
                 let mut query = Vec::new();
                 resp::encode::request(&mut query, &[b"XREVRANGE", key, b"+", b"-", b"COUNT", b"1"]);
-                RelativeId { index, slot: slot_of(key), query, last: None }
+                RelativeId { index, key: Box::from(*key), query, last: None }
             });
         Self {
             relative_ids: relative_ids.collect(),
             args,
-            keys: keys.into_iter().map(Box::from).collect(),
-            slots,
+            keys: keys.into_iter().collect(),
             shape: commands.reply_shape(call.args),
             limit_index,
             unit,
@@ -105,7 +98,7 @@ impl Request {
         if unknown.is_empty() {
             return;
         }
-        let queries = unknown.iter().map(|id| (id.slot, &id.query[..]));
+        let queries = unknown.iter().map(|id| (servers.slot_of(&id.key), &id.query[..]));
         let replies = servers.forward_each(Access::Write, queries).await;
         for (id, reply) in unknown.iter_mut().zip(replies) {
             id.last = last_id(&reply);

@@ -78,14 +78,14 @@ pub(super) fn debug(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
             "ERR this subcommand of DEBUG would create keys on the wrong servers; send it to a server",
         );
     }
-    let key_space = call.worker.commands.key_space();
+    let servers = call.servers();
     let keys_max = if target == Target::Key { 1 } else { usize::MAX };
-    let mut slots = call.args.iter().skip(2).take(keys_max).map(|key| key_space.slot_of(key));
+    let mut slots = call.args.iter().skip(2).take(keys_max).map(|key| servers.slot_of(key));
     let slot = slots.next().unwrap_or_default();
     if slots.any(|other| other != slot) {
         return command::Rejection::CrossSlot.encode(reply.buffer());
     }
-    let (servers, request) = (call.servers(), request(call));
+    let request = request(call);
     call.defer(OnDisconnect::Finish, async move {
         servers.forward(slot, Access::Write, request).await.to_vec()
     });

@@ -18,12 +18,9 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
     queue.scripts.extend(
         call.args.get(1).filter(|_| call.command.name().starts_with("evalsha")).map(Box::from),
     );
-    queue.keys = commands.request_keys(call.args).into_iter().map(Box::from).collect();
-    queue.slots = queue.keys.iter().map(|key| commands.key_space().slot_of(key)).collect();
-    queue.slots.sort_unstable();
-    queue.slots.dedup();
+    queue.keys = commands.request_keys(call.args).into_iter().collect();
     queue.script_user = call.client.script_user();
-    call.report_untracked(&queue.keys);
+    call.report_untracked(&queue.keys.names);
     let (servers, format) = (call.servers(), call.format);
     call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();

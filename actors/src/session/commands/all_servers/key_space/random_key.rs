@@ -56,7 +56,7 @@ async fn draw(servers: &Servers, list: &ServerList) -> Result<Option<Vec<u8>>, F
         let reply = servers.ask(server, &encoded(&[b"RANDOMKEY"])).await;
         let reply = all_read(vec![reply])?.pop().unwrap_or_default();
         match text_of(&reply) {
-            Some(key) if list.layout.has_key(server, key) => return Ok(Some(reply.to_vec())),
+            Some(key) if servers.is_served(list, server, key) => return Ok(Some(reply.to_vec())),
             Some(_) if draws < DRAWS_MAX => draws += 1,
             Some(_) => match search(servers, list, server).await? {
                 Some(key) => return Ok(Some(key)),
@@ -78,7 +78,7 @@ async fn search(
     let mut cursor = 0;
     for _ in 0..SCANS_MAX {
         let page = Scan::of_all().read(servers, server, cursor, Some(SCAN_COUNT)).await?;
-        let keys = page.keys.served_by(server, &list.layout);
+        let keys = page.keys.served_by(servers, list, server);
         let key = fastrand::choice(keys.strings().collect::<Vec<_>>());
         if key.is_some() || page.next == 0 {
             return Ok(key.map(<[u8]>::to_vec));

@@ -1,0 +1,64 @@
+//! New placement rules take effect on a worker. All slots are held meanwhile.
+//!
+//! Sessions compute the slots of requests, so those that wait have the slots of the old rules. They get new ones here.
+//! Requests on connections of their own compute their slots for each reservation.
+//!
+//! Invariant R-5: no request is sent with a slot of earlier rules.
+
+use command::{Args, Plan};
+use routing::placement::{KeySlots, RuleSet};
+
+use super::parking::Waiting;
+use super::{RouteRequest, RouterActor, take_batches};
+use crate::message::client_error::RequestFailure;
+use crate::worker::Worker;
+
+impl RouterActor {
+    /// Why a slot has no route.
+    #[cold]
+    pub(super) fn offline_failure(&self) -> RequestFailure {
+        if self.table.rules().next.is_some() {
+            RequestFailure::RulesChange
+        } else {
+            RequestFailure::SlotOffline
+        }
+    }
+
+    /// Called before the table is compiled.
+    pub(super) fn set_rules(&mut self, rules: &RuleSet) {
+        take_batches(self);
+        self.table.set_rules(rules.clone());
+        let (worker, placement) = (&self.worker, self.table.placement());
+        worker.servers.rule_changes.set(worker.servers.rule_changes.get() + 1);
+        if rules.next.is_none() {
+            worker.stats.readiness.borrow_mut().retain_apart(&worker.commands, &placement);
+        }
+        for (parked, frame, waiting) in self.parking.entries_mut() {
+            let slots = placement.of(parked.database);
+            worker.with_args(frame, |args| {
+                // Requests without keys are meant for the server of their slot, which stays the same.
+                let Some(first) = worker.commands.request_keys(args).first().copied() else {
+                    return;
+                };
+                match waiting {
+                    Waiting::Retry(request) => request.slot = slots.slot_of(first),
+                    Waiting::Request(request) => {
+                        request.slot = slots.slot_of(first);
+                        plan_again(worker, request, args, slots);
+                    }
+                }
+            });
+        }
+    }
+}
+
+fn plan_again(worker: &Worker, request: &mut RouteRequest, args: &Args<'_>, slots: KeySlots<'_>) {
+    let commands = &worker.commands;
+    // The router refuses a request that cannot be split, unless one server has all its keys.
+    request.fan_out =
+        match commands.plan_on_one_server(commands.plan_in(args, slots), args, slots).plan {
+            Plan::FanOut(keys) => Some(Box::new(keys)),
+            Plan::EvalSha { keys, .. } => keys,
+            _ => None,
+        };
+}

@@ -1,0 +1,24 @@
+//! Changes the placement rules of the slot table.
+
+use actix::prelude::*;
+use routing::placement::RuleSet;
+
+use super::{FillError, Filled, Order, TopologyActor};
+
+/// Sets the placement rules, on all workers or on none. The sender makes sure that they hide no key.
+#[derive(Message)]
+#[rtype(result = "Result<Filled, FillError>")]
+pub struct SetRules {
+    /// The rules.
+    pub rules: RuleSet,
+    /// Those of a dashboard are never refused: a new proxy gets them while slots migrate.
+    pub is_from_dashboard: bool,
+}
+
+impl Handler<SetRules> for TopologyActor {
+    type Result = ResponseFuture<Result<Filled, FillError>>;
+
+    fn handle(&mut self, set: SetRules, ctx: &mut Self::Context) -> Self::Result {
+        self.take(Order::Rules(set), ctx)
+    }
+}

@@ -1,0 +1,23 @@
+"""arq."""
+
+import asyncio
+
+from arq import create_pool, run_worker
+from arq.connections import RedisSettings
+from events import PORT, note, run
+
+
+async def job(_context, number, data):
+    note("done", number, data)
+
+
+def send(number, data):
+    # It returns None if its WATCH has failed, as it does when the slot gets another server.
+    attempts = (loop.run_until_complete(pool.enqueue_job("job", number, data)) for _ in range(3))
+    assert any(attempts)
+
+
+loop, settings = asyncio.new_event_loop(), RedisSettings("127.0.0.1", PORT)
+asyncio.set_event_loop(loop)
+pool = loop.run_until_complete(create_pool(settings))
+run(send, lambda: run_worker({"functions": [job], "redis_settings": settings}))

@@ -1,0 +1,242 @@
+//! Frameworks with their default settings work while their one server grows to three.
+//!
+//! The programs are in `integration/frameworks/`. `just frameworks` also runs the ignored tests.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use integration::ports::free_port;
+use integration::process::Process;
+use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
+use rustix::process::{Pid, Signal, kill_process_group};
+use tempfile::TempDir;
+
+use crate::placement::printed;
+use crate::programs::{node_in, python_in};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The keys that the test writes itself.
+const CACHE_KEYS: usize = 200;
+
+/// A sender, and a worker if there are jobs.
+struct Application {
+    processes: Vec<Process>,
+    dir: TempDir,
+}
+
+impl Application {
+    fn start(program: impl Fn() -> Command, roles: &[&str], port: u16) -> Self {
+        let dir = TempDir::new().expect("make a folder");
+        let output = File::create(dir.path().join("output")).expect("create a file");
+        let start = |role: &&str| {
+            let (mut command, output) =
+                (program(), || output.try_clone().expect("open the output"));
+            command.arg(role).env("PORT", port.to_string()).current_dir(dir.path());
+            Process::spawn(role, command.stdout(output()).stderr(output()).process_group(0))
+                .expect("start")
+        };
+        Self { processes: roles.iter().map(start).collect(), dir }
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.dir.path().join(name)).unwrap_or_default()
+    }
+
+    /// The complete lines of one kind, without their first word.
+    fn events(&self, kind: &str) -> BTreeSet<String> {
+        let text = self.read("events");
+        let lines = text
+            .split_inclusive('\n')
+            .filter_map(|line| line.strip_prefix(kind)?.strip_suffix('\n'));
+        lines.map(str::to_owned).collect()
+    }
+
+    /// Waits until some more jobs were sent and have run.
+    fn wait_for_progress(&mut self) {
+        let last = format!("{0} data-{0}", self.events("sent ").len() + 6);
+        wait_until("jobs run", PATIENCE, || {
+            let has_ended =
+                self.processes.iter_mut().any(|process| process.exit_status().is_some());
+            assert!(!has_ended, "{}", self.read("output"));
+            self.events("done ").contains(&last).then_some(()).ok_or_else(|| self.read("output"))
+        });
+    }
+
+    /// Stops the sender, and checks that each job runs with its data.
+    fn finish(&mut self) {
+        fs::write(self.dir.path().join("stop"), "").expect("create a file");
+        assert!(self.processes[0].wait_exit(PATIENCE).success(), "{}", self.read("output"));
+        let expected: BTreeSet<_> =
+            self.events("sent ").iter().map(|id| format!("{id} data-{id}")).collect();
+        wait_until("all jobs have run", PATIENCE, || {
+            let wrong: Vec<_> =
+                self.events("done ").symmetric_difference(&expected).cloned().collect();
+            if wrong.is_empty() { Ok(()) } else { Err(wrong) }
+        });
+        let output = self.read("output");
+        assert!(!output.contains("CROSSSLOT") && !output.contains("TRYAGAIN"), "{output}");
+    }
+}
+
+impl Drop for Application {
+    /// Some workers have child processes.
+    fn drop(&mut self) {
+        for process in &mut self.processes {
+            let group = process.id().try_into().ok().and_then(Pid::from_raw);
+            if let Some(group) = group.filter(|_| process.exit_status().is_none()) {
+                let _ = kill_process_group(group, Signal::KILL);
+            }
+        }
+    }
+}
+
+/// `advice` is a part of the suggestion. `spread` is a pattern of keys that all servers must have in the end.
+fn grow(program: impl Fn() -> Command, roles: &[&str], advice: &str, spread: &str) {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let (home, port) = (TempDir::new().expect("make a folder"), free_port());
+    let options =
+        KeywayProxy::options().over(&servers[..1]).state_dir(home.path()).ports(port, free_port());
+    let mut old = options.clone().start();
+    let mut client = old.client();
+    for number in 0..CACHE_KEYS {
+        assert_eq!(client.text(&["SET", &format!("cache:{number}"), "1"]), "+OK\r\n");
+    }
+    let mut application = Application::start(program, roles, port);
+    application.wait_for_progress();
+    let suggested = printed(&[&old], "placement suggest --apply");
+    assert!(suggested.contains(advice) && !suggested.contains("no rule was found"), "{suggested}");
+    application.wait_for_progress();
+    let proxy = options.config("cross_slot_transactions = \"split\"").argument("--replace").start();
+    assert!(old.wait_exit(DEADLINE).success());
+    // Each slot moves at least once.
+    for (slots, target) in [("0-511", 1), ("512-1023", 2), ("342-682", 0)] {
+        application.wait_for_progress();
+        printed(
+            &[&proxy],
+            &format!("slots move --slots {slots} --to {} --wait", servers[target].addr()),
+        );
+    }
+    application.wait_for_progress();
+    application.finish();
+    for number in 0..CACHE_KEYS {
+        assert_eq!(client.text(&["GET", &format!("cache:{number}")]), "$1\r\n1\r\n");
+    }
+    for server in &servers {
+        assert_ne!(server.client().text(&["KEYS", spread]), "*0\r\n");
+    }
+}
+
+const WITH_WORKER: &[&str] = &["send", "work"];
+const ALONE: &[&str] = &["send"];
+const NOTHING: &str = "need no further rule";
+
+fn python(program: &str) -> impl Fn() -> Command {
+    move || python_in("frameworks", program)
+}
+
+fn node(name: &str) -> impl Fn() -> Command {
+    move || {
+        let mut command = node_in("frameworks", "node_apps.mjs");
+        command.arg(name);
+        command
+    }
+}
+
+fn of_debian(interpreter: &str, program: &str) -> impl Fn() -> Command {
+    move || {
+        let mut command = Command::new(interpreter);
+        command.arg(format!("{}/frameworks/{program}", env!("CARGO_MANIFEST_DIR")));
+        command
+    }
+}
+
+#[test]
+fn bullmq() {
+    grow(node("bullmq"), WITH_WORKER, "BullMQ", "cache:*");
+}
+
+#[test]
+fn celery() {
+    grow(python("celery_jobs.py"), WITH_WORKER, "Celery", "cache:*");
+}
+
+#[test]
+fn django() {
+    grow(python("django_cache.py"), ALONE, "cross_slot_transactions", ":1:default:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn bull() {
+    grow(node("bull"), WITH_WORKER, "Bull ", "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn rq() {
+    grow(python("rq_jobs.py"), WITH_WORKER, "RQ", "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn arq() {
+    grow(python("arq_jobs.py"), WITH_WORKER, "arq:*", "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn dramatiq() {
+    grow(python("dramatiq_jobs.py"), WITH_WORKER, "Dramatiq", "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn sidekiq() {
+    grow(of_debian("ruby", "sidekiq_jobs.rb"), WITH_WORKER, "Sidekiq", "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn huey() {
+    grow(python("huey_jobs.py"), WITH_WORKER, NOTHING, "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn limits() {
+    grow(python("limits_counts.py"), ALONE, "LIMITS:", "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn redlock() {
+    grow(node("redlock"), ALONE, "locks:", "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn rate_limiter_flexible() {
+    grow(node("limiter"), ALONE, NOTHING, "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn express_session() {
+    grow(node("sessions"), ALONE, NOTHING, "sess:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn socket_io() {
+    grow(node("socketio"), ALONE, NOTHING, "cache:*");
+}
+
+#[test]
+#[ignore = "`just frameworks` runs it"]
+fn php_sessions() {
+    grow(of_debian("php", "sessions.php"), ALONE, NOTHING, "PHPREDIS_SESSION:*");
+}

@@ -1,0 +1,107 @@
+//! Placement rules with a dashboard.
+
+use integration::moves::keys;
+use integration::{Browser, KeywayDashboard, KeywayProxy, RedisServer};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::command_line::{check_refused, printed};
+use crate::scene::{PATIENCE, Scene, proxy_of};
+
+fn rules(dashboard: &KeywayDashboard) -> Value {
+    dashboard.product().expect("a leader")["placement"]["rules"].clone()
+}
+
+/// Requests that need a rule for the keys `rq:*`.
+fn work(proxy: &KeywayProxy) {
+    let mut client = proxy.client();
+    for job in 0..20 {
+        client.send(format!(
+            "MULTI\r\nHSET rq:job:{job} data 1\r\nSADD rq:queue:default {job}\r\nEXEC\r\n"
+        ));
+        client.read_replies(3);
+        assert!(client.read_reply().starts_with(b"*2\r\n"));
+    }
+}
+
+#[test]
+fn the_rules_for_all_proxies_are_offered_stored_and_restored() {
+    let mut scene = Scene::start(2, 1, 2);
+    let admin =
+        |scene: &Scene, line: &str| format!("--dashboard {} {line}", scene.dashboard.addr());
+    work(&scene.proxies[1]);
+    printed(&scene, &admin(&scene, "backup without.json"));
+    assert!(printed(&scene, &admin(&scene, "readiness")).contains("RQ"));
+    let line =
+        admin(&scene, &format!("slots move --slots 0-511 --to {} --wait", scene.servers[1].addr()));
+    check_refused(&scene, &line, "such as the rules `rq:*`");
+    printed(
+        &scene,
+        &format!("--proxy {} placement suggest --apply", scene.proxies[0].admin_addr()),
+    );
+    printed(&scene, &line);
+    scene.proxies.push(proxy_of(&scene.dashboard));
+    scene.proxies.iter().for_each(work);
+    assert_eq!(scene.servers.iter().map(keys).max(), Some(21));
+    check_refused(&scene, &admin(&scene, "placement remove rq:*"), "would not find");
+    check_refused(&scene, &admin(&scene, "restore without.json"), "--yes");
+    printed(&scene, &admin(&scene, "backup with.json"));
+
+    // A dashboard that has lost its store.
+    scene.dashboard.kill();
+    let dir = TempDir::new().expect("make a folder");
+    scene.dashboard = KeywayDashboard::in_directory(dir.path());
+    printed(&scene, &admin(&scene, "restore with.json"));
+    scene.dashboard.wait_product("it has the rules", PATIENCE, |it| {
+        it["placement"]["rules"] == json!(["rq:*"])
+    });
+    scene.dashboard.kill();
+    scene.dashboard = KeywayDashboard::in_directory(dir.path());
+    assert_eq!(rules(&scene.dashboard), json!(["rq:*"]));
+    work(&proxy_of(&scene.dashboard));
+    assert_eq!(scene.servers.iter().map(keys).sum::<u64>(), 21);
+}
+
+#[test]
+fn a_product_takes_over_the_rules_of_its_first_proxy_and_asks_before_it_replaces_others() {
+    let (scene, servers) = (Scene::start(0, 0, 0), [RedisServer::start(), RedisServer::start()]);
+    let start = |rule: &str| {
+        KeywayProxy::options().config(&format!("placement = '{rule}'")).over(&servers).start()
+    };
+    let (first, second) = (start("rq:*"), start("other:*"));
+    let add = |proxy: &KeywayProxy| json!({"order": "add_proxy", "addr": proxy.admin_addr().to_string(), "is_new": true});
+    scene.dashboard.expect(&add(&first));
+    assert_eq!(rules(&scene.dashboard), json!(["rq:*"]));
+    let refusal = scene.dashboard.order(&add(&second)).expect_err("a question");
+    assert!(refusal.contains("`other:*` would be replaced by `rq:*`"), "{refusal}");
+    scene.dashboard.confirm(&add(&second)).expect("it is added");
+    work(&second);
+}
+
+#[test]
+fn the_page_suggests_adds_and_removes_rules() {
+    let scene = Scene::start(1, 1, 1);
+    work(&scene.proxies[0]);
+    let mut browser = Browser::start();
+    browser.open(&format!("http://{}/", scene.dashboard.addr()));
+    browser.wait_for("the card", "return !document.getElementById('placement-card').hidden");
+    let confirm = "document.getElementById('dialog-confirm')";
+    let shows = |rules: &str| {
+        let shown = "[...document.querySelectorAll('#placement code')].map((it) => it.textContent).join(' ')";
+        format!("return !document.querySelector('dialog').open && {shown} === '{rules}'")
+    };
+    browser.run("document.querySelector('[data-action=suggest-rules]').click()");
+    browser
+        .wait_for("the suggestion", &format!("return {confirm}.textContent === 'Add these rules'"));
+    browser.run(&format!("{confirm}.click()"));
+    browser.wait_for("the rule", &shows("rq:*"));
+    browser.run("document.querySelector('[data-action=add-rules]').click()");
+    let fields = "const { rules, preset } = document.getElementById('form').elements";
+    browser
+        .run(&format!("{fields}; rules.value = '<b>*'; preset.value = 'arq'; {confirm}.click()"));
+    browser.wait_for("all rules", &shows("rq:* <b>* arq:*"));
+    browser.run(&format!(
+        "document.querySelector('[data-action=remove-rule]').click(); {confirm}.click()"
+    ));
+    browser.wait_for("the others", &shows("<b>* arq:*"));
+}

@@ -1,0 +1,110 @@
+//! `keyway admin placement` and `readiness`, for proxies with or without a dashboard.
+
+use admin_api::placement::{PLACEMENT_PATH, PlacementAdvice, PlacementReport, PlacementRequest};
+use anyhow::{Context as _, Result};
+use dashboard::Order;
+use routing::placement::{RuleEdit, RuleSet};
+use serde::de::DeserializeOwned;
+
+use super::product;
+use super::slots::{print, warn};
+use crate::admin::client::Proxy;
+use crate::admin::{placement, tables};
+use crate::cli::PlacementCommand;
+use crate::output::has_colours;
+
+/// The process that has the rules.
+pub(super) enum Owner<'a> {
+    Dashboard(product::Client<'a>),
+    /// With the admin addresses of the other proxies.
+    Proxy(&'a Proxy, Vec<String>),
+}
+
+impl Owner<'_> {
+    async fn rules(&self) -> Result<RuleSet> {
+        match self {
+            Self::Dashboard(dashboard) => Ok(dashboard.product().await?.placement),
+            Self::Proxy(proxy, _) => {
+                Ok(read::<PlacementReport>(&proxy.get(PLACEMENT_PATH).await?)?.placement)
+            }
+        }
+    }
+
+    pub(super) async fn advice(&self) -> Result<PlacementAdvice> {
+        read(&self.send(Order::SuggestPlacement, "suggest", RuleEdit::default()).await?)
+    }
+
+    async fn change(&self, edit: RuleEdit) -> Result<()> {
+        let RuleEdit { add, remove, before } = edit.clone();
+        self.send(Order::ChangePlacement { add, remove, before }, "change", edit).await.map(drop)
+    }
+
+    async fn send(&self, order: Order, action: &str, edit: RuleEdit) -> Result<String> {
+        match self {
+            Self::Dashboard(dashboard) => dashboard.order(&order).await,
+            Self::Proxy(proxy, others) => {
+                let body = serde_json::to_vec(&PlacementRequest { edit, proxies: others.clone() })?;
+                proxy.post(&format!("placement/{action}/{{xauth}}"), body, others).await
+            }
+        }
+    }
+}
+
+fn read<T: DeserializeOwned>(body: &str) -> Result<T> {
+    serde_json::from_str(body).context("read the response")
+}
+
+/// Runs a command.
+pub(super) async fn run(
+    owner: &Owner<'_>,
+    command: &PlacementCommand,
+    is_json: bool,
+) -> Result<()> {
+    match command {
+        PlacementCommand::List => {}
+        PlacementCommand::Add { rules, before } => {
+            owner
+                .change(RuleEdit { add: rules.all(), remove: Vec::new(), before: before.clone() })
+                .await?;
+        }
+        PlacementCommand::Remove { rules } => {
+            owner.change(RuleEdit { remove: rules.all(), ..RuleEdit::default() }).await?;
+        }
+        PlacementCommand::Suggest { apply } => {
+            let advice = owner.advice().await?;
+            advice.warnings.iter().for_each(|text| warn(text));
+            let add: Vec<_> = advice.rules.iter().map(|one| one.rule.clone()).collect();
+            let changed = match *apply && !add.is_empty() {
+                true => owner.change(RuleEdit { add, ..RuleEdit::default() }).await,
+                false => Ok(()),
+            };
+            let text = placement::advice(&advice, *apply && changed.is_ok(), has_colours());
+            print(&if is_json { serde_json::to_string(&advice)? } else { text })?;
+            return changed;
+        }
+    }
+    let rules = owner.rules().await?;
+    print(&if is_json { serde_json::to_string(&rules)? } else { placement::rules(&rules) })
+}
+
+/// `readiness` for all proxies of a dashboard.
+pub(super) async fn readiness(dashboard: product::Client<'_>, is_json: bool) -> Result<()> {
+    let advice = Owner::Dashboard(dashboard).advice().await?;
+    if is_json {
+        return print(&serde_json::to_string(&advice)?);
+    }
+    advice.warnings.iter().for_each(|text| warn(text));
+    let table = (!advice.commands.is_empty())
+        .then(|| tables::readiness_table(&advice.commands, has_colours()) + "\n");
+    print(&(table.unwrap_or_default() + &placement::advice(&advice, false, has_colours())))
+}
+
+/// The rules that the commands of some proxies need; empty if there are none, or if the proxies cannot have rules.
+pub(super) async fn offer(proxy: &Proxy, others: Vec<String>, has_colours: bool) -> String {
+    let Ok(advice) = Owner::Proxy(proxy, others).advice().await else { return String::new() };
+    advice.warnings.iter().for_each(|text| warn(text));
+    if advice.rules.is_empty() && !advice.needs_split {
+        return String::new();
+    }
+    format!("\n{}", placement::advice(&advice, false, has_colours))
+}

@@ -1,0 +1,329 @@
+//! Where keys lie: a key space, and rules that say which bytes of a key are hashed.
+//!
+//! ```text
+//! key, database ─► the first rule that matches ─► tag ─► hash ─► slot
+//!                  (no rule: the hash tag of the key, or the key)
+//! ```
+//!
+//! Rules change in two steps, so that no key is hidden. While the next rules are *pending*, keys that would get another
+//! server have the slot [`SlotId::UNPLACED`], and their requests fail. So if no such key exists afterwards, none can
+//! appear, and proxies with pending rules and with the next ones agree on all keys that they serve.
+//!
+//! Pure. Bounds: [`RULES_MAX`] rules with [`TEXT_BYTES_MAX`] bytes together.
+
+mod presets;
+mod rule;
+mod suggestion;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{KeySpace, SlotId};
+pub use presets::{PRESETS, Preset};
+pub use rule::{PlacementRule, RuleError, escaped};
+pub use suggestion::{KeyUse, SuggestedRule, Suggestion, shape_of, suggest};
+
+/// The most rules: each is a bit of a word.
+pub const RULES_MAX: usize = 64;
+
+/// The longest text of all rules. Each slot update contains it.
+pub const TEXT_BYTES_MAX: usize = 4096;
+
+/// The rules of a slot table, as they are stored and sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleSet {
+    /// Those in effect, in order.
+    pub rules: Vec<PlacementRule>,
+    /// Those that are pending.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next: Option<Vec<PlacementRule>>,
+}
+
+/// A change of rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleEdit {
+    /// Rules that exist already keep their place.
+    pub add: Vec<PlacementRule>,
+    /// Each must exist.
+    pub remove: Vec<PlacementRule>,
+    /// The new rules come before this one. Otherwise they come last, but before rules for all keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub before: Option<PlacementRule>,
+}
+
+impl RuleSet {
+    /// These rules, with none pending.
+    #[must_use]
+    pub fn of(rules: Vec<PlacementRule>) -> Self {
+        Self { rules, next: None }
+    }
+
+    /// The rules of a setting or a command line, in the same order. `preset:NAME` stands for those of a preset.
+    ///
+    /// # Errors
+    /// A rule is invalid, or they are too many.
+    pub fn parse<'t>(texts: impl IntoIterator<Item = &'t str>) -> Result<Self, RuleError> {
+        let mut rules = Vec::new();
+        for text in texts {
+            match text.strip_prefix("preset:") {
+                Some(name) => rules.extend(Preset::named(name)?.rules()),
+                None => rules.push(text.parse()?),
+            }
+        }
+        check_size(&rules)?;
+        Ok(Self::of(rules))
+    }
+
+    /// Whether all keys lie where their hash tags say.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty() && self.next.is_none()
+    }
+}
+
+impl RuleEdit {
+    /// The rules after the change.
+    ///
+    /// # Errors
+    /// A rule that it names does not exist, or there would be too many.
+    pub fn applied_to(&self, rules: &[PlacementRule]) -> Result<Vec<PlacementRule>, RuleError> {
+        let mut new = rules.to_vec();
+        let place_of = |rules: &[PlacementRule], rule: &PlacementRule| {
+            let place = rules.iter().position(|one| one == rule);
+            place.ok_or_else(|| RuleError::new(format!("there is no rule `{rule}`")))
+        };
+        for rule in &self.remove {
+            new.remove(place_of(&new, rule)?);
+        }
+        for rule in &self.add {
+            if !new.contains(rule) {
+                let is_wider = |one: &PlacementRule| one.width() > rule.width();
+                let place = match &self.before {
+                    Some(before) => place_of(&new, before)?,
+                    None => new.iter().position(is_wider).unwrap_or(new.len()),
+                };
+                new.insert(place, rule.clone());
+            }
+        }
+        check_size(&new)?;
+        Ok(new)
+    }
+}
+
+fn check_size(rules: &[PlacementRule]) -> Result<(), RuleError> {
+    let bytes: usize = rules.iter().map(|rule| rule.to_string().len()).sum();
+    if rules.len() > RULES_MAX || bytes > TEXT_BYTES_MAX {
+        let text = format!("there can be {RULES_MAX} rules, with {TEXT_BYTES_MAX} bytes together");
+        return Err(RuleError::new(text));
+    }
+    Ok(())
+}
+
+/// See the module. Clones share their rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Placement {
+    key_space: KeySpace,
+    /// `None` without rules.
+    ruled: Option<Arc<Ruled>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Ruled {
+    current: Matcher,
+    /// The pending rules, and a number for the server of each slot.
+    next: Option<(Matcher, Vec<usize>)>,
+}
+
+/// Finds the first rule for a key.
+#[derive(Debug, PartialEq, Eq)]
+struct Matcher {
+    rules: Vec<PlacementRule>,
+    /// For each first byte, a bit for each rule that may match. Most keys have none.
+    candidates: [u64; 256],
+}
+
+impl Matcher {
+    fn new(rules: &[PlacementRule]) -> Self {
+        let mut candidates = [0; 256];
+        for (index, rule) in rules.iter().take(RULES_MAX).enumerate() {
+            for (byte, bits) in (0..=u8::MAX).zip(&mut candidates) {
+                *bits |= u64::from(rule.may_begin_with(byte)) << index;
+            }
+        }
+        Self { rules: rules.to_vec(), candidates }
+    }
+
+    /// The rule, and the bytes that count.
+    #[inline]
+    fn find<'k>(
+        &'k self,
+        database: Option<u32>,
+        key: &'k [u8],
+    ) -> Option<(&'k PlacementRule, &'k [u8])> {
+        let first = usize::from(key.first().copied().unwrap_or_default());
+        let mut bits = self.candidates.get(first).copied().unwrap_or_default();
+        while bits != 0 {
+            let rule = self.rules.get(bits.trailing_zeros() as usize)?;
+            if let Some(tag) = rule.tag_of(database, key) {
+                return Some((rule, tag));
+            }
+            bits &= bits - 1;
+        }
+        None
+    }
+
+    #[inline]
+    fn slot_of(&self, key_space: KeySpace, database: Option<u32>, key: &[u8]) -> SlotId {
+        key_space.slot_of(self.find(database, key).map_or(key, |(_, tag)| tag))
+    }
+}
+
+impl Ruled {
+    #[inline(never)]
+    fn slot_of(&self, key_space: KeySpace, database: Option<u32>, key: &[u8]) -> SlotId {
+        let slot = self.current.slot_of(key_space, database, key);
+        let Some((next, servers)) = &self.next else { return slot };
+        let next = next.slot_of(key_space, database, key);
+        if servers.get(slot.index()) == servers.get(next.index()) { slot } else { SlotId::UNPLACED }
+    }
+}
+
+impl Placement {
+    /// A key space with rules.
+    #[must_use]
+    pub fn new(key_space: KeySpace, rules: &[PlacementRule]) -> Self {
+        let ruled = || Arc::new(Ruled { current: Matcher::new(rules), next: None });
+        Self { key_space, ruled: (!rules.is_empty()).then(ruled) }
+    }
+
+    /// The same with pending rules, if there are any. `servers` has a number for the server of each slot.
+    pub(crate) fn pending(
+        key_space: KeySpace,
+        set: &RuleSet,
+        servers: impl FnOnce() -> Vec<usize>,
+    ) -> Self {
+        let Some(next) = &set.next else { return Self::new(key_space, &set.rules) };
+        let (current, next) = (Matcher::new(&set.rules), Some((Matcher::new(next), servers())));
+        Self { key_space, ruled: Some(Arc::new(Ruled { current, next })) }
+    }
+
+    /// The number of slots and the hash function.
+    #[must_use]
+    pub fn key_space(&self) -> KeySpace {
+        self.key_space
+    }
+
+    /// Whether there are rules.
+    #[must_use]
+    pub fn has_rules(&self) -> bool {
+        self.ruled.is_some()
+    }
+
+    /// The slots of the keys of one database.
+    #[must_use]
+    #[inline]
+    pub fn of(&self, database: impl Into<u32>) -> KeySlots<'_> {
+        KeySlots {
+            key_space: self.key_space,
+            ruled: self.ruled.as_deref(),
+            database: database.into(),
+        }
+    }
+}
+
+/// The slots of the keys of one database.
+#[derive(Clone, Copy, Debug)]
+pub struct KeySlots<'p> {
+    key_space: KeySpace,
+    database: u32,
+    ruled: Option<&'p Ruled>,
+}
+
+impl From<KeySpace> for KeySlots<'_> {
+    /// Without rules.
+    fn from(key_space: KeySpace) -> Self {
+        Self { key_space, database: 0, ruled: None }
+    }
+}
+
+impl<'p> KeySlots<'p> {
+    /// The slot of a key.
+    #[must_use]
+    #[inline]
+    pub fn slot_of(self, key: &[u8]) -> SlotId {
+        match self.ruled {
+            None => self.key_space.slot_of(key),
+            Some(ruled) => ruled.slot_of(self.key_space, Some(self.database), key),
+        }
+    }
+
+    /// The slot in which a key lies, also if pending rules would move it.
+    #[must_use]
+    pub fn current_slot_of(self, key: &[u8]) -> SlotId {
+        match self.ruled {
+            None => self.key_space.slot_of(key),
+            Some(ruled) => ruled.current.slot_of(self.key_space, Some(self.database), key),
+        }
+    }
+
+    /// The slot of a channel, which belongs to no database. It has no data, so pending rules do not matter.
+    #[must_use]
+    pub fn slot_of_channel(self, channel: &[u8]) -> SlotId {
+        match self.ruled {
+            None => self.key_space.slot_of(channel),
+            Some(ruled) => ruled.current.slot_of(self.key_space, None, channel),
+        }
+    }
+
+    /// The slot of the key that a keyspace notification is about. `None` for other messages.
+    #[must_use]
+    #[inline]
+    pub fn slot_of_notification(self, channel: &[u8], message: &[u8]) -> Option<SlotId> {
+        let (database, key) = crate::key_space::notified_key(channel, message)?;
+        Some(self.in_database(database).current_slot_of(key))
+    }
+
+    /// The rule that decides the slot of a key.
+    #[must_use]
+    pub fn rule_of(self, key: &'p [u8]) -> Option<&'p PlacementRule> {
+        Some(self.ruled?.current.find(Some(self.database), key)?.0)
+    }
+
+    /// The slot of all keys that begin like this. `None`: it may depend on the rest.
+    #[must_use]
+    pub fn slot_of_beginning(self, beginning: &[u8]) -> Option<SlotId> {
+        let mut rules = self.ruled.iter().flat_map(|ruled| &ruled.current.rules);
+        let decided = match rules.find(|rule| rule.may_match_after(self.database, beginning)) {
+            Some(rule) if !rule.is_exception() => rule.is_decided_by(self.database, beginning),
+            Some(rule) if !rule.is_decided_by(self.database, beginning) => false,
+            // The hash tag is the part between the first `{` and the next `}`.
+            _ => self.key_space.hash_tag(beginning).is_some(),
+        };
+        decided.then(|| self.slot_of(beginning))
+    }
+
+    /// The same for another database.
+    #[must_use]
+    pub fn in_database(self, database: u32) -> Self {
+        Self { database, ..self }
+    }
+
+    /// Whether there are rules.
+    #[must_use]
+    #[inline]
+    pub fn has_rules(self) -> bool {
+        self.ruled.is_some()
+    }
+
+    /// The number of slots and the hash function.
+    #[must_use]
+    pub fn key_space(self) -> KeySpace {
+        self.key_space
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! The rules for frameworks with their default names. `integration/frameworks/` runs each of them.
+//!
+//! A change here has no effect on stored rules.
+
+use super::{PlacementRule, RuleError};
+
+/// The rules for a framework.
+#[derive(Debug)]
+pub struct Preset {
+    /// Its name in `--preset`.
+    pub name: &'static str,
+    /// The name of the framework.
+    pub title: &'static str,
+    rules: &'static str,
+    /// Patterns of keys that only this framework uses.
+    signs: &'static str,
+}
+
+/// All presets. Of two with the same rules, the one with more specific keys comes first.
+pub static PRESETS: [Preset; 7] = [
+    Preset {
+        name: "bullmq",
+        title: "BullMQ",
+        rules: "bull:{*}:*",
+        signs: "bull:*:meta bull:*:events",
+    },
+    Preset { name: "bull", title: "Bull", rules: "bull:{*}:*", signs: "bull:*:wait bull:*:active" },
+    Preset {
+        name: "celery",
+        title: "Celery",
+        // Queues have one list per priority, whose names end with these two bytes and a digit.
+        rules: r"celery*=celery unacked*=celery _kombu.*=celery *.pidbox*=celery *\x06\x16*=celery",
+        signs: r"*\x06\x16* _kombu.* unacked_index",
+    },
+    Preset {
+        name: "sidekiq",
+        title: "Sidekiq",
+        rules: "queue:*=sidekiq queues=sidekiq schedule=sidekiq retry=sidekiq dead=sidekiq stat:*=sidekiq \
+                processes=sidekiq",
+        signs: "stat:processed queue:default",
+    },
+    Preset { name: "rq", title: "RQ", rules: "rq:*", signs: "rq:job:* rq:queue:* rq:worker:*" },
+    Preset { name: "arq", title: "arq", rules: "arq:*", signs: "arq:job:* arq:queue" },
+    Preset {
+        name: "dramatiq",
+        title: "Dramatiq",
+        // Its script declares only the key `dramatiq`.
+        rules: "dramatiq dramatiq:*=dramatiq",
+        signs: "dramatiq dramatiq:*",
+    },
+];
+
+impl Preset {
+    /// Finds a preset.
+    ///
+    /// # Errors
+    /// The text lists all names.
+    pub fn named(name: &str) -> Result<&'static Self, RuleError> {
+        PRESETS.iter().find(|preset| preset.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
+            let (name, names) =
+                (name.escape_debug(), PRESETS.each_ref().map(|it| it.name).join(", "));
+            RuleError::new(format!("there is no preset `{name}`, only {names}"))
+        })
+    }
+
+    /// Its rules.
+    pub fn rules(&self) -> impl Iterator<Item = PlacementRule> {
+        parsed(self.rules)
+    }
+
+    pub(super) fn signs(&self) -> Vec<PlacementRule> {
+        parsed(self.signs).collect()
+    }
+}
+
+fn parsed(texts: &'static str) -> impl Iterator<Item = PlacementRule> {
+    texts.split(' ').filter_map(|text| text.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_texts_are_rules() {
+        for texts in PRESETS.iter().flat_map(|preset| [preset.rules, preset.signs]) {
+            assert_eq!(parsed(texts).count(), texts.split(' ').count(), "{texts}");
+        }
+    }
+}

@@ -1,0 +1,286 @@
+//! One placement rule, and its text: `[!]PATTERN[@DATABASE][=TAG]`.
+//!
+//! | text           | the keys that match                                              |
+//! |----------------|------------------------------------------------------------------|
+//! | `rq:*`         | lie together: their tag is the pattern without `*`, here `rq:`   |
+//! | `stat:*=jobs`  | have the tag `jobs`                                              |
+//! | `bull:{*}:*`   | have the part between the braces as their tag                    |
+//! | `*@2`          | lie together; only keys of database 2 match                      |
+//! | `!cache:*`     | are hashed as without rules                                      |
+//!
+//! `*` stands for any bytes, as few as possible. `\xNN` is a byte, and `\` before punctuation takes it literally.
+//!
+//! Pure. Bounds: matching takes a time that is linear in the length of the key.
+
+use std::fmt::{self, Write as _};
+use std::str::FromStr;
+
+use memchr::memmem;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+/// The longest text of a rule.
+const TEXT_BYTES_MAX: usize = 512;
+
+/// Bytes with a meaning in rules, or in the lists of settings.
+const SPECIAL: &[u8] = br#"\*{}@=!,;"'[]"#;
+
+/// An invalid rule, or an impossible change of rules.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[error("{0}")]
+pub struct RuleError(String);
+
+impl RuleError {
+    pub(super) fn new(text: String) -> Self {
+        Self(text)
+    }
+}
+
+/// A position in a pattern: the number of a literal, and an offset in it.
+type Mark = (usize, usize);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Tag {
+    Fixed(Vec<u8>),
+    Part(Mark, Mark),
+    /// The key itself.
+    Own,
+}
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct PlacementRule {
+    /// The bytes before, between and after the stars. At least one.
+    literals: Vec<Vec<u8>>,
+    database: Option<u32>,
+    tag: Tag,
+}
+
+impl PlacementRule {
+    /// The bytes of a key that are hashed, if it matches. Channels have no database.
+    pub(super) fn tag_of<'k>(&'k self, database: Option<u32>, key: &'k [u8]) -> Option<&'k [u8]> {
+        let (first, others) = self.literals.split_first()?;
+        if !begins_with(key, first) || (self.database.is_some() && self.database != database) {
+            return None;
+        }
+        let (from, to) =
+            if let Tag::Part(from, to) = self.tag { (from, to) } else { ((0, 0), (0, 0)) };
+        let (mut part, mut position) = (from.1..to.1, first.len());
+        for (index, literal) in (1..).zip(others) {
+            let rest = key.get(position..)?;
+            position += match index == others.len() {
+                true => rest.strip_suffix(&literal[..])?.len(),
+                false => find(rest, literal)?,
+            };
+            part.start = if index == from.0 { position + from.1 } else { part.start };
+            part.end = if index == to.0 { position + to.1 } else { part.end };
+            position += literal.len();
+        }
+        match &self.tag {
+            _ if position != key.len() => None,
+            Tag::Fixed(tag) => Some(tag),
+            Tag::Part(..) => key.get(part),
+            Tag::Own => Some(key),
+        }
+    }
+
+    /// Whether a key matches.
+    #[must_use]
+    pub fn matches(&self, database: u32, key: &[u8]) -> bool {
+        self.tag_of(Some(database), key).is_some()
+    }
+
+    /// The empty key counts as one that begins with 0.
+    pub(super) fn may_begin_with(&self, byte: u8) -> bool {
+        self.literals.first().and_then(|first| first.first()).is_none_or(|first| *first == byte)
+    }
+
+    /// Whether a key with this beginning can match.
+    pub(super) fn may_match_after(&self, database: u32, beginning: &[u8]) -> bool {
+        self.database.is_none_or(|own| own == database)
+            && self
+                .literals
+                .first()
+                .is_some_and(|it| beginning.starts_with(it) || it.starts_with(beginning))
+    }
+
+    /// Whether all keys with this beginning match, and have the same tag unless it is their own.
+    pub(super) fn is_decided_by(&self, database: u32, beginning: &[u8]) -> bool {
+        let last = self.literals.len() - 1;
+        let is_open = last > 0 && self.literals.last().is_some_and(Vec::is_empty);
+        is_open
+            && !matches!(self.tag, Tag::Part(_, to) if to.0 == last)
+            && self.matches(database, beginning)
+    }
+
+    pub(super) fn is_exception(&self) -> bool {
+        self.tag == Tag::Own
+    }
+
+    /// 2 if all keys match, 1 if all keys of a database do, else 0.
+    pub(super) fn width(&self) -> u8 {
+        let matches_all = self.literals.len() > 1 && self.literals.iter().all(Vec::is_empty);
+        if matches_all { 1 + u8::from(self.database.is_none()) } else { 0 }
+    }
+
+    /// The tag of all its keys, if they have the same one.
+    pub(super) fn fixed_tag(&self) -> Option<&[u8]> {
+        if let Tag::Fixed(tag) = &self.tag { Some(tag) } else { None }
+    }
+
+    pub(super) fn with_tag(self, tag: &[u8]) -> Self {
+        Self { tag: Tag::Fixed(tag.to_vec()), ..self }
+    }
+
+    fn default_tag(&self) -> Vec<u8> {
+        let mut tag = self.literals.concat();
+        tag.extend(self.database.iter().flat_map(|database| format!("@{database}").into_bytes()));
+        tag
+    }
+}
+
+/// For the short beginnings of patterns, this is cheaper than a call of `memcmp`.
+fn begins_with(key: &[u8], beginning: &[u8]) -> bool {
+    key.len() >= beginning.len() && key.iter().zip(beginning).all(|(one, other)| one == other)
+}
+
+fn find(bytes: &[u8], literal: &[u8]) -> Option<usize> {
+    match literal {
+        [byte] => memchr::memchr(*byte, bytes),
+        _ => memmem::find(bytes, literal),
+    }
+}
+
+/// Bytes as they are written in a rule.
+#[must_use]
+pub fn escaped(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for byte in bytes {
+        if byte.is_ascii_graphic() && !SPECIAL.contains(byte) {
+            text.push(char::from(*byte));
+        } else {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+/// The bytes of a text, each with whether it is meant literally.
+fn tokens(text: &str) -> Result<Vec<(u8, bool)>, &'static str> {
+    let (mut tokens, mut rest) = (Vec::new(), text.as_bytes());
+    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|it| u8::try_from(it).ok());
+    loop {
+        let (token, later) = match rest {
+            [] => return Ok(tokens),
+            [b'\\', b'x', high, low, later @ ..]
+                if let Some((high, low)) = digit(high).zip(digit(low)) =>
+            {
+                ((high * 16 + low, true), later)
+            }
+            [b'\\', byte, later @ ..] if byte.is_ascii_punctuation() => ((*byte, true), later),
+            [b'\\', ..] => return Err("after `\\`, write `xNN` or punctuation"),
+            [byte, ..] if *byte <= b' ' => {
+                return Err("write spaces and control characters as `\\xNN`");
+            }
+            [byte, later @ ..] => ((*byte, false), later),
+        };
+        tokens.push(token);
+        rest = later;
+    }
+}
+
+/// The tokens before a sign, and the bytes after it.
+fn split(tokens: &[(u8, bool)], sign: u8) -> (&[(u8, bool)], Option<Vec<u8>>) {
+    let mut parts = tokens.splitn(2, |token| *token == (sign, false));
+    let before = parts.next().unwrap_or_default();
+    (before, parts.next().map(|after| after.iter().map(|(byte, _)| *byte).collect()))
+}
+
+fn parse(text: &str) -> Result<PlacementRule, &'static str> {
+    let tokens = tokens(text)?;
+    let exception = tokens.strip_prefix(&[(b'!', false)]);
+    let (pattern, tag) = split(exception.unwrap_or(&tokens), b'=');
+    let (pattern, database) = split(pattern, b'@');
+    let number = |digits: Vec<u8>| String::from_utf8(digits).ok()?.parse().ok();
+    let wrong = "after `@`, write the number of a database, or write `\\@` for this character";
+    let database = database.map(|digits| number(digits).ok_or(wrong)).transpose()?;
+    let (mut literals, mut literal, mut marks) = (Vec::new(), Vec::new(), Vec::new());
+    for token in pattern {
+        match token {
+            (b'*', false) => literals.push(std::mem::take(&mut literal)),
+            (brace @ (b'{' | b'}'), false) => marks.push((*brace, (literals.len(), literal.len()))),
+            (byte, _) => literal.push(*byte),
+        }
+    }
+    literals.push(literal);
+    let mut rule = PlacementRule { literals, database, tag: Tag::Own };
+    rule.tag = match (exception, tag, &marks[..]) {
+        _ if pattern.is_empty() => return Err("it has no pattern; `*` matches all keys"),
+        (Some(_), None, []) => Tag::Own,
+        (None, Some(tag), []) => Tag::Fixed(tag),
+        (None, None, []) => Tag::Fixed(rule.default_tag()),
+        (None, None, [(b'{', from), (b'}', to)]) if from != to => Tag::Part(*from, *to),
+        _ => {
+            return Err(
+                "use only one of `!`, `=TAG` and a part in braces; write `\\{` for a brace in a key",
+            );
+        }
+    };
+    Ok(rule)
+}
+
+impl FromStr for PlacementRule {
+    type Err = RuleError;
+
+    fn from_str(text: &str) -> Result<Self, RuleError> {
+        let invalid =
+            |reason| RuleError(format!("`{}` is no placement rule: {reason}", text.escape_debug()));
+        let rule = parse(text).map_err(invalid)?;
+        if rule.to_string().len() > TEXT_BYTES_MAX {
+            return Err(RuleError(format!(
+                "a placement rule has more than {TEXT_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(rule)
+    }
+}
+
+impl fmt::Display for PlacementRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.is_exception() { "!" } else { "" })?;
+        for (index, literal) in self.literals.iter().enumerate() {
+            f.write_str(if index > 0 { "*" } else { "" })?;
+            for offset in 0..=literal.len() {
+                match self.tag {
+                    Tag::Part(from, _) if from == (index, offset) => f.write_char('{')?,
+                    Tag::Part(_, to) if to == (index, offset) => f.write_char('}')?,
+                    _ => {}
+                }
+                f.write_str(&escaped(literal.get(offset..=offset).unwrap_or_default()))?;
+            }
+        }
+        if let Some(database) = self.database {
+            write!(f, "@{database}")?;
+        }
+        match self.fixed_tag().filter(|tag| *tag != self.default_tag()) {
+            Some(tag) => write!(f, "={}", escaped(tag)),
+            None => Ok(()),
+        }
+    }
+}
+
+impl TryFrom<String> for PlacementRule {
+    type Error = RuleError;
+
+    fn try_from(text: String) -> Result<Self, RuleError> {
+        text.parse()
+    }
+}
+
+impl From<PlacementRule> for String {
+    fn from(rule: PlacementRule) -> Self {
+        rule.to_string()
+    }
+}

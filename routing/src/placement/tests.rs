@@ -1,0 +1,152 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::{SlotTable, slot_of};
+
+fn rules(texts: &str) -> Vec<PlacementRule> {
+    RuleSet::parse(texts.split_whitespace()).unwrap().rules
+}
+
+fn texts(rules: impl IntoIterator<Item = PlacementRule>) -> String {
+    Vec::from_iter(rules.into_iter().map(String::from)).join(" ")
+}
+
+fn placement(texts: &str) -> Placement {
+    Placement::new(KeySpace::Codis, &rules(texts))
+}
+
+/// Stored rules depend on these tags.
+#[test]
+fn the_first_rule_that_matches_gives_the_tag() {
+    let placement =
+        placement(r"rq:* bull:{*}:* stat:*=jobs !cache:* a\*\x20* *.p*x=p {ab}c *@2 e{*}");
+    for (database, key, hashed) in [
+        (0_u32, "rq:job:{1}", "rq:"),
+        (0, "rq", "rq"),
+        (0, "bull:mail:1:lock", "mail"),
+        (0, "bull:{q}:wait", "q"),
+        (0, "bull:mail", "bull:mail"),
+        (2, "stat:", "jobs"),
+        (2, "cache:{u}1", "u"),
+        (0, "a* b", "a* "),
+        (0, "1.p.px", "p"),
+        (0, "1.px1", "1.px1"),
+        (0, "abc", "ab"),
+        (0, "abcd", "abcd"),
+        (2, "", "@2"),
+        (1, "e:1", ":1"),
+    ] {
+        assert_eq!(
+            placement.of(database).slot_of(key.as_bytes()),
+            slot_of(hashed.as_bytes()),
+            "{key}"
+        );
+    }
+    assert_eq!(placement.of(2_u32).slot_of_channel(b"news"), slot_of(b"news"));
+    assert_eq!(placement.of(2_u32).slot_of_channel(b"rq:news"), slot_of(b"rq:"));
+    let notified = placement.of(0_u32).slot_of_notification(b"__keyspace@2__:a", b"set");
+    assert_eq!(notified, Some(slot_of(b"@2")));
+}
+
+#[test]
+fn invalid_rules_name_their_fault() {
+    for (text, reason) in [
+        ("", "no pattern"),
+        ("@1", "no pattern"),
+        ("a b", "spaces"),
+        (r"a\", "after `\\`"),
+        ("a@b", "number of a database"),
+        ("{a}=b", "only one of"),
+        ("!a=b", "only one of"),
+        ("a{}", "only one of"),
+        ("}a{", "only one of"),
+        ("preset:none", "only bullmq, bull,"),
+        (&"a".repeat(513), "512 bytes"),
+    ] {
+        let error = RuleSet::parse([text]).unwrap_err().to_string();
+        assert!(error.contains(reason), "{text}: {error}");
+    }
+    assert!(RuleSet::parse(["a"; RULES_MAX + 1]).is_err());
+}
+
+#[test]
+fn new_rules_come_before_those_for_all_keys() {
+    let edit = |add, remove, before: &str| {
+        let edit = RuleEdit { add: rules(add), remove: rules(remove), before: rules(before).pop() };
+        edit.applied_to(&rules("a* b* *")).map(texts).map_err(|error| error.to_string())
+    };
+    assert_eq!(edit("*@1 !c* a*", "", "").unwrap(), "a* b* !c* *@1 *");
+    assert_eq!(edit("b* d", "b*", "a*").unwrap(), "b* d a* *");
+    assert_eq!(edit("", "c*", "").unwrap_err(), "there is no rule `c*`");
+}
+
+#[test]
+fn pending_rules_stop_only_keys_that_would_get_another_server() {
+    let mut table = SlotTable::spread(&["h:1", "h:2"].map(|addr| addr.parse().unwrap())).unwrap();
+    table.set_rules(RuleSet { rules: Vec::new(), next: Some(rules("k*=a")) });
+    let (placement, is_first) = (table.placement(), |slot: SlotId| slot.number() < 512);
+    for key in (0..100).flat_map(|number| [format!("k{number}"), format!("x{number}")]) {
+        let old = slot_of(key.as_bytes());
+        let stays = key.starts_with('x') || is_first(old) == is_first(slot_of(b"a"));
+        assert_eq!(
+            placement.of(0_u32).slot_of(key.as_bytes()),
+            if stays { old } else { SlotId::UNPLACED }
+        );
+    }
+}
+
+fn suggested(current: &str, requests: &[&str]) -> (String, usize) {
+    let key_use = |request: &&str| KeyUse {
+        keys: request
+            .trim_start_matches('+')
+            .split(' ')
+            .map(|key| key.as_bytes().to_vec())
+            .collect(),
+        can_split: request.starts_with('+'),
+        ..KeyUse::default()
+    };
+    let found = suggest(&rules(current), &Vec::from_iter(requests.iter().map(key_use)));
+    (texts(found.rules.into_iter().map(|one| one.rule)), found.apart.len())
+}
+
+#[test]
+fn few_rules_are_suggested() {
+    let check = |current, requests: &[&str], rules: &str, apart| {
+        assert_eq!(suggested(current, requests), (rules.to_owned(), apart), "{requests:?}");
+    };
+    check("", &["cart:7:items user:7", "user:8 cart:8:sum"], "cart:{*}:* user:{*}", 0);
+    check("", &["jobs:todo jobs:done", "jobs:3:log jobs:todo"], "jobs:*", 0);
+    check("", &["todo lock:3", "a b", "b todo"], "todo=a lock:*=a a b=a", 0);
+    check("", &["result-0a1b2c3d todo"], "result-* todo=result-", 0);
+    check("", &["1f3a9c00e2 todo"], "*@0", 0);
+    check("", &["+:1:a :1:b"], "", 1);
+    check("", &["bull:a:wait bull:a:meta", "+rq:job:1 rq:queue:a"], "bull:{*}:* rq:*", 0);
+    check("preset:celery", &["mail mail\x06\x163 celery"], "mail=celery", 0);
+    check("a* b*", &["a b"], "", 1);
+    assert_eq!(shape_of(b"user:17:a"), shape_of(b"user:0a1b2c3d:a"));
+    assert_ne!(shape_of(b"user:17:a"), shape_of(b"user:17:b"));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), cases: 4096, ..ProptestConfig::default() })]
+
+    #[test]
+    fn the_text_of_a_rule_gives_the_same_rule(text in r"!?[ab*{}@=1]{0,6}(\\x00|\\\*|ä)?[a*]?") {
+        if let Ok(rule) = text.parse::<PlacementRule>() {
+            prop_assert_eq!(rule.to_string().parse(), Ok(rule));
+        }
+    }
+
+    #[test]
+    fn a_beginning_with_a_slot_has_that_of_all_its_keys(
+        texts in prop::collection::vec(r"!?[ab*]{0,2}(\{[a*]\})?[ab*]{0,2}", 0..3),
+        beginning in "[ab{}]{0,4}",
+        rest in "[ab{}]{0,3}",
+    ) {
+        let rules: Vec<_> = texts.iter().filter_map(|text| text.parse().ok()).collect();
+        let placement = Placement::new(KeySpace::Codis, &rules);
+        if let Some(slot) = placement.of(0_u32).slot_of_beginning(beginning.as_bytes()) {
+            prop_assert_eq!(placement.of(0_u32).slot_of((beginning + &rest).as_bytes()), slot);
+        }
+    }
+}
