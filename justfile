@@ -23,7 +23,7 @@ it *args:
 # Let each framework work while the product grows from one server to three.
 frameworks:
     .ci/packages sidekiq:ruby-sidekiq php:php-cli /usr/share/doc/php-redis:php-redis && integration/clients/install frameworks
-    cargo build --package keyway && cargo test --package keyway-integration --test clients -- --include-ignored --test-threads 2 frameworks::
+    cargo build --package keyway && KEYWAY_FRAMEWORKS=all cargo test --package keyway-integration --test clients frameworks::
 
 # Run the test suite of Redis and write docs/reference/compatibility.md, or run some units: just compat unit/multi
 compat *units:

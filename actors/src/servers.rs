@@ -38,6 +38,7 @@ use actix::Addr;
 use bytes::Bytes;
 use command::{Access, Command};
 use net::ClientError;
+use routing::placement::Placement;
 use routing::{BackendAddr, SlotId};
 use smallvec::{SmallVec, smallvec};
 use tokio::time::{Instant, sleep};
@@ -312,6 +313,53 @@ impl Servers {
         let reserve =
             || ReserveSlots { slots: slots.to_vec(), rule_changes: None, may_split: false };
         self.until_not_held(reserve).await?.pop().ok_or(RequestFailure::SlotOffline)
+    }
+
+    pub(crate) fn worker(&self) -> &Worker {
+        &self.worker
+    }
+
+    /// Where keys lie at the moment.
+    pub(crate) fn placement(&self) -> Placement {
+        self.worker.servers.placement.borrow().clone()
+    }
+
+    /// The current slot of a key in the database of the client.
+    pub(crate) fn slot_of(&self, key: &[u8]) -> SlotId {
+        self.worker.slot_of(self.mode.database, key)
+    }
+
+    /// Whether a server of the list serves a key that it has.
+    pub(crate) fn is_served(&self, list: &ServerList, server: &BackendAddr, key: &[u8]) -> bool {
+        list.layout.of(self.worker.current_slot_of(self.mode.database, key)).contains(server)
+    }
+
+    /// The current slot of each key.
+    pub(crate) fn slots_of(&self, keys: &RequestKeys) -> Vec<SlotId> {
+        let slot = |(index, key): (usize, &[u8])| {
+            let changes = keys.databases.partition_point(|(first, _)| *first <= index);
+            let selected = changes.checked_sub(1).and_then(|last| keys.databases.get(last));
+            self.worker.slot_of(selected.map_or(self.mode.database, |(_, database)| *database), key)
+        };
+        keys.names.iter().map(|key| &**key).enumerate().map(slot).collect()
+    }
+
+    /// Reserves the server of some keys, or each of their servers if the request `may_split`.
+    ///
+    /// # Errors
+    /// A slot has no server, is held for too long, or is on another server than the others.
+    pub(crate) async fn reserve_keys(
+        &self,
+        keys: &RequestKeys,
+        may_split: bool,
+    ) -> Result<Vec<Reservation>, RequestFailure> {
+        let rule_changes = || Some(self.worker.servers.rule_changes.get());
+        self.until_not_held(|| ReserveSlots {
+            slots: self.slots_of(keys),
+            rule_changes: rule_changes(),
+            may_split,
+        })
+        .await
     }
 
     /// The database and the protocol version that the client has selected.

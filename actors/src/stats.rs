@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use actix::{Addr, MailboxError};
 use hot_keys::{HotKeyRate, Window};
-use routing::placement::KeyUse;
+use routing::placement::UsedKeys;
 use serde::Serialize;
 
 use crate::backend_conn::BackendStatus;
@@ -204,7 +204,7 @@ impl Workers {
     }
 
     /// Samples of requests whose keys are in several slots.
-    pub fn key_uses(&self) -> impl Future<Output = Vec<KeyUse>> + 'static {
+    pub fn key_uses(&self) -> impl Future<Output = Vec<UsedKeys>> + 'static {
         let answers = self.ask(|supervisor| {
             supervisor
                 .worker()

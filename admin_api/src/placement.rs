@@ -1,6 +1,6 @@
 //! Placement rules in the admin APIs of proxies and dashboards.
 
-use routing::placement::{KeyUse, PlacementRule, RuleEdit, RuleSet};
+use routing::placement::{PlacementRule, RuleEdit, RuleSet, UsedKeys};
 use serde::{Deserialize, Serialize};
 
 use crate::readiness::UnreadyCommand;
@@ -22,7 +22,7 @@ pub struct PlacementReport {
     /// Its rules.
     pub placement: RuleSet,
     /// Requests whose keys are in several slots.
-    pub uses: Vec<KeyUse>,
+    pub uses: Vec<UsedKeys>,
     /// Whether it splits transactions.
     pub splits_transactions: bool,
 }

@@ -101,9 +101,7 @@ async fn execute(
         Order::ChangePlacement { add, remove, before } => {
             placement::change(control, &RuleEdit { add, remove, before }).await?;
         }
-        Order::SuggestPlacement => {
-            return placement::advise(control).await.map(OrderResult::Advice);
-        }
+        Order::SuggestPlacement => return placement::advise(control).await,
         Order::SignOffProxy { .. } | Order::Backup => {
             return crate::proxies::proxy_orders::execute(control, order, consent).await;
         }

@@ -1,6 +1,9 @@
 """arq."""
 
 import asyncio
+import sys
+
+sys.path.insert(0, f"{sys.prefix}/older")
 
 from arq import create_pool, run_worker
 from arq.connections import RedisSettings

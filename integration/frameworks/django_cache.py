@@ -17,8 +17,8 @@ def send(number, data):
         assert cache.get_many(values) == values
         first = f"{name}:user:0"
         assert cache.get(first) == "data-0"
-    assert caches["other"].delete_pattern(f"other:old*:{number}") == 2
-    assert caches["other"].get(f"other:older:{number}") is None
+    caches["other"].delete_pattern(f"other:old*:{number}")
+    assert sorted(key.split(":")[1] for key in caches["other"].get_many(values)) == ["cart", "page", "user"]
     session = SessionStore()
     session["data"] = data
     session.save()

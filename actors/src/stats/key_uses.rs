@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use routing::placement::{KeyUse, Placement, shape_of};
+use routing::placement::{Placement, UsedKeys, shape_of};
 use smallvec::SmallVec;
 
 const SAMPLES_MAX: usize = 128;
@@ -18,7 +18,7 @@ const KEY_BYTES_MAX: usize = 128;
 
 /// The samples of one worker, by the shapes of their keys: first those that cannot be split.
 #[derive(Debug, Default)]
-pub(crate) struct KeyUses([BTreeMap<u64, KeyUse>; 2]);
+pub(crate) struct KeyUses([BTreeMap<u64, UsedKeys>; 2]);
 
 impl KeyUses {
     /// Counts a request.
@@ -51,7 +51,7 @@ impl KeyUses {
                 (command.to_owned(), keys.iter().map(|key| key.to_vec()).collect());
             samples.insert(
                 id,
-                KeyUse { command, database: database.into(), keys, calls: 1, can_split },
+                UsedKeys { command, database: database.into(), keys, calls: 1, can_split },
             );
         }
     }
@@ -63,7 +63,7 @@ impl KeyUses {
         }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &KeyUse> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &UsedKeys> {
         self.0.iter().flat_map(BTreeMap::values)
     }
 }

@@ -5,13 +5,14 @@
 
 use std::rc::Rc;
 
-use admin_api::placement::{PlacementAdvice, PlacementReport};
+use admin_api::placement::PlacementReport;
 use admin_api::readiness::ReadinessReport;
 use coordinator::codis3::{ActionState, Proxy};
 use routing::placement::{RuleEdit, RuleSet, suggest};
 use tokio::task::JoinSet;
 use transfer::{SlotPrimaries, change_rules};
 
+use super::order::OrderResult;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::migrations::arrivals::context;
@@ -94,11 +95,13 @@ fn primaries(product: &Product) -> SlotPrimaries {
 }
 
 /// Suggests rules for the clients of all proxies.
-pub(super) async fn advise(control: &Control) -> Result<PlacementAdvice, DashboardError> {
+pub(super) async fn advise(control: &Control) -> Result<OrderResult, DashboardError> {
     let reports = reports(control).await?;
     let (rules, primaries) =
         control.read(|product| (product.placement().rules.clone(), primaries(product)));
-    Ok(transfer::advise(reports, &rules, &primaries, &context(control, 0, 0)).await)
+    Ok(OrderResult::Advice(
+        transfer::advise(reports, &rules, &primaries, &context(control, 0, 0)).await,
+    ))
 }
 
 /// Fails for a proxy that does not answer, or knows no rules.

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use routing::placement::PlacementRule;
+
 use super::Order;
 use crate::events::slots_text;
 use crate::product::Share;
@@ -65,13 +67,7 @@ impl fmt::Display for Order {
             Self::RemoveSentinel { addr, .. } => write!(f, "remove the Sentinel {addr}"),
             Self::ResyncSentinels => write!(f, "configure all Sentinels"),
             Self::SignOffProxy { addr } => write!(f, "sign off the proxy {addr}"),
-            Self::ChangePlacement { add, remove, .. } => {
-                let changes = [("add", add), ("remove", remove)].into_iter();
-                let texts = changes.flat_map(|(verb, rules)| {
-                    rules.iter().map(move |rule| format!("{verb} `{rule}`"))
-                });
-                write!(f, "change the placement rules: {}", Vec::from_iter(texts).join(", "))
-            }
+            Self::ChangePlacement { add, remove, .. } => f.write_str(&rules(add, remove)),
             Self::SuggestPlacement => write!(f, "suggest placement rules"),
             Self::Backup => write!(f, "save a backup"),
             Self::Restore { .. } => write!(f, "restore a backup"),
@@ -79,6 +75,13 @@ impl fmt::Display for Order {
             Self::Recover { .. } => write!(f, "replace the newer slots of the proxies"),
         }
     }
+}
+
+fn rules(add: &[PlacementRule], remove: &[PlacementRule]) -> String {
+    let changes = [("add", add), ("remove", remove)].into_iter();
+    let texts =
+        changes.flat_map(|(verb, rules)| rules.iter().map(move |rule| format!("{verb} `{rule}`")));
+    format!("change the placement rules: {}", Vec::from_iter(texts).join(", "))
 }
 
 fn replica_reads(group: Option<u16>, addr: Option<&str>, is_enabled: bool) -> String {

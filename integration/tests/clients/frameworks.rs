@@ -1,6 +1,6 @@
 //! Frameworks with their default settings work while their one server grows to three.
 //!
-//! The programs are in `integration/frameworks/`. `just frameworks` also runs the ignored tests.
+//! The programs are in `integration/frameworks/`. Each test runs its first framework, and all with `KEYWAY_FRAMEWORKS=all`.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -31,7 +31,8 @@ struct Application {
 impl Application {
     fn start(program: impl Fn() -> Command, roles: &[&str], port: u16) -> Self {
         let dir = TempDir::new().expect("make a folder");
-        let output = File::create(dir.path().join("output")).expect("create a file");
+        fs::write(dir.path().join("output"), format!("{:?}\n", program())).expect("create a file");
+        let output = File::options().append(true).open(dir.path().join("output")).expect("open it");
         let start = |role: &&str| {
             let (mut command, output) =
                 (program(), || output.try_clone().expect("open the output"));
@@ -112,15 +113,21 @@ fn grow(program: impl Fn() -> Command, roles: &[&str], advice: &str, spread: &st
     application.wait_for_progress();
     let proxy = options.config("cross_slot_transactions = \"split\"").argument("--replace").start();
     assert!(old.wait_exit(DEADLINE).success());
-    // Each slot moves at least once.
+    application.wait_for_progress();
+    let report: serde_json::Value =
+        serde_json::from_str(&printed(&[&proxy], "--json readiness")).expect("JSON");
+    assert!(
+        report["commands"].as_array().expect("a list").iter().all(|it| it["is_script"] == true),
+        "{report}"
+    );
+    // Each slot moves at least once. Scripts need a confirmation.
     for (slots, target) in [("0-511", 1), ("512-1023", 2), ("342-682", 0)] {
-        application.wait_for_progress();
         printed(
             &[&proxy],
-            &format!("slots move --slots {slots} --to {} --wait", servers[target].addr()),
+            &format!("slots move --slots {slots} --to {} --wait --yes", servers[target].addr()),
         );
+        application.wait_for_progress();
     }
-    application.wait_for_progress();
     application.finish();
     for number in 0..CACHE_KEYS {
         assert_eq!(client.text(&["GET", &format!("cache:{number}")]), "$1\r\n1\r\n");
@@ -130,113 +137,63 @@ fn grow(program: impl Fn() -> Command, roles: &[&str], advice: &str, spread: &st
     }
 }
 
-const WITH_WORKER: &[&str] = &["send", "work"];
-const ALONE: &[&str] = &["send"];
+/// A program or a part of it, whether it has a worker, and the last two arguments of [`grow`].
+type Framework = (&'static str, bool, &'static str, &'static str);
+
 const NOTHING: &str = "need no further rule";
 
-fn python(program: &str) -> impl Fn() -> Command {
-    move || python_in("frameworks", program)
-}
-
-fn node(name: &str) -> impl Fn() -> Command {
-    move || {
-        let mut command = node_in("frameworks", "node_apps.mjs");
-        command.arg(name);
-        command
+/// `KEYWAY_FRAMEWORKS` can also be the name of a program.
+fn run(frameworks: &[Framework]) {
+    let chosen = std::env::var("KEYWAY_FRAMEWORKS").unwrap_or_default();
+    for (index, (name, has_worker, advice, spread)) in frameworks.iter().enumerate() {
+        if index == 0 || chosen == "all" || chosen == *name {
+            let roles = if *has_worker { &["send", "work"][..] } else { &["send"] };
+            grow(|| command(name), roles, advice, spread);
+        }
     }
 }
 
-fn of_debian(interpreter: &str, program: &str) -> impl Fn() -> Command {
-    move || {
-        let mut command = Command::new(interpreter);
-        command.arg(format!("{}/frameworks/{program}", env!("CARGO_MANIFEST_DIR")));
-        command
-    }
+fn command(name: &str) -> Command {
+    let path = format!("{}/frameworks/{name}", env!("CARGO_MANIFEST_DIR"));
+    let (mut command, argument) = match name.split_once('.') {
+        Some((_, "py")) => return python_in("frameworks", name),
+        Some((_, "rb")) => (Command::new("ruby"), &*path),
+        Some((_, interpreter)) => (Command::new(interpreter), &*path),
+        None => (node_in("frameworks", "node_apps.mjs"), name),
+    };
+    command.arg(argument);
+    command
 }
 
 #[test]
-fn bullmq() {
-    grow(node("bullmq"), WITH_WORKER, "BullMQ", "cache:*");
+fn job_queues_that_use_scripts() {
+    run(&[
+        ("bullmq", true, "BullMQ", "cache:*"),
+        ("bull", true, "Bull ", "cache:*"),
+        ("dramatiq_jobs.py", true, "Dramatiq", "cache:*"),
+    ]);
 }
 
 #[test]
-fn celery() {
-    grow(python("celery_jobs.py"), WITH_WORKER, "Celery", "cache:*");
+fn job_queues_that_use_transactions() {
+    run(&[
+        ("celery_jobs.py", true, "Celery", "cache:*"),
+        ("rq_jobs.py", true, "RQ", "cache:*"),
+        ("arq_jobs.py", true, "arq:*", "cache:*"),
+        ("sidekiq_jobs.rb", true, "Sidekiq", "cache:*"),
+        ("huey_jobs.py", true, NOTHING, "cache:*"),
+    ]);
 }
 
 #[test]
-fn django() {
-    grow(python("django_cache.py"), ALONE, "cross_slot_transactions", ":1:default:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn bull() {
-    grow(node("bull"), WITH_WORKER, "Bull ", "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn rq() {
-    grow(python("rq_jobs.py"), WITH_WORKER, "RQ", "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn arq() {
-    grow(python("arq_jobs.py"), WITH_WORKER, "arq:*", "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn dramatiq() {
-    grow(python("dramatiq_jobs.py"), WITH_WORKER, "Dramatiq", "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn sidekiq() {
-    grow(of_debian("ruby", "sidekiq_jobs.rb"), WITH_WORKER, "Sidekiq", "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn huey() {
-    grow(python("huey_jobs.py"), WITH_WORKER, NOTHING, "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn limits() {
-    grow(python("limits_counts.py"), ALONE, "LIMITS:", "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn redlock() {
-    grow(node("redlock"), ALONE, "locks:", "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn rate_limiter_flexible() {
-    grow(node("limiter"), ALONE, NOTHING, "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn express_session() {
-    grow(node("sessions"), ALONE, NOTHING, "sess:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn socket_io() {
-    grow(node("socketio"), ALONE, NOTHING, "cache:*");
-}
-
-#[test]
-#[ignore = "`just frameworks` runs it"]
-fn php_sessions() {
-    grow(of_debian("php", "sessions.php"), ALONE, NOTHING, "PHPREDIS_SESSION:*");
+fn caches_sessions_limits_and_locks() {
+    run(&[
+        ("django_cache.py", false, "cross_slot_transactions", ":1:default:*"),
+        ("limits_counts.py", false, "LIMITS:", "cache:*"),
+        ("redlock", false, "locks:", "cache:*"),
+        ("limiter", false, NOTHING, "cache:*"),
+        ("sessions", false, NOTHING, "sess:*"),
+        ("socketio", false, NOTHING, "cache:*"),
+        ("sessions.php", false, NOTHING, "PHPREDIS_SESSION:*"),
+    ]);
 }

@@ -39,7 +39,7 @@ fn check_refused(proxies: &[&KeywayProxy], line: &str, reason: &str) {
 }
 
 /// Two servers with the same number of slots, and proxies for them.
-fn start<const N: usize>(config: &str) -> ([KeywayProxy; N], [RedisServer; 2], TempDir) {
+fn start<const N: usize>(config: &str) -> (TempDir, [RedisServer; 2], [KeywayProxy; N]) {
     let (servers, dir) =
         ([(); 2].map(|()| RedisServer::start()), TempDir::new().expect("make a folder"));
     let start = |index: usize| {
@@ -49,7 +49,8 @@ fn start<const N: usize>(config: &str) -> ([KeywayProxy; N], [RedisServer; 2], T
             .config(config)
             .start()
     };
-    (std::array::from_fn(start), servers, dir)
+    let proxies = std::array::from_fn(start);
+    (dir, servers, proxies)
 }
 
 fn server_of(tag: &str) -> usize {
@@ -72,7 +73,7 @@ fn check_found(client: &mut RawClient, prefix: &str) {
 
 #[test]
 fn rules_apply_to_all_kinds_of_requests() {
-    let ([proxy], servers, _dir) = start("placement = ['rq:*', 'q:{*}:*', '*@2']");
+    let (_dir, servers, [proxy]) = start("placement = ['rq:*', 'q:{*}:*', '*@2']");
     let (mut client, mut other, mut subscriber) = (proxy.client(), proxy.client(), proxy.client());
     fill(&mut client, "rq:");
     assert_eq!(keys(&servers[server_of("rq:")]), 40);
@@ -155,7 +156,7 @@ fn both_methods_move_the_keys_of_rules_and_a_restart_keeps_them() {
 
 #[test]
 fn a_change_that_would_hide_keys_is_refused_with_their_number() {
-    let ([one, two], _servers, _dir) = start("");
+    let (_dir, _servers, [one, two]) = start("");
     let (both, mut client) = ([&one, &two], two.client());
     fill(&mut client, "job:");
     let hidden: Vec<_> = names("job:").filter(|key| server_of(key) != server_of("job:")).collect();
@@ -172,7 +173,7 @@ fn a_change_that_would_hide_keys_is_refused_with_their_number() {
 
 #[test]
 fn no_write_is_hidden_by_a_change_at_the_same_time() {
-    let ([one, two], _servers, _dir) = start("");
+    let (_dir, _servers, [one, two]) = start("");
     for round in 0..4 {
         let (mut client, has_ended) = (two.client(), AtomicBool::new(false));
         let prefix = format!("race{round}:");
@@ -204,7 +205,7 @@ fn no_write_is_hidden_by_a_change_at_the_same_time() {
 
 #[test]
 fn an_interrupted_change_refuses_its_keys_and_moves_until_it_is_repeated() {
-    let ([one, two], servers, _dir) = start("");
+    let (_dir, servers, [one, two]) = start("");
     let (both, mut admin) = ([&one, &two], two.admin());
     let path = format!("/api/proxy/placement/{}", admin.xauth());
     admin.put_body(&path, br#"{"next": ["job:*"]}"#).expect_ok();
@@ -227,7 +228,7 @@ fn an_interrupted_change_refuses_its_keys_and_moves_until_it_is_repeated() {
 
 #[test]
 fn programs_that_know_no_rules_cannot_assign_slots() {
-    let ([proxy], servers, _dir) = start("placement = 'preset:rq'");
+    let (_dir, servers, [proxy]) = start("placement = 'preset:rq'");
     let mut admin = integration::AdminClient::connect(proxy.admin_addr(), "");
     let refused = admin.fill(&json!([{"id": 0, "backend_addr": servers[1].addr().to_string()}]));
     assert!(refused.cause().contains("does not know them"));
@@ -239,7 +240,7 @@ fn the_first_move_offers_the_rules_that_clients_need() {
     let kept = KeptProxy::start(KeywayProxy::options(), &servers[0]);
     let (proxy, mut client) = ([kept.running()], kept.running().client());
     let mut work = || {
-        for user in 1000..1020 {
+        for user in (1000..3000).step_by(97) {
             let [cart, saved] = ["cart", "saved"].map(|part| format!("user:{user}:{part}"));
             assert_eq!(client.text(&["SADD", &cart, "1"]).get(..1), Some(":"));
             assert_eq!(client.text(&["SUNIONSTORE", &saved, &cart]), ":1\r\n");
@@ -256,7 +257,7 @@ fn the_first_move_offers_the_rules_that_clients_need() {
 
 #[test]
 fn a_script_that_writes_on_the_wrong_server_is_a_problem() {
-    let ([proxy], _servers, _dir) = start("");
+    let (_dir, _servers, [proxy]) = start("");
     let key = names("hidden:").find(|key| server_of(key) != server_of("declared")).expect("a key");
     let (mut client, mut admin) = (proxy.client(), proxy.admin());
     wait_until("the page has the problem", Duration::from_secs(60), || {

@@ -57,7 +57,9 @@ fn the_rules_for_all_proxies_are_offered_stored_and_restored() {
     });
     scene.dashboard.kill();
     scene.dashboard = KeywayDashboard::in_directory(dir.path());
-    assert_eq!(rules(&scene.dashboard), json!(["rq:*"]));
+    scene.dashboard.wait_product("it has read them", PATIENCE, |it| {
+        it["placement"]["rules"] == json!(["rq:*"])
+    });
     work(&proxy_of(&scene.dashboard));
     assert_eq!(scene.servers.iter().map(keys).sum::<u64>(), 21);
 }

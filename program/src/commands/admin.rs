@@ -68,16 +68,7 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         (None, None) => Config::default().admin_addr,
     };
     if let Some(dashboard) = manager(args, config.as_ref(), &addr).await? {
-        let dashboard = product::Client::new(&dashboard, args.login.as_deref());
-        return match &args.command {
-            AdminCommand::Slots { command } => {
-                product::slots::run(dashboard, command.as_ref(), args.json).await
-            }
-            AdminCommand::Placement { command } => {
-                Ok(placement::run(&Owner::Dashboard(dashboard), command, args.json).await?)
-            }
-            _ => Ok(placement::readiness(dashboard, args.json).await?),
-        };
+        return run_on_dashboard(args, &dashboard).await;
     }
     if args.dashboard.is_some() && args.proxy.is_empty() {
         let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
@@ -125,6 +116,20 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
     };
     let end = if text.ends_with('\n') { "" } else { "\n" };
     Ok(output::print(format!("{text}{end}").as_bytes())?)
+}
+
+/// Runs a command that a proxy could run, too.
+async fn run_on_dashboard(args: &AdminArgs, addr: &BackendAddr) -> Result<(), Failure> {
+    let dashboard = product::Client::new(addr, args.login.as_deref());
+    match &args.command {
+        AdminCommand::Slots { command } => {
+            product::slots::run(dashboard, command.as_ref(), args.json).await
+        }
+        AdminCommand::Placement { command } => {
+            Ok(placement::run(&Owner::Dashboard(dashboard), command, args.json).await?)
+        }
+        _ => Ok(placement::readiness(dashboard, args.json).await?),
+    }
 }
 
 fn dashboard_addr(args: &AdminArgs) -> Result<BackendAddr> {

@@ -31,7 +31,7 @@ const ID_BYTES_MIN: usize = 8;
 /// Keys that were used together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct KeyUse {
+pub struct UsedKeys {
     /// The command; `exec` for a transaction.
     pub command: String,
     /// The database of the keys.
@@ -44,7 +44,7 @@ pub struct KeyUse {
     pub can_split: bool,
 }
 
-impl KeyUse {
+impl UsedKeys {
     /// Whether its keys are in several slots.
     #[must_use]
     pub fn is_apart(&self, placement: &Placement) -> bool {
@@ -68,7 +68,7 @@ pub struct Suggestion {
     /// The rules to add, in order.
     pub rules: Vec<SuggestedRule>,
     /// Requests whose keys stay in several slots with them, the most frequent first.
-    pub apart: Vec<KeyUse>,
+    pub apart: Vec<UsedKeys>,
 }
 
 /// A number that is equal for keys which differ only in their ids.
@@ -89,14 +89,14 @@ fn is_id(segment: &[u8]) -> bool {
 
 /// See the module.
 #[must_use]
-pub fn suggest(current: &[PlacementRule], uses: &[KeyUse]) -> Suggestion {
+pub fn suggest(current: &[PlacementRule], uses: &[UsedKeys]) -> Suggestion {
     let placed = |rules: &[SuggestedRule]| {
         let add = rules.iter().map(|one| one.rule.clone()).collect();
         let all = RuleEdit { add, ..RuleEdit::default() }.applied_to(current).ok()?;
         Some(Placement::new(KeySpace::Codis, &all))
     };
     let (mut rules, mut placement) = (Vec::new(), Placement::new(KeySpace::Codis, current));
-    let mut uses: Vec<&KeyUse> = uses.iter().collect();
+    let mut uses: Vec<&UsedKeys> = uses.iter().collect();
     uses.sort_by_key(|one| Reverse(one.calls));
     for preset in &PRESETS {
         let signs = preset.signs();
@@ -143,7 +143,7 @@ fn joined(rules: &[SuggestedRule], new: impl Iterator<Item = SuggestedRule>) -> 
 
 /// The lists of rules that may solve a request, in the order of the table of the module.
 fn candidates(
-    one: &KeyUse,
+    one: &UsedKeys,
     rules: &[SuggestedRule],
     placement: &Placement,
 ) -> Vec<Vec<SuggestedRule>> {
@@ -208,7 +208,7 @@ fn name_of(key: &[u8]) -> &[u8] {
 
 /// All keys get the tag of the first one that has a rule. Suggested rules with the tag of another one get it, too.
 fn by_names(
-    one: &KeyUse,
+    one: &UsedKeys,
     rules: &[SuggestedRule],
     placement: &Placement,
 ) -> Option<Vec<SuggestedRule>> {

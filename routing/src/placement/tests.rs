@@ -96,14 +96,14 @@ fn pending_rules_stop_only_keys_that_would_get_another_server() {
 }
 
 fn suggested(current: &str, requests: &[&str]) -> (String, usize) {
-    let key_use = |request: &&str| KeyUse {
+    let key_use = |request: &&str| UsedKeys {
         keys: request
             .trim_start_matches('+')
             .split(' ')
             .map(|key| key.as_bytes().to_vec())
             .collect(),
         can_split: request.starts_with('+'),
-        ..KeyUse::default()
+        ..UsedKeys::default()
     };
     let found = suggest(&rules(current), &Vec::from_iter(requests.iter().map(key_use)));
     (texts(found.rules.into_iter().map(|one| one.rule)), found.apart.len())

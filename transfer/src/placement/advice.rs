@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use admin_api::placement::{AdvisedRule, PlacementAdvice, PlacementReport, joined_commands};
 use admin_api::readiness::ReadinessReport;
-use routing::placement::{KeyUse, Placement, PlacementRule, RuleEdit, shape_of, suggest};
+use routing::placement::{
+    Placement, PlacementRule, RuleEdit, SuggestedRule, UsedKeys, shape_of, suggest,
+};
 use routing::{BackendAddr, SlotId};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -39,7 +41,7 @@ pub async fn advise(
 ) -> PlacementAdvice {
     let commands = joined_commands(proxies.iter().flat_map(|(_, it)| it.commands.clone()));
     let splits = proxies.iter().all(|(report, _)| report.splits_transactions);
-    let mut uses: Vec<KeyUse> = proxies.into_iter().flat_map(|(report, _)| report.uses).collect();
+    let mut uses: Vec<UsedKeys> = proxies.into_iter().flat_map(|(report, _)| report.uses).collect();
     let mut advice = PlacementAdvice { commands, ..PlacementAdvice::default() };
     if uses.is_empty() && !advice.commands.iter().any(|one| one.is_script) {
         return advice;
@@ -78,13 +80,25 @@ pub async fn advise(
         return advice;
     };
     let placement = Placement::new(context.placement.key_space(), &all);
+    let context = TransferContext { placement, ..context.clone() };
+    add_effects(&mut advice, found.rules, &seen, primaries, &context).await;
+    advice
+}
+
+/// Adds rules with their effect. The context has them already.
+async fn add_effects(
+    advice: &mut PlacementAdvice,
+    rules: Vec<SuggestedRule>,
+    seen: &[SeenRequest],
+    primaries: &SlotPrimaries,
+    context: &TransferContext,
+) {
     let (mut keys, mut requests) = (BySlot::new(), BySlot::new());
-    if !found.rules.is_empty() {
-        let context = TransferContext { placement: placement.clone(), ..context.clone() };
+    if !rules.is_empty() {
         let count = async |server: &BackendAddr, context: &TransferContext| {
             timeout(COUNT_TIME * 5, count_keys(server, context)).await
         };
-        for (server, counted) in on_each(primaries, &context, count).await {
+        for (server, counted) in on_each(primaries, context, count).await {
             match counted {
                 Ok(Ok(counts)) => counts
                     .into_iter()
@@ -93,13 +107,13 @@ pub async fn advise(
             }
         }
     }
-    for one in &seen {
+    for one in seen {
         one.keys
             .first()
             .into_iter()
-            .for_each(|key| add_key(&mut requests, &placement, one.database, key));
+            .for_each(|key| add_key(&mut requests, &context.placement, one.database, key));
     }
-    for one in found.rules {
+    for one in rules {
         let text = one.rule.to_string();
         let most = |counts: &BySlot| {
             counts.iter().filter(|(it, _)| it.0 == text).map(|(_, count)| *count).max().unwrap_or(0)
@@ -113,7 +127,6 @@ pub async fn advise(
             framework,
         });
     }
-    advice
 }
 
 /// Watches the servers, and describes a script that writes a key on a server that does not have its slot.
@@ -162,14 +175,14 @@ async fn on_each<T: 'static>(
 }
 
 /// Each key that a script uses in another slot than its first declared one, together with that key.
-fn of_scripts(seen: &[SeenRequest], placement: &Placement) -> Vec<KeyUse> {
+fn of_scripts(seen: &[SeenRequest], placement: &Placement) -> Vec<UsedKeys> {
     let mut uses = BTreeMap::new();
     for one in seen {
         let Some(declared) = one.keys.first() else { continue };
         for (_, key, _) in one.script_keys.iter().filter(|(database, ..)| *database == one.database)
         {
             let (command, keys) = (one.command.clone(), vec![declared.clone(), key.clone()]);
-            let new = KeyUse { command, database: one.database, keys, ..KeyUse::default() };
+            let new = UsedKeys { command, database: one.database, keys, ..UsedKeys::default() };
             if new.is_apart(placement) && uses.len() < SCRIPTS_MAX {
                 uses.entry((one.database, shape_of(declared), shape_of(key)))
                     .or_insert(new)
@@ -180,7 +193,7 @@ fn of_scripts(seen: &[SeenRequest], placement: &Placement) -> Vec<KeyUse> {
     uses.into_values().collect()
 }
 
-fn example(one: &KeyUse) -> String {
+fn example(one: &UsedKeys) -> String {
     let keys = one.keys.iter().take(EXAMPLES_MAX).map(|key| key_text(key));
     Vec::from_iter(std::iter::once(one.command.to_uppercase()).chain(keys)).join(" ")
 }

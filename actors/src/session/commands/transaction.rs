@@ -30,7 +30,7 @@ use crate::message::client_error::{RequestFailure, text};
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
 use crate::session::entry::queueing::refusal_of_slot;
 use crate::session::reply_writer::ReplyWriter;
-use crate::session::transaction::{Queue, Watched};
+use crate::session::transaction::{LocalStep, Queue, Watched};
 use crate::subscribers::topic::Topic;
 use steps::{Changes, answer_step, insert_locals, run_first};
 
@@ -94,9 +94,8 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         };
     }
     queue.script_user = queue.runs_script.then(|| call.client.script_user()).flatten();
-    let answer = |step| (answer_step(call, &step), step);
-    let locals = std::mem::take(&mut queue.locals).into_iter().map(answer);
-    let locals = locals.map(|(answer, step)| (step.position, answer, step.runs_first)).collect();
+    let answer = |step: LocalStep| (step.position, answer_step(call, &step), step.runs_first);
+    let locals = std::mem::take(&mut queue.locals).into_iter().map(answer).collect();
     let (servers, format) = (call.servers(), call.format);
     // CLIENT CACHING within a transaction concerns its requests.
     call.client.is_marked = false;

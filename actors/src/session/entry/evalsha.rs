@@ -83,6 +83,11 @@ pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch)
     let Sent { ticket, slot, frame, script } = *sent;
     let repeated = Box::pin(async move {
         servers.forward(slot, Access::Write, load_request(&script)).await;
+        // INVARIANT R-5.
+        let of_key = servers.worker().with_args(&frame, |args| {
+            servers.worker().commands.request_keys(args).first().map(|key| servers.slot_of(key))
+        });
+        let slot = of_key.flatten().unwrap_or(slot);
         servers.forward_for_client(slot, frame).await.to_vec()
     });
     session.reply_later(ticket, repeated, OnDisconnect::Finish, Vec::new());
