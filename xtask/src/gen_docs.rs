@@ -251,7 +251,7 @@ reply is that of the server. With several, the replies are merged:
 ## PROXY
 
 * `PROXY EXPLAIN command [argument...]` returns how the proxy handles a request: its keys with their slots, the servers that get the request
-  or a part of it, and warnings. It does not execute the request.
+  or a part of it, warnings, and the [placement rules](placement.md) of its keys. It does not execute the request.
 * `PROXY SLOT key` returns the slot of a key, its state and its servers.
 * `PROXY READINESS` lists the commands that would fail with several servers.
 

@@ -70,7 +70,11 @@ impl Application {
     /// Stops the sender, and checks that each job runs with its data.
     fn finish(&mut self) {
         fs::write(self.dir.path().join("stop"), "").expect("create a file");
-        assert!(self.processes[0].wait_exit(PATIENCE).success(), "{}", self.read("output"));
+        assert!(
+            self.processes.first_mut().expect("a sender").wait_exit(PATIENCE).success(),
+            "{}",
+            self.read("output")
+        );
         let expected: BTreeSet<_> =
             self.events("sent ").iter().map(|id| format!("{id} data-{id}")).collect();
         wait_until("all jobs have run", PATIENCE, || {
@@ -116,15 +120,14 @@ fn grow(program: impl Fn() -> Command, roles: &[&str], advice: &str, spread: &st
     application.wait_for_progress();
     let report: serde_json::Value =
         serde_json::from_str(&printed(&[&proxy], "--json readiness")).expect("JSON");
-    assert!(
-        report["commands"].as_array().expect("a list").iter().all(|it| it["is_script"] == true),
-        "{report}"
-    );
+    let commands = report.get("commands").and_then(|it| it.as_array()).expect("a list");
+    assert!(commands.iter().all(|it| it["is_script"] == true), "{report}");
     // Each slot moves at least once. Scripts need a confirmation.
-    for (slots, target) in [("0-511", 1), ("512-1023", 2), ("342-682", 0)] {
+    let [first, second, third] = &servers;
+    for (slots, target) in [("0-511", second), ("512-1023", third), ("342-682", first)] {
         printed(
             &[&proxy],
-            &format!("slots move --slots {slots} --to {} --wait --yes", servers[target].addr()),
+            &format!("slots move --slots {slots} --to {} --wait --yes", target.addr()),
         );
         application.wait_for_progress();
     }

@@ -54,10 +54,10 @@ fn nothing_runs_if_any_part_is_refused() {
     }
     assert_eq!(client.text(&["WATCH", "a"]), "+OK\r\n");
     assert!(execute(&mut client, &writes).starts_with("-EXECABORT"));
-    for full in 0..2 {
-        servers[full].configure("maxmemory", "1");
+    for full in &mut servers {
+        full.configure("maxmemory", "1");
         assert!(execute(&mut client, &writes).contains("OOM"));
-        servers[full].configure("maxmemory", "0");
+        full.configure("maxmemory", "0");
     }
     assert_eq!(servers.each_ref().map(keys), [0, 0]);
     assert_eq!(execute(&mut client, &["GET a", "GET xa"]), "*2\r\n$-1\r\n$-1\r\n");

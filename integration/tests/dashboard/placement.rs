@@ -9,7 +9,7 @@ use crate::command_line::{check_refused, printed};
 use crate::scene::{PATIENCE, Scene, proxy_of};
 
 fn rules(dashboard: &KeywayDashboard) -> Value {
-    dashboard.product().expect("a leader")["placement"]["rules"].clone()
+    dashboard.product().expect("a leader").pointer("/placement/rules").cloned().unwrap_or_default()
 }
 
 /// Requests that need a rule for the keys `rq:*`.
