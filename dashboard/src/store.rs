@@ -27,6 +27,7 @@ mod format;
 pub(crate) mod place;
 mod plan;
 
+pub(crate) use format::is_notice;
 pub(crate) use plan::Found;
 
 /// Nodes that are read at the same time.
@@ -187,10 +188,9 @@ impl Store {
         generations.count(self.epoch.number, accepted);
         let encoded = serde_json::to_vec(&generations).unwrap_or_default();
         let documents = obsolete.iter().map(|name| (*name, None));
-        let documents =
-            documents.chain(format::after(changes).map(|data| (Document::Format, Some(data))));
         let documents = documents.chain([(Document::Generations, Some(encoded))]);
         let nodes = changes.iter().map(|change| self.encode(change));
+        let nodes = nodes.chain(self.format_nodes(changes)?.into_iter().map(Ok));
         let nodes = nodes.chain(documents.map(|(name, data)| Ok((self.document(name)?, data))));
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         match nodes.len() > self.changes_max {
@@ -384,7 +384,7 @@ fn decode(path: &NodePath, bytes: &[u8]) -> Result<Option<ProductChange>, Coordi
         Some(ProductChange::Slot(codis3::Slot::decode(path, bytes)?))
     } else if codis3::group_of_name(name).is_some() {
         Some(ProductChange::Group(codis3::Group::decode(path, bytes)?))
-    } else if codis3::token_of_name(name).is_some() {
+    } else if codis3::token_of_name(name).is_some() && !is_notice(path) {
         Some(ProductChange::Proxy(Box::new(codis3::Proxy::decode(path, bytes)?)))
     } else {
         None

@@ -76,10 +76,19 @@ async fn change(moves: &Rc<Moves>, request: &PlacementRequest) -> Result<RuleSet
     let old = settled(&sets).or(own_rules).ok_or_else(|| {
         unfit("the proxies have different rules: stop the wrong ones, and copy the `slots.json` of another one to them".to_owned())
     })?;
-    // After a crash, a rule to remove may be gone on some proxies.
+    // After a crash, a rule to remove may be gone on some proxies, or only be pending.
     let mut edit = request.edit.clone();
-    edit.remove
-        .retain(|rule| old.contains(rule) || sets.iter().all(|set| !set.rules.contains(rule)));
+    let is_known = |rule| {
+        sets.iter()
+            .any(|set| set.rules.iter().chain(set.next.iter().flatten()).any(|it| it == rule))
+    };
+    edit.remove = request
+        .edit
+        .remove
+        .iter()
+        .filter(|rule| old.contains(rule) || !is_known(*rule))
+        .cloned()
+        .collect();
     let new = edit.applied_to(old).map_err(|error| unfit(error.to_string()))?;
     let set = async |set: RuleSet| {
         for (_, proxy) in &proxies {

@@ -229,7 +229,7 @@ fn slots(path: &Path) -> Result<Option<SlotTable>> {
             serde_json::from_str(text).with_context(|| path.display().to_string())?
         } else {
             let slots = slots::parse_file(&path.display().to_string(), text, KEY_SPACE)?;
-            SavedState { slots, locks: Some(Vec::new()), placement: None }
+            SavedState { slots, locks: PlainLocks::List(Vec::new()), placement: None }
         };
         saved.table(KEY_SPACE, 1)
     };
@@ -246,12 +246,21 @@ fn assigned(table: &SlotTable) -> Vec<SlotForm> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SavedState {
     slots: Vec<SlotForm>,
-    /// Missing with rules: versions that know none need this field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    locks: Option<Vec<SavedLock>>,
+    locks: PlainLocks,
     #[serde(skip_serializing_if = "Option::is_none")]
     placement: Option<SavedPlacement>,
 }
+
+/// With rules, it is a text: versions that ignore the format of a file show it in their error.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+enum PlainLocks {
+    List(Vec<SavedLock>),
+    Notice(String),
+}
+
+const NOTICE: &str =
+    "this file is not damaged, so keep it: it has placement rules, which need Keyway 0.2 or later";
 
 #[derive(Debug, Serialize, Deserialize)]
 struct SavedPlacement {
@@ -275,18 +284,24 @@ impl SavedState {
     pub(crate) fn of(table: &SlotTable) -> Self {
         let (slots, locks) = (assigned(table), table.locks().iter().map(SavedLock::of).collect());
         match table.rules().clone() {
-            rules if rules.is_empty() => Self { slots, locks: Some(locks), placement: None },
-            rules => Self { slots, locks: None, placement: Some(SavedPlacement { rules, locks }) },
+            rules if rules.is_empty() => {
+                Self { slots, locks: PlainLocks::List(locks), placement: None }
+            }
+            rules => Self {
+                slots,
+                locks: PlainLocks::Notice(NOTICE.to_owned()),
+                placement: Some(SavedPlacement { rules, locks }),
+            },
         }
     }
 
     pub(crate) fn table(&self, key_space: KeySpace, epoch: u64) -> Result<SlotTable> {
-        let locks = self.placement.as_ref().map(|it| &it.locks).or(self.locks.as_ref());
-        let locks = locks
-            .context("missing field `locks`")?
-            .iter()
-            .map(SavedLock::lock)
-            .collect::<Result<Vec<_>>>()?;
+        let ((Some(SavedPlacement { locks, .. }), _) | (None, PlainLocks::List(locks))) =
+            (&self.placement, &self.locks)
+        else {
+            anyhow::bail!("`locks` is not a list");
+        };
+        let locks = locks.iter().map(SavedLock::lock).collect::<Result<Vec<_>>>()?;
         let mut slots = slots::assignments(&self.slots, key_space)?;
         let open = locks.iter().filter(|lock| lock.is_open());
         let leased: Vec<SlotId> =

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use crate::{KeySpace, SlotId};
 pub use presets::{PRESETS, Preset};
 pub use rule::{PlacementRule, RuleError, escaped};
-pub use suggestion::{SuggestedRule, Suggestion, UsedKeys, shape_of, suggest};
+pub use suggestion::{SuggestedRule, Suggestion, UsedKeys, common_id, shape_of, suggest};
 
 /// The most rules: each is a bit of a word.
 pub const RULES_MAX: usize = 64;

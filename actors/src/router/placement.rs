@@ -31,6 +31,8 @@ impl RouterActor {
         let (worker, placement) = (&self.worker, self.table.placement());
         worker.servers.rule_changes.set(worker.servers.rule_changes.get() + 1);
         if rules.next.is_none() {
+            // Clients may have cached that a key is missing, and only its old server would tell them of a write.
+            worker.tracking.invalidate_all();
             worker.stats.readiness.borrow_mut().retain_apart(&worker.commands, &placement);
         }
         for (parked, frame, waiting) in self.parking.entries_mut() {

@@ -168,7 +168,11 @@ impl Handler<ReserveSlots> for RouterActor {
         for slot in &slots {
             let migrating = match self.routes.of_slot(*slot) {
                 SlotRoute::Held => return Err(RequestFailure::SlotHeld),
-                SlotRoute::Offline => return Err(self.offline_failure()),
+                // A blocked command continues when the change of the rules has ended.
+                SlotRoute::Offline if *slot == SlotId::UNPLACED => {
+                    return Err(RequestFailure::SlotHeld);
+                }
+                SlotRoute::Offline => return Err(RequestFailure::SlotOffline),
                 // The source executes requests for keys that it still has, so there is no single server.
                 SlotRoute::Migrating(route) if self.routes.is_split_by_key(route) => {
                     return Err(RequestFailure::MoveFailed);

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use routing::placement::{Placement, UsedKeys, shape_of};
+use routing::placement::{Placement, UsedKeys, common_id, shape_of};
 use smallvec::SmallVec;
 
 const SAMPLES_MAX: usize = 128;
@@ -41,7 +41,7 @@ impl KeyUses {
         shapes.sort_unstable();
         shapes.dedup();
         let mut hasher = DefaultHasher::new();
-        (command, database, &shapes[..]).hash(&mut hasher);
+        (command, database, &shapes[..], common_id(&keys).is_some()).hash(&mut hasher);
         let [whole, splittable] = &mut self.0;
         let (samples, id) = (if can_split { splittable } else { whole }, hasher.finish());
         if let Some(known) = samples.get_mut(&id) {

@@ -4,7 +4,7 @@
 //! {"format": 1, "slots": [{"id": 0, "backend_addr": "10.0.0.1:6379"}], "locks": []}
 //! ```
 //!
-//! Format 2 has the locks and the rules in the field `placement`, so versions that ignore the format refuse it, too.
+//! Format 2 has the locks and the rules in the field `placement`, so that versions which ignore the format refuse it, too.
 //! Format 0 has no version: it is the array alone, or the object without `format`. New fields that older
 //! versions may ignore need no new format.
 

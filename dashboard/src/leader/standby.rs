@@ -131,7 +131,9 @@ impl Watch {
         let mut all = Vec::new();
         for name in self.coordinator.list(directory).await?.unwrap_or_default() {
             let path = directory.child(&name)?;
-            if let Some(node) = self.coordinator.read(&path).await? {
+            if !crate::store::is_notice(&path)
+                && let Some(node) = self.coordinator.read(&path).await?
+            {
                 all.push(T::decode(&path, &node.data)?);
             }
         }

@@ -3,14 +3,20 @@
 //! It applies to all nodes of the product, which keep the form that Codis and older versions read. A product
 //! without the node has format 1. New fields and nodes that older versions may ignore need no new format.
 
-use coordinator::CoordinatorError;
+use coordinator::codis3::token_of_name;
+use coordinator::{CoordinatorError, NodePath};
 use serde::{Deserialize, Serialize};
 
+use super::plan::NewNode;
 use super::{Document, Store};
 use crate::product::ProductChange;
 
 /// The newest format that this version reads. Only a product with placement rules has it.
 const FORMAT: u64 = 2;
+
+/// Codis and release 08a45204 ignore the format. With rules, they find this text instead of a proxy, and cannot read the product.
+const NOTICE: &[u8] = br#""this product has placement rules, which need Keyway 0.2 or later""#;
+const NOTICE_TOKEN: &str = "placement-rules";
 
 #[derive(Serialize, Deserialize)]
 struct FormatNode {
@@ -22,15 +28,26 @@ fn encoded(has_rules: bool) -> Vec<u8> {
         .unwrap_or_default()
 }
 
-/// The node after some changes, if they concern it.
-pub(super) fn after(changes: &[ProductChange]) -> Option<Vec<u8>> {
-    changes.iter().rev().find_map(|change| match change {
-        ProductChange::Placement(rules) => Some(encoded(!rules.is_empty())),
-        _ => None,
-    })
+/// Whether a node among those of the proxies is the notice.
+pub(crate) fn is_notice(path: &NodePath) -> bool {
+    token_of_name(path.name()) == Some(NOTICE_TOKEN)
 }
 
 impl Store {
+    /// The node of the format and the notice after some changes, if they concern them.
+    pub(super) fn format_nodes(
+        &self,
+        changes: &[ProductChange],
+    ) -> Result<Vec<NewNode>, CoordinatorError> {
+        let has_rules = changes.iter().rev().find_map(|change| match change {
+            ProductChange::Placement(rules) => Some(!rules.is_empty()),
+            _ => None,
+        });
+        let Some(has_rules) = has_rules else { return Ok(Vec::new()) };
+        let notice = (self.paths.proxy(NOTICE_TOKEN)?, has_rules.then(|| NOTICE.to_vec()));
+        Ok(vec![(self.document(Document::Format)?, Some(encoded(has_rules))), notice])
+    }
+
     /// Refuses a product with a newer format, and stores the format of a product without one.
     pub(super) async fn check_format(&self) -> Result<(), CoordinatorError> {
         let data = self.load_document(Document::Format).await?;

@@ -128,7 +128,7 @@ fn both_methods_move_the_keys_of_rules_and_a_restart_keeps_them() {
         serde_json::from_slice::<Value>(&std::fs::read(&file).expect("read the slots"))
             .expect("JSON")
     };
-    assert_eq!((&saved()["format"], &saved()["locks"]), (&json!(2), &Value::Null));
+    assert_eq!((&saved()["format"], saved()["locks"].is_string()), (&json!(2), true));
     let moves = [
         ("0-511", 1, "copy"),
         ("512-1023", 2, "migrate"),
@@ -220,7 +220,7 @@ fn an_interrupted_change_refuses_its_keys_and_moves_until_it_is_repeated() {
     assert!(admin.get("/keyway/live").text().contains("is not complete"));
     let line = format!("slots move --slots 0 --to {} --wait", servers[1].addr());
     check_refused(&both, &line, "is not complete");
-    printed(&both, "placement add job:*");
+    printed(&both, "placement remove job:*");
     printed(&both, &line);
     printed(&[&one], "placement add more:*");
     check_refused(&both, &line.replace("slots 0", "slots 1"), "other placement rules");
@@ -268,4 +268,31 @@ fn a_script_that_writes_on_the_wrong_server_is_a_problem() {
         let problem = admin.get("/keyway/live").json()["placement_problem"].to_string();
         if problem.contains(&key) { Ok(()) } else { Err(problem) }
     });
+}
+
+#[test]
+fn caches_and_blocked_clients_follow_a_key_to_its_new_server() {
+    let (_dir, _servers, [proxy]) = start("");
+    let key = names("q:").find(|key| server_of(key) != server_of("q:")).expect("a key");
+    let (mut caching, mut blocked) = (proxy.client(), proxy.client());
+    caching.send(format!("HELLO 3\r\nCLIENT TRACKING on\r\nGET {key}\r\n"));
+    assert!(caching.read_replies(3).ends_with(b"+OK\r\n_\r\n"));
+    blocked.send(format!("BLPOP {key} 0\r\n"));
+    wait_until("it is blocked", integration::DEADLINE, || {
+        let info = proxy.client().text(&["INFO", "clients"]);
+        if info.contains("blocked_clients:1") { Ok(()) } else { Err(info) }
+    });
+    printed(&[&proxy], "placement add q:*");
+    assert_eq!(caching.read_reply(), b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+    assert_eq!(proxy.client().text(&["RPUSH", &key, "1"]), ":1\r\n");
+    assert!(blocked.read_reply().ends_with(ONE.as_bytes()));
+}
+
+#[test]
+fn a_new_proxy_gets_the_rules_with_the_slots_of_another_one() {
+    let (_dir, _servers, [first]) = start("");
+    assert_eq!(printed(&[&first], "placement add preset:rq"), "rq:*\n");
+    fill(&mut first.client(), "rq:");
+    let slots = serde_json::from_str(&printed(&[&first], "slots --json")).expect("JSON");
+    check_found(&mut KeywayProxy::options().fill_slots(slots).start().client(), "rq:");
 }

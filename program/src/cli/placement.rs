@@ -1,7 +1,7 @@
 //! The commands of `keyway admin placement`.
 
 use clap::{Args, Subcommand};
-use routing::placement::{PlacementRule, Preset};
+use routing::placement::{PlacementRule, Preset, RuleSet};
 
 /// A command for placement rules.
 #[derive(Subcommand)]
@@ -35,8 +35,8 @@ pub(crate) enum PlacementCommand {
 pub(crate) struct RuleArgs {
     /// `rq:*`: these keys lie together. `stat:*=jobs`: with the keys of this tag. `bull:{*}:*`: the part in braces is
     /// the tag. `*@2`: database 2. `!cache:*`: later rules do not apply
-    #[arg(value_name = "RULE")]
-    rules: Vec<PlacementRule>,
+    #[arg(value_name = "RULE", value_parser = |text: &str| RuleSet::parse([text]))]
+    rules: Vec<RuleSet>,
     /// The rules for bullmq, bull, celery, sidekiq, rq, arq or dramatiq
     #[arg(long, value_name = "NAME", value_parser = Preset::named, value_delimiter = ',')]
     preset: Vec<&'static Preset>,
@@ -44,6 +44,10 @@ pub(crate) struct RuleArgs {
 
 impl RuleArgs {
     pub(crate) fn all(&self) -> Vec<PlacementRule> {
-        self.rules.iter().cloned().chain(self.preset.iter().flat_map(|it| it.rules())).collect()
+        self.rules
+            .iter()
+            .flat_map(|set| set.rules.clone())
+            .chain(self.preset.iter().flat_map(|it| it.rules()))
+            .collect()
     }
 }

@@ -102,6 +102,7 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         let body = request(&proxy, &args.command, slot_file.as_ref()).await?;
         match &args.command {
             AdminCommand::Backends if args.json => backends_of::<Value>(&body)?.to_string(),
+            AdminCommand::Slots { .. } if args.json => placement::slot_file(&proxy, body).await?,
             _ if args.json => body,
             AdminCommand::Readiness => {
                 let offer = placement::offer(&proxy, Vec::new(), output::has_colours()).await;

@@ -1,10 +1,13 @@
 //! `keyway admin placement` and `readiness`, for proxies with or without a dashboard.
 
 use admin_api::placement::{PLACEMENT_PATH, PlacementAdvice, PlacementReport, PlacementRequest};
+use admin_api::readiness::{READINESS_PATH, ReadinessReport};
+use admin_api::slots::SAVED_FORMAT;
 use anyhow::{Context as _, Result};
 use dashboard::Order;
 use routing::placement::{RuleEdit, RuleSet};
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 
 use super::product;
 use super::slots::{print, warn};
@@ -85,6 +88,20 @@ pub(super) async fn run(
     }
     let rules = owner.rules().await?;
     print(&if is_json { serde_json::to_string(&rules)? } else { placement::rules(&rules) })
+}
+
+/// The slots of a proxy for `--fillslots`: their array, or an object that also has the rules if there are any.
+pub(super) async fn slot_file(proxy: &Proxy, slots: String) -> Result<String> {
+    // A codis-proxy has no such report.
+    let Ok(report) = proxy.page(READINESS_PATH, &[]).await else { return Ok(slots) };
+    let placement = read::<ReadinessReport>(&report)?.placement;
+    if placement.is_empty() {
+        return Ok(slots);
+    }
+    let slots: Value = read(&slots)?;
+    Ok(serde_json::to_string_pretty(
+        &json!({"format": SAVED_FORMAT, "slots": slots, "placement": placement}),
+    )?)
 }
 
 /// `readiness` for all proxies of a dashboard.

@@ -110,6 +110,7 @@ pub(super) fn check(
     let others = others(own_dir, log);
     if first.is_none() && !config.allow_stray_keys {
         check_not_joined(table, &others)?;
+        check_rules(table, &others)?;
     }
     let found = match first {
         None => at_first_start(table, &others),
@@ -128,6 +129,23 @@ pub(super) fn check(
         there: servers(other.current.assignment(slot)),
         here: servers(table.assignment(slot)),
     })))
+}
+
+/// Refuses a first start with the slots of another proxy, but not with its placement rules.
+fn check_rules(table: &SlotTable, others: &[Stored]) -> Result<(), RefusedStart> {
+    let same = others
+        .iter()
+        .filter(|other| is_same(&other.current, table))
+        .max_by_key(|other| other.saved_at);
+    let Some(other) = same.filter(|other| other.current.rules() != table.rules()) else {
+        return Ok(());
+    };
+    let dir = other.dir.display();
+    Err(RefusedStart::StrayKeys(format!(
+        "`{dir}` has other placement rules for these servers, so clients could miss keys\n\
+         to run both proxies, start with the same slots and rules:\n  keyway proxy --fillslots \"{dir}/{SLOTS_FILE}\"\n\
+         if that directory is outdated, delete its slots:\n  rm \"{dir}\"/*.json"
+    )))
 }
 
 /// Refuses a first start over servers that a dashboard manages. Even equal slots would miss its next migration.

@@ -7,7 +7,7 @@
 //! | have the same id                | `cart:7:items`, `user:7`     | `cart:{*}:*`, `user:{*}`           |
 //! | begin alike                     | `jobs:todo`, `jobs:done`     | `jobs:*`                           |
 //! | begin with names                | `todo`, `lock:3`             | `todo`, `lock:*=todo`              |
-//! | are anything else               | `1f3a9c00e2`, `todo`         | `*@0`                              |
+//! | are anything else               | `1f3a9c00e2`, `todo`         | `*@2`, but nothing in database 0   |
 //!
 //! A transaction that can be split needs no rule: such keys are mostly those of a cache, and should stay spread.
 //!
@@ -152,14 +152,19 @@ fn candidates(
         joined(rules, new.map(|rule| SuggestedRule { rule, framework: None }))
     };
     let by_text = [by_id(&one.keys), by_beginning(&one.keys)].into_iter().flatten().map(with);
-    let last = with(vec![format!("*@{}", one.database)]);
-    by_text.chain(by_names(one, rules, placement)).chain([last]).collect()
+    let last = (one.database != 0).then(|| with(vec![format!("*@{}", one.database)]));
+    by_text.chain(by_names(one, rules, placement)).chain(last).collect()
+}
+
+/// The last id that all of these keys have.
+pub fn common_id<K: AsRef<[u8]>>(keys: &[K]) -> Option<&[u8]> {
+    let is_common =
+        |id: &&[u8]| is_id(id) && keys.iter().all(|key| segments(key.as_ref()).any(|it| it == *id));
+    segments(keys.first()?.as_ref()).rfind(is_common)
 }
 
 fn by_id(keys: &[Vec<u8>]) -> Option<Vec<String>> {
-    let is_common =
-        |id: &&[u8]| is_id(id) && keys.iter().all(|key| segments(key).any(|it| it == *id));
-    let id = segments(keys.first()?).rfind(is_common)?;
+    let id = common_id(keys)?;
     let pattern = |key: &Vec<u8>| {
         let mut text = String::new();
         for piece in key.split_inclusive(|byte| SEPARATORS.contains(byte)) {

@@ -118,7 +118,7 @@ fn few_rules_are_suggested() {
     check("", &["jobs:todo jobs:done", "jobs:3:log jobs:todo"], "jobs:*", 0);
     check("", &["todo lock:3", "a b", "b todo"], "todo=a lock:*=a a b=a", 0);
     check("", &["result-0a1b2c3d todo"], "result-* todo=result-", 0);
-    check("", &["1f3a9c00e2 todo"], "*@0", 0);
+    check("", &["1f3a9c00e2 todo"], "", 1);
     check("", &["+:1:a :1:b"], "", 1);
     check("", &["bull:a:wait bull:a:meta", "+rq:job:1 rq:queue:a"], "bull:{*}:* rq:*", 0);
     check("preset:celery", &["mail mail\x06\x163 celery"], "mail=celery", 0);

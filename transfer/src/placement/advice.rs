@@ -2,7 +2,7 @@
 //!
 //! Bounds: those of `traffic.rs`; [`COUNT_TIME`] for the keys of a server; [`SCRIPTS_MAX`] kinds of scripts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_api::placement::{AdvisedRule, PlacementAdvice, PlacementReport, joined_commands};
@@ -100,9 +100,14 @@ async fn add_effects(
         };
         for (server, counted) in on_each(primaries, context, count).await {
             match counted {
-                Ok(Ok(counts)) => counts
-                    .into_iter()
-                    .for_each(|(place, count)| *keys.entry(place).or_default() += count),
+                Ok(Ok((counts, tagged))) => {
+                    counts
+                        .into_iter()
+                        .for_each(|(place, count)| *keys.entry(place).or_default() += count);
+                    advice.warnings.extend(rules.iter().filter(|one| tagged.contains(&one.rule.to_string())).map(|one| {
+                        format!("`{}` overrides the hash tags of keys on {server}: commands that rely on them can fail", one.rule)
+                    }));
+                }
                 _ => advice.warnings.push(format!("the keys of {server} could not be counted")),
             }
         }
@@ -205,11 +210,12 @@ fn add_key(counts: &mut BySlot, placement: &Placement, database: u32, key: &[u8]
     }
 }
 
-/// Estimates the keys of a server that have a rule of the context.
+/// Estimates the keys of a server that have a rule of the context. Also returns the rules that override hash tags.
 async fn count_keys(
     server: &BackendAddr,
     context: &TransferContext,
-) -> Result<BySlot, ServerError> {
+) -> Result<(BySlot, BTreeSet<String>), ServerError> {
+    let (mut tagged, key_space) = (BTreeSet::new(), context.placement.key_space());
     let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
     let (databases, mut all) =
         (net::probe::databases(&conn.info("keyspace").await?), BySlot::new());
@@ -220,6 +226,12 @@ async fn count_keys(
         while !scan.is_over() && (scan.seen == 0 || Instant::now() < end) {
             for key in scan.next_keys(&mut conn).await? {
                 add_key(&mut counts, &context.placement, database.index, &key);
+                let slots = context.placement.of(database.index);
+                if key_space.hash_tag(&key).is_some()
+                    && slots.slot_of(&key) != key_space.slot_of(&key)
+                {
+                    tagged.extend(slots.rule_of(&key).map(ToString::to_string));
+                }
             }
         }
         for (place, count) in counts {
@@ -227,5 +239,5 @@ async fn count_keys(
                 extrapolate(count, scan.seen, std::slice::from_ref(database));
         }
     }
-    Ok(all)
+    Ok((all, tagged))
 }

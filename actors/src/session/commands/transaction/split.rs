@@ -71,7 +71,17 @@ pub(super) async fn execute(
     }
     let last = conns.split_off(conns.len() - usize::from(!queue.published.is_empty()));
     let mut results = commit(servers, conns).await;
-    results.extend(commit(servers, last).await);
+    if results.iter().all(|result| result.replies.is_ok()) {
+        results.extend(commit(servers, last).await);
+    } else {
+        results.extend(last.into_iter().map(|conn| PartResult {
+            server: conn.server().to_string(),
+            is_converting: false,
+            replies: Err(PartFailure::Refused(Bytes::from_static(
+                b"-ERR it publishes, and another part has failed\r\n",
+            ))),
+        }));
+    }
     if results.iter().all(|result| matches!(result.replies, Err(PartFailure::Refused(_))))
         && let Some(PartResult { replies: Err(PartFailure::Refused(answer)), .. }) = results.first()
     {
