@@ -62,7 +62,7 @@ impl KeySpace {
     #[must_use]
     #[inline]
     pub fn slot_of(self, key: &[u8]) -> SlotId {
-        if has_brace(key) { self.slot_of_tagged(key) } else { self.slot_of_hashed(key) }
+        if contains(key, b'{') { self.slot_of_tagged(key) } else { self.slot_of_hashed(key) }
     }
 
     #[inline(never)]
@@ -98,26 +98,25 @@ pub fn slot_of(key: &[u8]) -> SlotId {
     KeySpace::Codis.slot_of(key)
 }
 
-/// Whether a key contains `{`. For keys of the usual length, this is cheaper than a call of `memchr`.
-#[inline]
-fn has_brace(key: &[u8]) -> bool {
+/// Whether a key contains a byte. For keys of the usual length, this is cheaper than a call of `memchr`.
+#[inline(always)]
+pub(crate) fn contains(key: &[u8], byte: u8) -> bool {
+    let at = |start| equal_bytes(key, start, byte);
     match key.len() {
-        0..8 => key.contains(&b'{'),
+        0..8 => key.contains(&byte),
         // The words overlap.
-        len @ 8..=16 => braces(key, 0) | braces(key, len - 8) != 0,
-        len @ 17..=32 => {
-            braces(key, 0) | braces(key, 8) | braces(key, len - 16) | braces(key, len - 8) != 0
-        }
-        _ => memchr(b'{', key).is_some(),
+        len @ 8..=16 => at(0) | at(len - 8) != 0,
+        len @ 17..=32 => at(0) | at(8) | at(len - 16) | at(len - 8) != 0,
+        _ => memchr(byte, key).is_some(),
     }
 }
 
-/// Compares eight bytes at once: returns 0 unless one of those from `start` on is `{`.
+/// Compares eight bytes at once: returns 0 unless one of those from `start` on is `byte`.
 #[inline(always)]
-fn braces(key: &[u8], start: usize) -> u64 {
+fn equal_bytes(key: &[u8], start: usize, byte: u8) -> u64 {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
     let bytes = key.get(start..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
-    let word = u64::from_ne_bytes(bytes) ^ u64::from_ne_bytes([b'{'; 8]);
+    let word = u64::from_ne_bytes(bytes) ^ (ONES * u64::from(byte));
     // The subtraction sets the highest bit of a byte that is zero.
     word.wrapping_sub(ONES) & !word & (ONES << 7)
 }

@@ -11,6 +11,7 @@
 //!
 //! Pure. Bounds: [`RULES_MAX`] rules with [`TEXT_BYTES_MAX`] bytes together.
 
+mod matcher;
 mod presets;
 mod rule;
 mod suggestion;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{KeySpace, SlotId};
+use matcher::Matcher;
 pub use presets::{PRESETS, Preset};
 pub use rule::{PlacementRule, RuleError, escaped};
 pub use suggestion::{SuggestedRule, Suggestion, UsedKeys, common_id, shape_of, suggest};
@@ -137,56 +139,24 @@ struct Ruled {
     next: Option<(Matcher, Vec<usize>)>,
 }
 
-/// Finds the first rule for a key.
-#[derive(Debug, PartialEq, Eq)]
-struct Matcher {
-    rules: Vec<PlacementRule>,
-    /// For each first byte, a bit for each rule that may match. Most keys have none.
-    candidates: [u64; 256],
-}
-
-impl Matcher {
-    fn new(rules: &[PlacementRule]) -> Self {
-        let mut candidates = [0; 256];
-        for (index, rule) in rules.iter().take(RULES_MAX).enumerate() {
-            for (byte, bits) in (0..=u8::MAX).zip(&mut candidates) {
-                *bits |= u64::from(rule.may_begin_with(byte)) << index;
-            }
-        }
-        Self { rules: rules.to_vec(), candidates }
-    }
-
-    /// The rule, and the bytes that count.
-    #[inline]
-    fn find<'k>(
-        &'k self,
-        database: Option<u32>,
-        key: &'k [u8],
-    ) -> Option<(&'k PlacementRule, &'k [u8])> {
-        let first = usize::from(key.first().copied().unwrap_or_default());
-        let mut bits = self.candidates.get(first).copied().unwrap_or_default();
-        while bits != 0 {
-            let rule = self.rules.get(bits.trailing_zeros() as usize)?;
-            if let Some(tag) = rule.tag_of(database, key) {
-                return Some((rule, tag));
-            }
-            bits &= bits - 1;
-        }
-        None
-    }
-
-    #[inline]
-    fn slot_of(&self, key_space: KeySpace, database: Option<u32>, key: &[u8]) -> SlotId {
-        key_space.slot_of(self.find(database, key).map_or(key, |(_, tag)| tag))
-    }
-}
-
 impl Ruled {
     #[inline(never)]
     fn slot_of(&self, key_space: KeySpace, database: Option<u32>, key: &[u8]) -> SlotId {
-        let slot = self.current.slot_of(key_space, database, key);
-        let Some((next, servers)) = &self.next else { return slot };
-        let next = next.slot_of(key_space, database, key);
+        match &self.next {
+            None => self.current.slot_of(key_space, database, key),
+            Some(next) => self.slot_while_pending(next, key_space, database, key),
+        }
+    }
+
+    #[cold]
+    fn slot_while_pending(
+        &self,
+        (next, servers): &(Matcher, Vec<usize>),
+        key_space: KeySpace,
+        database: Option<u32>,
+        key: &[u8],
+    ) -> SlotId {
+        let [slot, next] = [&self.current, next].map(|it| it.slot_of(key_space, database, key));
         if servers.get(slot.index()) == servers.get(next.index()) { slot } else { SlotId::UNPLACED }
     }
 }
@@ -295,7 +265,7 @@ impl<'p> KeySlots<'p> {
     /// The slot of all keys that begin like this. `None`: it may depend on the rest.
     #[must_use]
     pub fn slot_of_beginning(self, beginning: &[u8]) -> Option<SlotId> {
-        let mut rules = self.ruled.iter().flat_map(|ruled| &ruled.current.rules);
+        let mut rules = self.ruled.iter().flat_map(|ruled| ruled.current.rules());
         let decided = match rules.find(|rule| rule.may_match_after(self.database, beginning)) {
             Some(rule) if !rule.is_exception() => rule.is_decided_by(self.database, beginning),
             Some(rule) if !rule.is_decided_by(self.database, beginning) => false,

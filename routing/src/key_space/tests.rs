@@ -59,11 +59,11 @@ fn a_slot_number_is_below_the_number_of_slots() {
 #[test]
 fn a_brace_is_found_at_every_position() {
     for len in 0..70 {
-        assert!(!has_brace(&vec![b'z'; len]));
+        assert!(!contains(&vec![b'z'; len], b'{'));
         for position in 0..len {
             let mut key = vec![b'z'; len];
             key[position] = b'{';
-            assert!(has_brace(&key), "at {position} of {len}");
+            assert!(contains(&key, b'{'), "at {position} of {len}");
         }
     }
 }

@@ -59,17 +59,48 @@ pub struct PlacementRule {
 
 impl PlacementRule {
     /// The bytes of a key that are hashed, if it matches. Channels have no database.
-    pub(super) fn tag_of<'k>(&'k self, database: Option<u32>, key: &'k [u8]) -> Option<&'k [u8]> {
+    /// The caller has compared the first `compared` bytes with the pattern, as far as both have them.
+    #[inline(always)]
+    pub(super) fn tag_of<'k>(
+        &'k self,
+        database: Option<u32>,
+        key: &'k [u8],
+        compared: usize,
+    ) -> Option<&'k [u8]> {
         let (first, others) = self.literals.split_first()?;
-        if !begins_with(key, first) || (self.database.is_some() && self.database != database) {
+        let beginning = key.get(..first.len())?;
+        if (first.len() > compared && beginning != first)
+            || (self.database.is_some() && self.database != database)
+        {
             return None;
         }
+        if !matches!(others, [last] if last.is_empty()) {
+            return self.tag_after(first.len(), others, key);
+        }
+        // The usual pattern, whose only star is at its end.
+        let at = |(literal, offset): Mark| if literal == 0 { offset } else { key.len() };
+        match &self.tag {
+            Tag::Fixed(tag) => Some(tag),
+            Tag::Part(from, to) => key.get(at(*from)..at(*to)),
+            Tag::Own => Some(key),
+        }
+    }
+
+    /// The same for a key that matches up to `position`, where the first star begins.
+    #[inline(never)]
+    fn tag_after<'k>(
+        &'k self,
+        mut position: usize,
+        others: &[Vec<u8>],
+        key: &'k [u8],
+    ) -> Option<&'k [u8]> {
         let (from, to) =
             if let Tag::Part(from, to) = self.tag { (from, to) } else { ((0, 0), (0, 0)) };
-        let (mut part, mut position) = (from.1..to.1, first.len());
+        let mut part = from.1..to.1;
         for (index, literal) in (1..).zip(others) {
             let rest = key.get(position..)?;
             position += match index == others.len() {
+                true if literal.is_empty() => rest.len(),
                 true => rest.strip_suffix(&literal[..])?.len(),
                 false => find(rest, literal)?,
             };
@@ -88,12 +119,14 @@ impl PlacementRule {
     /// Whether a key matches.
     #[must_use]
     pub fn matches(&self, database: u32, key: &[u8]) -> bool {
-        self.tag_of(Some(database), key).is_some()
+        self.tag_of(Some(database), key, 0).is_some()
     }
 
-    /// The empty key counts as one that begins with 0.
-    pub(super) fn may_begin_with(&self, byte: u8) -> bool {
-        self.literals.first().and_then(|first| first.first()).is_none_or(|first| *first == byte)
+    /// What all its keys begin with. If that is nothing, a byte that they all contain.
+    pub(super) fn required_bytes(&self) -> (&[u8], Option<u8>) {
+        let beginning = self.literals.first().map_or(&[][..], Vec::as_slice);
+        let later = self.literals.iter().flatten().next().filter(|_| beginning.is_empty());
+        (beginning, later.copied())
     }
 
     /// Whether a key with this beginning can match.
@@ -138,11 +171,6 @@ impl PlacementRule {
         tag.extend(self.database.iter().flat_map(|database| format!("@{database}").into_bytes()));
         tag
     }
-}
-
-/// For the short beginnings of patterns, this is cheaper than a call of `memcmp`.
-fn begins_with(key: &[u8], beginning: &[u8]) -> bool {
-    key.len() >= beginning.len() && key.iter().zip(beginning).all(|(one, other)| one == other)
 }
 
 fn find(bytes: &[u8], literal: &[u8]) -> Option<usize> {

@@ -138,6 +138,17 @@ proptest! {
     }
 
     #[test]
+    fn the_matcher_finds_the_first_rule_that_matches(
+        texts in prop::collection::vec(r"(aaaaaa)?(a|b|\\x00){0,4}(\*[ab]?){0,2}", 0..4),
+        key in "(aaaaaa)?[ab\0]{0,5}(b{20})?",
+    ) {
+        let rules: Vec<PlacementRule> = texts.iter().filter_map(|text| text.parse().ok()).collect();
+        let placement = Placement::new(KeySpace::Codis, &rules);
+        let first = rules.iter().find(|rule| rule.matches(0, key.as_bytes()));
+        prop_assert_eq!(placement.of(0_u32).rule_of(key.as_bytes()), first);
+    }
+
+    #[test]
     fn a_beginning_with_a_slot_has_that_of_all_its_keys(
         texts in prop::collection::vec(r"!?[ab*]{0,2}(\{[a*]\})?[ab*]{0,2}", 0..3),
         beginning in "[ab{}]{0,4}",
