@@ -5,3 +5,4 @@ pub(crate) mod conn_mode;
 pub(crate) mod expected_reply;
 pub mod reply;
 pub(crate) mod route_batch;
+pub mod unit;

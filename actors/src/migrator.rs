@@ -51,6 +51,7 @@ use smallvec::smallvec;
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, RepliesFailed, Reply, ReplySpan, ReplyTo};
+use crate::servers::RequestKeys;
 use crate::stats::slow_log::Stamps;
 use crate::worker::{Tick, Worker};
 use lane::{LaneId, Lanes};
@@ -371,11 +372,9 @@ impl MigratorActor {
 
 /// The keys of a request.
 fn keys_of(worker: &Worker, database: u16, frame: &Bytes) -> Keys {
-    let keys = worker.with_args(frame, |args| {
-        let keys = worker.commands.request_keys(args);
-        keys.iter().map(|key| (database, Bytes::copy_from_slice(key))).collect()
-    });
-    keys.unwrap_or_default()
+    let mut keys = RequestKeys::of(worker, frame).names;
+    keys.dedup();
+    keys.into_iter().map(|key| (database, Bytes::from(key))).collect()
 }
 
 /// The number of waiting requests by slot. A request counts once for each of its keys.

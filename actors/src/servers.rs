@@ -30,6 +30,7 @@ mod request_keys;
 mod scripts;
 pub(crate) mod slot_owners;
 pub(crate) mod survey;
+pub(crate) mod unit_support;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -137,6 +138,8 @@ impl Servers {
                     access,
                     reply: ExpectedReply::FIRST,
                     is_script: false,
+                    unit: None,
+                    more_replies: 0,
                     fan_out: None,
                 }
             })
@@ -179,6 +182,8 @@ impl Servers {
                 slot,
                 access,
                 is_script: command.flatten().is_some_and(Command::runs_script),
+                unit: None,
+                more_replies: 0,
                 reply: ExpectedReply::FIRST,
                 fan_out: None,
             }],

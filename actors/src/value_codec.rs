@@ -17,9 +17,12 @@ use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use command::{Args, ReadValues, StoredValues, stored_values};
-use compression::{Algorithm, Compressor, Decompressed};
+use command::{
+    Args, Command, ReadValues, StoredValues, compares_stored_value, stored_values, values_in_reply,
+};
+use compression::{Algorithm, Compressor, Decompressed, MAGIC};
 use config::Config;
+use memchr::memmem::Finder;
 use resp::encode;
 use resp::reply;
 use resp::request::Span;
@@ -54,6 +57,7 @@ pub(crate) struct ValueCodec {
     expanded_max: usize,
     reply_max: usize,
     pause_bytes: usize,
+    magic: Finder<'static>,
     compressor: RefCell<Compressor>,
     counts: Arc<CompressionCounts>,
 }
@@ -99,9 +103,27 @@ impl ValueCodec {
             expanded_max: config.session_request_bytes_max,
             reply_max: config.session_output_bytes_max,
             pause_bytes: config.session_output_pause_bytes,
+            magic: Finder::new(&MAGIC),
             compressor: RefCell::default(),
             counts: Arc::clone(counts),
         }))
+    }
+
+    /// Whether a request is sent as it is, and its command alone shows where its reply has values.
+    pub(crate) fn passes(&self, command: &Command, args: &Args<'_>) -> bool {
+        let StoredValues { written, read, .. } = stored_values(args);
+        let may_change = |(index, value): (usize, &[u8])| {
+            written.is_some_and(|written| written.contains(index))
+                && (value.len() >= self.threshold || value.starts_with(&MAGIC))
+        };
+        read == values_in_reply(command.name().as_bytes())
+            && (written.is_none() || !args.iter().enumerate().any(may_change))
+            && !compares_stored_value(args)
+    }
+
+    /// Whether whole replies may have a compressed value.
+    pub(crate) fn may_be_in(&self, replies: &[u8]) -> bool {
+        self.magic.find(replies).is_some()
     }
 
     /// Compresses the values of a request.

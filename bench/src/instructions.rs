@@ -26,6 +26,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::load::{self, Load};
+use crate::operations::{Operation, QUEUES, TRANSACTIONS};
 use crate::processes::Processes;
 use crate::programs::Programs;
 use crate::report::significant;
@@ -40,6 +41,9 @@ const BUDGETS: [(&str, u64, u64); 4] = [
     ("set64-p128", 1_255, 305),
     ("mget10-p16", 10_900, 755),
 ];
+
+/// The same per operation. They vary more, because the number of requests that the proxy handles together does.
+const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 20_000), (QUEUES, 20_000)];
 
 /// Ten placement rules. The keys of the workload only match the last one, and two others have to look at them.
 const RULES: &str =
@@ -88,6 +92,14 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
         let (title, used, per_key) = (workload.title, significant(used), significant(per_key));
         writeln!(text, "| {title} | {used} | {budget} | {per_key} | {key_budget} | {result} |")?;
     }
+    for (operation, budget) in OPERATION_BUDGETS {
+        let mut run = operation.prepare(target, "")?;
+        let (used, _) = count_in(&load, operation.count() as u64, &mut run)?;
+        are_met &= used <= budget as f64;
+        let result = if used <= budget as f64 { "ok" } else { "exceeded" };
+        let (title, used) = (operation.title, significant(used));
+        writeln!(text, "| {title}, pipeline 16 | {used} | {budget} | | | {result} |")?;
+    }
     drop(rig);
     let rig = Rig::start_in_callgrind(processes, programs, RULES)?;
     load::fill(rig.target(TargetKind::Keyway)?)?;
@@ -110,18 +122,27 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
 /// Returns the instructions per request without hot keys, and those per counted key.
 fn count(load: &Load<'_>, workload: &Workload) -> Result<(f64, f64)> {
     let target = load.rig.target(TargetKind::Keyway)?;
-    let pid = load.rig.served_by(target)?.pid().to_string();
+    let requests = workload.whole_requests(workload.warmup_requests);
+    load.run(target, workload, workload.whole_requests(requests / 10))?;
+    count_in(load, requests, || load.run(target, workload, requests).map(drop))
+}
+
+/// The same for a run with this number of requests.
+fn count_in(
+    load: &Load<'_>,
+    requests: u64,
+    run: impl FnOnce() -> Result<()>,
+) -> Result<(f64, f64)> {
+    let pid = load.rig.served_by(load.rig.target(TargetKind::Keyway)?)?.pid().to_string();
     let control = |arguments: &[&str]| {
         let mut command = Command::new("callgrind_control");
         command.args(arguments).arg(&pid);
         let log = load.rig.dir().join("callgrind_control.log");
         load.processes.run("callgrind_control", &mut command, &log, CONTROL_TIMEOUT)
     };
-    let requests = workload.whole_requests(workload.warmup_requests);
-    load.run(target, workload, workload.whole_requests(requests / 10))?;
     control(&["--zero"])?;
     control(&["--instr=on"])?;
-    load.run(target, workload, requests)?;
+    run()?;
     control(&["--instr=off"])?;
     control(&["--dump"])?;
     let Counts { total, hot_keys, counted_keys } = newest_counts(load.rig.dir())?;

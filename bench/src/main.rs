@@ -11,7 +11,7 @@
 //! the effect of slot migrations on clients (migration.rs), `--bulk-move` the speed of slot
 //! migrations (bulk_move.rs), `--unread` the effect of clients that do not read large replies
 //! (unread.rs), and `--instructions` the instructions per request (instructions.rs). `--security`
-//! measures TLS and restricted users (security.rs).
+//! measures TLS and restricted users (security.rs), and `--operations` transactions, queues and more (operations.rs).
 //!
 //! The most important result is the CPU time of the proxy per request. Requests per second are
 //! limited by the machine, because load generator, proxy and servers run on it together.
@@ -28,6 +28,7 @@ mod load;
 mod machine;
 mod measure;
 mod migration;
+mod operations;
 mod processes;
 mod programs;
 mod report;
@@ -91,6 +92,10 @@ struct Options {
     #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
 
+    /// The program of predixy, to compare with it, too.
+    #[arg(long, value_name = "PATH")]
+    predixy: Option<PathBuf>,
+
     /// The number of workers of Keyway. The baseline and the other proxies have one.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=256))]
     workers: u32,
@@ -131,6 +136,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions"])]
     security: bool,
 
+    /// Measure transactions, queues, scripts, messages, connections and a server that hangs instead.
+    #[arg(long, conflicts_with_all = ["seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security"])]
+    operations: bool,
+
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -144,8 +153,21 @@ impl Options {
     /// The targets without duplicates.
     fn kinds(&self) -> Vec<TargetKind> {
         let baseline = self.baseline.as_ref().map(|_| TargetKind::Baseline);
-        let kinds: BTreeSet<_> = self.targets.iter().copied().chain(baseline).collect();
+        let predixy = self.predixy.as_ref().map(|_| TargetKind::Predixy);
+        let kinds: BTreeSet<_> =
+            self.targets.iter().copied().chain(baseline).chain(predixy).collect();
         kinds.into_iter().collect()
+    }
+
+    fn programs(&self, kinds: &[TargetKind]) -> Result<Programs> {
+        let mut programs = Programs::find(kinds, &self.keyway)?;
+        if let Some(baseline) = &self.baseline {
+            programs.add_baseline(baseline)?;
+        }
+        if let Some(predixy) = &self.predixy {
+            programs.add_predixy(predixy)?;
+        }
+        Ok(programs)
     }
 
     fn check(&self) -> Result<()> {
@@ -217,10 +239,14 @@ fn run(options: &Options, processes: &Processes) -> Result<bool> {
         publish(options, &migration::measure(processes, &programs, options.seconds)?)?;
         return Ok(true);
     }
-    let mut programs = Programs::find(&options.kinds(), &options.keyway)?;
-    if let Some(baseline) = &options.baseline {
-        programs.add_baseline(baseline)?;
+    if options.operations {
+        let mut kinds = options.kinds();
+        kinds.retain(|kind| !matches!(kind, TargetKind::Haproxy | TargetKind::Direct));
+        let programs = options.programs(&kinds)?;
+        publish(options, &operations::measure(processes, &programs, &kinds, options.rounds)?)?;
+        return Ok(true);
     }
+    let programs = options.programs(&options.kinds())?;
     let report = measure(options, processes, &programs)?;
     publish(options, &report.to_string())?;
     if options.floors && !report.are_floors_met() {

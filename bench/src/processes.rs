@@ -172,6 +172,14 @@ impl Process {
         self.pid
     }
 
+    /// Sends the signal with this name.
+    pub(crate) fn signal(&self, name: &str) -> Result<()> {
+        let mut kill = Command::new("sh");
+        kill.args(["-c", &format!("kill -s {name} {}", self.pid)]);
+        let log = self.log.with_extension("kill");
+        self.processes.run("kill", &mut kill, &log, Duration::from_secs(10)).map(drop)
+    }
+
     /// Returns an error with the last lines of the log if the process has ended.
     pub(crate) fn check_running(&self) -> Result<()> {
         let ended = match self.processes.state().children.get_mut(&self.pid) {

@@ -40,7 +40,7 @@ impl Programs {
                 TargetKind::Keyway => built(keyway)?,
                 TargetKind::Nutcracker => installed("nutcracker", "nutcracker", "-V")?,
                 TargetKind::Haproxy => installed("haproxy", "haproxy", "-v")?,
-                TargetKind::Baseline | TargetKind::Direct => continue,
+                TargetKind::Baseline | TargetKind::Predixy | TargetKind::Direct => continue,
             };
             proxies.insert(*kind, program);
         }
@@ -67,6 +67,12 @@ impl Programs {
     /// Adds the program for the target `baseline`.
     pub(crate) fn add_baseline(&mut self, keyway: &Path) -> Result<()> {
         self.proxies.insert(TargetKind::Baseline, built(keyway)?);
+        Ok(())
+    }
+
+    /// Adds the program for the target `predixy`.
+    pub(crate) fn add_predixy(&mut self, path: &Path) -> Result<()> {
+        self.proxies.insert(TargetKind::Predixy, Program::new(path.to_owned(), "--version")?);
         Ok(())
     }
 

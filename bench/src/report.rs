@@ -121,15 +121,16 @@ impl Report {
         writeln!(out)
     }
 
-    fn write_baseline(&self, out: &mut String) -> fmt::Result {
-        let ratios = self.loads.iter().filter_map(|(workload, rounds)| {
-            Some((workload.title, cpu_ratio(rounds, TargetKind::Baseline)?))
-        });
+    fn write_ratios(&self, other: TargetKind, out: &mut String) -> fmt::Result {
+        let ratios = self
+            .loads
+            .iter()
+            .filter_map(|(workload, rounds)| Some((workload.title, cpu_ratio(rounds, other)?)));
         let ratios: Vec<_> = ratios.collect();
         if ratios.is_empty() {
             return Ok(());
         }
-        writeln!(out, "## Proxy CPU per request, keyway / baseline\n")?;
+        writeln!(out, "## Proxy CPU per request, keyway / {other}\n")?;
         writeln!(out, "| workload | ratio [min-max] |")?;
         writeln!(out, "|---|--:|")?;
         for (title, Spread { median, min, max }) in ratios {
@@ -166,7 +167,8 @@ impl fmt::Display for Report {
         self.write_machine(&mut text)?;
         self.write_loads(&mut text)?;
         self.write_idle(&mut text)?;
-        self.write_baseline(&mut text)?;
+        self.write_ratios(TargetKind::Baseline, &mut text)?;
+        self.write_ratios(TargetKind::Predixy, &mut text)?;
         self.write_floors(&mut text)?;
         writeln!(formatter, "{}", text.trim_end())
     }

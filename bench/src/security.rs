@@ -64,8 +64,14 @@ pub(crate) fn measure(
             ("KEYWAY_SESSION_ACL_USERS", "true".to_owned()),
         ],
         haproxy_lines: format!("  bind {haproxy} ssl crt {pem}\n"),
+        password: None,
     };
-    let rig = Rig::start_with(processes, programs, additions)?;
+    let rig = Rig::start_with(
+        processes,
+        programs,
+        &[TargetKind::Keyway, TargetKind::Haproxy],
+        additions,
+    )?;
     for backend in &rig.backends {
         let request = format!("ACL SETUSER of-server {RULES}");
         Client::connect(backend.addr)?.call(&Vec::from_iter(request.split(' ')))?;

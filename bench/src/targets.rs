@@ -4,6 +4,7 @@
 //!   keyway     --+--> redis 1, redis 2      (keys distributed over both)
 //!   baseline   --+
 //!   nutcracker --+
+//!   predixy    --+
 //!   haproxy    -----> redis 1               (it forwards bytes and cannot distribute keys)
 //!   direct     -----> redis 1               (no proxy: the servers themselves)
 //! ```
@@ -14,6 +15,7 @@
 //! targets of a rig run at the same time, but only one has load. Dropping the rig stops all of them
 //! and removes the directory.
 
+mod peers;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +33,7 @@ use tempfile::TempDir;
 use crate::client::Client;
 use crate::processes::{Process, Processes};
 use crate::programs::{Program, Programs};
+use peers::{haproxy_config, nutcracker_config, predixy_config};
 
 /// Two, so that sharding proxies distribute keys.
 const BACKENDS: usize = 2;
@@ -56,6 +59,9 @@ pub(crate) enum TargetKind {
     Baseline,
     /// nutcracker, also known as twemproxy.
     Nutcracker,
+    /// predixy, for `--predixy`.
+    #[value(skip)]
+    Predixy,
     /// HAProxy in TCP mode, which forwards bytes without parsing them.
     Haproxy,
     /// A Redis server without a proxy.
@@ -85,6 +91,8 @@ pub(crate) struct Additions {
     pub(crate) variables: Vec<(&'static str, String)>,
     /// The end of the configuration of haproxy.
     pub(crate) haproxy_lines: String,
+    /// The password for clients.
+    pub(crate) password: Option<&'static str>,
 }
 
 /// Targets with their common backends.
@@ -108,6 +116,7 @@ impl fmt::Display for TargetKind {
             Self::Keyway => "keyway",
             Self::Baseline => "baseline",
             Self::Nutcracker => "nutcracker",
+            Self::Predixy => "predixy",
             Self::Haproxy => "haproxy",
             Self::Direct => "direct",
         })
@@ -160,15 +169,16 @@ impl Rig {
         Self::with_workers(processes, programs, &[TargetKind::Keyway], 1, true)
     }
 
-    /// Starts Keyway and haproxy with further settings.
+    /// Starts these targets with further settings.
     pub(crate) fn start_with(
         processes: &Processes,
         programs: &Programs,
+        kinds: &[TargetKind],
         additions: Additions,
     ) -> Result<Self> {
         let mut rig = Self { additions, ..Self::empty(1, false)? };
         rig.start_backends(processes, programs, false)?;
-        rig.start_targets(processes, programs, &[TargetKind::Keyway, TargetKind::Haproxy])?;
+        rig.start_targets(processes, programs, kinds)?;
         Ok(rig)
     }
 
@@ -322,7 +332,8 @@ impl Rig {
         command.args(self.proxy_arguments(kind, addr)?);
         if matches!(kind, TargetKind::Keyway | TargetKind::Baseline) {
             // The default of 1000 clients is not enough.
-            command.env("KEYWAY_PROXY_MAX_CLIENTS", PROXY_CONNECTIONS_MAX.to_string());
+            command.env("KEYWAY_PROXY_MAX_CLIENTS", (2 * PROXY_CONNECTIONS_MAX).to_string());
+            command.envs(self.additions.password.map(|it| ("KEYWAY_SESSION_AUTH", it)));
             // An empty value disables the default, which is in the home directory.
             let has_state = kind == TargetKind::Keyway && self.keeps_state;
             let state_dir = if has_state { self.dir().join("state") } else { PathBuf::new() };
@@ -352,7 +363,7 @@ impl Rig {
         };
         let backends: Vec<SocketAddr> = addrs(false).collect();
         let node = addrs(true).next();
-        let mut arguments = Vec::new();
+        let (mut arguments, password) = (Vec::new(), self.additions.password);
         match kind {
             TargetKind::Keyway | TargetKind::Baseline => {
                 let admin = free_addr()?;
@@ -368,13 +379,18 @@ impl Rig {
                 }
             }
             TargetKind::Nutcracker => {
-                let file = self.write("nutcracker.yml", &nutcracker_config(addr, &backends))?;
+                let file =
+                    self.write("nutcracker.yml", &nutcracker_config(addr, &backends, password))?;
                 let stats = free_addr()?.port();
                 // Verbosity 4 disables logging every request, which is the default. 16 KiB is the
                 // default buffer size, shown here because it is important for large values.
                 let line = format!("-v 4 -m 16384 -a 127.0.0.1 -s {stats} -c");
                 arguments.extend(line.split(' ').map(str::to_owned));
                 arguments.push(file);
+            }
+            TargetKind::Predixy => {
+                arguments
+                    .push(self.write("predixy.conf", &predixy_config(addr, &backends, password))?);
             }
             TargetKind::Haproxy => {
                 let backend = self.first_backend()?.addr;
@@ -404,27 +420,6 @@ impl Target {
     pub(crate) fn proxy(&self) -> Option<&Process> {
         self.proxy.as_ref()
     }
-}
-
-fn nutcracker_config(addr: SocketAddr, backends: &[SocketAddr]) -> String {
-    // `modula`, because with `ketama` the distribution would depend on the ports.
-    let mut text = format!(
-        "bench:\n  listen: {addr}\n  hash: fnv1a_64\n  distribution: modula\n  redis: true\n  \
-         auto_eject_hosts: false\n  servers:\n"
-    );
-    for backend in backends {
-        text.push_str(&format!("   - {backend}:1\n"));
-    }
-    text
-}
-
-fn haproxy_config(addr: SocketAddr, backend: SocketAddr) -> String {
-    format!(
-        "global\n  nbthread 1\n  maxconn {PROXY_CONNECTIONS_MAX}\n\
-         defaults\n  mode tcp\n  maxconn {PROXY_CONNECTIONS_MAX}\n  timeout connect 5s\n  \
-         timeout client 1h\n  timeout server 1h\n\
-         listen redis\n  bind {addr}\n  server redis {backend}\n"
-    )
 }
 
 /// The port for the other nodes of a cluster.
@@ -470,6 +465,7 @@ fn wait_ready(processes: &Processes, process: &Process, addr: SocketAddr) -> Res
         process.check_running()?;
         match Client::connect(addr).and_then(|mut client| client.call(&["PING"])) {
             Ok(_) => return Ok(()),
+            Err(error) if error.to_string().contains("NOAUTH") => return Ok(()),
             Err(error) => last = Some(error),
         }
         processes.pause(READY_INTERVAL)?;

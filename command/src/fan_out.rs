@@ -133,7 +133,8 @@ impl FanOutRequest {
     }
 
     /// A request that cannot be split and requires one server with all these slots.
-    pub(crate) fn unsplittable(slots: impl Iterator<Item = SlotId>) -> Self {
+    #[must_use]
+    pub fn unsplittable(slots: impl Iterator<Item = SlotId>) -> Self {
         let nowhere = Span { start: 0, end: 0 };
         let items = slots.map(|slot| Item { slot, encoded: nowhere }).collect();
         Self { kind: None, options: 0, items }

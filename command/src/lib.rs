@@ -83,6 +83,7 @@ pub use policy::TransactionCommand;
 pub use rejection::Rejection;
 pub use resp::request::Span;
 pub use stored_values::{
-    ReadValues, SortPatterns, StoredValues, WrittenValues, compared_value, stored_values,
+    ReadValues, SortPatterns, StoredValues, WrittenValues, compared_value, compares_stored_value,
+    stored_values, values_in_reply,
 };
 pub use table::{CommandRules, CommandTable};

@@ -103,7 +103,8 @@ fn conditions_of_set(args: &Args<'_>) -> impl Iterator<Item = usize> {
 }
 
 /// Whether the result of a request depends on a comparison with the stored value.
-pub(crate) fn compares_stored_value(args: &Args<'_>) -> bool {
+#[must_use]
+pub fn compares_stored_value(args: &Args<'_>) -> bool {
     (args.is_word(0, "set") && conditions_of_set(args).next().is_some())
         || (args.len() > 2 && (args.is_word(0, "delex") || args.is_word(0, "delifeq")))
 }
@@ -123,10 +124,22 @@ pub fn compared_value<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     args.get(condition + 1).filter(|_| is_of_value)
 }
 
+/// The values in the replies to a command in lower case, unless they depend on its arguments.
+#[must_use]
+pub fn values_in_reply(name: &[u8]) -> Option<ReadValues> {
+    Some(match name {
+        b"get" | b"set" | b"getset" | b"getdel" | b"getex" | b"hget" => ReadValues::Whole,
+        b"mget" | b"hmget" | b"hgetex" | b"hgetdel" | b"hvals" => ReadValues::All,
+        b"hgetall" => ReadValues::EverySecond,
+        b"hscan" => ReadValues::Scanned,
+        _ => return None,
+    })
+}
+
 /// Finds the values in a request and its reply.
 #[must_use]
 pub fn stored_values(args: &Args<'_>) -> StoredValues {
-    use ReadValues::{All, EverySecond, Length, Scanned, Sorted, Whole};
+    use ReadValues::{EverySecond, Length, Sorted};
     use WrittenValues::{At, CountedPairs, EverySecondFrom};
     let mut name = [0; 12];
     let given = args.get(0).unwrap_or_default();
@@ -142,22 +155,18 @@ pub fn stored_values(args: &Args<'_>) -> StoredValues {
     };
     let has_option = |option| (2..args.len()).any(|index| args.is_word(index, option));
     match &*name {
-        b"set" | b"getset" => StoredValues { read: Some(Whole), ..writes(At(2)) },
+        b"set" | b"getset" => StoredValues { read: values_in_reply(name), ..writes(At(2)) },
         b"setnx" => writes(At(2)),
         b"setex" | b"psetex" | b"hsetnx" => writes(At(3)),
         b"mset" | b"msetnx" => writes(EverySecondFrom(2)),
         b"hset" | b"hmset" => writes(EverySecondFrom(3)),
         b"msetex" => pairs_after(Some(1)),
         b"hsetex" => pairs_after((3..args.len()).find(|index| args.is_word(index - 1, "FIELDS"))),
-        b"get" | b"getdel" | b"getex" | b"hget" => reads(Whole),
-        b"mget" | b"hmget" | b"hgetex" | b"hgetdel" | b"hvals" => reads(All),
-        b"hgetall" => reads(EverySecond),
         b"hrandfield" if has_option("WITHVALUES") => reads(EverySecond),
-        b"hscan" => reads(Scanned),
         b"sort" | b"sort_ro" if has_option("GET") => reads(Sorted(SortPatterns::of(args))),
         b"strlen" => StoredValues { replacement: Some("GET"), ..reads(Length) },
         b"hstrlen" => StoredValues { replacement: Some("HGET"), ..reads(Length) },
-        _ => StoredValues::default(),
+        name => StoredValues { read: values_in_reply(name), ..StoredValues::default() },
     }
 }
 

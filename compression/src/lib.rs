@@ -25,7 +25,7 @@ use snappy_frame::SnappyEncoder;
 use zstd_frame::ZstdCodec;
 
 /// The first bytes of a compressed value.
-const MAGIC: [u8; 3] = *b"(P$";
+pub const MAGIC: [u8; 3] = *b"(P$";
 
 /// Size of magic, algorithm and CRLF.
 const HEADER_BYTES: usize = 6;

@@ -23,13 +23,15 @@ use smallvec::smallvec;
 use super::loss::Loss;
 use super::misses::may_be_miss;
 use super::refused::{KeyHashes, Overtaken, hashes};
-use super::scripts::{self, Next, Origin, Stage, Support};
+use super::scripts::{self, DISCARDED, Next, Origin, Stage, Support};
 use super::{
     BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, PING, Run,
 };
 use crate::message::reply::{Piece, ReplyTo};
+use crate::message::unit::Unit;
 use crate::redirects::demotions;
 use crate::scripts::{Known, load_request};
+use crate::servers::RequestKeys;
 use crate::worker::Worker;
 
 /// Lets a node execute the next request for a slot that it imports.
@@ -87,11 +89,18 @@ pub(super) fn take_reply(
     piece: Piece,
 ) -> Option<Elsewhere> {
     let is_whole = piece == Piece::Whole;
-    if is_whole
-        && resp::reply::is_error(reply)
-        && let Some(elsewhere) = take_error(conn, reply)
-    {
-        return Some(elsewhere);
+    if is_whole && resp::reply::is_error(reply) {
+        let elsewhere = match conn.in_flight.front()?.1.unit {
+            // It has had no effect, and its session runs it again.
+            Some(Unit::Probe) => return None,
+            Some(Unit::Transaction) if let Some(error) = reply.strip_prefix(DISCARDED) => {
+                take_error(conn, &[b"-", error].concat())
+            }
+            _ => take_error(conn, reply),
+        };
+        if elsewhere.is_some() {
+            return elsewhere;
+        }
     }
     let (run, request) = conn.in_flight.front()?;
     if conn.checks_misses && is_whole && run.source.is_some() && may_be_miss(reply) {
@@ -199,7 +208,13 @@ pub(super) fn uses_transactions(conn: &mut BackendConnActor) -> bool {
 /// # Errors
 /// See [`Stage::read`].
 pub(super) fn read_transaction(conn: &mut BackendConnActor, rest: &[u8]) -> Result<Next, Loss> {
-    let front = conn.in_flight.front().filter(|(run, it)| run.has_transactions && it.is_script);
+    let front = conn.in_flight.front();
+    if let Some((_, &ForwardRequest { unit: Some(unit), more_replies, .. })) = front
+        && conn.replies.stage != Stage::Aborted
+    {
+        return conn.replies.unit.read(unit, more_replies, rest);
+    }
+    let front = front.filter(|(run, it)| run.has_transactions && it.is_script);
     let is_check = front.is_some_and(|(run, _)| run.reply_to.is_none());
     if front.is_none() && conn.replies.stage != Stage::Aborted {
         return Ok(Next::Reply);
@@ -308,8 +323,8 @@ pub(super) fn note_executed(
 
 fn keys(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardRequest) -> KeyHashes {
     let Some((data, parts)) = &run.source else { return KeyHashes::new() };
-    let (worker, frame) = (&conn.worker, request.bytes(data, parts));
-    worker.with_args(frame, |args| hashes(&worker.commands.request_keys(args))).unwrap_or_default()
+    let keys = RequestKeys::of(&conn.worker, request.bytes(data, parts));
+    hashes(&Vec::from_iter(keys.names.iter().map(|key| &**key)))
 }
 
 /// Reports that the front request, which was redirected, has its reply. The client's next one can be sent.

@@ -27,6 +27,7 @@ use super::connect::refuses_reads;
 use super::redirection::{Elsewhere, end_redirection, note_demotion, read_transaction, take_reply};
 use super::scripts::{Next, Stage};
 use super::tracking::take_message;
+use super::units::UnitReader;
 use super::{
     BackendConnActor, BackendRole, Before, ConnState, ConnStatus, ForwardBatch, Loss, ReplyTo, Run,
 };
@@ -55,6 +56,8 @@ pub(super) struct ReplyReader {
     is_push: bool,
     /// The position in the replies to the transaction around a script.
     pub(super) stage: Stage,
+    /// The position in the replies to a unit.
+    pub(super) unit: UnitReader,
 }
 
 impl ReplyReader {
@@ -218,7 +221,9 @@ impl BackendConnActor {
             return Err(Loss::Garbled("a reply that no request waits for".to_owned()));
         };
         let request = *request;
-        let is_answered = piece == Piece::More || self.replies.further >= request.more_replies;
+        let is_answered = piece == Piece::More
+            || self.replies.further >= request.more_replies
+            || request.unit.is_some();
         if !is_answered && piece == Piece::Whole {
             note_demotion(self, bytes);
         }
@@ -260,6 +265,7 @@ impl BackendConnActor {
             return Ok(());
         }
         self.replies.further = 0;
+        self.replies.unit = UnitReader::default();
         self.replies.stage.answer_front();
         self.backoff.reset();
         ConnStatus::count(&self.status.replies_total, 1);

@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use crate::io::{COPY_BYTES_MAX, OutBuffer, detached};
 use crate::message::expected_reply::ExpectedReply;
 use crate::message::reply::{ReplyTo, Ticket};
+use crate::message::unit::Unit;
 
 /// Requests of one sender for this connection.
 pub struct ForwardBatch {
@@ -60,8 +61,10 @@ pub struct ForwardRequest {
     pub is_for_backend: bool,
     /// Whether it runs a script or a function.
     pub is_script: bool,
+    /// Set if its bytes are a whole transaction.
+    pub unit: Option<Unit>,
     /// The number of further replies, if its bytes contain several requests. Their sender receives all
-    /// replies as one.
+    /// replies as one, unless they are a unit.
     pub more_replies: u16,
     /// How often nodes of a cluster have redirected it.
     pub redirections: u8,
@@ -104,6 +107,7 @@ impl ForwardRequest {
             is_in_parts: false,
             is_for_backend: false,
             is_script: false,
+            unit: None,
             more_replies: 0,
             redirections: 0,
             reply: ExpectedReply::default(),

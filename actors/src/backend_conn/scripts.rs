@@ -20,9 +20,7 @@ use bytes::Bytes;
 use super::loss::Loss;
 use super::request::{self, ForwardRequest};
 use crate::io::OutBuffer;
-
-const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
-const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
+use crate::message::unit::{EXEC, MULTI};
 
 /// The bytes that a transaction adds to a script.
 pub(super) const TRANSACTION_BYTES: usize = MULTI.len() + EXEC.len();
@@ -117,12 +115,7 @@ impl Stage {
         if matches!(self, Self::Reply(_)) || rest.starts_with(b">") {
             return Ok(Next::Reply);
         }
-        let end = rest.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n');
-        let line = match end {
-            Some(end) => rest.get(..=end).unwrap_or_default(),
-            None if rest.len() < LINE_BYTES_MAX => return Ok(Next::Incomplete),
-            None => return Err(Loss::Garbled("a long line in a transaction".to_owned())),
-        };
+        let Some(line) = first_line(rest)? else { return Ok(Next::Incomplete) };
         let skip = Next::Skip(line.len());
         let (stage, next) = match (*self, line) {
             (Self::Multi, b"+OK\r\n") => (Self::Queued, skip),
@@ -164,9 +157,27 @@ impl Stage {
     }
 }
 
+/// The first line of replies in a transaction. `None` if it is incomplete.
+///
+/// # Errors
+/// It is longer than [`LINE_BYTES_MAX`].
+pub(super) fn first_line(rest: &[u8]) -> Result<Option<&[u8]>, Loss> {
+    match rest.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') {
+        Some(end) => Ok(rest.get(..=end)),
+        None if rest.len() < LINE_BYTES_MAX => Ok(None),
+        None => Err(Loss::Garbled("a long line in a transaction".to_owned())),
+    }
+}
+
+/// The reply to EXEC if the server has refused a request of the transaction. As in Redis, it has the
+/// reason, because the client has seen the request queued.
+pub(crate) fn discarded(refusal: &[u8]) -> Bytes {
+    Bytes::from([DISCARDED, refusal.strip_prefix(b"-").unwrap_or(refusal)].concat())
+}
+
 /// Whether a reply to EXEC is an error after which the connection is not in a transaction. Redis 5 refuses EXEC without ending the
 /// transaction, for example with BUSY, and would queue the requests of other clients.
-fn ends_transaction(line: &[u8]) -> bool {
+pub(super) fn ends_transaction(line: &[u8]) -> bool {
     const CODES: [&[u8]; 6] = [
         b"-EXECABORT ",
         b"-MOVED ",

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use crate::message::conn_mode::ConnMode;
 use crate::message::expected_reply::ExpectedReply;
 use crate::message::reply::{ReplyTo, Ticket};
+use crate::message::unit::Unit;
 
 /// Requests that a session has read together, all for one database and protocol version.
 pub(crate) struct RouteBatch {
@@ -36,6 +37,10 @@ pub(crate) struct RouteRequest {
     pub(crate) access: Access,
     /// Whether it runs a script or a function.
     pub(crate) is_script: bool,
+    /// Set if its bytes are a whole transaction.
+    pub(crate) unit: Option<Unit>,
+    /// The number of requests of this transaction before EXEC.
+    pub(crate) more_replies: u16,
     /// The expected size of its reply.
     pub(crate) reply: ExpectedReply,
     /// The keys, if they are in several slots.

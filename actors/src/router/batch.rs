@@ -97,7 +97,8 @@ impl RouteRequest {
     /// The request in the form for backend connections.
     pub(crate) fn to_forward(&self) -> ForwardRequest {
         ForwardRequest {
-            more_replies: 0,
+            unit: self.unit,
+            more_replies: self.more_replies,
             redirections: 0,
             ticket: self.ticket,
             part: 0,

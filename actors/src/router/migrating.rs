@@ -68,6 +68,10 @@ impl RouterActor {
             return self.add_pending(source, request.to_forward());
         }
         let is_split_by_key = self.routes.is_split_by_key(route);
+        if is_split_by_key && request.unit.is_some() {
+            // The source executes requests for keys that it still has, so there is no single server.
+            return batch.fail(request.ticket, 0, RequestFailure::MoveFailed);
+        }
         if is_split_by_key && request.fan_out.is_none() {
             let (worker, frame) = (&self.worker, request.frame(&batch.data));
             let by_key = |slots: KeySlots<'_>| {

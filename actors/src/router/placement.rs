@@ -11,6 +11,8 @@ use routing::placement::{KeySlots, RuleSet};
 use super::parking::Waiting;
 use super::{RouteRequest, RouterActor, take_batches};
 use crate::message::client_error::RequestFailure;
+use crate::message::unit::slots_of;
+use crate::servers::RequestKeys;
 use crate::worker::Worker;
 
 impl RouterActor {
@@ -37,6 +39,12 @@ impl RouterActor {
         }
         for (parked, frame, waiting) in self.parking.entries_mut() {
             let slots = placement.of(parked.database);
+            if let Waiting::Request(request @ RouteRequest { unit: Some(_), .. }) = waiting
+                && let Some(found) = slots_of(&RequestKeys::of(worker, frame).names, slots)
+            {
+                (request.slot, request.fan_out) = found;
+                continue;
+            }
             worker.with_args(frame, |args| {
                 // Requests without keys are meant for the server of their slot, which stays the same.
                 let Some(first) = worker.commands.request_keys(args).first().copied() else {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! A client only uses the fast path while every stage allows it. So a new check is a new stage, and cannot be skipped by
-//! mistake. For ACL users, the fast path has a filter for each key (`user_filter.rs`).
+//! mistake. For ACL users and for compression, the fast path has a filter for each request (`user_filter.rs`).
 //! `integration/tests/clients/entry_paths.rs` sends the same pipelines through both paths.
 
 mod auditing;
@@ -23,6 +23,7 @@ pub(super) mod queueing;
 mod refusals;
 pub(super) mod requests;
 pub(super) mod state;
+pub(super) mod units;
 mod user_filter;
 mod user_limits;
 
@@ -37,6 +38,7 @@ use super::window::Tag;
 use crate::message::reply::Ticket;
 use crate::stats::readiness::Reason;
 use requests::Batch;
+use units::UnitPlan;
 
 macro_rules! stages {
     ($($stage:ty),+ $(,)?) => {
@@ -54,7 +56,7 @@ macro_rules! stages {
         /// Whether the next requests of a client may use the fast path.
         #[inline]
         fn may_skip_stages(session: &SessionActor) -> bool {
-            compression::may_skip(session) $(&& <$stage>::may_skip(session))+
+            $(<$stage>::may_skip(session))&&+
         }
     };
 }
@@ -121,6 +123,8 @@ struct Request<'r> {
     unready: Option<Reason>,
     /// It becomes part of a transaction.
     is_queued: bool,
+    /// Set if it is sent to a shared connection as a transaction.
+    unit: Option<UnitPlan>,
     /// Its place in the window, which it takes in [`execution::WindowEntry`].
     ticket: Ticket,
     tag: Tag,
@@ -144,6 +148,7 @@ fn enter(
         planned: named_backend::plan(planned, &args, commands.dialect()),
         unready: None,
         is_queued: false,
+        unit: None,
         ticket: session.window.next_ticket(),
         tag: Tag::default(),
         commands,

@@ -15,9 +15,12 @@
 use std::hash::BuildHasher;
 
 use command::{Args, CommandTable, Plan, Planned};
+use routing::SlotId;
 
-use super::entry::state::KeysInFlight;
+use super::entry::state::{KeysInFlight, StageState};
+use super::window::ReplyWindow;
 use super::{SessionActor, replica_reads};
+use crate::worker::Worker;
 
 /// The most keys of a client that are tracked.
 const KEYS_MAX: usize = 4096;
@@ -78,12 +81,36 @@ pub(super) fn must_wait(
         return false;
     }
     let keys = commands.request_keys(args);
-    let earlier = &mut session.stages.keys_in_flight;
-    if earlier.as_ref().is_some_and(|earlier| earlier.may_be_overtaken_by(&keys, is_strict)) {
+    must_wait_for_keys(&mut session.stages.keys_in_flight, &keys, is_strict, may_share_slot)
+}
+
+/// The same for a transaction with these keys.
+pub(super) fn must_unit_wait(
+    stages: &mut StageState,
+    (worker, window): (&Worker, &ReplyWindow),
+    slot: SlotId,
+    keys: &[&[u8]],
+) -> bool {
+    if window.is_empty() {
+        stages.keys_in_flight = None;
+    } else if stages.reads_in_flight.may_see_write_to(&[slot]) {
+        return true;
+    }
+    let is_strict = worker.settings.config.cluster_strict_order;
+    must_wait_for_keys(&mut stages.keys_in_flight, keys, is_strict, true)
+}
+
+fn must_wait_for_keys(
+    earlier: &mut Option<Box<KeysInFlight>>,
+    keys: &[&[u8]],
+    is_strict: bool,
+    may_share_slot: bool,
+) -> bool {
+    if earlier.as_ref().is_some_and(|earlier| earlier.may_be_overtaken_by(keys, is_strict)) {
         return true;
     }
     if is_strict || (may_share_slot && keys.len() > 1) {
-        earlier.get_or_insert_default().add(&keys);
+        earlier.get_or_insert_default().add(keys);
     }
     false
 }

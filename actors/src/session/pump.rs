@@ -13,6 +13,7 @@ use net::socket::InputWatch;
 use tokio::io::AsyncWrite;
 use tokio_util::io::poll_read_buf;
 
+use super::entry::units;
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
 use super::record::ClientRecord;
 use super::window::{
@@ -97,6 +98,9 @@ impl SessionActor {
         if has_output(self) {
             self.flush(cx)?;
         }
+        if self.stages.sent_unit.is_some() {
+            units::run_again(self);
+        }
         if self.phase == Phase::Replicating && self.out.is_empty() {
             return replica_link::pump(self, cx);
         }
@@ -120,8 +124,9 @@ impl SessionActor {
     }
 
     fn flush(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
-        let timer = &self.worker.io.write_timer;
-        if self.joined.waits(is_within_read(&self.window), self.out.len(), timer, cx) {
+        let are_missing = (self.stages.joins_replies && units::are_replies_missing(self))
+            || is_within_read(&self.window);
+        if self.joined.waits(are_missing, self.out.len(), &self.worker.io.write_timer, cx) {
             return Ok(());
         }
         if self.window.has_answered() {

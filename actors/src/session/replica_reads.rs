@@ -27,7 +27,7 @@ impl ReadsInFlight {
         self.0.extend(slots.iter().copied().take(room));
     }
 
-    fn may_see_write_to(&self, slots: &[SlotId]) -> bool {
+    pub(super) fn may_see_write_to(&self, slots: &[SlotId]) -> bool {
         self.0.len() >= READS_MAX || slots.iter().any(|slot| self.0.contains(slot))
     }
 }

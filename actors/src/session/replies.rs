@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use smallvec::smallvec;
 
-use super::entry::{evalsha, holding};
+use super::entry::{compression, evalsha, holding, units};
 use super::window::{Settled, is_next_unchanged, take_largest_expanded};
 use super::{Phase, SessionActor, hot_keys, replica_link, tracking};
 use crate::message::client_error::CloseReason;
@@ -17,7 +17,10 @@ pub(super) fn take_all(session: &mut SessionActor) -> Result<bool, CloseReason> 
     let mut has_mail = false;
     for _ in 0..session.client.replies.len() {
         match session.client.replies.pop() {
-            Some(Reply::Batch(batch)) => {
+            Some(Reply::Batch(mut batch)) => {
+                if session.stages.sent_unit.is_some() {
+                    units::take_reply(session, &mut batch);
+                }
                 take_batch(session, &batch);
                 session.worker.io.spares.replies.put_from_batch(batch.replies);
             }
@@ -97,6 +100,9 @@ fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
     if session.stages.sent_script.is_some() && evalsha::repeat(session, batch) {
         return;
     }
+    if session.worker.value_codec.is_some() {
+        compression::find_compressed(session, batch);
+    }
     session.out.acquire(&mut session.worker.io.out_pool.borrow_mut());
     let maybe_large = session.window.maybe_large();
     session.window.settle_batch(batch, &mut session.out);
@@ -141,7 +147,11 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
     Ok(())
 }
 
-fn take_failures(session: &mut SessionActor, batch: RepliesFailed) -> Result<(), CloseReason> {
+fn take_failures(session: &mut SessionActor, mut batch: RepliesFailed) -> Result<(), CloseReason> {
+    batch.failed.retain(|(ticket, _, failure)| !units::take_failure(session, *ticket, *failure));
+    if batch.failed.is_empty() {
+        return Ok(());
+    }
     let dialect = session.worker.commands.dialect();
     session.window.stamp(batch.stamps);
     for (ticket, part, failure) in batch.failed {

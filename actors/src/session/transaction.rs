@@ -1,14 +1,14 @@
 //! The transaction of a client: the requests between MULTI and EXEC, and the keys of WATCH.
 //!
-//! The session checks and queues the requests. EXEC sends them to the server as one unit, on a
-//! connection for this client alone (`commands/transaction.rs`). WATCH opens this connection earlier, so
+//! The session checks and queues the requests. EXEC sends them to the server together: on a shared connection if they are
+//! ordinary, otherwise on one for this client alone (`commands/transaction.rs`). WATCH opens this connection earlier, so
 //! the server itself detects conflicts.
 //!
 //! Bounds: the bytes of the queued requests are limited like those of one request
 //! (`session_request_bytes_max`).
 
-use std::cell::RefCell;
-use std::rc::Rc;
+mod ordinary;
+mod watched;
 
 use command::{
     AllServersCommand, Args, Command, CommandId, CommandTable, LocalCommand, OperatorCommand, Plan,
@@ -20,10 +20,11 @@ use routing::placement::KeySlots;
 
 use crate::auth::grants::ScriptUser;
 use crate::auth::secret_parameters::{may_get_secret, sets_password};
-use crate::servers::{DedicatedConn, RequestKeys};
+use crate::servers::RequestKeys;
 use crate::stats::readiness::Reason;
 use crate::subscribers::topic::Topic;
 use crate::worker::Thresholds;
+pub(super) use watched::{Watched, WatchedKeys};
 
 /// Why a request cannot be queued.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,6 +106,10 @@ pub(super) struct Queue {
     /// The bytes of all requests.
     bytes: usize,
     may_write: bool,
+    /// A request is one for which the proxy has its own function.
+    has_local: bool,
+    /// The size of a reply depends on the stored data.
+    reads_data: bool,
     /// The proxy runs a CONFIG GET or CONFIG SET, although there is only one server.
     has_config_step: bool,
     /// The only server gets SCRIPT FLUSH, so the proxy has to forget its scripts, too.
@@ -181,6 +186,11 @@ impl Transaction {
         self.0.take()
     }
 
+    /// Continues with requests that were taken.
+    pub(super) fn restore(&mut self, queue: Option<Box<Queue>>) {
+        self.0 = queue;
+    }
+
     /// Whether a request is queued: a transaction is open, and the request does not end it.
     #[inline]
     pub(super) fn queues(&self, planned: &Planned<'_>) -> bool {
@@ -201,6 +211,8 @@ impl Transaction {
         queue.may_write |=
             planned.command.is_some_and(|command| command.request_may_replicate(args));
         queue.runs_script |= planned.command.is_some_and(Command::runs_script);
+        queue.has_local |= matches!(planned.plan, Plan::Local(_));
+        queue.reads_data |= planned.command.is_none_or(|it| it.may_have_large_reply(args.len()));
         let added = if is_allowed {
             queue.add(commands, planned, args, frame, limits)
         } else {
@@ -462,20 +474,6 @@ impl Queue {
         self.requests_len + self.locals.len()
     }
 }
-
-/// The keys that a client watches.
-#[derive(Default)]
-pub(super) enum Watched {
-    #[default]
-    Nothing,
-    /// The server watches them for this connection. `keys` has one for each slot, but not all.
-    Keys { conn: Box<DedicatedConn>, keys: RequestKeys },
-    /// The slot of a key gets another server, or the server is lost: EXEC fails.
-    Changed,
-}
-
-/// Shared with the functions that run WATCH and EXEC.
-pub(super) type WatchedKeys = Rc<RefCell<Watched>>;
 
 #[cfg(test)]
 mod tests;

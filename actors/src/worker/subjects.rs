@@ -16,6 +16,7 @@ use crate::message::route_batch::RouteBatch;
 use crate::scripts::LoadedScripts;
 use crate::servers::idle_conns::IdleConns;
 use crate::servers::slot_owners::SlotOwners;
+use crate::servers::unit_support::UnitSupport;
 use crate::stats::readiness::Readiness;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 
@@ -59,6 +60,7 @@ pub(crate) struct WorkerServers {
     /// The servers that have slots. The router updates them.
     pub(crate) with_slots: watch::Sender<Vec<BackendAddr>>,
     pub(crate) scripts: LoadedScripts,
+    pub(crate) units: UnitSupport,
     pub(crate) slot_owners: SlotOwners,
     /// Where keys lie. The router updates it.
     pub(crate) placement: RefCell<Placement>,

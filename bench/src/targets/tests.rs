@@ -19,7 +19,7 @@ bench:
    - 127.0.0.1:2:1
    - 127.0.0.1:3:1
 ";
-    assert_eq!(nutcracker_config(addr(1), &[addr(2), addr(3)]), expected);
+    assert_eq!(nutcracker_config(addr(1), &[addr(2), addr(3)], None), expected);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Compressed values: clients see what they have written, and the servers store less.
 
 use integration::groups::Group;
+use integration::random::Random;
 use integration::raw_client::encode;
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RawClient, RedisServer, TwoGroups};
@@ -86,6 +87,34 @@ fn values_are_compressed_on_the_servers_only() {
         let saved = info.lines().find_map(|line| line.strip_prefix("compression_saved_bytes:"));
         assert!(saved.unwrap().parse::<usize>().unwrap() > 5_500_000, "{info}");
     }
+}
+
+/// Only the first request with a command passes all stages.
+#[test]
+fn pipelines_mix_values_that_are_compressed_with_others() {
+    let servers = [(); 2].map(|()| RedisServer::start());
+    let proxy = proxy("snappy", &servers);
+    let mut random = Random::new(1);
+    // It stays large enough to arrive in pieces.
+    let large: String =
+        (0..40_000).map(|_| format!("{:02}{}", random.below(100), "z".repeat(9))).collect();
+    let values = ["short".to_owned(), "0".repeat(94), "(P$\0 short".to_owned(), large];
+    let (mut requests, mut expected) = (Vec::new(), String::new());
+    for (value, key) in values.iter().cycle().zip(0..24) {
+        let key = format!("key{key}");
+        requests.extend([encode(&["SET", &key, value]), encode(&["GET", &key])]);
+        requests.push(encode(&["STRLEN", &key]));
+        requests.push(encode(&["SET", &key, "1", "GET"]));
+        requests.extend([encode(&["HSET", "h", "f", value]), encode(&["HVALS", "h"])]);
+        let (added, len, value) = (u8::from(expected.is_empty()), value.len(), bulk(value));
+        expected += &format!("+OK\r\n{value}:{len}\r\n{value}:{added}\r\n*1\r\n{value}");
+    }
+    let mut client = proxy.client();
+    let (mut sender, count) = (client.sender(), requests.len());
+    std::thread::scope(|scope| {
+        scope.spawn(move || sender.send(requests.concat()));
+        assert!(client.read_replies(count) == expected.as_bytes());
+    });
 }
 
 #[test]

@@ -58,6 +58,7 @@ mod scripts;
 mod sentinels;
 mod service_discovery;
 mod service_replacement;
+mod shared_transactions;
 mod smoke;
 mod sockets;
 mod split_transactions;

@@ -27,6 +27,18 @@ const PIPELINE_MAX: u64 = 6;
 /// With a cluster, a client may send the next pipeline while it waits for fewer replies than this.
 const UNREAD_MAX: usize = 16;
 
+thread_local! {
+    static HAS_TRANSACTIONS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// In this run, clients send many of their requests with one key in a transaction.
+pub(crate) fn with_transactions<T>(run: impl FnOnce() -> T) -> T {
+    HAS_TRANSACTIONS.set(true);
+    let result = run();
+    HAS_TRANSACTIONS.set(false);
+    result
+}
+
 /// A key that clients use.
 #[derive(Clone, Debug)]
 pub(crate) struct Key {
@@ -106,6 +118,8 @@ struct Expected {
     operations: Vec<OperationId>,
     /// The reply, if only one is possible.
     only: Option<Reply>,
+    /// The reply is in that to EXEC.
+    is_queued: bool,
 }
 
 /// The connection is broken.
@@ -190,7 +204,8 @@ impl Client {
         let mut bytes = self.select(database);
         while !self.stage.is_over.get() {
             for _ in 0..=world.random.below(PIPELINE_MAX) {
-                bytes.extend(self.random_request(database));
+                let request = self.random_request(database);
+                bytes.extend(self.maybe_in_transaction(request));
             }
             // Requests may arrive in several pieces.
             if world.random.percent(10) {
@@ -256,8 +271,27 @@ impl Client {
     /// A request with the expected reply.
     fn fixed(&mut self, args: &[&str], only: Reply) -> Vec<u8> {
         let (text, only) = (args.join(" "), Some(only));
-        self.expected.push_back(Expected { text, form: Form::Done, operations: Vec::new(), only });
+        self.expected.push_back(Expected {
+            text,
+            form: Form::Done,
+            operations: Vec::new(),
+            only,
+            is_queued: false,
+        });
         request(args)
+    }
+
+    /// The last request, perhaps between MULTI and EXEC.
+    fn maybe_in_transaction(&mut self, last: Vec<u8>) -> Vec<u8> {
+        let is_chosen = HAS_TRANSACTIONS.get() && self.stage.world.random.percent(40);
+        let Some(expected) = self.expected.pop_back_if(|it| is_chosen && it.operations.len() == 1)
+        else {
+            return last;
+        };
+        let multi = self.fixed(&["MULTI"], Reply::ok());
+        self.fixed(&[&expected.text], Reply::Status("QUEUED".to_owned()));
+        self.expected.push_back(Expected { is_queued: true, ..expected });
+        [multi, last, request(&["EXEC"])].concat()
     }
 
     fn random_request(&mut self, database: u16) -> Vec<u8> {
@@ -320,7 +354,7 @@ impl Client {
         let moment = stage.world.event(format_args!("client {} sends {text}", self.number));
         let begin = |(key, action)| stage.history.begin(self.number, key, action, moment);
         let operations = actions.into_iter().map(begin).collect();
-        self.expected.push_back(Expected { text, form, operations, only: None });
+        self.expected.push_back(Expected { text, form, operations, only: None, is_queued: false });
         request(&args)
     }
 
@@ -335,6 +369,10 @@ impl Client {
         if expected.only.is_some() {
             return;
         }
+        let reply = match reply {
+            Reply::Array(Some(replies)) if expected.is_queued && replies.len() == 1 => &replies[0],
+            other => other,
+        };
         let outcomes = match reply {
             Reply::Error(error) => self.outcomes_of_error(expected, error),
             other => {

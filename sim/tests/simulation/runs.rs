@@ -10,6 +10,7 @@ use discovery::sim::Defect;
 
 use transfer::sim::CopyDefect;
 
+use crate::client::with_transactions;
 use crate::cluster;
 use crate::dashboards::{self, Course as Faults, Defect as Rule};
 use crate::driver::{self, Broken, Report};
@@ -147,6 +148,17 @@ fn rules_hold_while_slots_of_a_cluster_migrate() {
 #[test]
 fn rules_hold_while_slots_of_a_cluster_migrate_with_faults() {
     run_one_of(SEEDS_PER_CLUSTER_ONE, |seed| cluster::run(seed, true, None));
+}
+
+#[test]
+fn rules_hold_for_transactions() {
+    for (course, has_faults) in [(Course::Quiet, false), (Course::Faults, true)] {
+        let runs: [&dyn Fn(u64) -> Report; 2] =
+            [&|seed| movers::run(seed, course, None), &|seed| cluster::run(seed, has_faults, None)];
+        for run in runs {
+            run_one_of(2 * SEEDS_PER_CLUSTER_ONE, |seed| with_transactions(|| run(seed)));
+        }
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ fn batch(lens: &[u32]) -> ForwardBatch {
         is_in_parts: false,
         is_for_backend: false,
         is_script: false,
+        unit: None,
         reply: ExpectedReply::default(),
         slot: routing::SlotId::default(),
         start: 0,

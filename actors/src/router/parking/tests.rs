@@ -13,6 +13,8 @@ fn parked(session: usize, order: u32, is_fan_out: bool, len: usize) -> Parked<(u
         access: command::Access::Write,
         reply: ExpectedReply::default(),
         is_script: false,
+        unit: None,
+        more_replies: 0,
         fan_out: None,
     };
     if is_fan_out {

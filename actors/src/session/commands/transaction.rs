@@ -1,4 +1,4 @@
-//! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+//! MULTI, EXEC, DISCARD, WATCH and UNWATCH. Ordinary transactions use the shared connections instead (`entry/units.rs`).
 //!
 //! ```text
 //! WATCH k ─► reserve the slot ─► own connection: WATCH k
@@ -25,13 +25,16 @@ use resp::value::Value;
 
 use super::dedicated::{move_keys, open, reserve, reserve_each};
 use super::{Call, OnDisconnect};
-use crate::backend_conn::DISCARDED;
+use crate::backend_conn::discarded;
 use crate::message::client_error::{RequestFailure, text};
+use crate::message::unit::{EXEC, MULTI};
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
+use crate::session::client_state::ClientState;
 use crate::session::entry::queueing::refusal_of_slot;
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::{LocalStep, Queue, Watched};
 use crate::subscribers::topic::Topic;
+use crate::worker::Worker;
 use steps::{Changes, answer_step, insert_locals, run_first};
 
 pub(super) use script::script;
@@ -39,8 +42,6 @@ pub(super) use steps::converted;
 use watch::cover;
 pub(super) use watch::watch;
 
-const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
-const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 const UNWATCH: &[u8] = b"*1\r\n$7\r\nUNWATCH\r\n";
 
 pub(super) fn multi(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
@@ -85,7 +86,7 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.error("ERR EXEC without MULTI");
     };
     let watched = call.client.watched.take();
-    note_keys(call, &watched, &queue);
+    note_transaction_keys(call.worker, call.client, &watched, &queue);
     if queue.has_error {
         update_primary_reads(call);
         return match refusal_of_slot(call.worker, queue.slots.first()) {
@@ -152,7 +153,12 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 /// Records the keys of a transaction if they are in several slots.
-fn note_keys(call: &Call<'_>, watched: &Watched, queue: &Queue) {
+pub(in crate::session) fn note_transaction_keys(
+    worker: &Worker,
+    client: &ClientState,
+    watched: &Watched,
+    queue: &Queue,
+) {
     let (watched, is_elsewhere) = match watched {
         Watched::Keys { conn, keys } => {
             let slots = conn.reservation.slots();
@@ -166,13 +172,8 @@ fn note_keys(call: &Call<'_>, watched: &Watched, queue: &Queue) {
     };
     if (is_elsewhere || queue.slots.len() > 1) && !queue.has_select() {
         let keys = watched.iter().chain(&queue.keys.names).map(|key| &**key);
-        let mut readiness = call.worker.stats.readiness.borrow_mut();
-        readiness.key_uses.note(
-            "exec",
-            call.client.record.database.get(),
-            keys,
-            watched.is_empty(),
-        );
+        let mut readiness = worker.stats.readiness.borrow_mut();
+        readiness.key_uses.note("exec", client.record.database.get(), keys, watched.is_empty());
     }
 }
 
@@ -426,10 +427,4 @@ async fn execute_queue(conn: &mut DedicatedConn, queue: &Queue) -> Result<Bytes,
         Some(refusal) if answer.starts_with(b"-EXECABORT") => discarded(&refusal),
         _ => answer,
     })
-}
-
-/// The reply to EXEC if the server has refused a request of the transaction. As in Redis, it has the
-/// reason, because the client has seen the request queued.
-fn discarded(refusal: &[u8]) -> Bytes {
-    Bytes::from([DISCARDED, refusal.strip_prefix(b"-").unwrap_or(refusal)].concat())
 }

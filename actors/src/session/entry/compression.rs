@@ -4,17 +4,29 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use command::{Args, CommandTable};
+use command::{Args, CommandTable, values_in_reply};
 use resp::request::Span;
 
 use super::requests::Batch;
+use crate::message::reply::{Piece, ReplyBatch};
 use crate::session::SessionActor;
 use crate::value_codec::ValueCodec;
 
-/// Whether no request has to be changed.
-#[inline]
-pub(super) fn may_skip(session: &SessionActor) -> bool {
-    session.worker.value_codec.is_none()
+/// Prepares the expansion of the replies to requests of the fast path. Those without a compressed value need none.
+#[inline(never)]
+pub(in crate::session) fn find_compressed(session: &mut SessionActor, batch: &ReplyBatch) {
+    let (worker, window) = (&session.worker, &mut session.window);
+    if batch.replies.iter().all(|reply| reply.piece == Piece::Whole)
+        && !worker.value_codec.as_ref().is_some_and(|codec| codec.may_be_in(&batch.data))
+    {
+        return;
+    }
+    for reply in &batch.replies {
+        let command = window.command_of(reply.ticket).and_then(|id| worker.commands.get(id));
+        if let Some(values) = command.and_then(|it| values_in_reply(it.name().as_bytes())) {
+            window.expand(reply.ticket, values);
+        }
+    }
 }
 
 impl SessionActor {

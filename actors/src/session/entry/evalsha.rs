@@ -58,6 +58,8 @@ pub(in crate::session) fn prepare(
         slot,
         access: Access::Write,
         is_script: false,
+        unit: None,
+        more_replies: 0,
         reply: session.reply_sizes.expected(false),
         fan_out: None,
     });

@@ -9,7 +9,7 @@ use resp::request::RequestFramer;
 
 use super::planning::note_unready;
 use super::requests::as_u32;
-use super::{Outcome, Request, Stage, evalsha, named_backend, queueing};
+use super::{Outcome, Request, Stage, evalsha, named_backend, queueing, units};
 use crate::audit::replies::with_result;
 use crate::message::reply::Ticket;
 use crate::message::route_batch::RouteRequest;
@@ -20,6 +20,8 @@ use crate::session::reply_writer::ReplyWriter;
 use crate::session::window::{LocalReply, Tag};
 use crate::session::{SessionActor, authentication, hot_keys, tracking};
 use crate::stats::slow_log::{Stamps, wrapped};
+
+pub(super) const EXEC: LocalCommand = LocalCommand::Transaction(TransactionCommand::Exec);
 
 /// Counts a request, and shows it to the clients that use MONITOR.
 pub(super) struct Statistics;
@@ -69,7 +71,12 @@ impl Stage for WindowEntry {
         request.tag = Tag::new(&request.planned, request.args.len(), now);
         let is_muted = session.client.is_muted()
             && !matches!(request.planned.plan, Plan::Local(local) if is_confirmation(local));
-        request.ticket = session.window.enter(as_u32(request.frame.len()), is_muted, request.tag);
+        let mut bytes = as_u32(request.frame.len());
+        if let Some(unit) = &request.unit {
+            bytes += unit.queued_bytes;
+            request.tag.may_be_large = unit.may_be_large;
+        }
+        request.ticket = session.window.enter(bytes, is_muted, request.tag);
         Outcome::Continue
     }
 }
@@ -88,7 +95,10 @@ impl Stage for Execution {
     fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
         let is_marked = session.client.is_marked;
         record(session, request);
-        execute(session, request);
+        match request.unit.take() {
+            Some(unit) => units::send(session, request, unit),
+            None => execute(session, request),
+        }
         if is_marked {
             tracking::finish_marked(session, request.tag.command, request.batch);
         }
@@ -128,6 +138,8 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
         slot,
         access: if needs_primary && access == Access::Read { Access::Write } else { access },
         is_script,
+        unit: None,
+        more_replies: 0,
         reply,
         fan_out,
     };
@@ -172,7 +184,7 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
 }
 
 /// Runs a command that the proxy answers itself, and applies its effects to the connection.
-fn run_local(
+pub(super) fn run_local(
     session: &mut SessionActor,
     local: LocalCommand,
     command: Option<CommandId>,
@@ -237,13 +249,12 @@ fn run_local(
 /// Whether messages about changed keys wait for the reply to EXEC. Many are about changes of the transaction
 /// itself.
 fn is_tracked_exec(local: LocalCommand, client: &ClientState) -> bool {
-    matches!(local, LocalCommand::Transaction(TransactionCommand::Exec))
-        && client.record.tracking.get().is_some()
+    local == EXEC && client.record.tracking.get().is_some()
 }
 
 #[inline]
 pub(super) fn is_exec(plan: &Plan) -> bool {
-    matches!(plan, Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec)))
+    matches!(plan, Plan::Local(EXEC))
 }
 
 /// Whether a client receives the reply although it has disabled replies: Redis sends the confirmations of

@@ -34,8 +34,14 @@ pub(in crate::session) fn enter(
     match super::may_skip_stages(session) {
         false => position,
         true if session.client.is_acl_user() => enter_for_acl_user(session, batch, position),
-        true => enter_filtered(session, batch, position, &ProxyUser),
+        true if session.worker.value_codec.is_some() => enter_compressing(session, batch, position),
+        true => enter_filtered(session, batch, position, &ProxyUser::<false>),
     }
+}
+
+#[inline(never)]
+fn enter_compressing(session: &mut SessionActor, batch: &mut Batch, position: usize) -> usize {
+    enter_filtered(session, batch, position, &ProxyUser::<true>)
 }
 
 #[inline(never)]
@@ -101,7 +107,7 @@ fn enter_series(
         if orders_reads && replica_reads::must_wait_for_slots(session, &[slot], command.access()) {
             break;
         }
-        if !filter.admit(worker, command.id(), key, needed) {
+        if !filter.admit(worker, (command, &args), key, needed) {
             break;
         }
         let ticket = session.window.enter(bytes, false, tag);
@@ -117,6 +123,8 @@ fn enter_series(
             access,
             // The keys of scripts have no fixed position.
             is_script: false,
+            unit: None,
+            more_replies: 0,
             reply,
             fan_out: None,
         });

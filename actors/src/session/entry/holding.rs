@@ -20,7 +20,7 @@ use resp::value::Value;
 use slog::{Logger, warn};
 use tokio::time::timeout;
 
-use super::{Outcome, Request, Stage};
+use super::{Outcome, Request, Stage, units};
 use crate::message::reply::Reply;
 use crate::servers::Servers;
 use crate::session::commands::ANSWER_TIMEOUT;
@@ -54,11 +54,18 @@ impl Stage for EarlierReplies {
 
     #[inline]
     fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
-        let Request { commands, planned, args, .. } = &*request;
         let must_wait = !request.is_queued
-            && match planned.plan {
-                Plan::Local(local) => local.runs_alone() && !session.window.is_empty(),
+            && match request.planned.plan {
+                Plan::Local(local) if local.runs_alone() => match units::plan(session, request) {
+                    Some((unit, must_wait)) => {
+                        request.unit = Some(unit);
+                        must_wait
+                    }
+                    None => !session.window.is_empty(),
+                },
+                Plan::Local(_) => false,
                 _ => {
+                    let Request { commands, planned, args, .. } = &*request;
                     session.worker.servers.is_cluster
                         && key_order::must_wait(session, commands, planned, args)
                 }

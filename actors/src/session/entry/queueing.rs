@@ -69,7 +69,7 @@ impl Stage for TransactionRefusal {
 }
 
 /// Queues a request of a transaction.
-#[cold]
+#[inline(never)]
 fn queue(
     session: &mut SessionActor,
     commands: &Arc<CommandTable>,

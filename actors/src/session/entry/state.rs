@@ -6,6 +6,7 @@ use bytes::Bytes;
 use routing::SlotId;
 use smallvec::SmallVec;
 
+use super::units::SentUnit;
 use crate::audit::AuditEntry;
 use crate::message::reply::Ticket;
 
@@ -20,6 +21,10 @@ pub(crate) struct StageState {
     pub(crate) reads_in_flight: ReadsInFlight,
     /// An EVALSHA that is repeated if the server does not have the script.
     pub(crate) sent_script: Option<Box<Sent>>,
+    /// The last transaction or blocking command on a shared connection, until its reply arrives.
+    pub(crate) sent_unit: Option<Box<SentUnit>>,
+    /// A pipeline with blocking commands is being processed, whose replies are written together.
+    pub(crate) joins_replies: bool,
     /// The entry of the audit log for the current request, without its result.
     pub(crate) audited: Option<Box<AuditEntry>>,
 }

@@ -1,6 +1,6 @@
-//! What the fast path checks for the user of a client: its permissions, and its limit of requests.
+//! What the fast path checks for the user of a client: its permissions, its limit of requests, and whether its values are compressed.
 
-use command::{Command, CommandId, KeyAccess};
+use command::{Args, Command, KeyAccess};
 
 use crate::auth::accounts::Account;
 use crate::auth::grants::Grants;
@@ -12,28 +12,45 @@ pub(super) trait Filter {
     fn needs(&self, worker: &Worker, command: &Command, args: usize) -> Option<KeyAccess>;
 
     /// Whether a request enters now.
-    fn admit(&self, worker: &Worker, command: CommandId, key: &[u8], needed: KeyAccess) -> bool;
+    fn admit(
+        &self,
+        worker: &Worker,
+        request: (&Command, &Args<'_>),
+        key: &[u8],
+        needed: KeyAccess,
+    ) -> bool;
 
     /// Counts the admitted requests of a series.
     fn count(&self, requests: u64);
 }
 
 /// The user of the proxy may do everything.
-pub(super) struct ProxyUser;
+pub(super) struct ProxyUser<const COMPRESSES: bool>;
 
-impl Filter for ProxyUser {
+impl<const COMPRESSES: bool> Filter for ProxyUser<COMPRESSES> {
     #[inline(always)]
     fn needs(&self, _: &Worker, _: &Command, _: usize) -> Option<KeyAccess> {
         Some(KeyAccess::ALL)
     }
 
     #[inline(always)]
-    fn admit(&self, _: &Worker, _: CommandId, _: &[u8], _: KeyAccess) -> bool {
-        true
+    fn admit(
+        &self,
+        worker: &Worker,
+        request: (&Command, &Args<'_>),
+        _: &[u8],
+        _: KeyAccess,
+    ) -> bool {
+        !COMPRESSES || is_unchanged(worker, request)
     }
 
     #[inline(always)]
     fn count(&self, _: u64) {}
+}
+
+#[inline]
+fn is_unchanged(worker: &Worker, (command, args): (&Command, &Args<'_>)) -> bool {
+    worker.value_codec.as_ref().is_none_or(|codec| codec.passes(command, args))
 }
 
 /// A user with rules.
@@ -49,10 +66,17 @@ impl Filter for AclUser<'_> {
     }
 
     #[inline]
-    fn admit(&self, worker: &Worker, command: CommandId, key: &[u8], needed: KeyAccess) -> bool {
+    fn admit(
+        &self,
+        worker: &Worker,
+        request: (&Command, &Args<'_>),
+        key: &[u8],
+        needed: KeyAccess,
+    ) -> bool {
         let now_us = worker.clock.now_us();
-        let is_admitted =
-            self.grants.allows_key(command, key, needed) && self.account.has_credit(now_us);
+        let is_admitted = is_unchanged(worker, request)
+            && self.grants.allows_key(request.0.id(), key, needed)
+            && self.account.has_credit(now_us);
         if is_admitted {
             self.account.pay(now_us);
         }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use command::{Merge, ReadValues};
+use command::{CommandId, Merge, ReadValues};
 
 use super::ReplyWindow;
 use super::entry::EntryState;
@@ -15,6 +15,11 @@ impl ReplyWindow {
     #[must_use]
     pub(crate) fn expanding(self, codec: Option<Rc<ValueCodec>>) -> Self {
         Self { codec, ..self }
+    }
+
+    /// The command of a request in the window.
+    pub(crate) fn command_of(&self, ticket: Ticket) -> Option<CommandId> {
+        self.entries.get(ticket.number().wrapping_sub(self.head) as usize)?.tag.command
     }
 
     /// Expands the values in the reply to a request, unless the proxy has answered it already.

@@ -14,7 +14,12 @@ impl Server {
     pub(super) async fn execute(self: &Rc<Self>, conn: u64, request: &[String]) -> Option<Reply> {
         let name = request[0].to_ascii_uppercase();
         let (database, is_asking) = match self.state.borrow_mut().conns.get_mut(&conn) {
-            Some(conn) => (conn.database, mem::replace(&mut conn.is_asking, name == "ASKING")),
+            Some(conn) => {
+                // ASKING counts for a whole transaction.
+                let stays = name == "MULTI" || (conn.transaction.is_some() && name != "EXEC");
+                let is_asking = name == "ASKING" || (conn.is_asking && stays);
+                (conn.database, mem::replace(&mut conn.is_asking, is_asking))
+            }
             None => (0, false),
         };
         if self.is_loading() && !is_allowed_while_loading(&name) {
@@ -22,7 +27,8 @@ impl Server {
             return Some(Reply::error(LOADING));
         }
         if let Some(queued) = self.queue(conn, &name, request) {
-            return Some(queued);
+            let refusal = self.redirection(request, is_asking);
+            return Some(refusal.inspect(|_| drop(self.queue(conn, "", &[]))).unwrap_or(queued));
         }
         self.delay_role(conn, request).await;
         let is_known = self.knows(&name);
@@ -48,7 +54,10 @@ impl Server {
             // A Sentinel that never monitors anything.
             "SENTINEL" if request[1] == "MASTERS" => Reply::Array(Some(Vec::new())),
             "AUTH" | "READONLY" | "ASKING" | "SENTINEL" => Reply::ok(),
-            "EXEC" => self.execute_queued(conn),
+            "HELLO" if request.len() == 1 && self.kind != Kind::Codis => {
+                Reply::Array(Some(Vec::new()))
+            }
+            "EXEC" => self.execute_queued(conn, database, is_asking),
             "SLAVEOF" | "REPLICAOF" => {
                 self.change_role(&request[1], &request[2], Sender::Dashboard)
             }
@@ -103,14 +112,17 @@ impl Server {
         Some(Reply::Status("QUEUED".to_owned()))
     }
 
-    /// `EXEC`, for the commands that change the role of a server.
-    fn execute_queued(self: &Rc<Self>, conn: u64) -> Reply {
+    /// `EXEC`, for the requests of clients and the commands that change the role of a server.
+    fn execute_queued(self: &Rc<Self>, conn: u64, database: u16, is_asking: bool) -> Reply {
         let mut state = self.state.borrow_mut();
         let queued = state.conns.get_mut(&conn).and_then(|conn| conn.transaction.take());
         let queued = queued.unwrap_or_default();
         drop(state);
         if queued.iter().any(Vec::is_empty) {
             return Reply::error("EXECABORT Transaction discarded because of previous errors.");
+        }
+        if let Some(refusal) = queued.iter().find_map(|it| self.redirection(it, is_asking)) {
+            return refusal;
         }
         let execute = |request: Vec<String>| match request[0].as_str() {
             "SLAVEOF" | "REPLICAOF" => {
@@ -119,7 +131,7 @@ impl Server {
             "CLIENT" => self.client(conn, &request),
             "CONFIG" => self.configure(&request),
             "INFO" => Reply::bulk(&self.info()),
-            _ => panic!("unexpected request in a transaction: {request:?}"),
+            _ => self.execute_in_store(conn, database, &request),
         };
         Reply::Array(Some(queued.into_iter().map(execute).collect()))
     }
