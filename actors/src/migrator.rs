@@ -51,7 +51,7 @@ use smallvec::smallvec;
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, RepliesFailed, Reply, ReplySpan, ReplyTo};
-use crate::servers::RequestKeys;
+use crate::servers::request_keys::RequestKeys;
 use crate::stats::slow_log::Stamps;
 use crate::worker::{Tick, Worker};
 use lane::{LaneId, Lanes};

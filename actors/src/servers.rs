@@ -26,10 +26,11 @@ mod dedicated;
 pub mod expected_primaries;
 pub(crate) mod idle_conns;
 mod replicas;
-mod request_keys;
+pub(crate) mod request_keys;
 mod scripts;
 pub(crate) mod slot_owners;
 pub(crate) mod survey;
+pub(crate) mod unit_check;
 pub(crate) mod unit_support;
 
 use std::rc::Rc;

@@ -60,7 +60,7 @@ impl KeySpace {
 
     /// The slot of a key.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn slot_of(self, key: &[u8]) -> SlotId {
         if contains(key, b'{') { self.slot_of_tagged(key) } else { self.slot_of_hashed(key) }
     }

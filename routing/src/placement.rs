@@ -222,7 +222,7 @@ impl From<KeySpace> for KeySlots<'_> {
 impl<'p> KeySlots<'p> {
     /// The slot of a key.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn slot_of(self, key: &[u8]) -> SlotId {
         match self.ruled {
             None => self.key_space.slot_of(key),

@@ -20,7 +20,8 @@ let presets = {};
 
 /** @param {{placement: {rules: string[]}, presets: Record<string, string[]>}} product */
 export function showPlacement(product) {
-  const { rules } = product.placement;
+  // A leader of an earlier version reports none.
+  const rules = product.placement?.rules ?? [];
   presets = product.presets;
   fixed("placement-table").hidden = rules.length === 0;
   showChildren(fixed("placement"), rules.map((rule) =>

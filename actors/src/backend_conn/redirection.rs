@@ -31,7 +31,7 @@ use crate::message::reply::{Piece, ReplyTo};
 use crate::message::unit::Unit;
 use crate::redirects::demotions;
 use crate::scripts::{Known, load_request};
-use crate::servers::RequestKeys;
+use crate::servers::request_keys::RequestKeys;
 use crate::worker::Worker;
 
 /// Lets a node execute the next request for a slot that it imports.

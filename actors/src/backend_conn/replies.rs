@@ -67,6 +67,13 @@ impl ReplyReader {
         reader.is_front_begun && !reader.is_push
     }
 
+    /// Called when the front request has its whole reply.
+    #[inline]
+    fn answer_front(&mut self) {
+        (self.further, self.unit) = (0, UnitReader::default());
+        self.stage.answer_front();
+    }
+
     /// Whether the next byte begins the only reply to a request.
     #[inline]
     fn is_at_reply(&self) -> bool {
@@ -221,9 +228,8 @@ impl BackendConnActor {
             return Err(Loss::Garbled("a reply that no request waits for".to_owned()));
         };
         let request = *request;
-        let is_answered = piece == Piece::More
-            || self.replies.further >= request.more_replies
-            || request.unit.is_some();
+        let is_last = self.replies.further >= request.more_replies || request.unit.is_some();
+        let is_answered = piece == Piece::More || is_last;
         if !is_answered && piece == Piece::Whole {
             note_demotion(self, bytes);
         }
@@ -264,9 +270,7 @@ impl BackendConnActor {
             self.replies.further += u16::from(!is_answered);
             return Ok(());
         }
-        self.replies.further = 0;
-        self.replies.unit = UnitReader::default();
-        self.replies.stage.answer_front();
+        self.replies.answer_front();
         self.backoff.reset();
         ConnStatus::count(&self.status.replies_total, 1);
         if let Some(conversion) = &mut self.conversion {

@@ -12,7 +12,7 @@ use super::parking::Waiting;
 use super::{RouteRequest, RouterActor, take_batches};
 use crate::message::client_error::RequestFailure;
 use crate::message::unit::slots_of;
-use crate::servers::RequestKeys;
+use crate::servers::request_keys::RequestKeys;
 use crate::worker::Worker;
 
 impl RouterActor {

@@ -10,15 +10,8 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
-use std::rc::Rc;
 
-use net::client::within;
-use net::{ClientError, RedisClient};
-use routing::SlotId;
-
-use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
 use crate::stats::slow_log::BackendId;
-use crate::worker::Worker;
 
 const CHECK_PERIOD_MS: u64 = 10_000;
 
@@ -40,37 +33,25 @@ impl UnitSupport {
             *support = Support::Unknown(0);
         }
     }
-}
 
-/// Whether the server of a slot is known to accept units. Begins a check if one is due.
-pub(crate) fn accepts_units(worker: &Rc<Worker>, slot: SlotId) -> bool {
-    let Some(server) = worker.servers.slot_owners.of(slot) else { return false };
-    let (mut all, now_ms) = (worker.servers.units.0.borrow_mut(), worker.clock.now_ms());
-    let support = all.entry(server).or_insert(Support::Unknown(0));
-    if matches!(*support, Support::Unknown(due_ms) if now_ms >= due_ms) {
-        *support = Support::Unknown(now_ms + CHECK_PERIOD_MS);
-        actix_rt::spawn(check(Rc::clone(worker), server));
+    /// The server has passed its check.
+    pub(super) fn confirm(&self, server: BackendId) {
+        self.0.borrow_mut().insert(server, Support::Proven);
     }
-    *support == Support::Proven
-}
 
-async fn check(worker: Rc<Worker>, server: BackendId) {
-    let Some(addr) = worker.stats.backends.addr_of(server) else { return };
-    let (settings, config) = (&worker.settings, &worker.settings.config);
-    let credentials = settings.credentials_of(&addr);
-    let target = Target { addr, role: BackendRole::Primary, mode: ConnMode::own(0) };
-    let checked = within(config.backend_connect_timeout, async {
-        let opened = connect::open(&target, credentials, config.backend_keepalive_period).await?;
-        run_transaction(opened.0).await
-    });
-    if checked.await.is_ok() {
-        worker.servers.units.0.borrow_mut().insert(server, Support::Proven);
+    /// Whether it has passed. Calls `begin_check` if a check is due.
+    pub(super) fn is_proven(
+        &self,
+        server: BackendId,
+        now_ms: u64,
+        begin_check: impl FnOnce(),
+    ) -> bool {
+        let mut all = self.0.borrow_mut();
+        let support = all.entry(server).or_insert(Support::Unknown(0));
+        if matches!(*support, Support::Unknown(due_ms) if now_ms >= due_ms) {
+            *support = Support::Unknown(now_ms + CHECK_PERIOD_MS);
+            begin_check();
+        }
+        *support == Support::Proven
     }
-}
-
-async fn run_transaction(mut client: RedisClient) -> Result<(), ClientError> {
-    for command in [&b"HELLO"[..], b"MULTI", b"EXEC"] {
-        client.execute(&[command]).await?;
-    }
-    Ok(())
 }

@@ -23,7 +23,7 @@ use crate::auth::secret_parameters::{may_get_secret, sets_password};
 use crate::servers::RequestKeys;
 use crate::stats::readiness::Reason;
 use crate::subscribers::topic::Topic;
-use crate::worker::Thresholds;
+use crate::worker::{Thresholds, Worker};
 pub(super) use watched::{Watched, WatchedKeys};
 
 /// Why a request cannot be queued.
@@ -79,8 +79,6 @@ pub(super) struct Queue {
     pub(super) requests: Vec<u8>,
     /// Their number.
     pub(super) requests_len: usize,
-    /// The shapes of the replies to them, for servers without RESP3.
-    pub(super) shapes: Vec<&'static ReplyShape>,
     /// The channels of PUBLISH, with the position of the request among those for the server.
     pub(super) published: Vec<(usize, Topic)>,
     /// The replies with values that may be compressed, by the position of the request for the server.
@@ -374,7 +372,6 @@ impl Queue {
         self.requests.extend_from_slice(frame);
         self.ends.push(self.requests.len());
         self.requests_len += 1;
-        self.shapes.push(commands.reply_shape(args));
         Ok(reason)
     }
 
@@ -440,6 +437,12 @@ impl Queue {
     pub(super) fn each_request(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(&0).chain(&self.ends);
         starts.zip(&self.ends).filter_map(|(start, end)| self.requests.get(*start..*end))
+    }
+
+    /// The shapes of the replies to them, for servers without RESP3.
+    pub(super) fn shapes(&self, worker: &Worker) -> Vec<&'static ReplyShape> {
+        let shape = |request| worker.with_args(request, |args| worker.commands.reply_shape(args));
+        self.each_request().map(|request| shape(request).unwrap_or(&ReplyShape::Same)).collect()
     }
 
     /// Whether the transaction selects another database.

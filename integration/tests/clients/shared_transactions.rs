@@ -91,7 +91,7 @@ fn requests_after_a_command_that_blocks_wait_for_it() {
 }
 
 #[test]
-fn a_full_server_executes_nothing_and_other_requests_go_on() {
+fn a_full_server_executes_nothing_and_other_requests_continue() {
     let mut server = RedisServer::start();
     let proxy = KeywayProxy::options().workers(1).over([&server]).start();
     let mut client = proxy.client();

@@ -47,15 +47,11 @@ pub(super) fn crc16(bytes: &[u8]) -> u16 {
 #[inline(always)]
 fn update(tables: &Tables, mut state: u32, bytes: &[u8]) -> u32 {
     let at = |table: usize, byte: u8| tables[table][usize::from(byte)];
-    let (words, mut rest) = bytes.as_chunks::<8>();
+    let (words, rest) = bytes.as_chunks::<8>();
     for &[a, b, c, d, e, f, g, h] in words {
         let [a, b, c, d] = (u32::from_le_bytes([a, b, c, d]) ^ state).to_le_bytes();
         let last = at(3, e) ^ at(2, f) ^ at(1, g) ^ at(0, h);
         state = last ^ at(7, a) ^ at(6, b) ^ at(5, c) ^ at(4, d);
-    }
-    if let Some((half, later)) = rest.split_first_chunk() {
-        let [a, b, c, d] = (u32::from_le_bytes(*half) ^ state).to_le_bytes();
-        (state, rest) = (at(3, a) ^ at(2, b) ^ at(1, c) ^ at(0, d), later);
     }
     rest.iter().fold(state, |state, byte| (state >> 8) ^ at(0, state.to_le_bytes()[0] ^ byte))
 }

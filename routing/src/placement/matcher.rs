@@ -80,7 +80,7 @@ impl Matcher {
         None
     }
 
-    #[inline(always)]
+    #[inline(never)]
     pub(super) fn slot_of(&self, key_space: KeySpace, database: Option<u32>, key: &[u8]) -> SlotId {
         key_space.slot_of(self.find(database, key).map_or(key, |(_, tag)| tag))
     }

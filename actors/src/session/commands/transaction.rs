@@ -128,10 +128,12 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
                 let receivers = |(position, channel): &(usize, Topic)| {
                     (*position, shared.subscriptions.receivers(channel.kind, &channel.name))
                 };
+                let shapes =
+                    if is_converting { queue.shapes(servers.worker()) } else { Vec::new() };
                 let changes = Changes {
                     locals,
                     receivers: queue.published.iter().map(receivers).collect(),
-                    shapes: if is_converting { &queue.shapes[..] } else { &[] },
+                    shapes: &shapes,
                     compressed: (codec, &queue.compressed),
                 };
                 insert_locals(&mut encoded, &answer, changes).await

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use command::CommandId;
 use routing::SlotId;
 use smallvec::SmallVec;
 
-use super::units::SentUnit;
 use crate::audit::AuditEntry;
 use crate::message::reply::Ticket;
+use crate::session::transaction::Queue;
 
 /// What the stages remember between requests.
 #[derive(Default)]
@@ -35,6 +36,18 @@ pub(crate) struct Sent {
     pub(super) slot: SlotId,
     pub(super) frame: Bytes,
     pub(super) script: Bytes,
+}
+
+/// The last unit of a session, which may have to run again on a connection of its own.
+pub(crate) struct SentUnit {
+    pub(super) ticket: Ticket,
+    pub(super) command: Option<CommandId>,
+    /// The request of the client.
+    pub(super) frame: Bytes,
+    /// The requests of a transaction.
+    pub(super) queue: Option<Box<Queue>>,
+    /// It has had no effect, and waits for the replies to earlier requests.
+    pub(super) is_due: bool,
 }
 
 /// The keys of requests that must not be overtaken. For the hash of each key: the hash of all keys of its request.

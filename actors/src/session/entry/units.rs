@@ -14,19 +14,20 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use command::{Access, Command, CommandId, FanOutRequest, LocalCommand, Merge, Plan};
+use command::{Access, Command, FanOutRequest, LocalCommand, Merge, Plan};
 use routing::SlotId;
 use smallvec::SmallVec;
 
 use super::Request;
 use super::execution::{EXEC as EXEC_COMMAND, run_local};
 use super::requests::{Batch, as_u32};
+use super::state::SentUnit;
 use crate::backend_conn::DISCARDED;
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, ReplyBatch, Ticket};
 use crate::message::route_batch::RouteRequest;
 use crate::message::unit::{EXEC, MULTI, Unit, slots_of};
-use crate::servers::unit_support::accepts_units;
+use crate::servers::unit_check::accepts_units;
 use crate::session::closing::interrupt;
 use crate::session::commands::note_transaction_keys;
 use crate::session::interruption::Cause;
@@ -42,18 +43,6 @@ pub(super) struct UnitPlan {
     /// The bytes of its queued requests.
     pub(super) queued_bytes: u32,
     pub(super) may_be_large: bool,
-}
-
-/// The last unit of a session, which may have to run again on a connection of its own.
-pub(crate) struct SentUnit {
-    ticket: Ticket,
-    command: Option<CommandId>,
-    /// The request of the client.
-    frame: Bytes,
-    /// The requests of a transaction.
-    queue: Option<Box<Queue>>,
-    /// It has had no effect, and waits for the replies to earlier requests.
-    is_due: bool,
 }
 
 /// Decides whether EXEC or a blocking command is sent as a unit, and whether that must wait for earlier replies.
@@ -200,7 +189,7 @@ pub(in crate::session) fn run_again(session: &mut SessionActor) {
     session.client.transaction.restore(queue);
     let worker = Rc::clone(&session.worker);
     worker.with_args(&frame, |args| run_local(session, local, command, ticket, args));
-    // The client has been told to leave meanwhile.
+    // The client may have to leave by now.
     match session.phase {
         Phase::Open => {}
         Phase::Leaving => _ = interrupt(session, Cause::HandOver),

@@ -13,15 +13,7 @@ impl Server {
     /// Executes a request. `None` if the reply is sent later.
     pub(super) async fn execute(self: &Rc<Self>, conn: u64, request: &[String]) -> Option<Reply> {
         let name = request[0].to_ascii_uppercase();
-        let (database, is_asking) = match self.state.borrow_mut().conns.get_mut(&conn) {
-            Some(conn) => {
-                // ASKING counts for a whole transaction.
-                let stays = name == "MULTI" || (conn.transaction.is_some() && name != "EXEC");
-                let is_asking = name == "ASKING" || (conn.is_asking && stays);
-                (conn.database, mem::replace(&mut conn.is_asking, is_asking))
-            }
-            None => (0, false),
-        };
+        let (database, is_asking) = self.begin_request(conn, &name);
         if self.is_loading() && !is_allowed_while_loading(&name) {
             self.queue(conn, "", &[]);
             return Some(Reply::error(LOADING));
@@ -88,6 +80,19 @@ impl Server {
                 .redirection(request, is_asking)
                 .unwrap_or_else(|| self.execute_in_store(conn, database, request)),
         })
+    }
+
+    /// The database of a connection, and whether ASKING counts for this command.
+    fn begin_request(&self, conn: u64, name: &str) -> (u16, bool) {
+        match self.state.borrow_mut().conns.get_mut(&conn) {
+            Some(conn) => {
+                // ASKING counts for a whole transaction.
+                let stays = name == "MULTI" || (conn.transaction.is_some() && name != "EXEC");
+                let is_asking = name == "ASKING" || (conn.is_asking && stays);
+                (conn.database, mem::replace(&mut conn.is_asking, is_asking))
+            }
+            None => (0, false),
+        }
     }
 
     fn execute_in_store(&self, conn: u64, database: u16, request: &[String]) -> Reply {

@@ -14,7 +14,7 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
     let (commands, mut queue) = (&call.worker.commands, Queue::default());
     resp::encode::request(&mut queue.requests, &call.args.iter().collect::<Vec<_>>());
     queue.requests_len = 1;
-    queue.shapes.push(commands.reply_shape(call.args));
+    let shapes = [commands.reply_shape(call.args)];
     queue.scripts.extend(
         call.args.get(1).filter(|_| call.command.name().starts_with("evalsha")).map(Box::from),
     );
@@ -26,7 +26,7 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
         let mut encoded = Vec::new();
         let written = match execute_on_node(&servers, Watched::Nothing, &queue).await {
             Ok(Outcome::Executed { answer, is_converting }) => {
-                let shapes = if is_converting { &queue.shapes[..] } else { &[] };
+                let shapes = if is_converting { &shapes[..] } else { &[] };
                 let changes = Changes {
                     locals: Vec::new(),
                     receivers: Vec::new(),

@@ -87,7 +87,10 @@ pub(super) async fn execute(
     {
         return refused(answer.clone());
     }
-    Ok(Some(Outcome::Executed { answer: join(results, sources, queue), is_converting: false }))
+    Ok(Some(Outcome::Executed {
+        answer: join(results, sources, &queue.shapes(servers.worker())),
+        is_converting: false,
+    }))
 }
 
 /// `None`: a request cannot be split, and its keys are on several servers.
@@ -223,10 +226,14 @@ impl PartResult {
 }
 
 /// The reply to EXEC: an array with the replies in the order of the requests.
-fn join(mut results: Vec<PartResult>, sources: Vec<Source>, queue: &Queue) -> Bytes {
+fn join(
+    mut results: Vec<PartResult>,
+    sources: Vec<Source>,
+    shapes: &[&'static command::ReplyShape],
+) -> Bytes {
     let mut answer = Vec::new();
     resp::encode::array_header(&mut answer, sources.len());
-    for (Source { parts, merge }, shape) in sources.into_iter().zip(&queue.shapes) {
+    for (Source { parts, merge }, shape) in sources.into_iter().zip(shapes) {
         // ORDER: each part gives its reply, also if another one has failed.
         let replies: Vec<_> =
             parts.iter().filter_map(|part| Some(results.get_mut(*part)?.next(shape))).collect();
