@@ -18,11 +18,11 @@ const CHECK = "With several groups, the change is refused if keys would be on th
 /** The rules of each framework. @type {Record<string, string[]>} */
 let presets = {};
 
-/** @param {{placement: {rules: string[]}, presets: Record<string, string[]>}} product */
+/** @param {{placement?: {rules: string[]}, presets?: Record<string, string[]>}} product */
 export function showPlacement(product) {
   // A leader of an earlier version reports none.
   const rules = product.placement?.rules ?? [];
-  presets = product.presets;
+  presets = product.presets ?? {};
   fixed("placement-table").hidden = rules.length === 0;
   showChildren(fixed("placement"), rules.map((rule) =>
     element("tr", element("td", element("code", rule)), element("td", button("Remove", "remove-rule", { rule })))));
