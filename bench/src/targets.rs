@@ -465,7 +465,8 @@ fn wait_ready(processes: &Processes, process: &Process, addr: SocketAddr) -> Res
         process.check_running()?;
         match Client::connect(addr).and_then(|mut client| client.call(&["PING"])) {
             Ok(_) => return Ok(()),
-            Err(error) if error.to_string().contains("NOAUTH") => return Ok(()),
+            // It asks for its password.
+            Err(error) if error.to_string().to_lowercase().contains("auth") => return Ok(()),
             Err(error) => last = Some(error),
         }
         processes.pause(READY_INTERVAL)?;
