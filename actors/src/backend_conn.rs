@@ -260,7 +260,7 @@ impl Handler<CloseConn> for BackendConnActor {
     fn handle(&mut self, _: CloseConn, ctx: &mut Self::Context) {
         take_batches(self);
         self.worker.servers.scripts.forget(self.id);
-        self.worker.servers.units.forget(self.id);
+        self.worker.servers.units.forget(self.id, self.worker.clock.now_ms());
         tracking::end_tracking(self);
         if self.io.take().is_some() {
             self.worker.counters.backend_conns.sub(1);
@@ -287,7 +287,7 @@ impl Handler<Tick> for BackendConnActor {
         let late_ms = self.in_flight.oldest_ms().map_or(0, |ms| now_ms.saturating_sub(ms));
         if late_ms >= busy_servers::LATE_MS && self.status.target.role == BackendRole::Primary {
             self.status.is_late.set(true);
-            self.worker.servers.units.forget(self.id);
+            self.worker.servers.units.forget(self.id, self.worker.clock.now_ms());
             let addr = &self.status.target.addr;
             let credentials = self.worker.settings.credentials_of(addr);
             busy_servers::check(&self.worker.shared.busy_servers, addr, credentials, now_ms);

@@ -57,7 +57,7 @@ impl BackendConnActor {
         end_tracking(self);
         // The server may have restarted without its scripts.
         self.worker.servers.scripts.forget(self.id);
-        self.worker.servers.units.forget(self.id);
+        self.worker.servers.units.forget(self.id, self.worker.clock.now_ms());
         suspect_slots(&self.worker);
         self.fail_written(loss.to_failure());
         self.schedule_attempt(ctx);

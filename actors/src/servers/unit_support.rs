@@ -15,6 +15,9 @@ use crate::stats::slow_log::BackendId;
 
 const CHECK_PERIOD_MS: u64 = 10_000;
 
+/// Longer than a tick, with which a connection that is still late repeats its report.
+const RECOVERY_MS: u64 = 200;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Support {
     Proven,
@@ -27,10 +30,10 @@ enum Support {
 pub(crate) struct UnitSupport(RefCell<HashMap<BackendId, Support>>);
 
 impl UnitSupport {
-    /// The server has to be checked again.
-    pub(crate) fn forget(&self, server: BackendId) {
-        if let Some(support @ Support::Proven) = self.0.borrow_mut().get_mut(&server) {
-            *support = Support::Unknown(0);
+    /// The server has to be checked again, after a pause that shows whether it has recovered.
+    pub(crate) fn forget(&self, server: BackendId, now_ms: u64) {
+        if let Some(support) = self.0.borrow_mut().get_mut(&server) {
+            *support = Support::Unknown(now_ms + RECOVERY_MS);
         }
     }
 

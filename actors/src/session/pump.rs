@@ -215,7 +215,18 @@ impl SessionActor {
     /// Reads ahead while a command runs that ends if the client disconnects.
     #[cold]
     fn watch_blocked_client(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
-        while self.cancellable.is_some() && self.input.stalled.len() < BLOCKED_READ_AHEAD_BYTES {
+        if self.cancellable.is_none() {
+            return Ok(());
+        }
+        self.read_ahead(cx).inspect_err(|_| {
+            // Earlier replies may have waited to be written together with later ones.
+            let _ = self.out.poll_send(cx, &mut self.io);
+        })
+    }
+
+    /// Reads without taking requests. Fails if the client has closed its side.
+    pub(super) fn read_ahead(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
+        while self.input.stalled.len() < BLOCKED_READ_AHEAD_BYTES {
             self.input.watch = InputWatch::default();
             let mut ahead = BytesMut::from(&self.input.stalled[..]);
             ahead.extend_from_slice(&self.input.partial);

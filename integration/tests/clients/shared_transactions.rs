@@ -115,3 +115,58 @@ fn a_server_that_refuses_multi_gets_no_request_of_a_transaction() {
     }
     assert_eq!(server.calls("set"), 0);
 }
+
+#[test]
+fn an_element_is_put_back_if_its_client_has_left_while_the_server_paused() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().workers(1).over([&server]).start();
+    let large = "x".repeat(100_000);
+    for (protocol, add, take, read) in [
+        ("2", "RPUSH k a b", "BLPOP k 0", "LRANGE k 0 -1"),
+        ("2", &format!("RPUSH k a {large}")[..], "BRPOP k 0", "LRANGE k 0 -1"),
+        ("2", "ZADD k 1.5 a 2 b", "BZPOPMIN k 0", "ZRANGE k 0 -1 WITHSCORES"),
+        ("3", "ZADD k -inf a", "BZPOPMAX k 0", "ZRANGE k 0 -1 WITHSCORES"),
+    ] {
+        let (mut client, mut direct) = (proxy.client(), server.client());
+        client.command(&["HELLO", protocol]);
+        wait_shared(&mut client, &server, "a");
+        pipeline(&mut direct, &format!("DEL k, {add}"));
+        let before = pipeline(&mut direct, read);
+        pipeline(&mut direct, "CLIENT PAUSE 300 WRITE");
+        client.send(format!("{take}\r\n"));
+        client.close_write();
+        let received = client.read_to_close();
+        // On a slow machine, the pause may have ended before the request.
+        assert_eq!(received.is_empty(), pipeline(&mut direct, read) == before, "{take}");
+    }
+}
+
+#[test]
+fn no_element_is_taken_while_an_earlier_request_waits_for_another_server() {
+    let servers = [(); 2].map(|()| RedisServer::start());
+    let proxy = KeywayProxy::options().workers(1).over(&servers).start();
+    let mut client = proxy.client();
+    wait_shared(&mut client, &servers[1], "a");
+    pipeline(&mut client, "RPUSH a job");
+    pipeline(&mut servers[0].client(), "CLIENT PAUSE 60000 WRITE");
+    client.send("SET xa 1\r\nBLPOP a 0\r\n");
+    wait_blocked(servers[0].client(), 1);
+    assert_eq!(pipeline(&mut proxy.client(), "LLEN a"), ":1\r\n");
+    pipeline(&mut servers[0].client(), "CLIENT UNPAUSE");
+    assert!(client.read_replies(2).ends_with(b"job\r\n"));
+}
+
+#[test]
+fn a_client_that_closes_its_side_receives_the_elements_that_were_taken() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().workers(1).over([&server]).start();
+    for later in ["PING\r\nBLPOP {l}none 0", "WAIT 1 0"].repeat(5) {
+        let mut client = proxy.client();
+        wait_shared(&mut client, &server, "a");
+        pipeline(&mut client, "DEL l, RPUSH l job");
+        client.send(format!("BLPOP l 0\r\n{later}\r\n"));
+        client.close_write();
+        let is_received = String::from_utf8_lossy(&client.read_to_close()).contains("job");
+        assert_eq!(server.client().text(&["LLEN", "l"]) == ":0\r\n", is_received, "{later}");
+    }
+}

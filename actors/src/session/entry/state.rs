@@ -48,6 +48,8 @@ pub(crate) struct SentUnit {
     pub(super) queue: Option<Box<Queue>>,
     /// It has had no effect, and waits for the replies to earlier requests.
     pub(super) is_due: bool,
+    /// The pieces of its reply so far, if the client has left.
+    pub(super) unclaimed: Option<Vec<u8>>,
 }
 
 /// The keys of requests that must not be overtaken. For the hash of each key: the hash of all keys of its request.

@@ -12,6 +12,7 @@
 //! Bounds: a session keeps its last unit until the reply arrives. `transaction.rs` limits its size.
 
 use std::rc::Rc;
+use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use command::{Access, Command, FanOutRequest, LocalCommand, Merge, Plan};
@@ -22,14 +23,17 @@ use super::Request;
 use super::execution::{EXEC as EXEC_COMMAND, run_local};
 use super::requests::{Batch, as_u32};
 use super::state::SentUnit;
+use super::unclaimed::{is_recoverable, put_back};
 use crate::backend_conn::DISCARDED;
-use crate::message::client_error::RequestFailure;
+use crate::message::client_error::{CloseReason, RequestFailure};
 use crate::message::reply::{Piece, ReplyBatch, Ticket};
 use crate::message::route_batch::RouteRequest;
 use crate::message::unit::{EXEC, MULTI, Unit, slots_of};
+use crate::servers::Servers;
+use crate::servers::busy_servers::LATE_MS;
 use crate::servers::unit_check::accepts_units;
 use crate::session::closing::interrupt;
-use crate::session::commands::note_transaction_keys;
+use crate::session::commands::{OnDisconnect, note_transaction_keys};
 use crate::session::interruption::Cause;
 use crate::session::transaction::{Queue, Watched};
 use crate::session::{Phase, SessionActor, hot_keys, key_order};
@@ -53,7 +57,11 @@ pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<
         return None;
     }
     let (unit, queue) = match request.planned.plan {
-        Plan::Local(LocalCommand::Blocking) => (Unit::Probe, None),
+        Plan::Local(LocalCommand::Blocking)
+            if is_recoverable(request.planned.command?, &request.args) =>
+        {
+            (Unit::Probe, None)
+        }
         Plan::Local(EXEC_COMMAND) if matches!(*client.watched.borrow(), Watched::Nothing) => {
             (Unit::Transaction, Some(client.transaction.queued().filter(|it| it.is_ordinary())?))
         }
@@ -71,8 +79,19 @@ pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<
     }
     let queued_bytes = as_u32(queue.map_or(0, |queue| queue.requests.len()));
     let may_be_large = queue.is_none_or(Queue::may_have_large_reply);
-    let must_wait = worker.servers.is_cluster
-        && key_order::must_unit_wait(&mut session.stages, (worker, &session.window), slot, &keys);
+    // An element must not wait for the reply of another server, because the client may leave meanwhile.
+    let unsent = &request.batch.requests;
+    let is_before =
+        |it: &RouteRequest| it.slot == slot && it.access == Access::Write && it.fan_out.is_none();
+    let must_wait = (unit == Unit::Probe
+        && !(session.window.len() == unsent.len() && unsent.iter().all(is_before)))
+        || (worker.servers.is_cluster
+            && key_order::must_unit_wait(
+                &mut session.stages,
+                (worker, &session.window),
+                slot,
+                &keys,
+            ));
     Some((UnitPlan { unit, slot, slots, queued_bytes, may_be_large }, must_wait))
 }
 
@@ -117,7 +136,7 @@ pub(super) fn send(session: &mut SessionActor, request: &mut Request<'_>, plan: 
     session.route(&mut Batch { data, requests: SmallVec::from_buf([routed]) });
     let command = planned.command.map(Command::id);
     session.stages.sent_unit =
-        Some(Box::new(SentUnit { ticket, command, frame, queue, is_due: false }));
+        Some(Box::new(SentUnit { ticket, command, frame, queue, is_due: false, unclaimed: None }));
 }
 
 /// Whether a server may be taking an element for the client.
@@ -142,10 +161,40 @@ pub(in crate::session) fn take_reply(session: &mut SessionActor, batch: &mut Rep
         }
         None => matches!(&batch.data[..], b"*-1\r\n" | b"$-1\r\n" | b"_\r\n" | [b'-', ..]),
     };
-    if end(session, has_no_effect && is_alone) {
+    let is_probe = sent.queue.is_none();
+    if (is_probe && take_unclaimed(session, batch)) || end(session, has_no_effect && is_alone) {
         batch.replies.clear();
         batch.data.clear();
     }
+}
+
+/// Takes a piece of the reply to a probe if it is late, and the client has left meanwhile.
+fn take_unclaimed(session: &mut SessionActor, batch: &ReplyBatch) -> bool {
+    let waited_us =
+        u64::from(batch.stamps.read_us.wrapping_sub(session.window.oldest_entered_us()));
+    // The pump registers its task again before it waits for the socket.
+    let has_left = waited_us >= 1000 * LATE_MS
+        && session.read_ahead(&mut Context::from_waker(Waker::noop())).is_err();
+    let Some(sent) =
+        session.stages.sent_unit.as_mut().filter(|it| has_left || it.unclaimed.is_some())
+    else {
+        return false;
+    };
+    let reply = sent.unclaimed.get_or_insert_default();
+    reply.extend_from_slice(&batch.data);
+    if batch.replies.last().is_some_and(|last| last.piece != Piece::More) {
+        let (ticket, command, reply) = (sent.ticket, sent.command, std::mem::take(reply));
+        let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
+        let returned = Box::pin(async move {
+            let command = command.and_then(|id| servers.worker().commands.get(id));
+            put_back(&servers, command.map_or("", Command::name), &reply).await;
+            Vec::new()
+        });
+        session.stages.sent_unit = None;
+        session.reply_later(ticket, returned, OnDisconnect::Finish, Vec::new());
+        session.drain(CloseReason::ByClient);
+    }
+    true
 }
 
 /// Whether a request that has failed runs again.
