@@ -391,6 +391,13 @@ impl Client {
 
     fn outcomes_of_error(&self, expected: &Expected, error: &str) -> Vec<Outcome> {
         count(&self.stage.counts.failed);
+        // A transaction on a connection of its own does not wait for the cluster.
+        if expected.is_queued
+            && self.stage.is_cluster
+            && error.ends_with("CLUSTERDOWN The cluster is down")
+        {
+            return vec![Outcome::NotExecuted];
+        }
         let is_overtaken = error.starts_with(RequestFailure::Overtaken.to_client(Dialect::Redis));
         if !(self.stage.has_faults.get() || is_overtaken && self.stage.may_be_overtaken) {
             self.violate(
