@@ -51,7 +51,6 @@ use smallvec::smallvec;
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, RepliesFailed, Reply, ReplySpan, ReplyTo};
-use crate::servers::request_keys::RequestKeys;
 use crate::stats::slow_log::Stamps;
 use crate::worker::{Tick, Worker};
 use lane::{LaneId, Lanes};
@@ -372,7 +371,7 @@ impl MigratorActor {
 
 /// The keys of a request.
 fn keys_of(worker: &Worker, database: u16, frame: &Bytes) -> Keys {
-    let mut keys = RequestKeys::of(worker, frame).names;
+    let mut keys = worker.keys_of(frame).names;
     keys.dedup();
     keys.into_iter().map(|key| (database, Bytes::from(key))).collect()
 }

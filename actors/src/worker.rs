@@ -51,6 +51,7 @@ use crate::replication::connected::Replicas;
 use crate::scripts::ScriptStore;
 use crate::servers::busy_servers::BusyServers;
 use crate::servers::expected_primaries::ExpectedPrimaries;
+use crate::servers::request_keys::RequestKeys;
 use crate::session::blocked_clients::BlockedClients;
 use crate::session::dialect_rules::dialect_of;
 use crate::session::entry::forwarded_commands::ForwardedCommands;
@@ -398,6 +399,19 @@ impl Worker {
         let thresholds = &self.shared.thresholds;
         self.stats.slow_us.set(thresholds.slow_us());
         self.stats.slow_log.borrow_mut().limit(thresholds.slow_log_len(), thresholds.latency_ms());
+    }
+
+    /// The keys of an encoded request, or of all requests of a unit.
+    pub(crate) fn keys_of(&self, mut frame: &[u8]) -> RequestKeys {
+        let (mut keys, mut spans) = (RequestKeys::default(), self.io.spans.take());
+        let mut framer = RequestFramer::new(self.settings.request_limits());
+        while let Ok(Framed::Request { len }) = framer.next(frame, &mut spans) {
+            let found = self.commands.request_keys(&Args::new(frame, &spans));
+            keys.names.extend(found.into_iter().map(Box::from));
+            frame = frame.get(len..).unwrap_or_default();
+        }
+        self.io.spans.replace(spans);
+        keys
     }
 
     /// Parses a request again that was framed before, and calls `read` with its arguments.

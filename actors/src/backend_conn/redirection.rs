@@ -31,7 +31,6 @@ use crate::message::reply::{Piece, ReplyTo};
 use crate::message::unit::Unit;
 use crate::redirects::demotions;
 use crate::scripts::{Known, load_request};
-use crate::servers::request_keys::RequestKeys;
 use crate::worker::Worker;
 
 /// Lets a node execute the next request for a slot that it imports.
@@ -323,7 +322,7 @@ pub(super) fn note_executed(
 
 fn keys(conn: &BackendConnActor, run: &Run<ReplyTo>, request: &ForwardRequest) -> KeyHashes {
     let Some((data, parts)) = &run.source else { return KeyHashes::new() };
-    let keys = RequestKeys::of(&conn.worker, request.bytes(data, parts));
+    let keys = conn.worker.keys_of(request.bytes(data, parts));
     hashes(&Vec::from_iter(keys.names.iter().map(|key| &**key)))
 }
 

@@ -12,7 +12,6 @@ use super::parking::Waiting;
 use super::{RouteRequest, RouterActor, take_batches};
 use crate::message::client_error::RequestFailure;
 use crate::message::unit::slots_of;
-use crate::servers::request_keys::RequestKeys;
 use crate::worker::Worker;
 
 impl RouterActor {
@@ -40,7 +39,7 @@ impl RouterActor {
         for (parked, frame, waiting) in self.parking.entries_mut() {
             let slots = placement.of(parked.database);
             if let Waiting::Request(request @ RouteRequest { unit: Some(_), .. }) = waiting
-                && let Some(found) = slots_of(&RequestKeys::of(worker, frame).names, slots)
+                && let Some(found) = slots_of(&worker.keys_of(frame).names, slots)
             {
                 (request.slot, request.fan_out) = found;
                 continue;

@@ -1,11 +1,6 @@
 //! The keys of requests that run later or for long. Those keep their keys instead of their slots, because
 //! placement rules can change meanwhile (INVARIANT R-5).
 
-use command::Args;
-use resp::request::{Framed, RequestFramer};
-
-use crate::worker::Worker;
-
 /// The keys of a request or a transaction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RequestKeys {
@@ -21,19 +16,6 @@ impl<K: Into<Box<[u8]>>> FromIterator<K> for RequestKeys {
 }
 
 impl RequestKeys {
-    /// The keys of an encoded request, or of all requests of a unit.
-    pub(crate) fn of(worker: &Worker, mut frame: &[u8]) -> Self {
-        let (mut keys, mut spans) = (Self::default(), worker.io.spans.take());
-        let mut framer = RequestFramer::new(worker.settings.request_limits());
-        while let Ok(Framed::Request { len }) = framer.next(frame, &mut spans) {
-            let found = worker.commands.request_keys(&Args::new(frame, &spans));
-            keys.names.extend(found.into_iter().map(Box::from));
-            frame = frame.get(len..).unwrap_or_default();
-        }
-        worker.io.spans.replace(spans);
-        keys
-    }
-
     /// Adds keys of this database.
     pub(crate) fn append(&mut self, database: u16, other: &Self) {
         let start = self.names.len();

@@ -3,7 +3,6 @@
 //! Bounds: the client is closed after at most [`UNBLOCK_TIMEOUT_MS`].
 
 use super::SessionActor;
-use super::entry::units::is_probing;
 use super::interruption::Cause;
 use crate::message::client_error::CloseReason;
 
@@ -18,7 +17,7 @@ pub(super) fn interrupt(session: &SessionActor, cause: Cause) -> bool {
 
 /// Closes the client after it has received what a server has taken for it. Returns false if it must be closed now.
 pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bool {
-    let is_running = interrupt(session, Cause::Close) || is_probing(session);
+    let is_running = interrupt(session, Cause::Close) || session.stages.is_probing();
     let record = &session.client.record;
     if record.lingering_ms.get().is_some() {
         if is_running {

@@ -10,6 +10,7 @@
 //! `integration/tests/clients/entry_paths.rs` sends the same pipelines through both paths.
 
 mod auditing;
+pub(super) mod batch;
 pub(super) mod compression;
 pub(super) mod evalsha;
 mod execution;
@@ -38,7 +39,7 @@ use super::SessionActor;
 use super::window::Tag;
 use crate::message::reply::Ticket;
 use crate::stats::readiness::Reason;
-use requests::Batch;
+use batch::Batch;
 use units::UnitPlan;
 
 macro_rules! stages {

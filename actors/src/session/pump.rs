@@ -102,7 +102,7 @@ impl SessionActor {
             units::run_again(self);
         }
         if self.phase == Phase::Replicating && self.out.is_empty() {
-            return replica_link::pump(self, cx);
+            return replica_link::serving::pump(self, cx);
         }
         self.read(cx)?;
         if has_output(self) {

@@ -64,7 +64,7 @@ fn take(session: &mut SessionActor, reply: Reply) -> Result<(), CloseReason> {
                 let now_ms = session.worker.clock.now_ms();
                 session.client.record.progress_ms.set(now_ms);
                 session.client.update_primary_reads(&session.worker.settings, now_ms);
-                replica_link::begin(session);
+                replica_link::serving::begin(session);
             }
             hot_keys::measure_local(session, ticket, reply.len());
             session.window.stamp(Stamps::unsent(session.worker.clock.now_us()));

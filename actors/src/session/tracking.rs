@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use command::CommandId;
 
-use super::entry::requests::Batch;
+use super::entry::batch::Batch;
 use super::record::ClientRecord;
 use super::{Links, Phase, SessionActor};
 use crate::message::reply::{Invalidation, Reply};

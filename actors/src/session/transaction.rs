@@ -7,6 +7,7 @@
 //! Bounds: the bytes of the queued requests are limited like those of one request
 //! (`session_request_bytes_max`).
 
+pub(super) mod busy;
 mod ordinary;
 mod watched;
 

@@ -16,7 +16,6 @@ mod steps;
 mod watch;
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use net::ClientError;
@@ -30,8 +29,8 @@ use crate::message::client_error::{RequestFailure, text};
 use crate::message::unit::{EXEC, MULTI};
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
 use crate::session::client_state::ClientState;
-use crate::session::entry::queueing::refusal_of_slot;
 use crate::session::reply_writer::ReplyWriter;
+use crate::session::transaction::busy::refusal_of_slot;
 use crate::session::transaction::{LocalStep, Queue, Watched};
 use crate::subscribers::topic::Topic;
 use crate::worker::Worker;
@@ -103,8 +102,7 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if !is_tracked(&servers, &watched, &queue) {
         call.report_untracked(&queue.keys.names);
     }
-    let record = Rc::clone(&call.client.record);
-    let (shared, codec) = (Arc::clone(&call.worker.shared), call.worker.value_codec.clone());
+    let (record, codec) = (Rc::clone(&call.client.record), call.worker.value_codec.clone());
     call.defer(OnDisconnect::Finish, async move {
         let mut encoded = Vec::new();
         let locals = run_first(locals).await;
@@ -122,26 +120,25 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
                 if let Some(database) = queue.selected_database(&answer) {
                     record.database.set(database);
                 }
+                let shared = &servers.worker().shared;
                 if queue.flushes_scripts && answer.starts_with(b"*") {
                     shared.scripts.clear();
                 }
                 let receivers = |(position, channel): &(usize, Topic)| {
                     (*position, shared.subscriptions.receivers(channel.kind, &channel.name))
                 };
-                let shapes =
-                    if is_converting { queue.shapes(servers.worker()) } else { Vec::new() };
+                let shapes = is_converting.then(|| queue.shapes(servers.worker()));
                 let changes = Changes {
                     locals,
                     receivers: queue.published.iter().map(receivers).collect(),
-                    shapes: &shapes,
+                    shapes: shapes.as_deref().unwrap_or_default(),
                     compressed: (codec, &queue.compressed),
                 };
                 insert_locals(&mut encoded, &answer, changes).await
             }
             Err(failure @ RequestFailure::ScriptRunning) => {
-                let refusal = failure.to_client(format.dialect);
-                encoded.extend_from_slice(&discarded(refusal.as_bytes()));
-                encoded.extend_from_slice(b"\r\n");
+                let refusal = discarded(failure.to_client(format.dialect).as_bytes());
+                encoded = [&refusal[..], b"\r\n"].concat();
                 Ok(())
             }
             Err(failure) => Err(failure),

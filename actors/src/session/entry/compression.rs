@@ -7,7 +7,7 @@ use bytes::Bytes;
 use command::{Args, CommandTable, values_in_reply};
 use resp::request::Span;
 
-use super::requests::Batch;
+use super::batch::Batch;
 use crate::message::reply::{Piece, ReplyBatch};
 use crate::session::SessionActor;
 use crate::value_codec::ValueCodec;

@@ -12,7 +12,8 @@
 
 use command::{Access, Args};
 
-use super::requests::{Batch, as_u32};
+use super::batch::Batch;
+use super::requests::as_u32;
 use super::state::Sent;
 use crate::message::reply::{Piece, ReplyBatch};
 use crate::message::route_batch::RouteRequest;

@@ -13,7 +13,8 @@ use command::Args;
 use resp::request::Span;
 use smallvec::SmallVec;
 
-use super::requests::{Batch, as_u32};
+use super::batch::Batch;
+use super::requests::as_u32;
 use super::user_filter::{AclUser, Filter, ProxyUser};
 use crate::message::route_batch::RouteRequest;
 use crate::session::window::Tag;

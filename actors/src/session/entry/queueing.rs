@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use command::{Args, Command, CommandId, CommandTable, LocalCommand, Plan, Planned, Rejection};
 use config::CrossSlotTransactions;
-use routing::SlotId;
 
 use super::{Outcome, Request, Stage};
 use crate::message::client_error::{CloseReason, text};
@@ -14,10 +13,10 @@ use crate::servers::Servers;
 use crate::session::commands::{OnDisconnect, after_invalidations};
 use crate::session::dialect_rules::{Databases, DialectRules};
 use crate::session::refused_transaction::TransactionReply;
+use crate::session::transaction::busy::refusal_of_slot;
 use crate::session::transaction::{QueueError, QueueLimits, Watched};
 use crate::session::{SessionActor, hot_keys};
 use crate::stats::reject_reason::RejectReason;
-use crate::worker::Worker;
 
 const QUEUED: &[u8] = b"+QUEUED\r\n";
 
@@ -131,18 +130,6 @@ fn queue(
             rejection.encode_in(commands.dialect(), args, reply.buffer());
         }
     });
-}
-
-/// What the server of a slot answers to requests if a script or a function blocks it.
-pub(in crate::session) fn refusal_of_slot(
-    worker: &Worker,
-    slot: Option<&SlotId>,
-) -> Option<Box<str>> {
-    if !worker.shared.busy_servers.is_any() {
-        return None;
-    }
-    let server = worker.stats.backends.addr_of(worker.servers.slot_owners.of(*slot?)?)?;
-    worker.shared.busy_servers.refusal_of(&server)
 }
 
 fn reject_queued(session: &SessionActor, planned: &Planned<'_>) {

@@ -10,10 +10,11 @@ use resp::ProtocolError;
 use resp::request::Framed;
 use smallvec::SmallVec;
 
+use super::batch::Batch;
 use super::{forwarding, may_skip_stages, refusals};
 use crate::message::client_error::CloseReason;
 use crate::message::reply::{Reply, Ticket};
-use crate::message::route_batch::{RouteBatch, RouteRequest};
+use crate::message::route_batch::RouteBatch;
 use crate::session::commands::{DeferredReply, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::window::Tag;
@@ -23,18 +24,6 @@ use crate::stats::slow_log::Stamps;
 
 /// The buffer for the positions of arguments is released if it has room for more than this.
 const SPANS_KEPT_MAX: usize = 4096;
-
-/// Requests for the router, all within `data`.
-pub(in crate::session) struct Batch {
-    pub(in crate::session) data: Bytes,
-    pub(in crate::session) requests: SmallVec<[RouteRequest; 1]>,
-}
-
-impl Batch {
-    pub(in crate::session) fn new(data: &Bytes) -> Self {
-        Self { data: data.clone(), requests: SmallVec::new() }
-    }
-}
 
 impl SessionActor {
     /// Processes the requests in `data`, which begins at the start of a request. Stops when the

@@ -30,6 +30,13 @@ pub(crate) struct StageState {
     pub(crate) audited: Option<Box<AuditEntry>>,
 }
 
+impl StageState {
+    /// Whether a server may be taking an element for the client.
+    pub(crate) fn is_probing(&self) -> bool {
+        self.sent_unit.as_ref().is_some_and(|sent| sent.queue.is_none())
+    }
+}
+
 /// An EVALSHA in flight.
 pub(crate) struct Sent {
     pub(super) ticket: Ticket,

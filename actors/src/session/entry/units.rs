@@ -20,8 +20,9 @@ use routing::SlotId;
 use smallvec::SmallVec;
 
 use super::Request;
+use super::batch::Batch;
 use super::execution::{EXEC as EXEC_COMMAND, run_local};
-use super::requests::{Batch, as_u32};
+use super::requests::as_u32;
 use super::state::SentUnit;
 use super::unclaimed::{is_recoverable, put_back};
 use crate::backend_conn::DISCARDED;
@@ -139,11 +140,6 @@ pub(super) fn send(session: &mut SessionActor, request: &mut Request<'_>, plan: 
         Some(Box::new(SentUnit { ticket, command, frame, queue, is_due: false, unclaimed: None }));
 }
 
-/// Whether a server may be taking an element for the client.
-pub(in crate::session) fn is_probing(session: &SessionActor) -> bool {
-    session.stages.sent_unit.as_ref().is_some_and(|sent| sent.queue.is_none())
-}
-
 /// Removes the reply to the last unit from a batch if the unit has to run again.
 #[inline(never)]
 pub(in crate::session) fn take_reply(session: &mut SessionActor, batch: &mut ReplyBatch) {
@@ -206,7 +202,7 @@ pub(in crate::session) fn take_failure(
     use RequestFailure::{BackendGarbled, BackendLost, BackendTimeout, NoReply};
     let is_unsent = !matches!(failure, BackendLost | BackendTimeout | BackendGarbled | NoReply);
     session.stages.sent_unit.as_ref().is_some_and(|sent| sent.ticket == ticket)
-        && end(session, is_unsent && is_probing(session))
+        && end(session, is_unsent && session.stages.is_probing())
 }
 
 /// The last unit has its result. Returns whether it runs again: only if that keeps the order of the requests.
