@@ -31,6 +31,10 @@ const CLIENT_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";
 /// Has no effect, because no connection has this id.
 const UNBLOCK_NONE: &[u8] = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$1\r\n0\r\n";
 
+/// Has no effect, but waits like a write while the server pauses those, for example during a failover. Redis 7 crashes
+/// if CLIENT UNBLOCK names a client that waits for the end of a pause.
+const AFTER_PAUSE: &[u8] = b"*3\r\n$7\r\nEVALSHA\r\n$1\r\n0\r\n$1\r\n0\r\n";
+
 /// The pause before the server is asked again to unblock a command that may not have arrived yet.
 const UNBLOCK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -225,7 +229,7 @@ impl DedicatedConn {
         id: i64,
         how: Unblock,
     ) -> Result<Bytes, ClientError> {
-        let (id, mut request) = (id.to_string(), Vec::new());
+        let (id, mut request) = (id.to_string(), AFTER_PAUSE.to_vec());
         resp::encode::request(&mut request, &[b"CLIENT", b"UNBLOCK", id.as_bytes(), how.word()]);
         let (request, server) = (Bytes::from(request), self.key.0.clone());
         let is_importing = self.is_importing();
@@ -238,10 +242,13 @@ impl DedicatedConn {
                     if let Ok(OpenConn { mut client, .. }) = opened.await
                         && client.send(&request).await.is_ok()
                     {
-                        let _ = within(limit, client.read_encoded()).await;
+                        for _ in 0..2 {
+                            let _ = within(limit, client.read_encoded()).await;
+                        }
                     }
                 } else {
-                    servers.ask(&server, &request).await;
+                    let mode = ConnMode::own(servers.mode.database);
+                    servers.ask_in_mode(mode, std::slice::from_ref(&server), &request, 1).await;
                 }
                 sleep(UNBLOCK_PAUSE).await;
             }

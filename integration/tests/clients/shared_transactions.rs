@@ -142,6 +142,23 @@ fn an_element_is_put_back_if_its_client_has_left_while_the_server_paused() {
 }
 
 #[test]
+fn a_command_that_a_server_has_paused_is_unblocked_after_the_pause() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let (mut client, mut direct) = (proxy.client(), server.client());
+    let id = pipeline(&mut client, "CLIENT ID");
+    pipeline(&mut direct, "CLIENT PAUSE 60000 WRITE");
+    // It has a connection of its own.
+    client.send("BLMPOP 0 1 k LEFT\r\n");
+    wait_blocked(server.client(), 1);
+    let unblock = format!("CLIENT UNBLOCK {}", id.trim_matches([':', '\r', '\n']));
+    assert_eq!(pipeline(&mut proxy.client(), &unblock), ":1\r\n");
+    wait_blocked(server.client(), 2);
+    assert_eq!(pipeline(&mut direct, "CLIENT UNPAUSE"), "+OK\r\n");
+    assert_eq!(client.read_replies(1), b"*-1\r\n");
+}
+
+#[test]
 fn no_element_is_taken_while_an_earlier_request_waits_for_another_server() {
     let servers = [(); 2].map(|()| RedisServer::start());
     let proxy = KeywayProxy::options().workers(1).over(&servers).start();
