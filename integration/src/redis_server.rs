@@ -323,6 +323,8 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Option<Process> {
         .args(if options.tls.is_some() { &["--port", "0", "--tls-port"][..] } else { &["--port"] })
         .args([&port.to_string(), "--bind", "127.0.0.1"])
         .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
+        // By default, a slow disk delays the writes to an append-only file, and a kill loses them.
+        .args(["--appendfsync", "no"])
         // By default, a primary waits five seconds for more replicas before it starts the
         // replication.
         .args(["--repl-diskless-sync-delay", "0"])

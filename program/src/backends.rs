@@ -16,8 +16,8 @@ use tokio::time::sleep;
 
 use crate::start::primaries;
 
-/// The timeout for a backend.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for a backend. It allows for a lost packet or a fork, each of which can take a second.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pause before the next attempt when no backend has responded.
 const PROBE_PAUSE: Duration = Duration::from_secs(5);
