@@ -19,8 +19,8 @@
 mod admission;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::os::fd::RawFd;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::os::fd::{OwnedFd, RawFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,9 +28,9 @@ use std::task::{Context as TaskContext, Poll, ready};
 use std::time::Duration;
 
 use actix::prelude::*;
-use net::socket;
-use slog::{Logger, debug, error, info, warn};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener};
+use net::acceptor::{Accepted, Acceptor};
+use slog::{Logger, error, info, warn};
+use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
@@ -128,6 +128,14 @@ impl ListenerActor {
         self.admission.descriptor_end.set(descriptor_end);
         self
     }
+
+    fn accept(&self, listener: TcpListener, port: Port, ctx: &mut Context<Self>) {
+        let Admission { shared, log, .. } = &*self.admission;
+        match Acceptor::new(listener, shared.settings.config.session_keepalive_period) {
+            Ok(acceptor) => _ = ctx.spawn(Accept::Tcp(acceptor, port)),
+            Err(error) => error!(log, "cannot listen for clients"; "error" => %error),
+        }
+    }
 }
 
 impl Actor for ListenerActor {
@@ -138,31 +146,28 @@ impl Actor for ListenerActor {
         let port = if shared.settings.config.is_tls_only() { Port::Tls } else { Port::Plain };
         match self.socket.take() {
             None => {}
-            Some(ClientSocket::Listening(listener)) => {
-                ctx.spawn(Accept::Tcp(listener, port));
-            }
+            Some(ClientSocket::Listening(listener)) => self.accept(listener, port, ctx),
             Some(ClientSocket::Paused(listener, mut is_serving)) => {
                 let resumed = async move { is_serving.wait_for(|it| *it).await.is_ok() };
-                ctx.spawn(resumed.into_actor(self).map(move |is_resumed, _, ctx| {
+                ctx.spawn(resumed.into_actor(self).map(move |is_resumed, actor, ctx| {
                     if is_resumed {
-                        ctx.spawn(Accept::Tcp(listener, port));
+                        actor.accept(listener, port, ctx);
                     }
                 }));
             }
             Some(ClientSocket::Bound(socket, addr)) => {
                 let opened = open(socket, addr, shared, self.admission.log.clone());
-                ctx.spawn(opened.into_actor(self).map(move |listener, _, ctx| {
-                    ctx.spawn(Accept::Tcp(listener, port));
+                ctx.spawn(opened.into_actor(self).map(move |listener, actor, ctx| {
+                    actor.accept(listener, port, ctx);
                 }));
             }
         }
         let OtherSockets { tls, unix } = std::mem::take(&mut self.others);
-        for accept in tls
-            .map(|listener| Accept::Tcp(listener, Port::Tls))
-            .into_iter()
-            .chain(unix.map(Accept::Unix))
-        {
-            ctx.spawn(accept);
+        if let Some(listener) = tls {
+            self.accept(listener, Port::Tls, ctx);
+        }
+        if let Some(listener) = unix {
+            ctx.spawn(Accept::Unix(listener));
         }
     }
 }
@@ -206,26 +211,20 @@ async fn open(
 
 /// Accepts whenever the socket is ready.
 enum Accept {
-    Tcp(TcpListener, Port),
+    Tcp(Acceptor, Port),
     Unix(UnixListener),
 }
 
 impl Accept {
-    fn poll_accept(
-        &self,
-        cx: &mut TaskContext<'_>,
-    ) -> Poll<io::Result<(TcpStream, SocketAddr, Port)>> {
+    fn poll_accept(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<(Accepted, Port)>> {
         match self {
-            Self::Tcp(listener, port) => {
-                listener.poll_accept(cx).map_ok(|(io, peer)| (io, peer, *port))
-            }
+            Self::Tcp(acceptor, port) => acceptor.poll_accept(cx).map_ok(|client| (client, *port)),
             Self::Unix(listener) => {
                 let (io, _) = ready!(listener.poll_accept(cx))?;
-                Poll::Ready(Ok((
-                    socket::from_unix(io)?,
-                    (Ipv4Addr::LOCALHOST, 0).into(),
-                    Port::Unix,
-                )))
+                // It needs the same system calls as TCP.
+                let io = OwnedFd::from(io.into_std()?).into();
+                let peer = (Ipv4Addr::LOCALHOST, 0).into();
+                Poll::Ready(Ok((Accepted { io, peer, local: None }, Port::Unix)))
             }
         }
     }
@@ -235,7 +234,7 @@ impl ActorFuture<ListenerActor> for Accept {
     type Output = ();
 
     fn poll(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         actor: &mut ListenerActor,
         _ctx: &mut Context<ListenerActor>,
         cx: &mut TaskContext<'_>,
@@ -249,7 +248,7 @@ impl ActorFuture<ListenerActor> for Accept {
             }
             match self.poll_accept(cx) {
                 Poll::Pending => return Poll::Pending,
-                Poll::Ready(Ok((io, peer, port))) => actor.admission.take(io, peer, port),
+                Poll::Ready(Ok((client, port))) => actor.admission.take(client, port),
                 Poll::Ready(Err(error)) => {
                     if let Some(failures) = actor.accept_failures.occurred(Instant::now()) {
                         warn!(actor.admission.log, "cannot accept clients, retrying";
@@ -269,21 +268,10 @@ impl Handler<HandedClient> for ListenerActor {
         let HandedClient { socket, state, unread, subscriber } = client;
         let (peer, id) = (state.peer, state.id);
         // The options of the socket were set by the other process, such as that it does not block.
-        let io = TcpStream::from_std(socket.into());
-        let handed = Some(Box::new(Arrival { state, unread, subscriber }));
-        match io {
-            Ok(io) => {
-                let local = io.local_addr().ok();
-                self.admission.start_session(
-                    Admitted { io: io.into(), peer, local, user: None },
-                    id,
-                    handed,
-                );
-            }
-            Err(error) => {
-                debug!(self.admission.log, "client disconnected before its session started";
-                "peer" => %peer, "error" => %error);
-            }
-        }
+        let io = TcpStream::from(socket);
+        let (local, handed) =
+            (io.local_addr().ok(), Box::new(Arrival { state, unread, subscriber }));
+        let client = Admitted { io: io.into(), peer, local, user: None };
+        self.admission.start_session(client, id, Some(handed));
     }
 }

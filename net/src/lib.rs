@@ -3,6 +3,7 @@
 //! | module     | what it does                                                                    |
 //! |------------|---------------------------------------------------------------------------------|
 //! | [`socket`] | hides the kind of a connection                                                   |
+//! | [`acceptor`] | accepts the connections of clients                                            |
 //! | [`tls`]    | certificates and handshakes                                                     |
 //! | [`watched`] | files that are read again when they change                                     |
 //! | [`proxy_header`] | the PROXY protocol of load balancers                                      |
@@ -19,6 +20,7 @@
 //! A backend connection then takes over the socket, because it pipelines the requests of many
 //! sessions.
 
+pub mod acceptor;
 pub mod backoff;
 pub mod client;
 mod connector;

@@ -5,7 +5,7 @@
 //! way without it.
 
 use std::io::{self, IoSlice};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -85,6 +85,12 @@ impl From<TlsStream<TcpStream>> for Socket {
 
 impl From<TcpStream> for Socket {
     fn from(io: TcpStream) -> Self {
+        Self(Stream::Tcp(io))
+    }
+}
+
+impl From<std::net::TcpStream> for AcceptedSocket {
+    fn from(io: std::net::TcpStream) -> Self {
         Self(Stream::Tcp(io))
     }
 }
@@ -172,10 +178,7 @@ pub fn uses_tls(addr: &BackendAddr) -> bool {
 
 /// A Unix socket in the type for TCP. It needs the same system calls, so it gets all optimizations; only the addresses and the
 /// options of TCP are missing.
-///
-/// # Errors
-/// Those of the operating system.
-pub fn from_unix(io: UnixStream) -> io::Result<TcpStream> {
+fn from_unix(io: UnixStream) -> io::Result<TcpStream> {
     TcpStream::from_std(OwnedFd::from(io.into_std()?).into())
 }
 
@@ -184,13 +187,13 @@ pub fn from_unix(io: UnixStream) -> io::Result<TcpStream> {
 ///
 /// # Errors
 /// Those of the operating system.
-pub fn configure(io: &TcpStream, keepalive: Duration) -> io::Result<()> {
-    io.set_nodelay(true)?;
-    if !keepalive.is_zero() {
-        let keepalive = TcpKeepalive::new().with_time(keepalive).with_interval(keepalive / 3);
-        SockRef::from(io).set_tcp_keepalive(&keepalive)?;
+pub(crate) fn configure(io: &impl AsFd, keepalive: Duration) -> io::Result<()> {
+    let io = SockRef::from(io);
+    io.set_tcp_nodelay(true)?;
+    if keepalive.is_zero() {
+        return io.set_keepalive(false);
     }
-    Ok(())
+    io.set_tcp_keepalive(&TcpKeepalive::new().with_time(keepalive).with_interval(keepalive / 3))
 }
 
 /// Detaches an accepted connection from the listener's thread, for [`adopt`].

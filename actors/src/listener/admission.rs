@@ -9,7 +9,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::rc::Rc;
@@ -19,8 +19,10 @@ use std::time::Duration;
 
 use actix::Addr;
 use config::Networks;
+use net::acceptor::Accepted;
+use net::proxy_header;
+use net::socket::{self, AcceptedSocket};
 use net::tls::{Tls, TlsServer};
-use net::{Socket, proxy_header, socket};
 use slog::{Logger, debug, info, warn};
 use smallvec::SmallVec;
 use tokio::io::AsyncWriteExt as _;
@@ -54,7 +56,7 @@ pub(super) enum Port {
 
 /// A connection that is ready for a session.
 pub(super) struct Admitted {
-    pub(super) io: Socket,
+    pub(super) io: AcceptedSocket,
     pub(super) peer: SocketAddr,
     /// `None` for a Unix socket.
     pub(super) local: Option<SocketAddr>,
@@ -102,32 +104,29 @@ impl Admission {
         }
     }
 
-    pub(super) fn take(self: &Rc<Self>, io: TcpStream, peer: SocketAddr, port: Port) {
+    pub(super) fn take(self: &Rc<Self>, client: Accepted, port: Port) {
+        let peer = client.peer;
         let is_balanced = port != Port::Unix && self.load_balancers.contains(peer.ip());
         let has_handshake = is_balanced || port == Port::Tls;
         // After a handshake, the client can read the reason.
         let refusal = if has_handshake { None } else { self.refusal(peer) };
-        if let Some(text) = refusal.or_else(|| self.lack_of_descriptors(&io)) {
+        if let Some(text) = refusal.or_else(|| self.lack_of_descriptors(client.io.as_raw_fd())) {
             if port != Port::Tls {
                 // The socket is new, so its buffer has space for these few bytes.
-                let _ = io.try_write(&encoded(text));
+                let _ = (&client.io).write(&encoded(text));
             }
             return;
         }
-        let keepalive = self.shared.settings.config.session_keepalive_period;
-        if port != Port::Unix && socket::configure(&io, keepalive).is_err() {
-            return debug!(self.log, "client disconnected before its session started"; "peer" => %peer);
-        }
         let id = self.shared.next_client_id.fetch_add(1, Ordering::Relaxed);
         if !has_handshake {
-            let local = io.local_addr().ok();
+            let Accepted { io, local, .. } = client;
             return self.start_session(
                 Admitted { io: io.into(), peer, local, user: None },
                 id,
                 None,
             );
         }
-        let task = actix_rt::spawn(Rc::clone(self).admit(io, peer, id, (is_balanced, port)));
+        let task = actix_rt::spawn(Rc::clone(self).admit(client, id, (is_balanced, port)));
         let mut handshakes = self.handshakes.borrow_mut();
         handshakes.insert(id, task.abort_handle());
         if handshakes.len() > HANDSHAKES_MAX
@@ -147,8 +146,7 @@ impl Admission {
 
     async fn admit(
         self: Rc<Self>,
-        mut io: TcpStream,
-        mut peer: SocketAddr,
+        Accepted { io, mut peer, local }: Accepted,
         id: u64,
         (is_balanced, port): (bool, Port),
     ) {
@@ -157,7 +155,7 @@ impl Admission {
             .filter(|limit| !limit.is_zero())
             .unwrap_or(HANDSHAKE_TIMEOUT);
         let shaken = async {
-            let local = io.local_addr().ok();
+            let mut io = TcpStream::from_std(io)?;
             if is_balanced {
                 peer = proxy_header::read(&mut io).await?.unwrap_or(peer);
             }
@@ -170,6 +168,7 @@ impl Admission {
                 Some(text) => io.write_all(&encoded(text)).await?,
                 None => {
                     let user = name.filter(|_| config.tls_auth_clients_user);
+                    let io = socket::hand_over(io)?;
                     self.start_session(Admitted { io, peer, local, user }, id, None);
                 }
             }
@@ -221,8 +220,8 @@ impl Admission {
         })
     }
 
-    fn lack_of_descriptors(&self, io: &TcpStream) -> Option<&'static str> {
-        if io.as_raw_fd() < self.descriptor_end.get() {
+    fn lack_of_descriptors(&self, descriptor: RawFd) -> Option<&'static str> {
+        if descriptor < self.descriptor_end.get() {
             return None;
         }
         if let Some(refused) = self.descriptor_refusals.borrow_mut().occurred(Instant::now()) {
@@ -240,9 +239,6 @@ impl Admission {
     #[expect(clippy::disallowed_methods, reason = "BOUND: proxy_max_clients")]
     pub(super) fn start_session(&self, client: Admitted, id: u64, handed: Option<Box<Arrival>>) {
         let Admitted { io, peer, local, user } = client;
-        let Ok(io) = socket::hand_over(io) else {
-            return debug!(self.log, "client disconnected before its session started"; "peer" => %peer);
-        };
         let loads = self
             .shared
             .counters

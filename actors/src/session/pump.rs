@@ -303,6 +303,9 @@ impl SessionActor {
     /// its remaining input is discarded for a moment, because a reset could overtake the last reply.
     #[cold]
     fn finish(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
+        if self.input.is_half_closed && !self.io.is_tls() {
+            return Err(CloseReason::ByClient);
+        }
         let is_shut = Pin::new(&mut self.io).poll_shutdown(cx);
         if self.input.is_half_closed || !matches!(is_shut, Poll::Ready(Ok(()))) {
             return Err(CloseReason::ByClient);
