@@ -32,7 +32,7 @@ pub const HOT_KEYS_MAX: usize = 4096;
 /// too small for them.
 const CANDIDATES_PER_HOT_KEY: usize = 4;
 
-/// The number of candidates in a set. Their hashes fill a cache line.
+/// The number of candidates in a set. Their summary fills a cache line.
 const SET_LEN: usize = 8;
 
 /// This many requests of a candidate are always measured in each interval.
@@ -99,9 +99,24 @@ impl HotKey {
 /// The hot keys of one worker in the current interval.
 #[derive(Debug)]
 pub struct Sketch {
-    /// Their number is a power of two.
-    sets: Vec<CandidateSet>,
+    sets: Sets,
     cells: Box<Cells>,
+}
+
+/// The number of sets is a power of two.
+#[derive(Debug)]
+struct Sets {
+    summaries: Vec<Summary>,
+    candidates: Vec<[Candidate; SET_LEN]>,
+}
+
+impl Sets {
+    #[inline]
+    fn of(&mut self, hash: u64) -> Option<CandidateSet<'_>> {
+        let set = usize::try_from(hash & (self.summaries.len() as u64 - 1)).ok()?;
+        let (summary, candidates) = (self.summaries.get_mut(set)?, self.candidates.get_mut(set)?);
+        Some(CandidateSet { summary, candidates })
+    }
 }
 
 impl Sketch {
@@ -110,15 +125,18 @@ impl Sketch {
     pub fn new(hot_keys: usize) -> Self {
         let candidates = hot_keys.clamp(1, HOT_KEYS_MAX) * CANDIDATES_PER_HOT_KEY;
         let sets = candidates.div_ceil(SET_LEN).next_power_of_two();
-        Self { sets: vec![CandidateSet::EMPTY; sets], cells: Box::new(Cells::new()) }
+        let sets = Sets {
+            summaries: vec![Summary::default(); sets],
+            candidates: vec![[Candidate::EMPTY; SET_LEN]; sets],
+        };
+        Self { sets, cells: Box::new(Cells::new()) }
     }
 
     /// Counts a request. If its key is a candidate, the cost of one of `ratio` requests should be measured.
     #[inline]
     pub fn record(&mut self, key: &[u8], hit: Hit, ratio: u8) -> Option<Measurement> {
         let id @ KeyId(hash) = KeyId::of(key);
-        let set = hash & (self.sets.len() as u64 - 1);
-        let set = self.sets.get_mut(usize::try_from(set).ok()?)?;
+        let mut set = self.sets.of(hash)?;
         if let Some(counted) = set.count(hash, hit) {
             let weight = if counted <= MEASURED_MIN { 1 } else { ratio.max(1) };
             return (fastrand::u8(..weight) == 0).then_some(Measurement { key: id, weight });
@@ -135,11 +153,8 @@ impl Sketch {
 
     /// Adds the cost of a recorded request.
     pub fn measure(&mut self, Measurement { key, weight }: Measurement, cost: Cost) {
-        let set = key.0 & (self.sets.len() as u64 - 1);
-        let set = usize::try_from(set).ok().and_then(|set| self.sets.get_mut(set));
-        if let Some(set) = set
-            && let Some(place) = set.hashes.iter().position(|known| *known == key.0)
-            && let Some(candidate) = set.candidates.get_mut(place)
+        if let Some(mut set) = self.sets.of(key.0)
+            && let Some((_, candidate)) = set.find(key.0)
         {
             let add = |sum: u64, part: u64| sum.saturating_add(part.saturating_mul(weight.into()));
             candidate.measured = candidate.measured.saturating_add(weight.into());
@@ -154,7 +169,11 @@ impl Sketch {
     /// with few requests all of them are.
     #[must_use]
     pub fn take(&mut self) -> Vec<HotKey> {
-        let mut hot_keys: Vec<_> = self.sets.iter().flat_map(CandidateSet::hot_keys).collect();
+        let requests = self.sets.summaries.iter().flat_map(|summary| summary.requests);
+        let mut hot_keys: Vec<_> = (requests.zip(self.sets.candidates.as_flattened()))
+            .filter(|(requests, _)| *requests > 0)
+            .map(|(requests, known)| known.hot(requests))
+            .collect();
         hot_keys.sort_by_cached_key(|hot| (Reverse(hot.requests()), hot.key.hash()));
         self.clear();
         hot_keys
@@ -162,20 +181,25 @@ impl Sketch {
 
     /// Removes all counts.
     pub fn clear(&mut self) {
-        for set in &mut self.sets {
-            set.hashes = [0; SET_LEN];
-            set.requests = [0; SET_LEN];
-        }
+        self.sets.summaries.fill(Summary::default());
         self.cells.clear();
     }
 }
 
-/// Candidates whose hashes have the same lowest bits. Free places have the hash 0 and no requests.
-#[derive(Clone, Debug)]
-struct CandidateSet {
-    hashes: [u64; SET_LEN],
+/// What most requests need of the candidates of a set. These of all sets are together in memory, so they tend to stay in the
+/// processor's cache. Free places have no requests.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(align(64))]
+struct Summary {
+    /// The upper halves of the hashes.
+    marks: [u32; SET_LEN],
     requests: [u32; SET_LEN],
-    candidates: [Candidate; SET_LEN],
+}
+
+/// Candidates whose hashes have the same lowest bits.
+struct CandidateSet<'s> {
+    summary: &'s mut Summary,
+    candidates: &'s mut [Candidate; SET_LEN],
 }
 
 /// What a candidate's requests have done since it became a candidate.
@@ -190,21 +214,25 @@ struct Candidate {
     key: Key,
 }
 
-impl CandidateSet {
-    const EMPTY: Self = Self {
-        hashes: [0; SET_LEN],
-        requests: [0; SET_LEN],
-        candidates: [Candidate::EMPTY; SET_LEN],
-    };
+impl CandidateSet<'_> {
+    /// The requests and the details of a key that is a candidate.
+    #[inline]
+    fn find(&mut self, hash: u64) -> Option<(&mut u32, &mut Candidate)> {
+        let Summary { marks, requests } = self.summary;
+        for ((known, requests), candidate) in marks.iter().zip(requests).zip(&mut *self.candidates)
+        {
+            if *known == mark(hash) && *requests > 0 && candidate.key.hash() == hash {
+                return Some((requests, candidate));
+            }
+        }
+        None
+    }
 
     /// Counts a request if its key is a candidate. Returns the number of its requests as a candidate.
     #[inline]
     fn count(&mut self, hash: u64, hit: Hit) -> Option<u32> {
-        let place = self.hashes.iter().position(|known| *known == hash)?;
-        if let Some(requests) = self.requests.get_mut(place) {
-            *requests = requests.saturating_add(1);
-        }
-        let candidate = self.candidates.get_mut(place)?;
+        let (requests, candidate) = self.find(hash)?;
+        *requests = requests.saturating_add(1);
         candidate.count(hit);
         Some(candidate.reads.saturating_add(candidate.writes))
     }
@@ -212,32 +240,29 @@ impl CandidateSet {
     /// The requests of the coldest candidate.
     #[inline]
     fn lowest(&self) -> u32 {
-        self.requests.iter().copied().fold(u32::MAX, u32::min)
+        self.summary.requests.iter().copied().fold(u32::MAX, u32::min)
     }
 
     /// Replaces the coldest candidate, and returns its hash and requests.
     fn replace_coldest(&mut self, key: Key, requests: u32, hit: Hit) -> (u64, u32) {
         let lowest = self.lowest();
-        let places = self.hashes.iter_mut().zip(&mut self.requests).zip(&mut self.candidates);
-        for ((known_hash, known_requests), candidate) in places {
+        let places = self.summary.marks.iter_mut().zip(&mut self.summary.requests);
+        for ((known_mark, known_requests), candidate) in places.zip(&mut *self.candidates) {
             if *known_requests == lowest {
+                let hash = candidate.key.hash();
                 *candidate = Candidate { key, ..Candidate::EMPTY };
                 candidate.count(hit);
-                return (
-                    std::mem::replace(known_hash, key.hash()),
-                    std::mem::replace(known_requests, requests),
-                );
+                (*known_mark, *known_requests) = (mark(key.hash()), requests);
+                return (hash, lowest);
             }
         }
         (0, 0)
     }
+}
 
-    fn hot_keys(&self) -> impl Iterator<Item = HotKey> {
-        let candidates = self.requests.iter().zip(&self.candidates);
-        candidates
-            .filter(|(requests, _)| **requests > 0)
-            .map(|(requests, known)| known.hot(*requests))
-    }
+#[inline]
+fn mark(hash: u64) -> u32 {
+    (hash >> 32) as u32
 }
 
 impl Candidate {

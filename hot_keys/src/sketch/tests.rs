@@ -73,9 +73,10 @@ fn every_byte_and_the_length_change_the_hash() {
 
 #[test]
 fn the_size_is_limited() {
-    assert_eq!(Sketch::new(0).sets.len(), 1);
-    assert_eq!(Sketch::new(usize::MAX).sets.len(), HOT_KEYS_MAX / 2);
-    let candidates = size_of::<CandidateSet>() * Sketch::new(HOT_KEYS).sets.len();
+    assert_eq!(Sketch::new(0).sets.summaries.len(), 1);
+    assert_eq!(Sketch::new(usize::MAX).sets.summaries.len(), HOT_KEYS_MAX / 2);
+    let candidates =
+        size_of::<(Summary, [Candidate; SET_LEN])>() * Sketch::new(HOT_KEYS).sets.summaries.len();
     assert!(size_of::<Cells>() + candidates < 130_000);
 }
 
