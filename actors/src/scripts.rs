@@ -73,7 +73,7 @@ pub(crate) enum Known {
     /// The proxy does not have the script.
     Nothing,
     /// The server should have this script.
-    Loaded(Bytes),
+    Loaded(ScriptDigest),
     /// The server may not have this script.
     Missing(Bytes),
 }
@@ -158,14 +158,18 @@ impl LoadedScripts {
             return None;
         }
         let digest = ScriptDigest::parse(digest)?;
-        let script = store.get(digest)?;
         let mut loaded = self.loaded.borrow_mut();
         let generation = store.generation.load(Ordering::Relaxed);
         if self.generation.replace(generation) != generation || loaded.len() >= LOADED_MAX {
             loaded.clear();
         }
-        let is_new = loaded.insert((server, digest));
-        Some(if is_new { Known::Missing(script) } else { Known::Loaded(script) })
+        // The usual case needs no lock.
+        if loaded.contains(&(server, digest)) {
+            return Some(Known::Loaded(digest));
+        }
+        let script = store.get(digest)?;
+        loaded.insert((server, digest));
+        Some(Known::Missing(script))
     }
 
     /// A connection to the server was lost.

@@ -10,6 +10,7 @@
 //! Bounds: the owner limits the length. A session compares it with its output limit, and a backend
 //! connection limits its requests in flight.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::ops::Range;
@@ -37,6 +38,9 @@ const TAIL_CAPACITY_KEPT: usize = 64 * 1024;
 /// The most spare buffers of a worker. Most sessions write their output in the same turn, but some wait for the replies of
 /// another server.
 const SPARE_TAILS_MAX: usize = 32;
+
+/// Beyond those, buffers up to [`COPY_BYTES_MAX`] are kept up to this number.
+const SMALL_TAILS_MAX: usize = 256;
 
 /// Bytes in the order in which they will be written.
 #[derive(Debug, Default)]
@@ -188,11 +192,21 @@ impl OutBuffer {
         if self.segments.capacity() > 0 {
             self.segments = VecDeque::new();
         }
-        if pool.len() < SPARE_TAILS_MAX
-            && tail.capacity() > 0
-            && tail.capacity() <= TAIL_CAPACITY_KEPT
-        {
+        let capacity_max = match pool.len() {
+            ..SPARE_TAILS_MAX => TAIL_CAPACITY_KEPT,
+            SPARE_TAILS_MAX..SMALL_TAILS_MAX => COPY_BYTES_MAX,
+            _ => return,
+        };
+        if (1..=capacity_max).contains(&tail.capacity()) {
             pool.push(tail);
+        }
+    }
+
+    /// Returns the memory if nothing was appended, so that others use it while it is in the processor's cache.
+    #[inline]
+    pub(crate) fn release_unused(&mut self, pool: &RefCell<Vec<Vec<u8>>>) {
+        if self.tail.is_empty() && self.segments.is_empty() {
+            self.release(&mut pool.borrow_mut());
         }
     }
 

@@ -32,7 +32,7 @@ mod user_limits;
 use std::ops::Range;
 use std::sync::Arc;
 
-use command::{Args, CommandTable, Planned};
+use command::{Args, CommandTable, Plan, Planned};
 use resp::request::Span;
 
 use super::SessionActor;
@@ -142,10 +142,14 @@ fn enter(
     spans: &[Span],
     batch: &mut Batch,
 ) -> bool {
-    let args = Args::new(data.get(frame.clone()).unwrap_or_default(), spans);
+    let request = data.get(frame.clone()).unwrap_or_default();
+    let args = Args::new(request, spans);
     let planned = session
         .worker
         .with_slots(session.client.next_database(), |slots| commands.plan_in(&args, slots));
+    if matches!(planned.plan, Plan::Forward { .. }) && may_skip_stages(session) {
+        session.worker.forwarded.add(commands, request, spans);
+    }
     let mut request = Request {
         planned: named_backend::plan(planned, &args, commands.dialect()),
         unready: None,

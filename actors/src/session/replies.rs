@@ -106,6 +106,7 @@ fn take_batch(session: &mut SessionActor, batch: &ReplyBatch) {
     session.out.acquire(&mut session.worker.io.out_pool.borrow_mut());
     let maybe_large = session.window.maybe_large();
     session.window.settle_batch(batch, &mut session.out);
+    session.out.release_unused(&session.worker.io.out_pool);
     if !session.measured.is_empty() {
         hot_keys::measure(session, &batch.replies, batch.stamps);
     }

@@ -114,6 +114,22 @@ fn a_released_buffer_has_no_memory() {
 }
 
 #[test]
+fn only_unused_memory_is_returned_and_the_pool_is_limited() {
+    let pool = RefCell::default();
+    let mut buffer = OutBuffer::default();
+    buffer.extend(b"abc");
+    buffer.release_unused(&pool);
+    assert_eq!((buffer.len(), pool.borrow().len()), (3, 0));
+    for (capacity, kept) in [(COPY_BYTES_MAX + 1, SPARE_TAILS_MAX), (1, SMALL_TAILS_MAX)] {
+        for _ in 0..1000 {
+            let tail = Vec::with_capacity(capacity);
+            OutBuffer { tail, ..OutBuffer::default() }.release_unused(&pool);
+        }
+        assert_eq!(pool.borrow().len(), kept);
+    }
+}
+
+#[test]
 fn written_bytes_are_released_while_others_wait() {
     let mut buffer = OutBuffer::default();
     buffer.extend(&[0; 1000]);

@@ -23,16 +23,22 @@ pub(super) struct Queue<M> {
 
 #[derive(Debug)]
 struct State<M> {
-    messages: VecDeque<M>,
+    /// The oldest message. A client without pipelining never has more, and so needs no further memory.
+    first: Option<M>,
+    others: VecDeque<M>,
     receiver: Option<Waker>,
     is_closed: bool,
 }
 
+impl<M> State<M> {
+    fn new(is_closed: bool) -> Self {
+        Self { first: None, others: VecDeque::new(), receiver: None, is_closed }
+    }
+}
+
 impl<M> Queue<M> {
     pub(super) fn new() -> Self {
-        // A client without pipelining never has more than one.
-        let messages = VecDeque::with_capacity(1);
-        let state = Mutex::new(State { messages, receiver: None, is_closed: false });
+        let state = Mutex::new(State::new(false));
         Self { len: AtomicUsize::new(0), state }
     }
 
@@ -48,9 +54,13 @@ impl<M> Queue<M> {
         if state.is_closed {
             return;
         }
-        state.messages.push_back(message);
-        self.len.store(state.messages.len(), Ordering::Release);
-        if let (1, Some(receiver)) = (state.messages.len(), &state.receiver) {
+        if state.first.is_some() {
+            state.others.push_back(message);
+            return self.len.store(1 + state.others.len(), Ordering::Release);
+        }
+        state.first = Some(message);
+        self.len.store(1, Ordering::Release);
+        if let Some(receiver) = &state.receiver {
             receiver.wake_by_ref();
         }
     }
@@ -64,11 +74,15 @@ impl<M> Queue<M> {
     #[inline(always)]
     pub(super) fn pop(&self) -> Option<M> {
         let mut state = self.state();
-        if state.messages.len() == 1 && state.messages.capacity() > KEPT_MAX {
-            state.messages.shrink_to(KEPT_MAX);
+        self.len.store(state.others.len(), Ordering::Release);
+        let first = state.first.take();
+        if let Some(next) = state.others.pop_front() {
+            state.first = Some(next);
+            if state.others.is_empty() {
+                state.others.shrink_to(KEPT_MAX);
+            }
         }
-        self.len.store(state.messages.len().saturating_sub(1), Ordering::Release);
-        state.messages.pop_front()
+        first
     }
 
     pub(super) fn register(&self, receiver: &Waker) {
@@ -77,7 +91,7 @@ impl<M> Queue<M> {
 
     /// Drops all messages, also later ones.
     pub(super) fn close(&self) {
-        *self.state() = State { messages: VecDeque::new(), receiver: None, is_closed: true };
+        *self.state() = State::new(true);
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -114,7 +128,7 @@ mod tests {
             _ = deadline => panic!("the receiver was not woken"),
             () = all => sender.join().unwrap(),
         }
-        assert!(queue.state().messages.capacity() <= KEPT_MAX);
+        assert!(queue.state().others.capacity() <= KEPT_MAX);
     }
 
     #[test]

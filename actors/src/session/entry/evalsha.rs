@@ -37,10 +37,10 @@ pub(in crate::session) fn prepare(
     let owner = worker.servers.slot_owners.of(slot);
     let script = match worker.servers.scripts.check(&worker.shared.scripts, owner, digest) {
         Known::Nothing => return,
-        Known::Loaded(script) => {
+        Known::Loaded(digest) => {
             let start = evalsha.start as usize;
             let frame = batch.data.slice(start..start + evalsha.len as usize);
-            let sent = Sent { ticket: evalsha.ticket, slot, frame, script };
+            let sent = Sent { ticket: evalsha.ticket, slot, frame, digest };
             session.stages.sent_script = Some(Box::new(sent));
             return;
         }
@@ -80,10 +80,11 @@ pub(in crate::session) fn repeat(session: &mut SessionActor, batch: &ReplyBatch)
     if !is_missing || session.window.len() != 1 {
         return false;
     }
+    let Sent { ticket, slot, frame, digest } = *sent;
+    let Some(script) = session.worker.shared.scripts.get(digest) else { return false };
     let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
     // ORDER: later requests are executed after it.
     session.stages.waits_for_replies = true;
-    let Sent { ticket, slot, frame, script } = *sent;
     let repeated = Box::pin(async move {
         servers.forward(slot, Access::Write, load_request(&script)).await;
         // INVARIANT R-5.

@@ -11,7 +11,7 @@ use resp::request::Framed;
 use smallvec::SmallVec;
 
 use super::batch::Batch;
-use super::{forwarding, may_skip_stages, refusals};
+use super::{forwarding, refusals};
 use crate::message::client_error::CloseReason;
 use crate::message::reply::{Reply, Ticket};
 use crate::message::route_batch::RouteBatch;
@@ -121,9 +121,6 @@ fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut positi
         let mut spans = session.worker.io.spans.take();
         let entered = match session.input.framer.next(rest, &mut spans) {
             Ok(Framed::Request { len }) => {
-                if may_skip_stages(session) {
-                    session.worker.forwarded.add(&commands, rest, &spans);
-                }
                 if position == 0 && len < rest.len() {
                     batch.requests = forwarding::reserve(session, len, rest.len());
                 }
@@ -155,6 +152,7 @@ fn take_other_requests(session: &mut SessionActor, batch: &mut Batch, mut positi
         let Some(len) = entered else { break };
         position = forwarding::enter(session, batch, position + len);
     }
+    session.out.release_unused(&session.worker.io.out_pool);
     if position < data.len() {
         session.input.stalled = data.slice(position..);
     }

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use crate::audit::AuditEntry;
 use crate::message::reply::Ticket;
+use crate::scripts::ScriptDigest;
 use crate::session::transaction::Queue;
 
 /// What the stages remember between requests.
@@ -42,7 +43,7 @@ pub(crate) struct Sent {
     pub(super) ticket: Ticket,
     pub(super) slot: SlotId,
     pub(super) frame: Bytes,
-    pub(super) script: Bytes,
+    pub(super) digest: ScriptDigest,
 }
 
 /// The last unit of a session, which may have to run again on a connection of its own.
