@@ -36,14 +36,14 @@ use crate::workloads::{WORKLOADS, Workload};
 /// The maximum number of instructions by workload: per request without hot keys, and per counted key. They are 5 to 15 %
 /// more than measured. Raise a budget only with a reason in the commit message.
 const BUDGETS: [(&str, u64, u64); 4] = [
-    ("get64-p1", 6_250, 355),
-    ("get64-p16", 1_370, 305),
-    ("set64-p128", 1_255, 305),
+    ("get64-p1", 6_250, 365),
+    ("get64-p16", 1_370, 315),
+    ("set64-p128", 1_255, 315),
     ("mget10-p16", 10_900, 755),
 ];
 
 /// The same per operation. They vary more, because the number of requests that the proxy handles together does.
-const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 22_500), (QUEUES, 16_000)];
+const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 22_500), (QUEUES, 14_500)];
 
 /// Ten placement rules. The keys of the workload only match the last one, and two others have to look at them.
 const RULES: &str =

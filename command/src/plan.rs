@@ -236,14 +236,16 @@ impl CommandTable {
 /// Returns the keys of a request with this command in order, without duplicates.
 #[must_use]
 pub fn command_keys<'a>(command: &Command, args: &Args<'a>) -> SmallVec<[&'a [u8]; 4]> {
-    let mut keys = SmallVec::new();
+    let mut keys: SmallVec<[&[u8]; 4]> = SmallVec::new();
     let mut positions: SmallVec<[KeyPosition; 16]> = SmallVec::new();
     // If some keys cannot be found, use the others, as in `forward`.
     let _unfindable = keys::find(command, args, &mut positions);
     let named = positions.iter().filter_map(|position| args.get(position.index));
     if positions.len() <= COMPARED_KEYS_MAX {
+        keys.reserve(positions.len());
         for key in named {
-            if !keys.contains(&key) {
+            // Keys of one request often differ only at their end.
+            if !keys.iter().any(|known| known.last() == key.last() && *known == key) {
                 keys.push(key);
             }
         }

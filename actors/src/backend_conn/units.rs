@@ -75,6 +75,9 @@ fn unexpected(line: &[u8], request: &str) -> Loss {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
 
     /// What the sender of a unit with this number of requests gets, if the replies arrive in pieces of this size.
@@ -114,6 +117,19 @@ mod tests {
             for size in 1..=replies.len() {
                 assert_eq!(reply_of(unit, requests, &replies, size).unwrap(), expected, "{size}");
             }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn any_replies_have_one_result_in_pieces_of_any_size(
+            lines in vec(r"\+QUEUED|\+OK|-OOM|-EXECABORT x|\*(0|1|-1)|[-+*:\r\n ]{0,3}", 0..6),
+            (is_probe, requests, size) in (any::<bool>(), 0..4_u16, 1..9_usize),
+        ) {
+            let unit = if is_probe { Unit::Probe } else { Unit::Transaction };
+            let replies = format!("+OK\r\n{}\r\n:1\r\n", lines.join("\r\n"));
+            let whole = reply_of(unit, requests, &replies, replies.len());
+            prop_assert_eq!(reply_of(unit, requests, &replies, size).ok(), whole.ok());
         }
     }
 
