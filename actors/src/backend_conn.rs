@@ -264,7 +264,7 @@ impl Handler<CloseConn> for BackendConnActor {
         tracking::end_tracking(self);
         if self.io.take().is_some() {
             self.worker.counters.backend_conns.sub(1);
-            if !self.in_flight.is_empty() {
+            if self.in_flight.has_routed() {
                 warn!(self.worker.log, "backend connection closed with requests in flight";
                     "backend" => %self.status.target.addr, "worker" => self.worker.index,
                     "requests" => self.in_flight.len());

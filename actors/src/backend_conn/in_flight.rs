@@ -120,6 +120,14 @@ impl<S> InFlight<S> {
         self.requests == 0
     }
 
+    /// Whether a request was routed by its slot, unlike those for this particular server, such as CLIENT UNBLOCK.
+    pub(super) fn has_routed(&self) -> bool {
+        self.entries.iter().any(|entry| {
+            matches!(entry, Entry::Run(run) if run.reply_to.is_some()
+                && run.unanswered().iter().any(|request| !request.is_for_backend))
+        })
+    }
+
     /// The bytes of the expected replies, not counting small ones.
     pub(super) fn reply_bytes(&self) -> usize {
         self.reply_bytes
