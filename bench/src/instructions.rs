@@ -36,9 +36,9 @@ use crate::workloads::{WORKLOADS, Workload};
 /// The maximum number of instructions by workload: per request without hot keys, and per counted key. They are 5 to 15 %
 /// more than measured. Raise a budget only with a reason in the commit message.
 const BUDGETS: [(&str, u64, u64); 4] = [
-    ("get64-p1", 6_250, 365),
-    ("get64-p16", 1_370, 315),
-    ("set64-p128", 1_255, 315),
+    ("get64-p1", 6_250, 355),
+    ("get64-p16", 1_370, 305),
+    ("set64-p128", 1_255, 305),
     ("mget10-p16", 10_900, 755),
 ];
 
