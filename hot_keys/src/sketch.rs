@@ -139,7 +139,8 @@ impl Sketch {
         let mut set = self.sets.of(hash)?;
         if let Some(counted) = set.count(hash, hit) {
             let weight = if counted <= MEASURED_MIN { 1 } else { ratio.max(1) };
-            return (fastrand::u8(..weight) == 0).then_some(Measurement { key: id, weight });
+            let is_measured = weight == 1 || fastrand::u8(..weight) == 0;
+            return is_measured.then_some(Measurement { key: id, weight });
         }
         let requests = self.cells.count(hash);
         if requests <= set.lowest() {
@@ -219,6 +220,10 @@ impl CandidateSet<'_> {
     #[inline]
     fn find(&mut self, hash: u64) -> Option<(&mut u32, &mut Candidate)> {
         let Summary { marks, requests } = self.summary;
+        // Most keys are no candidates. Without branches, several marks are compared at once.
+        if !marks.iter().fold(false, |is_known, known| is_known | (*known == mark(hash))) {
+            return None;
+        }
         for ((known, requests), candidate) in marks.iter().zip(requests).zip(&mut *self.candidates)
         {
             if *known == mark(hash) && *requests > 0 && candidate.key.hash() == hash {

@@ -49,7 +49,7 @@ impl Measured {
 
 /// One of several equal parts of a time. It is rounded at random, because most parts are less than a microsecond or two.
 fn share(time_us: u64, parts: u64) -> u64 {
-    (time_us + fastrand::u64(..parts)) / parts
+    if parts == 1 { time_us } else { (time_us + fastrand::u64(..parts)) / parts }
 }
 
 /// Counts a request that is sent to a server.
