@@ -47,6 +47,7 @@ struct SnapshotParser {
     format: RdbFormat,
     key: KeyHeader,
     payload: Vec<u8>,
+    stream_database: Option<u32>,
 }
 
 /// Reads a snapshot in pieces of any size.
@@ -102,6 +103,12 @@ impl SnapshotReader {
         }
     }
 
+    /// The database of the changes that follow the snapshot, until the first SELECT. Servers record it since Redis 4.
+    #[must_use]
+    pub fn stream_database(&self) -> Option<u32> {
+        self.parser.stream_database
+    }
+
     fn keep_rest(&mut self, used: usize) -> Result<(), RdbError> {
         self.unread.drain(..used);
         let len = self.unread.len();
@@ -144,7 +151,7 @@ pub fn read_payload(
 
 impl SnapshotParser {
     fn new(step: SnapshotStep, format: RdbFormat, key: KeyHeader) -> Self {
-        Self { step, format, key, payload: Vec::new() }
+        Self { step, format, key, payload: Vec::new(), stream_database: None }
     }
 
     /// Reads up to the checksum. After an error, the cursor is at the step that has failed.
@@ -204,7 +211,12 @@ impl SnapshotParser {
             248 => cursor.skip_lengths(1)?,
             249 => drop(cursor.byte()?),
             // A property of the server.
-            250 => drop((cursor.string()?, cursor.string()?)),
+            250 => {
+                let (name, value) = (cursor.string()?, cursor.string()?);
+                if *name.text()? == *b"repl-stream-db" {
+                    self.stream_database = String::from_utf8_lossy(&value.text()?).parse().ok();
+                }
+            }
             // The size of a database.
             251 => cursor.skip_lengths(2)?,
             252 => self.key.deadline = Some(cursor.time()?.unwrap_or(0)),

@@ -96,6 +96,22 @@ fn a_snapshot_can_be_split_at_any_byte() {
 }
 
 #[test]
+fn a_snapshot_names_the_database_of_the_changes_after_it() {
+    let cases: [(&[u8], _); 4] = [
+        (b"\xfa\x0erepl-stream-db\xc0\x07", Some(7)),
+        (b"\xfa\x0erepl-stream-db\x03300", Some(300)),
+        (b"\xfa\x0erepl-stream-db\xc0\xff", None),
+        (b"\xfa\x03ver\xc0\x07", None),
+    ];
+    for (property, expected) in cases {
+        let mut reader = SnapshotReader::default();
+        let mut seen = Described { destination: OLDEST, lines: vec![] };
+        reader.read(&snapshot("REDIS0010", &[property, b"\xfe\x03"]), true, &mut seen).unwrap();
+        assert_eq!(reader.stream_database(), expected);
+    }
+}
+
+#[test]
 fn every_truncation_and_every_changed_byte_is_refused() {
     let bytes = mixed();
     for at in 0..bytes.len() {

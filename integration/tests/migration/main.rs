@@ -13,6 +13,7 @@ mod own_connections;
 mod slot_adoption;
 mod slot_copies;
 mod slot_copies_failures;
+mod slot_copies_replicas;
 mod slot_locks;
 mod slot_moves;
 mod slot_moves_checks;

@@ -41,11 +41,13 @@ pub(super) fn framer() -> RequestFramer {
     RequestFramer::new(RequestLimits { elements_max: i32::MAX as usize, ..limits })
 }
 
-/// False if a request certainly changes no key that moves.
+/// Whether a request changes no key in any database.
+pub(super) fn has_no_effect(args: &Args<'_>) -> bool {
+    WITHOUT_EFFECT.iter().any(|name| args.is_word(0, name))
+}
+
+/// False if a change certainly writes no key that moves.
 pub(super) fn may_concern(database: u32, args: &Args<'_>, route: &Route) -> bool {
-    if WITHOUT_EFFECT.iter().any(|name| args.is_word(0, name)) {
-        return false;
-    }
     match TABLE.as_ref().and_then(|table| table.replicated(args)) {
         // They can write to another database, in which the key may have another slot.
         Some((command, _)) if matches!(command.name(), "move" | "copy") => true,

@@ -28,7 +28,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Route;
-use super::changes::{framer, may_concern};
+use super::changes::{framer, has_no_effect, may_concern};
 use super::choice::is_temporary;
 use super::records::CopyRecord;
 use super::source::{CopySource, Markers, Series};
@@ -196,13 +196,13 @@ impl FeedReader {
         let limit = self.read_header(&mut socket, &mut unread).await?;
         info!(self.transfer.context.log, "a snapshot arrives"; "server" => %self.addr);
         let needs_ack = matches!(limit, SnapshotLimit::Mark(_));
-        self.read_snapshot(&mut socket, &mut unread, limit).await?;
+        let database = self.read_snapshot(&mut socket, &mut unread, limit).await?;
         let deadline = Instant::now() + SILENCE_MAX;
         while needs_ack && unread.is_empty() && Instant::now() < deadline {
             self.send(&mut socket, ACK).await?;
             timeout(ACK_PERIOD, self.receive(&mut socket, &mut unread)).await.unwrap_or(Ok(()))?;
         }
-        self.read_changes(&mut socket, &mut unread).await
+        self.read_changes(&mut socket, &mut unread, database).await
     }
 
     async fn read_header(
@@ -230,12 +230,13 @@ impl FeedReader {
         Err(if is_temporary(reply) { failed(text) } else { self.transfer.cannot_copy(text) })
     }
 
+    /// Returns the database of the first changes. A replica passes on the stream of its primary, and adds no SELECT.
     async fn read_snapshot(
         &self,
         socket: &mut Socket,
         unread: &mut BytesMut,
         mut limit: SnapshotLimit,
-    ) -> Result<(), TransferError> {
+    ) -> Result<Option<u32>, TransferError> {
         let mut reader = SnapshotReader::default();
         let mut writer = ValueWriter::new(Rc::clone(&self.route));
         loop {
@@ -253,7 +254,7 @@ impl FeedReader {
             let mut converted = writer.take();
             if is_last {
                 CopyRecord::SnapshotEnd.encode(&mut converted.records);
-                return self.spool.push(converted).await;
+                return self.spool.push(converted).await.map(|()| reader.stream_database());
             }
             self.spool.push(converted).await?;
             self.receive(socket, unread).await?;
@@ -264,8 +265,9 @@ impl FeedReader {
         &self,
         socket: &mut Socket,
         unread: &mut BytesMut,
+        mut database: Option<u32>,
     ) -> Result<Infallible, TransferError> {
-        let (mut framer, mut spans, mut database) = (framer(), Vec::new(), None);
+        let (mut framer, mut spans) = (framer(), Vec::new());
         loop {
             let mut records = Vec::new();
             loop {
@@ -310,7 +312,12 @@ impl FeedReader {
                 }
             }));
         }
-        let database = database.unwrap_or(0);
+        if has_no_effect(&args) {
+            return Ok(None);
+        }
+        // INVARIANT M-5.
+        let database =
+            database.ok_or_else(|| self.lost(&"it has sent a change without a database"))?;
         Ok(may_concern(database, &args, &self.route)
             .then_some(CopyRecord::Change { database, request }))
     }
