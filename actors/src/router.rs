@@ -69,7 +69,6 @@ use crate::message::client_error::RequestFailure;
 use crate::message::expected_reply::ReplyClass;
 use crate::message::reply::{Reply, ReplyTo};
 use crate::message::route_batch::{RouteBatch, RouteRequest};
-use crate::message::unit::Unit;
 use crate::migrator::{MigratorActor, MoveRequest};
 use crate::servers::slot_owners::ServerList;
 use crate::stats::slow_log::Stamps;
@@ -281,12 +280,6 @@ impl RouterActor {
             || self.redirected.must_follow(session);
         match self.route_of(&request) {
             SlotRoute::Offline => batch.fail(request.ticket, 0, self.offline_failure()),
-            route
-                if request.unit == Some(Unit::Probe)
-                    && (must_follow || !matches!(route, SlotRoute::Backends(_))) =>
-            {
-                batch.fail(request.ticket, 0, RequestFailure::SlotHeld);
-            }
             SlotRoute::Held => self.park_request(batch, request),
             _ if must_follow => self.park_request(batch, request),
             SlotRoute::Migrating(route) => self.migrate(batch, request, route),

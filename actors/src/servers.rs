@@ -139,7 +139,7 @@ impl Servers {
                     access,
                     reply: ExpectedReply::FIRST,
                     is_script: false,
-                    unit: None,
+                    is_unit: false,
                     more_replies: 0,
                     fan_out: None,
                 }
@@ -183,7 +183,7 @@ impl Servers {
                 slot,
                 access,
                 is_script: command.flatten().is_some_and(Command::runs_script),
-                unit: None,
+                is_unit: false,
                 more_replies: 0,
                 reply: ExpectedReply::FIRST,
                 fan_out: None,

@@ -26,7 +26,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 
 use crate::load::{self, Load};
-use crate::operations::{Operation, QUEUES, TRANSACTIONS};
+use crate::operations::{Operation, QUEUE, TRANSACTIONS};
 use crate::processes::Processes;
 use crate::programs::Programs;
 use crate::report::significant;
@@ -43,7 +43,7 @@ const BUDGETS: [(&str, u64, u64); 4] = [
 ];
 
 /// The same per operation. They vary more, because the number of requests that the proxy handles together does.
-const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 22_500), (QUEUES, 14_500)];
+const OPERATION_BUDGETS: [(Operation, u64); 2] = [(TRANSACTIONS, 22_500), (QUEUE, 14_500)];
 
 /// Ten placement rules. The keys of the workload only match the last one, and two others have to look at them.
 const RULES: &str =
@@ -97,8 +97,8 @@ pub(crate) fn measure(processes: &Processes, programs: &Programs) -> Result<(Str
         let (used, _) = count_in(&load, operation.count() as u64, &mut run)?;
         are_met &= used <= budget as f64;
         let result = if used <= budget as f64 { "ok" } else { "exceeded" };
-        let (title, used) = (operation.title, significant(used));
-        writeln!(text, "| {title}, pipeline 16 | {used} | {budget} | | | {result} |")?;
+        let (Operation { title, pipeline, .. }, used) = (operation, significant(used));
+        writeln!(text, "| {title}, pipeline {pipeline} | {used} | {budget} | | | {result} |")?;
     }
     drop(rig);
     let rig = Rig::start_in_callgrind(processes, programs, RULES)?;

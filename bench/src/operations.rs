@@ -51,7 +51,7 @@ pub(crate) struct Operation {
     requests: (&'static str, usize),
     course: Course,
     connections: usize,
-    pipeline: usize,
+    pub(crate) pipeline: usize,
     /// The pipelines per connection and run.
     turns: usize,
     /// The other proxies that support it.
@@ -73,14 +73,13 @@ const TRANSACTION: Operation = Operation {
     peers: &[],
     ..GET
 };
-const QUEUE: Operation = Operation {
+pub(crate) const QUEUE: Operation = Operation {
     title: "RPUSH, BLPOP",
     requests: ("RPUSH list:# job, BLPOP list:# 10", 6),
     peers: &[Predixy],
     ..GET
 };
 pub(crate) const TRANSACTIONS: Operation = Operation { pipeline: 16, turns: 50, ..TRANSACTION };
-pub(crate) const QUEUES: Operation = Operation { pipeline: 16, turns: 30, ..QUEUE };
 
 /// The first one of each depth of pipeline is the GET with which the others are compared.
 const OPERATIONS: [Operation; 10] = [
@@ -101,7 +100,7 @@ const OPERATIONS: [Operation; 10] = [
     },
     Operation { pipeline: 16, turns: 150, ..GET },
     TRANSACTIONS,
-    QUEUES,
+    Operation { pipeline: 16, turns: 30, ..QUEUE },
 ];
 
 impl Operation {

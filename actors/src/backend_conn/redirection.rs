@@ -28,7 +28,6 @@ use super::{
     BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, PING, Run,
 };
 use crate::message::reply::{Piece, ReplyTo};
-use crate::message::unit::Unit;
 use crate::redirects::demotions;
 use crate::scripts::{Known, load_request};
 use crate::worker::Worker;
@@ -89,10 +88,8 @@ pub(super) fn take_reply(
 ) -> Option<Elsewhere> {
     let is_whole = piece == Piece::Whole;
     if is_whole && resp::reply::is_error(reply) {
-        let elsewhere = match conn.in_flight.front()?.1.unit {
-            // It has had no effect, and its session runs it again.
-            Some(Unit::Probe) => return None,
-            Some(Unit::Transaction) if let Some(error) = reply.strip_prefix(DISCARDED) => {
+        let elsewhere = match reply.strip_prefix(DISCARDED) {
+            Some(error) if conn.in_flight.front()?.1.is_unit => {
                 take_error(conn, &[b"-", error].concat())
             }
             _ => take_error(conn, reply),
@@ -208,10 +205,10 @@ pub(super) fn uses_transactions(conn: &mut BackendConnActor) -> bool {
 /// See [`Stage::read`].
 pub(super) fn read_transaction(conn: &mut BackendConnActor, rest: &[u8]) -> Result<Next, Loss> {
     let front = conn.in_flight.front();
-    if let Some((_, &ForwardRequest { unit: Some(unit), more_replies, .. })) = front
+    if let Some((_, &ForwardRequest { is_unit: true, more_replies, .. })) = front
         && conn.replies.stage != Stage::Aborted
     {
-        return conn.replies.unit.read(unit, more_replies, rest);
+        return conn.replies.unit.read(more_replies, rest);
     }
     let front = front.filter(|(run, it)| run.has_transactions && it.is_script);
     let is_check = front.is_some_and(|(run, _)| run.reply_to.is_none());

@@ -228,7 +228,7 @@ impl BackendConnActor {
             return Err(Loss::Garbled("a reply that no request waits for".to_owned()));
         };
         let request = *request;
-        let is_last = self.replies.further >= request.more_replies || request.unit.is_some();
+        let is_last = self.replies.further >= request.more_replies || request.is_unit;
         let is_answered = piece == Piece::More || is_last;
         if !is_answered && piece == Piece::Whole {
             note_demotion(self, bytes);

@@ -12,7 +12,6 @@ use smallvec::SmallVec;
 use crate::io::{COPY_BYTES_MAX, OutBuffer, detached};
 use crate::message::expected_reply::ExpectedReply;
 use crate::message::reply::{ReplyTo, Ticket};
-use crate::message::unit::Unit;
 
 /// Requests of one sender for this connection.
 pub struct ForwardBatch {
@@ -61,8 +60,8 @@ pub struct ForwardRequest {
     pub is_for_backend: bool,
     /// Whether it runs a script or a function.
     pub is_script: bool,
-    /// Set if its bytes are a whole transaction.
-    pub unit: Option<Unit>,
+    /// Whether its bytes are a whole transaction.
+    pub is_unit: bool,
     /// The number of further replies, if its bytes contain several requests. Their sender receives all
     /// replies as one, unless they are a unit.
     pub more_replies: u16,
@@ -107,7 +106,7 @@ impl ForwardRequest {
             is_in_parts: false,
             is_for_backend: false,
             is_script: false,
-            unit: None,
+            is_unit: false,
             more_replies: 0,
             redirections: 0,
             reply: ExpectedReply::default(),

@@ -1,12 +1,12 @@
-//! Reads the replies to a [`Unit`], of which its sender gets one.
+//! Reads the replies to a [unit](crate::message::unit), of which its sender gets one.
 //!
 //! | MULTI | requests             | EXEC         | the sender gets                      |
 //! |-------|----------------------|--------------|--------------------------------------|
-//! | `+OK` | `+QUEUED`            | an array     | the array; for a probe, its element  |
+//! | `+OK` | `+QUEUED`            | an array     | the array                            |
 //! | `+OK` | `+QUEUED`            | an error     | this error                           |
 //! | `+OK` | at least one error   | `-EXECABORT` | `-EXECABORT` with the first error    |
 //!
-//! Any other reply closes the connection: the requests may run one by one and block it, or it may still be in the transaction.
+//! Any other reply closes the connection: the requests may run one by one, or it may still be in the transaction.
 //!
 //! Pure. Bounds: those of [`first_line`].
 
@@ -14,7 +14,6 @@ use bytes::Bytes;
 
 use super::loss::Loss;
 use super::scripts::{Next, discarded, ends_transaction, first_line};
-use crate::message::unit::Unit;
 
 /// The position in the replies to the unit at the front of a connection.
 #[derive(Debug, Default)]
@@ -32,7 +31,7 @@ impl UnitReader {
     ///
     /// # Errors
     /// See the module.
-    pub(super) fn read(&mut self, unit: Unit, before_exec: u16, rest: &[u8]) -> Result<Next, Loss> {
+    pub(super) fn read(&mut self, before_exec: u16, rest: &[u8]) -> Result<Next, Loss> {
         let mut len = 0;
         while !self.is_at_end {
             let rest = rest.get(len..).unwrap_or_default();
@@ -42,7 +41,7 @@ impl UnitReader {
             match (self.dropped, line) {
                 (0, b"+OK\r\n") => {}
                 (0, _) => return Err(unexpected(line, "MULTI")),
-                (dropped, _) if dropped == before_exec => return self.read_exec(unit, len, line),
+                (dropped, _) if dropped == before_exec => return self.read_exec(len, line),
                 (_, b"+QUEUED\r\n") => {}
                 (_, [b'-', ..]) => _ = self.refusal.get_or_insert_with(|| discarded(line)),
                 _ => return Err(unexpected(line, "a request of a transaction")),
@@ -54,15 +53,14 @@ impl UnitReader {
     }
 
     /// Reads the first line of the reply to EXEC, before which `len` bytes are dropped.
-    fn read_exec(&mut self, unit: Unit, len: usize, line: &[u8]) -> Result<Next, Loss> {
+    fn read_exec(&mut self, len: usize, line: &[u8]) -> Result<Next, Loss> {
         self.is_at_end = true;
         let skip = |len| if len > 0 { Next::Skip(len) } else { Next::Reply };
         match (self.refusal.take(), line) {
             (Some(error), _) if line.starts_with(b"-EXECABORT ") => {
                 Ok(Next::Replace(len + line.len(), error))
             }
-            (None, b"*1\r\n") if unit == Unit::Probe => Ok(skip(len + line.len())),
-            (None, [b'*', ..]) if unit == Unit::Transaction => Ok(skip(len)),
+            (None, [b'*', ..]) => Ok(skip(len)),
             _ if ends_transaction(line) => Ok(skip(len)),
             _ => Err(unexpected(line, "EXEC")),
         }
@@ -81,12 +79,12 @@ mod tests {
     use super::*;
 
     /// What the sender of a unit with this number of requests gets, if the replies arrive in pieces of this size.
-    fn reply_of(unit: Unit, requests: u16, replies: &str, size: usize) -> Result<String, Loss> {
+    fn reply_of(requests: u16, replies: &str, size: usize) -> Result<String, Loss> {
         let (mut reader, mut rest) = (UnitReader::default(), Vec::new());
         for piece in replies.as_bytes().chunks(size) {
             rest.extend(piece);
             loop {
-                match reader.read(unit, requests + 1, &rest)? {
+                match reader.read(requests + 1, &rest)? {
                     Next::Skip(len) => drop(rest.drain(..len)),
                     Next::Replace(len, error) => drop(rest.splice(..len, error)),
                     Next::Incomplete | Next::Reply => break,
@@ -101,21 +99,14 @@ mod tests {
     fn the_sender_gets_one_reply() {
         let aborted = "-EXECABORT Transaction discarded because of previous errors.\r\n";
         let refused = format!("+QUEUED\r\n-OOM a\r\n-OOM b\r\n{aborted}");
-        for (unit, requests, replies, expected) in [
-            (Unit::Transaction, 1, "+QUEUED\r\n*1\r\n-ERR x\r\n", "*1\r\n-ERR x\r\n"),
-            (Unit::Transaction, 1, "+QUEUED\r\n-MOVED 1 a:1\r\n", "-MOVED 1 a:1\r\n"),
-            (
-                Unit::Transaction,
-                3,
-                &refused,
-                "-EXECABORT Transaction discarded because of: OOM a\r\n",
-            ),
-            (Unit::Probe, 1, "+QUEUED\r\n*1\r\n*1\r\n+QUEUED\r\n", "*1\r\n+QUEUED\r\n"),
-            (Unit::Probe, 1, "+QUEUED\r\n*1\r\n*-1\r\n", "*-1\r\n"),
+        for (requests, replies, expected) in [
+            (1, "+QUEUED\r\n*1\r\n-ERR x\r\n", "*1\r\n-ERR x\r\n"),
+            (1, "+QUEUED\r\n-MOVED 1 a:1\r\n", "-MOVED 1 a:1\r\n"),
+            (3, &refused, "-EXECABORT Transaction discarded because of: OOM a\r\n"),
         ] {
             let replies = format!("+OK\r\n{replies}");
             for size in 1..=replies.len() {
-                assert_eq!(reply_of(unit, requests, &replies, size).unwrap(), expected, "{size}");
+                assert_eq!(reply_of(requests, &replies, size).unwrap(), expected, "{size}");
             }
         }
     }
@@ -124,12 +115,11 @@ mod tests {
         #[test]
         fn any_replies_have_one_result_in_pieces_of_any_size(
             lines in vec(r"\+QUEUED|\+OK|-OOM|-EXECABORT x|\*(0|1|-1)|[-+*:\r\n ]{0,3}", 0..6),
-            (is_probe, requests, size) in (any::<bool>(), 0..4_u16, 1..9_usize),
+            (requests, size) in (0..4_u16, 1..9_usize),
         ) {
-            let unit = if is_probe { Unit::Probe } else { Unit::Transaction };
             let replies = format!("+OK\r\n{}\r\n:1\r\n", lines.join("\r\n"));
-            let whole = reply_of(unit, requests, &replies, replies.len());
-            prop_assert_eq!(reply_of(unit, requests, &replies, size).ok(), whole.ok());
+            let whole = reply_of(requests, &replies, replies.len());
+            prop_assert_eq!(reply_of(requests, &replies, size).ok(), whole.ok());
         }
     }
 
@@ -140,9 +130,8 @@ mod tests {
             "+OK\r\n:1\r\n",
             "+OK\r\n+QUEUED\r\n-BUSY Redis is busy\r\n",
             "+OK\r\n-OOM\r\n*0\r\n",
-            "+OK\r\n+QUEUED\r\n*2\r\n",
         ] {
-            assert!(reply_of(Unit::Probe, 1, replies, 1).is_err(), "{replies:?}");
+            assert!(reply_of(1, replies, 1).is_err(), "{replies:?}");
         }
     }
 }

@@ -8,7 +8,6 @@ use smallvec::SmallVec;
 use crate::message::conn_mode::ConnMode;
 use crate::message::expected_reply::ExpectedReply;
 use crate::message::reply::{ReplyTo, Ticket};
-use crate::message::unit::Unit;
 
 /// Requests that a session has read together, all for one database and protocol version.
 pub(crate) struct RouteBatch {
@@ -37,8 +36,8 @@ pub(crate) struct RouteRequest {
     pub(crate) access: Access,
     /// Whether it runs a script or a function.
     pub(crate) is_script: bool,
-    /// Set if its bytes are a whole transaction.
-    pub(crate) unit: Option<Unit>,
+    /// Whether its bytes are a whole transaction.
+    pub(crate) is_unit: bool,
     /// The number of requests of this transaction before EXEC.
     pub(crate) more_replies: u16,
     /// The expected size of its reply.

@@ -9,16 +9,6 @@ use routing::placement::KeySlots;
 pub(crate) const MULTI: &[u8] = b"*1\r\n$5\r\nMULTI\r\n";
 pub(crate) const EXEC: &[u8] = b"*1\r\n$4\r\nEXEC\r\n";
 
-/// What the transaction is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
-    /// It is that of a client. Its reply is that to EXEC.
-    Transaction,
-    /// It has one blocking command, which does not block there. Its reply is that to this command. It never waits in the router,
-    /// because its client may leave meanwhile, and it is not redirected.
-    Probe,
-}
-
 /// The slot of the first key, and all slots if there are several. `None` without keys.
 pub(crate) fn slots_of(
     keys: &[impl AsRef<[u8]>],

@@ -97,7 +97,7 @@ impl RouteRequest {
     /// The request in the form for backend connections.
     pub(crate) fn to_forward(&self) -> ForwardRequest {
         ForwardRequest {
-            unit: self.unit,
+            is_unit: self.is_unit,
             more_replies: self.more_replies,
             redirections: 0,
             ticket: self.ticket,

@@ -68,7 +68,7 @@ impl RouterActor {
             return self.add_pending(source, request.to_forward());
         }
         let is_split_by_key = self.routes.is_split_by_key(route);
-        if is_split_by_key && request.unit.is_some() {
+        if is_split_by_key && request.is_unit {
             // The source executes requests for keys that it still has, so there is no single server.
             return batch.fail(request.ticket, 0, RequestFailure::MoveFailed);
         }

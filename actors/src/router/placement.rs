@@ -38,7 +38,7 @@ impl RouterActor {
         }
         for (parked, frame, waiting) in self.parking.entries_mut() {
             let slots = placement.of(parked.database);
-            if let Waiting::Request(request @ RouteRequest { unit: Some(_), .. }) = waiting
+            if let Waiting::Request(request @ RouteRequest { is_unit: true, .. }) = waiting
                 && let Some(found) = slots_of(&worker.keys_of(frame).names, slots)
             {
                 (request.slot, request.fan_out) = found;

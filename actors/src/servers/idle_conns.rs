@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use crate::message::conn_mode::ConnMode;
 use crate::worker::log_limit::LogLimit;
 
-/// Idle connections per server and mode.
-const IDLE_MAX: usize = 16;
+/// Idle connections per server and mode. All consumers of a queue may be between two pops at the same time, and should not
+/// need new connections afterwards. The most recent one is used first, so those that are not needed time out.
+const IDLE_MAX: usize = 256;
 
 /// How long an idle connection is kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,4 +1,4 @@
-//! Which servers may get a [`Unit`](crate::message::unit::Unit) on a shared connection.
+//! Which servers may get a [unit](crate::message::unit) on a shared connection.
 //!
 //! Its requests are sent without waiting for the reply to MULTI. So the server must accept MULTI in every state, and must end the
 //! transaction if it refuses EXEC. Servers do that since Redis 6.2, which is also the first version that accepts HELLO without

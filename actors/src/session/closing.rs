@@ -17,7 +17,7 @@ pub(super) fn interrupt(session: &SessionActor, cause: Cause) -> bool {
 
 /// Closes the client after it has received what a server has taken for it. Returns false if it must be closed now.
 pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bool {
-    let is_running = interrupt(session, Cause::Close) || session.stages.is_probing();
+    let is_running = interrupt(session, Cause::Close);
     let record = &session.client.record;
     if record.lingering_ms.get().is_some() {
         if is_running {

@@ -24,7 +24,6 @@ pub(super) mod queueing;
 mod refusals;
 pub(super) mod requests;
 pub(super) mod state;
-mod unclaimed;
 pub(super) mod units;
 mod user_filter;
 mod user_limits;

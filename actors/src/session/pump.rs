@@ -124,8 +124,8 @@ impl SessionActor {
     }
 
     fn flush(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
-        let are_missing = (self.stages.joins_replies && units::are_replies_missing(self))
-            || is_within_read(&self.window);
+        self.stages.joined_with.take_if(|ticket| self.window.is_sent(*ticket));
+        let are_missing = self.stages.joined_with.is_some() || is_within_read(&self.window);
         if self.joined.waits(are_missing, self.out.len(), &self.worker.io.write_timer, cx) {
             return Ok(());
         }
@@ -225,7 +225,7 @@ impl SessionActor {
     }
 
     /// Reads without taking requests. Fails if the client has closed its side.
-    pub(super) fn read_ahead(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
+    fn read_ahead(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
         while self.input.stalled.len() < BLOCKED_READ_AHEAD_BYTES {
             self.input.watch = InputWatch::default();
             let mut ahead = BytesMut::from(&self.input.stalled[..]);

@@ -148,11 +148,8 @@ fn take_piped(session: &mut SessionActor, piped: PipedReply) -> Result<(), Close
     Ok(())
 }
 
-fn take_failures(session: &mut SessionActor, mut batch: RepliesFailed) -> Result<(), CloseReason> {
-    batch.failed.retain(|(ticket, _, failure)| !units::take_failure(session, *ticket, *failure));
-    if batch.failed.is_empty() {
-        return Ok(());
-    }
+fn take_failures(session: &mut SessionActor, batch: RepliesFailed) -> Result<(), CloseReason> {
+    session.stages.sent_unit.take_if(|sent| batch.failed.iter().any(|it| it.0 == sent.ticket));
     let dialect = session.worker.commands.dialect();
     session.window.stamp(batch.stamps);
     for (ticket, part, failure) in batch.failed {

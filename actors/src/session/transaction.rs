@@ -186,8 +186,8 @@ impl Transaction {
     }
 
     /// Continues with requests that were taken.
-    pub(super) fn restore(&mut self, queue: Option<Box<Queue>>) {
-        self.0 = queue;
+    pub(super) fn restore(&mut self, queue: Box<Queue>) {
+        self.0 = Some(queue);
     }
 
     /// Whether a request is queued: a transaction is open, and the request does not end it.

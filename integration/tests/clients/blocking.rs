@@ -3,6 +3,7 @@
 //! Their replies are compared with those of a server in the matrix tests.
 
 mod other_servers;
+mod withdrawal;
 
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use crate::message::reply::Ticket;
 
 fn request(len: u32) -> ForwardRequest {
     ForwardRequest {
-        unit: None,
+        is_unit: false,
         more_replies: 0,
         redirections: 0,
         ticket: Ticket::default(),

@@ -16,7 +16,7 @@ fn batch(lens: &[u32]) -> ForwardBatch {
         is_in_parts: false,
         is_for_backend: false,
         is_script: false,
-        unit: None,
+        is_unit: false,
         reply: ExpectedReply::default(),
         slot: routing::SlotId::default(),
         start: 0,

@@ -13,7 +13,7 @@ fn parked(session: usize, order: u32, is_fan_out: bool, len: usize) -> Parked<(u
         access: command::Access::Write,
         reply: ExpectedReply::default(),
         is_script: false,
-        unit: None,
+        is_unit: false,
         more_replies: 0,
         fan_out: None,
     };

@@ -1,6 +1,6 @@
 //! Blocking commands, such as BLPOP and XREAD BLOCK.
 //!
-//! One that has found no data at once (`entry/units.rs`) runs on a connection for this client alone, so that other clients never wait for it. The server
+//! Each runs on a dedicated connection, so that other clients never wait for it, and closing the connection withdraws it. The server
 //! enforces the time limit. A command that has taken nothing continues with the remaining time:
 //!
 //! | event                                         | the command continues             |

@@ -59,7 +59,7 @@ pub(in crate::session) fn prepare(
         slot,
         access: Access::Write,
         is_script: false,
-        unit: None,
+        is_unit: false,
         more_replies: 0,
         reply: session.reply_sizes.expected(false),
         fan_out: None,

@@ -138,7 +138,7 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
         slot,
         access: if needs_primary && access == Access::Read { Access::Write } else { access },
         is_script,
-        unit: None,
+        is_unit: false,
         more_replies: 0,
         reply,
         fan_out,

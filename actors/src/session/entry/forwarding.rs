@@ -124,7 +124,7 @@ fn enter_series(
             access,
             // The keys of scripts have no fixed position.
             is_script: false,
-            unit: None,
+            is_unit: false,
             more_replies: 0,
             reply,
             fan_out: None,

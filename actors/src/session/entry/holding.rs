@@ -56,6 +56,10 @@ impl Stage for EarlierReplies {
     fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
         let must_wait = !request.is_queued
             && match request.planned.plan {
+                Plan::Local(LocalCommand::Blocking) if !session.window.is_empty() => {
+                    session.stages.joined_with = Some(request.ticket);
+                    true
+                }
                 Plan::Local(local) if local.runs_alone() => match units::plan(session, request) {
                     Some((unit, must_wait)) => {
                         request.unit = Some(unit);

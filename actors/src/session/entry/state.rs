@@ -23,19 +23,12 @@ pub(crate) struct StageState {
     pub(crate) reads_in_flight: ReadsInFlight,
     /// An EVALSHA that is repeated if the server does not have the script.
     pub(crate) sent_script: Option<Box<Sent>>,
-    /// The last transaction or blocking command on a shared connection, until its reply arrives.
+    /// The last transaction on a shared connection, until its reply arrives.
     pub(crate) sent_unit: Option<Box<SentUnit>>,
-    /// A pipeline with blocking commands is being processed, whose replies are written together.
-    pub(crate) joins_replies: bool,
+    /// A blocking command in a pipeline. Earlier replies briefly wait for its reply, so that one write sends all.
+    pub(crate) joined_with: Option<Ticket>,
     /// The entry of the audit log for the current request, without its result.
     pub(crate) audited: Option<Box<AuditEntry>>,
-}
-
-impl StageState {
-    /// Whether a server may be taking an element for the client.
-    pub(crate) fn is_probing(&self) -> bool {
-        self.sent_unit.as_ref().is_some_and(|sent| sent.queue.is_none())
-    }
 }
 
 /// An EVALSHA in flight.
@@ -48,16 +41,11 @@ pub(crate) struct Sent {
 
 /// The last unit of a session, which may have to run again on a connection of its own.
 pub(crate) struct SentUnit {
-    pub(super) ticket: Ticket,
+    pub(crate) ticket: Ticket,
     pub(super) command: Option<CommandId>,
-    /// The request of the client.
-    pub(super) frame: Bytes,
-    /// The requests of a transaction.
-    pub(super) queue: Option<Box<Queue>>,
+    pub(super) queue: Box<Queue>,
     /// It has had no effect, and waits for the replies to earlier requests.
     pub(super) is_due: bool,
-    /// The pieces of its reply so far, if the client has left.
-    pub(super) unclaimed: Option<Vec<u8>>,
 }
 
 /// The keys of requests that must not be overtaken. For the hash of each key: the hash of all keys of its request.

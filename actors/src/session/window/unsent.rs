@@ -13,11 +13,6 @@ impl ReplyWindow {
         is_any.then(|| Ticket::from_number(self.head.wrapping_add(len).wrapping_sub(1)))
     }
 
-    /// When the oldest request was read; 0 if there is none.
-    pub(crate) fn oldest_entered_us(&self) -> u32 {
-        self.entries.front().map_or(0, |entry| entry.tag.entered_us)
-    }
-
     /// Whether the reply to a request has left the window.
     #[must_use]
     pub(crate) fn is_sent(&self, ticket: Ticket) -> bool {
