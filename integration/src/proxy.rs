@@ -443,15 +443,14 @@ pub fn program() -> PathBuf {
         .unwrap_or_else(|| panic!("no folder above {}", test.display()))
 }
 
-/// Returns a command that runs the program with its default `state_dir` in this directory, and not in
-/// the home directory.
+/// Returns a command that runs the program in this directory, which also gets its default `state_dir`.
 ///
 /// # Panics
 /// As [`program`].
 #[must_use]
 pub fn command(dir: &Path) -> Command {
     let mut command = Command::new(program());
-    keep_state_in(&mut command, dir);
+    keep_state_in(command.current_dir(dir), dir);
     command
 }
 

@@ -20,7 +20,7 @@ const ONLINE: &str = "the dashboard has put the proxy online";
 /// Runs `keyway admin` in a directory. Returns its output, or its error.
 pub(crate) fn admin(dashboard: &KeywayDashboard, dir: &Path, line: &str) -> Result<String, String> {
     let line = format!("admin --dashboard {} {line}", dashboard.addr());
-    let output = command(dir).current_dir(dir).args(line.split(' ')).output().expect("run keyway");
+    let output = command(dir).args(line.split(' ')).output().expect("run keyway");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }

@@ -76,7 +76,7 @@ pub(crate) fn recorded_names(file: &str) -> Names {
 pub(crate) fn run(arguments: &[&str], variables: &[(String, &str)]) -> Output {
     let home = temporary();
     let mut command = command(home.path());
-    command.current_dir(home.path()).args(arguments).envs(variables.iter().cloned());
+    command.args(arguments).envs(variables.iter().cloned());
     command.output().expect("run keyway")
 }
 
