@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::admin::AdminClient;
 use crate::log::Log;
+use crate::ports::free_port;
 use crate::process::Process;
 use crate::proxy::{command, program};
 use crate::wait::{DEADLINE, wait_until};
@@ -122,7 +123,7 @@ impl KeywayDashboard {
             command.env(METHOD_VARIABLE, "migrate");
         }
         if !arguments.contains(&"--listen") {
-            command.args(["--listen", "127.0.0.1:0"]);
+            command.args(["--listen", &format!("127.0.0.1:{}", free_port())]);
         }
         command.args(arguments).stdout(Stdio::null()).stderr(Stdio::piped());
         let process = Process::spawn("keyway dashboard", &mut command);

@@ -23,10 +23,6 @@ use crate::ports::free_port;
 use crate::process::Process;
 use crate::wait::{DEADLINE, wait_until};
 
-/// Number of attempts with different free ports. Another process may take a port first, but not ten
-/// times in a row.
-const ATTEMPTS: usize = 10;
-
 /// Timeout for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -68,16 +64,12 @@ impl Etcd {
     /// As [`Self::start`].
     #[must_use]
     pub fn start_with(tls: Option<&(u16, PemFiles)>) -> Self {
-        for _ in 0..ATTEMPTS {
-            let ports = [free_port(), free_port()];
-            let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
-            let process = launch(dir.path(), ports, tls);
-            let mut server = Self { ports, process, dir, password: None, tls: tls.cloned() };
-            if server.comes_up() {
-                return server;
-            }
-        }
-        panic!("etcd found no free ports in {ATTEMPTS} attempts");
+        let ports = [free_port(), free_port()];
+        let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
+        let process = launch(dir.path(), ports, tls);
+        let mut server = Self { ports, process, dir, password: None, tls: tls.cloned() };
+        server.wait_ready();
+        server
     }
 
     /// Returns the address for clients.
@@ -158,7 +150,7 @@ impl Etcd {
     pub fn restart(&mut self) {
         self.process.kill();
         self.process = launch(self.dir.path(), self.ports, self.tls.as_ref());
-        assert!(self.comes_up(), "etcd exited immediately:\n{}", self.log());
+        self.wait_ready();
     }
 
     /// Suspends the server. It still accepts connections and data, but does not respond.
@@ -177,21 +169,14 @@ impl Etcd {
         self.process.signal(Signal::CONT);
     }
 
-    /// Waits until the server is ready. Returns false if another process has taken one of its
-    /// ports.
-    fn comes_up(&mut self) -> bool {
-        let is_up = wait_until("etcd answers", DEADLINE, || {
-            if self.process.exit_status().is_some() {
-                return Ok(false);
-            }
+    fn wait_ready(&mut self) {
+        wait_until("etcd answers", DEADLINE, || {
+            assert!(self.process.exit_status().is_none(), "etcd ended:\n{}", self.log());
             TcpStream::connect_timeout(&self.addr(), CONNECT_TIMEOUT)
                 .map_err(|error| error.to_string())?;
             let health = AdminClient::anonymous(self.addr()).get("/health").text();
-            if health.contains("true") { Ok(true) } else { Err(health) }
+            if health.contains("true") { Ok(()) } else { Err(health) }
         });
-        let log = self.log();
-        assert!(is_up || log.contains("address already in use"), "etcd ended:\n{log}");
-        is_up
     }
 
     fn log(&self) -> String {

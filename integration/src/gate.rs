@@ -66,10 +66,9 @@ impl Gate {
         let state = State { mode: Mode::Passing, server, streams: Vec::new(), trigger: None };
         let shared = Shared { state: Mutex::new(state), changed: Condvar::new() };
         let shared = Arc::new(shared);
-        let (addr, listener) = wait_until("a port for the gate", DEADLINE, || {
-            let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-            TcpListener::bind(addr).map(|listener| (addr, listener))
-        });
+        let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
+        let listener =
+            TcpListener::bind(addr).unwrap_or_else(|error| panic!("bind {addr}: {error}"));
         let acceptor = Some(accept_on(listener, &shared));
         Self { addr, shared, acceptor }
     }

@@ -67,7 +67,7 @@ impl FakeManagementServer {
     /// When there is no free port.
     #[must_use]
     pub fn start() -> Self {
-        let addr = (Ipv4Addr::LOCALHOST, 0).into();
+        let addr = (Ipv4Addr::LOCALHOST, crate::ports::free_port()).into();
         let mut server = Self { addr, services: watch::Sender::default(), runtime: None };
         server.restart();
         server

@@ -1,6 +1,6 @@
 //! Runs the `keyway` binary.
 //!
-//! The proxy uses free ports (`--listen 127.0.0.1:0`), which the fixture reads from the log. When
+//! The proxy uses ports of its test. When
 //! [`KeywayProxy::terminate`] is called or the fixture is dropped, the proxy must exit with status
 //! 0 on SIGTERM, and must not have logged any warnings or errors except those that the test allows.
 //! If the test fails, the log is printed. Its default `state_dir` is in a temporary directory.
@@ -18,6 +18,7 @@ use tempfile::TempDir;
 use crate::admin::AdminClient;
 use crate::certificates::PemFiles;
 use crate::log::{Log, LogLine};
+use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
 use crate::redis_server::RedisServer;
@@ -149,7 +150,7 @@ impl ProxyOptions {
             Some(files) => limited(&program, files),
             None => Command::new(&program),
         };
-        let (clients, admin) = self.ports.unwrap_or((0, 0));
+        let (clients, admin) = self.ports.unwrap_or_else(|| (free_port(), free_port()));
         let workers = self.workers.unwrap_or(2);
         command.args(["proxy", "--log-format", "json"]);
         match &self.ini {

@@ -23,10 +23,6 @@ use crate::process::Process;
 use crate::raw_client::RawClient;
 use crate::wait::{DEADLINE, wait_until};
 
-/// Number of attempts with different free ports. Another process may take a port first, but not ten
-/// times in a row.
-const ATTEMPTS: usize = 10;
-
 /// A running, killed or frozen server.
 #[derive(Debug)]
 pub struct RedisServer {
@@ -140,15 +136,10 @@ impl RedisOptions {
     #[must_use]
     pub fn start(self) -> RedisServer {
         let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
-        for _ in 0..ATTEMPTS {
-            let port = free_port();
-            if let Some(process) = launch(&self, &dir, port) {
-                let server = RedisServer { port, options: self, dir, process };
-                server.wait_in_sync();
-                return server;
-            }
-        }
-        panic!("redis-server found no free port in {ATTEMPTS} attempts");
+        let port = free_port();
+        let server = RedisServer { port, process: launch(&self, &dir, port), options: self, dir };
+        server.wait_in_sync();
+        server
     }
 }
 
@@ -228,10 +219,11 @@ impl RedisServer {
     /// When it does not start.
     pub fn restart(&mut self) {
         self.process.kill();
-        let what = format!("redis-server has restarted on port {}", self.port);
-        self.process = wait_until(&what, DEADLINE, || {
-            launch(&self.options, &self.dir, self.port).ok_or("the port is taken")
+        // A child that saves a snapshot has the listener for a moment.
+        wait_until("the port is closed", DEADLINE, || {
+            RawClient::try_connect(self.addr()).map_or(Ok(()), |_| Err("it is open"))
         });
+        self.process = launch(&self.options, &self.dir, self.port);
         self.wait_in_sync();
     }
 
@@ -311,9 +303,8 @@ pub(crate) fn program() -> String {
     std::env::var("KEYWAY_REDIS_SERVER").unwrap_or_else(|_| "redis-server".into())
 }
 
-/// Starts a server process and waits until it responds. `None` if another process has taken the
-/// port.
-fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Option<Process> {
+/// Starts a server process and waits until it responds.
+fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Process {
     let program = options.program.clone().unwrap_or_else(program);
     let log_path = dir.path().join("redis.log");
     let log = File::create(&log_path).unwrap_or_else(|error| panic!("make a log: {error}"));
@@ -335,27 +326,12 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Option<Process> {
     let mut process = Process::spawn(&program, &mut command).unwrap_or_else(|error| {
         panic!("start {program}: {error}; get it with: sudo apt-get install redis-server")
     });
-    let is_up = wait_until("redis-server answers", DEADLINE, || {
-        if process.exit_status().is_some() {
-            return Ok(false);
-        }
-        // Another server may respond on this port, while ours is about to fail.
-        let server = connect(port, options)
-            .and_then(|mut client| client.try_command(&["INFO", "server"]))
-            .map_err(|error| error.to_string())?;
-        let answering_id = info_field(&String::from_utf8_lossy(&server), "process_id");
-        if answering_id == Some(process.id().to_string()) {
-            Ok(true)
-        } else {
-            Err(format!("process {answering_id:?} answers"))
-        }
+    wait_until("redis-server answers", DEADLINE, || {
+        let log = || fs::read_to_string(&log_path).unwrap_or_default();
+        assert!(process.exit_status().is_none(), "{program} exited immediately:\n{}", log());
+        connect(port, options)?.try_command(&["INFO", "server"])
     });
-    if is_up {
-        return Some(process);
-    }
-    let log = fs::read_to_string(&log_path).unwrap_or_default();
-    assert!(log.contains("Address already in use"), "{program} exited immediately:\n{log}");
-    None
+    process
 }
 
 fn connect(port: u16, options: &RedisOptions) -> std::io::Result<RawClient> {

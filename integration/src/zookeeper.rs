@@ -61,10 +61,6 @@ const START_DEADLINE: Duration = Duration::from_secs(30);
 /// Timeout for four-letter commands.
 const WORD_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Number of attempts with different free ports. Another process may take a port first, but not ten
-/// times in a row.
-const ATTEMPTS: usize = 10;
-
 /// The common configuration of all servers.
 const COMMON_CONFIG: &str = "\
 tickTime=200
@@ -99,16 +95,12 @@ impl ZooKeeper {
     /// As [`Self::start`].
     #[must_use]
     pub fn start_with(config: &str) -> Self {
-        for _ in 0..ATTEMPTS {
-            let port = free_port();
-            let dir = folder();
-            write_config(dir.path(), port, config);
-            let mut server = Self { port, process: launch(dir.path()), dir };
-            if server.comes_up() {
-                return server;
-            }
-        }
-        panic!("ZooKeeper found no free ports in {ATTEMPTS} attempts");
+        let port = free_port();
+        let dir = folder();
+        write_config(dir.path(), port, config);
+        let mut server = Self { port, process: launch(dir.path()), dir };
+        server.wait_ready();
+        server
     }
 
     /// Returns the address for clients.
@@ -160,7 +152,7 @@ impl ZooKeeper {
     pub fn restart(&mut self) {
         self.process.kill();
         self.process = launch(self.dir.path());
-        assert!(self.comes_up(), "ZooKeeper exited immediately:\n{}", self.log());
+        self.wait_ready();
     }
 
     /// Suspends the server. It still accepts connections and data, but does not respond.
@@ -179,24 +171,11 @@ impl ZooKeeper {
         self.process.signal(Signal::CONT);
     }
 
-    /// Waits until the server is ready. Returns false if another process has taken one of its
-    /// ports.
-    fn comes_up(&mut self) -> bool {
-        let is_up = wait_until("ZooKeeper answers", START_DEADLINE, || {
-            if self.process.exit_status().is_some() {
-                return Ok(false);
-            }
-            // Another server may respond on this port, while ours is about to fail.
-            let config = self.ask("conf").map_err(|error| error.to_string())?;
-            let is_ours = config.contains(&*self.dir.path().to_string_lossy());
-            match self.mode() {
-                Some(_) if is_ours => Ok(true),
-                mode => Err(format!("mode {mode:?}, configuration {config:?}")),
-            }
+    fn wait_ready(&mut self) {
+        wait_until("ZooKeeper answers", START_DEADLINE, || {
+            assert!(self.process.exit_status().is_none(), "ZooKeeper ended:\n{}", self.log());
+            self.mode().ok_or("it serves no clients")
         });
-        let log = self.log();
-        assert!(is_up || log.contains("Address already in use"), "ZooKeeper ended:\n{log}");
-        is_up
     }
 
     fn log(&self) -> String {

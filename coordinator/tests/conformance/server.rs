@@ -1,6 +1,5 @@
 //! A server process with its own port and folder. It is killed when it is dropped.
 
-use std::net::TcpListener;
 use std::process::Child;
 use std::process::Command;
 use std::process::Stdio;
@@ -56,11 +55,9 @@ impl Drop for Server {
     }
 }
 
-/// Returns ports that were unused a moment ago.
+/// Returns ports that belong to this test.
 pub(super) fn free_ports<const N: usize>() -> [u16; N] {
-    let sockets: [TcpListener; N] =
-        std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-    sockets.each_ref().map(|socket| socket.local_addr().unwrap().port())
+    [(); N].map(|()| integration::ports::free_port())
 }
 
 /// Repeats a call until it succeeds, with a delay between the calls.

@@ -5,9 +5,7 @@
 //!
 //! Bounds: three Java processes. Waiting for elections has a timeout.
 
-use super::{
-    ATTEMPTS, START_DEADLINE, ZooKeeper, ZooKeeperClient, folder, launch, write, write_config,
-};
+use super::{START_DEADLINE, ZooKeeper, ZooKeeperClient, folder, launch, write, write_config};
 use crate::ports::free_port;
 use crate::wait::wait_until;
 
@@ -27,15 +25,9 @@ impl Ensemble {
     /// When they do not start.
     #[must_use]
     pub fn start() -> Self {
-        for _ in 0..ATTEMPTS {
-            let mut ensemble = Self { members: launch_members() };
-            // Checks all servers, so that none is still starting.
-            let started: Vec<bool> = ensemble.members.iter_mut().map(ZooKeeper::comes_up).collect();
-            if started.iter().all(|is_up| *is_up) {
-                return ensemble;
-            }
-        }
-        panic!("ZooKeeper found no free ports in {ATTEMPTS} attempts");
+        let mut members = launch_members();
+        members.iter_mut().for_each(ZooKeeper::wait_ready);
+        Self { members }
     }
 
     /// Returns the addresses of all servers, separated by commas.

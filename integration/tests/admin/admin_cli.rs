@@ -5,6 +5,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use integration::admin::all_slots_on;
+use integration::ports::free_port;
 use integration::{DEADLINE, Deadline, KeywayProxy, RedisServer};
 use serde_json::{Value, json};
 
@@ -164,16 +165,16 @@ fn errors_in_a_slot_file_are_reported_with_their_position() {
 }
 
 #[test]
-fn an_unreachable_proxy_is_reported_immediately() {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("find a free port");
-    let free = listener.local_addr().expect("it has an address");
-    drop(listener);
-    // Packets to TEST-NET-1 get no answer, or the network rejects them, which is reported.
-    for nowhere in [free, "192.0.2.1:11080".parse().unwrap()] {
-        let deadline = Deadline::after(Duration::from_secs(5));
-        let error = failure(&run(nowhere, &["stats"]), 1);
-        assert!(error.starts_with("error: ") && error.contains(&nowhere.to_string()), "{error}");
-        assert!(deadline.remaining().is_some(), "{error}");
+fn an_unreachable_proxy_is_reported() {
+    let [closed, silent] = [(); 2].map(|()| SocketAddr::from(([127, 0, 0, 1], free_port())));
+    // A listener whose queue is full answers no further attempt to connect.
+    let listener = TcpListener::bind(silent).expect("listen");
+    rustix::net::listen(&listener, 0).expect("shorten the queue");
+    let _queued = std::net::TcpStream::connect(silent).expect("fill the queue");
+    for (addr, reason) in [(closed, "connection refused"), (silent, "connection timed out")] {
+        let error = failure(&run(addr, &["stats"]), 1);
+        assert!(error.starts_with("error: ") && error.contains(&addr.to_string()), "{error}");
+        assert!(error.contains(reason), "{error}");
     }
 }
 

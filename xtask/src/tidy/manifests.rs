@@ -70,7 +70,7 @@ const DIRECTIONS: [(&str, &[&str]); 22] = [
     ("actors", &["acl", "net", "routing", "command", "compression", "resp", "config", "hot_keys"]),
     ("net", &["resp", "routing", "config"]),
     ("command", &["resp", "routing"]),
-    ("coordinator", &["net", "routing"]),
+    ("coordinator", &["net", "routing", "integration"]),
     ("compression", &[]),
     ("config", &["routing"]),
     ("hot_keys", &[]),
