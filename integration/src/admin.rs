@@ -7,7 +7,6 @@
 use std::fmt::Write as _;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -268,7 +267,7 @@ impl AdminClient {
     /// # Errors
     /// What the system says, and `TimedOut` after a minute, the patience of a dashboard.
     pub fn finish(&mut self, is_head: bool) -> io::Result<HttpReply> {
-        let deadline = Deadline::after(Duration::from_secs(60));
+        let deadline = Deadline::after(DEADLINE);
         let head = self.read_until(b"\r\n\r\n", &deadline)?;
         let head = String::from_utf8_lossy(&head).into_owned();
         let mut lines = head.lines();

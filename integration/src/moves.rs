@@ -1,7 +1,6 @@
 //! Fixtures for slot migrations: servers, proxies with a `state_dir`, and data of all types.
 
 use std::process::{Command, Output};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -11,10 +10,7 @@ use crate::ports::free_port;
 use crate::proxy::{KeywayProxy, ProxyOptions};
 use crate::raw_client::{RawClient, encode};
 use crate::redis_server::{RedisOptions, RedisServer};
-use crate::wait::wait_until;
-
-/// Timeout for slot migrations in tests.
-pub const MOVE_DEADLINE: Duration = Duration::from_secs(25);
+use crate::wait::{DEADLINE, wait_until};
 
 /// A proxy that can be restarted with the same settings and state.
 #[derive(Debug)]
@@ -218,7 +214,7 @@ pub fn report(admin: &mut AdminClient, id: u64) -> Value {
 /// # Panics
 /// When it is not at the deadline.
 pub fn wait_state(admin: &mut AdminClient, id: u64, state: &str) -> Value {
-    wait_until(&format!("move {id} is {state}"), MOVE_DEADLINE, || {
+    wait_until(&format!("move {id} is {state}"), DEADLINE, || {
         let report = report(admin, id);
         match report.get("state").and_then(Value::as_str) {
             Some(seen) if seen == state => Ok(report),
@@ -232,7 +228,7 @@ pub fn wait_state(admin: &mut AdminClient, id: u64, state: &str) -> Value {
 /// # Panics
 /// When it has not at the deadline.
 pub fn wait_moved(admin: &mut AdminClient, id: u64, count: u64) {
-    wait_until(&format!("move {id} has moved {count} keys"), MOVE_DEADLINE, || {
+    wait_until(&format!("move {id} has moved {count} keys"), DEADLINE, || {
         let report = report(admin, id);
         let moved = report.pointer("/progress/keys_moved").and_then(Value::as_u64);
         if moved.is_some_and(|moved| moved >= count) { Ok(()) } else { Err(report.to_string()) }

@@ -23,6 +23,9 @@ pub const SLOTS_OF_GROUPS: [usize; 2] = [7, 700];
 /// Long enough to detect an unexpected answer.
 pub const MOMENT: Duration = Duration::from_millis(700);
 
+/// The shortest time for which one of the original dashboards waits for its proxies.
+pub const CONFIRM_LIMIT: Duration = Duration::from_secs(10);
+
 /// See the module.
 #[derive(Debug)]
 pub struct TestProduct {
@@ -55,8 +58,7 @@ impl TestProduct {
         let (one, two) = (RedisServer::start(), RedisServer::start());
         let groups: [(i32, &[&RedisServer]); 2] = [(1, &[&one]), (2, &[&two])];
         let dashboard = OldDashboard::of_product(zookeeper.client(), flavour, &groups);
-        // The shortest timeout of all dashboards, so that the test ends in time.
-        let dashboard = dashboard.with_confirm_limit(DEADLINE);
+        let dashboard = dashboard.with_confirm_limit(CONFIRM_LIMIT);
         Self { dashboard, zookeeper, one, two }
     }
 

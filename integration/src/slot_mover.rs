@@ -24,11 +24,8 @@ use crate::admin::AdminClient;
 use crate::proxy::{KeywayProxy, ProxyOptions};
 use crate::raw_client::RawClient;
 use crate::value::Value;
-use crate::wait::wait_until;
+use crate::wait::{DEADLINE, wait_until};
 use crate::workload::DATABASES;
-
-/// Timeout for a step, including failures of servers.
-const STEP_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Timeout for replies of a server.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
@@ -75,7 +72,7 @@ impl MoverProgress {
     /// # Panics
     /// When they are not for a long time.
     pub fn wait_steps(&self, wanted: usize) {
-        wait_until("slots move", STEP_DEADLINE, || match self.steps() {
+        wait_until("slots move", DEADLINE, || match self.steps() {
             steps if steps >= wanted => Ok(()),
             steps => Err(steps),
         });
@@ -197,7 +194,7 @@ impl SlotMover {
         // A `MIGRATE` of a closed connection may still be in a socket of the old source. It is
         // executed before this request.
         let (_, target) = self.ends();
-        wait_until("the old source responds", STEP_DEADLINE, || {
+        wait_until("the old source responds", DEADLINE, || {
             let mut client = RawClient::try_connect(target)?.with_deadline(ANSWER_DEADLINE);
             ask(&mut client, &[b"PING"])
         });
@@ -226,7 +223,7 @@ impl SlotMover {
         let form = Json::from(self.form());
         for proxy in &self.proxies {
             let what = format!("a proxy has the slots {:?}", self.step);
-            wait_until(&what, STEP_DEADLINE, || AdminClient::try_fill(proxy.admin_addr(), &form));
+            wait_until(&what, DEADLINE, || AdminClient::try_fill(proxy.admin_addr(), &form));
         }
     }
 
@@ -246,7 +243,7 @@ impl SlotMover {
 /// When the source does not become empty for a long time.
 pub fn sweep(source: SocketAddr, target: SocketAddr, slots: &[SlotId]) {
     // The last scan must find no keys.
-    wait_until("the source has no more keys", STEP_DEADLINE, || {
+    wait_until("the source has no more keys", DEADLINE, || {
         match sweep_once(source, target, slots) {
             Ok(0) => Ok(()),
             Ok(found) => Err(format!("{found} keys")),

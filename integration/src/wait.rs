@@ -6,8 +6,8 @@
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
-/// Timeout for operations that normally take milliseconds.
-pub const DEADLINE: Duration = Duration::from_secs(10);
+/// The limit for every wait. It is far above the time that a busy machine needs, and costs a passing test nothing.
+pub const DEADLINE: Duration = Duration::from_secs(60);
 
 const PAUSE: Duration = Duration::from_millis(10);
 

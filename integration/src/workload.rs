@@ -24,7 +24,7 @@ use crate::history::{Event, History, Outcome};
 use crate::random::Random;
 use crate::raw_client::{RawClient, encode};
 use crate::value::Value;
-use crate::wait::{Deadline, poll, wait_until};
+use crate::wait::{DEADLINE, Deadline, poll, wait_until};
 use requests::{Keys, Request, outcomes};
 
 /// The databases that clients use.
@@ -41,9 +41,6 @@ const REQUESTS_FAST: u64 = 40_000;
 
 /// Pause of a client between later requests.
 const LATER_PAUSE: Duration = Duration::from_millis(20);
-
-/// Timeout for connecting and for replies.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The address of a proxy, which changes when the proxy restarts.
 #[derive(Debug)]
@@ -140,7 +137,7 @@ impl Workload {
     /// When they have not for a long time.
     pub fn wait_requests(&self, more: u64) {
         let wanted = self.requests() + more;
-        wait_until("requests end", PATIENCE, || match self.requests() {
+        wait_until("requests end", DEADLINE, || match self.requests() {
             seen if seen >= wanted => Ok(()),
             seen => Err(seen),
         });
@@ -234,9 +231,9 @@ impl Workload {
         let endpoint = self.endpoints.iter().cycle().nth(index)?;
         let database = u16::try_from(index / self.endpoints.len()).ok()? % self.databases;
         let what = format!("client {index} connects");
-        let client = wait_until(&what, PATIENCE, || {
+        let client = wait_until(&what, DEADLINE, || {
             let try_connect = || {
-                let mut client = RawClient::try_connect(endpoint.addr())?.with_deadline(PATIENCE);
+                let mut client = RawClient::try_connect(endpoint.addr())?.with_deadline(DEADLINE);
                 client.try_command(&["SELECT", &database.to_string()])?;
                 Ok::<_, std::io::Error>(client)
             };

@@ -29,7 +29,7 @@ pub use ensemble::Ensemble;
 
 use crate::ports::free_port;
 use crate::process::Process;
-use crate::wait::wait_until;
+use crate::wait::{DEADLINE, wait_until};
 
 /// The class path for several distributions. The first entry selects the logging library. Debian's archive names
 /// the other libraries itself, except for those that only TLS needs.
@@ -53,10 +53,6 @@ const JAVA_OPTIONS: [&str; 13] = [
     "-Dzookeeper.nio.numWorkerThreads=0",
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
 ];
-
-/// Timeout for starting. On a busy machine, starting Java takes seconds, and an election even
-/// longer.
-const START_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Timeout for four-letter commands.
 const WORD_PATIENCE: Duration = Duration::from_secs(1);
@@ -172,7 +168,7 @@ impl ZooKeeper {
     }
 
     fn wait_ready(&mut self) {
-        wait_until("ZooKeeper answers", START_DEADLINE, || {
+        wait_until("ZooKeeper answers", DEADLINE, || {
             assert!(self.process.exit_status().is_none(), "ZooKeeper ended:\n{}", self.log());
             self.mode().ok_or("it serves no clients")
         });

@@ -27,7 +27,7 @@ use worlds::FilesystemWorld;
 use worlds::MemoryWorld;
 
 /// The limit for everything that must happen; the machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = integration::DEADLINE;
 
 /// Timeouts that never expire in a test.
 const CALM: Timeouts = Timeouts {

@@ -9,10 +9,6 @@ use crate::proxy::{KeywayProxy, ProxyOptions};
 use crate::raw_client::RawClient;
 use crate::wait::{DEADLINE, wait_until};
 
-/// Timeout for the end of a proxy. The originals wait forever. The node of a crashed proxy
-/// disappears with its session.
-pub const GONE_DEADLINE: Duration = Duration::from_secs(30);
-
 impl OldDashboard {
     /// Returns the options of a proxy of the product, with a session timeout of four seconds.
     #[must_use]
@@ -76,7 +72,7 @@ impl OldDashboard {
     /// When it is not in time.
     pub fn wait_registered(&self, id: &str) -> ProxyForm {
         let what = format!("proxy {id} is registered as offline");
-        wait_until(&what, GONE_DEADLINE, || match self.proxy(id) {
+        wait_until(&what, DEADLINE, || match self.proxy(id) {
             Some(proxy) if proxy.state == "offline" && self.fences().contains(&proxy.addr) => {
                 Ok(proxy)
             }
@@ -114,7 +110,7 @@ impl OldDashboard {
             return Ok(());
         }
         marked?;
-        wait_until(&format!("proxy {id} stops"), GONE_DEADLINE, || match self.proxy(id) {
+        wait_until(&format!("proxy {id} stops"), DEADLINE, || match self.proxy(id) {
             None => Ok(()),
             Some(proxy) if proxy.state == "offline" => Ok(()),
             Some(proxy) => Err(proxy.json()),
@@ -172,11 +168,9 @@ impl OldDashboard {
     /// When it is not in time.
     pub fn wait_process(&self, id: &str, process: &KeywayProxy) -> ProxyForm {
         let pid = i64::from(process.process_id());
-        wait_until(&format!("process {pid} is proxy {id}"), GONE_DEADLINE, || {
-            match self.proxy(id) {
-                Some(proxy) if proxy.pid == pid && self.fences().contains(&proxy.addr) => Ok(proxy),
-                other => Err(other.map(|proxy| proxy.json())),
-            }
+        wait_until(&format!("process {pid} is proxy {id}"), DEADLINE, || match self.proxy(id) {
+            Some(proxy) if proxy.pid == pid && self.fences().contains(&proxy.addr) => Ok(proxy),
+            other => Err(other.map(|proxy| proxy.json())),
         })
     }
 

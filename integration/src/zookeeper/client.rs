@@ -16,16 +16,13 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use zookeeper_client as zk;
 
-use crate::wait::{Deadline, wait_until};
+use crate::wait::{DEADLINE, Deadline, wait_until};
 
 /// The maximum that the servers allow, which is longer than any test.
 const SESSION: Duration = Duration::from_secs(120);
 
 /// Timeout for a server, after which another connection is tried.
 const SILENCE: Duration = Duration::from_secs(3);
-
-/// Timeout for calls, including elections and restarts of servers.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Timeout for closing a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -133,7 +130,7 @@ impl ZooKeeperClient {
     pub fn connect_as(addrs: &str, credentials: Option<&str>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.unwrap_or_else(|error| panic!("make a runtime: {error}"));
-        let client = wait_until(&format!("a session with {addrs}"), PATIENCE, || {
+        let client = wait_until(&format!("a session with {addrs}"), DEADLINE, || {
             let connector = zk::Client::connector()
                 .with_session_timeout(SESSION)
                 .with_connection_timeout(SILENCE)
@@ -337,7 +334,7 @@ impl ZooKeeperClient {
     /// # Panics
     /// When they cannot be deleted.
     pub fn delete_directory(&self, path: &str) {
-        wait_until(&format!("{path} is deleted"), PATIENCE, || {
+        wait_until(&format!("{path} is deleted"), DEADLINE, || {
             for name in self.children(path) {
                 self.delete(&format!("{path}/{name}"));
             }
@@ -431,7 +428,7 @@ impl ZooKeeperClient {
     where
         F: Future<Output = Result<T, zk::Error>>,
     {
-        let deadline = Deadline::after(PATIENCE);
+        let deadline = Deadline::after(DEADLINE);
         loop {
             match self.timed(async { call().await }) {
                 Err(error) if is_of_connection(&error) && deadline.remaining().is_some() => {}
@@ -442,11 +439,11 @@ impl ZooKeeperClient {
 
     /// Runs a future on the runtime, with a timeout.
     fn timed<T>(&self, work: impl Future<Output = T>) -> T {
-        let timed = async { tokio::time::timeout(PATIENCE, work).await };
+        let timed = async { tokio::time::timeout(DEADLINE, work).await };
         self.runtime
             .runtime
             .block_on(timed)
-            .unwrap_or_else(|_| panic!("no response from ZooKeeper within {PATIENCE:?}"))
+            .unwrap_or_else(|_| panic!("no response from ZooKeeper within {DEADLINE:?}"))
     }
 }
 

@@ -5,9 +5,9 @@
 //!
 //! Bounds: three Java processes. Waiting for elections has a timeout.
 
-use super::{START_DEADLINE, ZooKeeper, ZooKeeperClient, folder, launch, write, write_config};
+use super::{ZooKeeper, ZooKeeperClient, folder, launch, write, write_config};
 use crate::ports::free_port;
-use crate::wait::wait_until;
+use crate::wait::{DEADLINE, wait_until};
 
 /// The number of servers.
 const MEMBERS: usize = 3;
@@ -58,7 +58,7 @@ impl Ensemble {
     /// When none does for a long time.
     #[must_use]
     pub fn leader(&self) -> usize {
-        wait_until("the ensemble has a leader", START_DEADLINE, || {
+        wait_until("the ensemble has a leader", DEADLINE, || {
             let modes: Vec<Option<String>> = self.members.iter().map(ZooKeeper::mode).collect();
             let leader = modes.iter().position(|mode| mode.as_deref() == Some("leader"));
             leader.ok_or(modes)

@@ -1,7 +1,5 @@
 //! Tests of the ZooKeeper fixtures.
 
-use std::time::Duration;
-
 use super::*;
 use crate::wait::DEADLINE;
 
@@ -62,6 +60,6 @@ fn an_ensemble_continues_without_its_leader() {
     client.put("/kept/since", "the election");
     ensemble.restart(killed);
     let third = ensemble.members()[killed].client();
-    let found = third.wait_node("/kept/since", Duration::from_secs(5));
+    let found = third.wait_node("/kept/since", DEADLINE);
     assert_eq!(found.data, "the election");
 }

@@ -58,7 +58,7 @@ fn metrics_count_the_requests_of_clients() {
 /// Waits until the metrics report this state of a backend.
 fn wait_up(proxy: &KeywayProxy, server: &RedisServer, expected: f64) {
     let sample = format!("keyway_backend_up{{backend=\"{}\",role=\"primary\"}}", server.addr());
-    wait_until(&format!("{sample} {expected}"), 2 * DEADLINE, || {
+    wait_until(&format!("{sample} {expected}"), DEADLINE, || {
         let text = AdminClient::anonymous(proxy.admin_addr()).get("/metrics").text();
         let seen = value(&text, &sample);
         if seen == Some(expected) { Ok(()) } else { Err(seen) }

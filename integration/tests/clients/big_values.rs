@@ -1,7 +1,5 @@
 //! Values of 100 MB and more are forwarded unchanged and are never in memory twice.
 
-use std::time::Duration;
-
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, wait_until};
@@ -23,7 +21,7 @@ fn value(len: usize) -> Vec<u8> {
 
 fn start(server: &RedisServer, options: ProxyOptions) -> (KeywayProxy, RawClient) {
     let proxy = options.workers(1).over([server]).start();
-    let client = RawClient::connect(proxy.addr()).with_deadline(Duration::from_secs(60));
+    let client = RawClient::connect(proxy.addr());
     (proxy, client)
 }
 

@@ -145,7 +145,7 @@ fn replies_are_complete_and_in_order_while_a_server_restarts() {
         (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));
     let wait_pipelines = |more: usize| {
         let wanted = pipelines.load(Ordering::Relaxed) + more;
-        wait_until("pipelines are answered", 2 * DEADLINE, || {
+        wait_until("pipelines are answered", DEADLINE, || {
             match pipelines.load(Ordering::Relaxed) {
                 seen if seen >= wanted => Ok(()),
                 seen => Err(seen),

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
-use std::time::Duration;
 
 use integration::ports::free_port;
 use integration::process::Process;
@@ -16,8 +15,6 @@ use tempfile::TempDir;
 
 use crate::placement::printed;
 use crate::programs::{node_in, python_in};
-
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The keys that the test writes itself.
 const CACHE_KEYS: usize = 200;
@@ -59,7 +56,7 @@ impl Application {
     /// Waits until some more jobs were sent and have run.
     fn wait_for_progress(&mut self) {
         let last = format!("{0} data-{0}", self.events("sent ").len() + 6);
-        wait_until("jobs run", PATIENCE, || {
+        wait_until("jobs run", DEADLINE, || {
             let has_ended =
                 self.processes.iter_mut().any(|process| process.exit_status().is_some());
             assert!(!has_ended, "{}", self.read("output"));
@@ -71,13 +68,13 @@ impl Application {
     fn finish(&mut self) {
         fs::write(self.dir.path().join("stop"), "").expect("create a file");
         assert!(
-            self.processes.first_mut().expect("a sender").wait_exit(PATIENCE).success(),
+            self.processes.first_mut().expect("a sender").wait_exit(DEADLINE).success(),
             "{}",
             self.read("output")
         );
         let expected: BTreeSet<_> =
             self.events("sent ").iter().map(|id| format!("{id} data-{id}")).collect();
-        wait_until("all jobs have run", PATIENCE, || {
+        wait_until("all jobs have run", DEADLINE, || {
             let wrong: Vec<_> =
                 self.events("done ").symmetric_difference(&expected).cloned().collect();
             if wrong.is_empty() { Ok(()) } else { Err(wrong) }

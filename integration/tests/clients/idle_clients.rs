@@ -3,11 +3,8 @@
 use integration::{Authority, DEADLINE, KeywayProxy, RawClient, TwoGroups, wait_until};
 use serde_json::Value;
 
-/// Ten seconds, and the time to end all sessions.
-const PATIENCE: std::time::Duration = DEADLINE.saturating_add(DEADLINE);
-
 fn wait_for_idle(proxy: &KeywayProxy, expected: u64) {
-    wait_until("the clients are idle", PATIENCE, || {
+    wait_until("the clients are idle", DEADLINE, || {
         let stats = proxy.admin().get("/keyway/stats").json();
         let idle = stats.get("clients_idle").and_then(Value::as_u64);
         if idle == Some(expected) { Ok(()) } else { Err(idle) }
@@ -21,7 +18,7 @@ fn id(client: &mut RawClient) -> String {
 #[test]
 fn idle_clients_keep_their_state_and_can_be_listed_and_closed() {
     let groups = TwoGroups::start();
-    let connect = || groups.client().with_deadline(PATIENCE);
+    let connect = || groups.client();
     let (mut kept, mut killed, mut leaving) = (connect(), connect(), connect());
     let (mut subscriber, mut watcher) = (connect(), connect());
     kept.command(&["HELLO", "3", "SETNAME", "kept"]);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use integration::groups::Group;
-use integration::wait::wait_until;
+use integration::wait::{DEADLINE, wait_until};
 use integration::{RawClient, RedisServer, TwoGroups};
 
 /// Fields of Redis that the proxy does not have, with the reason.
@@ -123,7 +123,7 @@ fn a_server_that_does_not_answer_is_left_out() {
     assert_eq!(keys(&info).as_deref(), Some("keys=1"));
     assert_eq!((number(&info, "servers"), number(&info, "servers_missing")), (2, 1));
     groups.two.thaw();
-    wait_until("INFO has both servers again", Duration::from_secs(20), || {
+    wait_until("INFO has both servers again", DEADLINE, || {
         let info = client.text(&["INFO"]);
         if number(&info, "servers_missing") == 0 { Ok(()) } else { Err(info) }
     });

@@ -222,7 +222,7 @@ fn memory_of_disconnected_clients_is_returned_to_the_system() {
         if seen > 250 * MB { Ok(()) } else { Err(seen) }
     });
     drop(clients);
-    wait_until("the memory is free", 2 * DEADLINE, || {
+    wait_until("the memory is free", DEADLINE, || {
         let seen = memory();
         if seen < 100 * MB { Ok(()) } else { Err(seen) }
     });

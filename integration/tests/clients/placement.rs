@@ -3,10 +3,9 @@
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Duration;
 
 use integration::moves::{KeptProxy, keys};
-use integration::{KeywayProxy, RawClient, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, wait_until};
 use routing::slot_of;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -260,7 +259,7 @@ fn a_script_that_writes_on_the_wrong_server_is_a_problem() {
     let (_dir, _servers, [proxy]) = start("");
     let key = names("hidden:").find(|key| server_of(key) != server_of("declared")).expect("a key");
     let (mut client, mut admin) = (proxy.client(), proxy.admin());
-    wait_until("the page has the problem", Duration::from_secs(60), || {
+    wait_until("the page has the problem", DEADLINE, || {
         assert_eq!(
             client.text(&["EVAL", "return redis.call('SET', ARGV[1], 1)", "1", "declared", &key]),
             OK

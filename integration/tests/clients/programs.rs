@@ -5,15 +5,11 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use integration::process::Process;
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RedisServer};
 use tempfile::NamedTempFile;
-
-/// A program may take this long on a busy machine; it needs about two seconds.
-const PROGRAM_DEADLINE: Duration = Duration::from_secs(60);
 
 const FEATURES: [&str; 7] =
     ["connection", "types", "pipeline", "transaction", "blocking", "large_values", "reconnect"];
@@ -62,13 +58,13 @@ fn run(mut program: Command, protocol: &str, servers: usize, features: &[&str]) 
     program.args([&proxy.addr().port().to_string(), protocol]).args(features);
     program.stdout(append()).stderr(append());
     let mut process = Process::spawn("the program", &mut program).expect("start");
-    let status = wait_until("the program ends or needs a restart", PROGRAM_DEADLINE, || {
+    let status = wait_until("the program ends or needs a restart", DEADLINE, || {
         let (status, text) = (process.exit_status(), text());
         if status.is_some() || text.ends_with("restart\n") { Ok(status) } else { Err(text) }
     });
     let status = status.unwrap_or_else(|| {
         restart(&mut servers, &proxy);
-        process.wait_exit(PROGRAM_DEADLINE)
+        process.wait_exit(DEADLINE)
     });
     assert!(status.success(), "{}", text());
 }

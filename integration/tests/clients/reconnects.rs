@@ -86,7 +86,7 @@ fn requests_that_were_never_written_are_sent_on_the_next_connection() {
     assert_eq!(client.text(&["GET", &keys[0]]), "$-1\r\n");
     let mut control = groups.one.client();
     // The proxy also reads the state of the server when it starts, on a connection of its own.
-    wait_until("only the connection for requests is left", Duration::from_secs(5), || {
+    wait_until("only the connection for requests is left", DEADLINE, || {
         let clients = control.text(&["CLIENT", "LIST", "TYPE", "normal"]);
         (clients.matches("id=").count() == 2).then_some(()).ok_or(clients)
     });

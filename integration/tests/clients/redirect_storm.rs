@@ -15,9 +15,6 @@ const CLIENTS: u64 = 8;
 /// Requests in a pipeline.
 const PIPELINE: u64 = 50;
 
-/// The longest time for which clients send requests.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(25);
-
 /// The least time between two queries of the proxy.
 const QUERY_PERIOD_MIN: Duration = Duration::from_millis(500);
 
@@ -39,7 +36,7 @@ fn send_requests(
     replies: &AtomicU64,
 ) {
     // If the test fails, nothing else ends the clients.
-    let deadline = Deadline::after(CLIENT_TIMEOUT);
+    let deadline = Deadline::after(DEADLINE);
     for round in 0.. {
         if is_over.load(Ordering::Relaxed) || deadline.remaining().is_none() {
             return;

@@ -155,7 +155,7 @@ fn the_proxy_recovers_from_the_death_of_a_primary() {
     assert_eq!(client.text(&["WAIT", "1", "5000"]), ":1\r\n");
     // The node that the command line names.
     cluster.primaries[0].kill();
-    wait_until("all keys can be read and written", Duration::from_secs(20), || {
+    wait_until("all keys can be read and written", DEADLINE, || {
         for key in &keys {
             let reply = client.text(&["INCR", key]);
             if !reply.starts_with(':') {

@@ -95,7 +95,7 @@ fn a_primary_is_killed_under_load() {
                 cluster.replicas[0].wait_for_writes_of(&cluster.primaries[0]);
                 cluster.primaries[0].kill();
             });
-            wait_until("the cluster serves all slots", Duration::from_secs(20), || {
+            wait_until("the cluster serves all slots", DEADLINE, || {
                 let reply = proxy
                     .client()
                     .text(&["MSET", "{a}probe", "1", "{b}probe", "1", "{c}probe", "1"]);
@@ -196,7 +196,7 @@ fn the_proxy_does_not_change_to_another_cluster_while_its_own_one_hangs() {
     cluster.primaries.iter_mut().for_each(RedisServer::freeze);
     client.send(encode(&["GET", "b"]));
     let refused = "no node of the cluster has current slots: they stay as they are";
-    proxy.wait_logged_within(refused, 2 * DEADLINE);
+    proxy.wait_logged(refused);
     cluster.primaries.iter_mut().for_each(RedisServer::thaw);
     client.read_reply();
     wait_until("the cluster serves the key", DEADLINE, || match client.text(&["GET", "b"]) {

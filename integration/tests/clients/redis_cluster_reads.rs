@@ -184,7 +184,7 @@ fn the_nearest_node_is_not_one_that_answers_late() {
     let (mut client, [slow, fast]) =
         (proxy.client(), [&cluster.primaries[0], &cluster.replicas[0]]);
     client.text(&["SET", "b", "1"]);
-    let (mut pauses, deadline) = (slow.client(), Deadline::after(3 * DEADLINE));
+    let (mut pauses, deadline) = (slow.client(), Deadline::after(DEADLINE));
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -193,7 +193,7 @@ fn the_nearest_node_is_not_one_that_answers_late() {
                 pauses.text(&["CLIENT", "PAUSE", "100"]);
             }
         });
-        wait_until("all reads go to the fast node", 2 * DEADLINE, || {
+        wait_until("all reads go to the fast node", DEADLINE, || {
             let before = fast.calls("get");
             for _ in 0..10 {
                 assert_eq!(client.text(&["GET", "b"]), "$1\r\n1\r\n");

@@ -12,7 +12,6 @@ use std::os::unix::net::UnixDatagram;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
 
 use integration::ports::free_port;
 use integration::proxy::{self, ProxyOptions};
@@ -302,7 +301,7 @@ fn a_signal_starts_the_new_process() {
     let expected = ["READY=1".to_owned(), format!("MAINPID={second}")];
     assert_eq!(received, expected.into());
     signal(second, Signal::TERM);
-    wait_until("the new process ends", Duration::from_secs(20), || match process_id() {
+    wait_until("the new process ends", DEADLINE, || match process_id() {
         Ok(_) => Err("it listens"),
         Err(_) => Ok(()),
     });

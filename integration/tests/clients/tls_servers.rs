@@ -81,7 +81,7 @@ fn a_failover_of_sentinels_is_followed() {
     check(&mut proxy.client(), "SET a 1", "+OK");
     replica.wait_for_writes_of(&primary);
     primary.kill();
-    wait_until("the replica is used", DEADLINE * 2, || {
+    wait_until("the replica is used", DEADLINE, || {
         let reply = ask(&mut proxy.client(), "INCR a");
         if reply == ":2\r\n" { Ok(()) } else { Err(reply) }
     });

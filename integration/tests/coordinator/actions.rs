@@ -163,7 +163,7 @@ fn only_receivers_answer() {
 /// request and its key.
 fn with_request_in_flight(product: &mut TestProduct, proxy: &KeywayProxy) -> (RawClient, String) {
     let key = key_in(SLOTS_OF_GROUPS[0], "pending");
-    let mut client = proxy.client().with_deadline(Duration::from_secs(15));
+    let mut client = proxy.client();
     // The connection must exist before the server is frozen.
     assert_eq!(client.text(&["SET", &key, "0"]), "+OK\r\n");
     product.one.freeze();

@@ -3,7 +3,6 @@
 //! `lost_sessions`.
 
 use std::thread;
-use std::time::Duration;
 
 use integration::counter::CountingClient;
 use integration::old_dashboard::forms::SlotForm;
@@ -289,7 +288,7 @@ fn a_proxy_exits_during_an_outage_and_leaves_its_fence() {
     let form = dashboard.proxy("proxy_1").expect("the proxy is registered");
     gate.freeze();
     proxy.request_stop();
-    let status = proxy.wait_exit(Duration::from_secs(20));
+    let status = proxy.wait_exit(DEADLINE);
     assert!(status.success(), "{status}");
     assert!(proxy.log().text().contains("the fence remains"), "the operator must be notified");
     assert_eq!(dashboard.fences(), [form.addr.as_str()]);

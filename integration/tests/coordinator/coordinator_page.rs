@@ -2,7 +2,6 @@
 //! dashboards of Codis 1.9 and Codis 2.0.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use integration::old_dashboard::forms::SlotForm;
 use integration::old_dashboard::proxies::wait_open;
@@ -13,9 +12,6 @@ use integration::{AdminClient, Browser, KeywayProxy, RedisServer, ZooKeeper};
 use serde_json::{Value, json};
 
 const ID: &str = "proxy_1";
-
-/// A lost session must expire at the server before the proxy can register again.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A product with a proxy.
 struct Product {
@@ -54,7 +50,7 @@ fn action(proxy: &KeywayProxy) -> Value {
 
 /// Waits until the coordinator status satisfies the condition.
 fn wait_for(proxy: &KeywayProxy, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    wait_until(what, PATIENCE, || {
+    wait_until(what, DEADLINE, || {
         let action = action(proxy);
         if is_wanted(&action) { Ok(action) } else { Err(action) }
     })

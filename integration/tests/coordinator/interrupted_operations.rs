@@ -2,7 +2,6 @@
 //! proxy is marked offline, no write is lost, and the operation can be repeated.
 
 use std::thread;
-use std::time::Duration;
 
 use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::ports::free_port;
@@ -32,7 +31,8 @@ fn a_proxy_that_restarts_during_a_migration_is_not_marked_offline() {
         proxy.crash();
         let session = product.zookeeper.client();
         let moving = thread::spawn(move || {
-            let dashboard = OldDashboard::new(session, flavour).with_confirm_limit(DEADLINE);
+            let dashboard = OldDashboard::new(session, flavour)
+                .with_confirm_limit(integration::product::CONFIRM_LIMIT);
             dashboard.move_slot(slot(), 2)
         });
         // Wait for the action that names the dead process, before the new one starts.
@@ -64,7 +64,7 @@ fn a_slot_with_a_failed_migration_is_served_by_its_source() {
     assert_eq!(dashboard.begin_move(slot(), 2), Err(Failure::Fenced(vec![fence])));
     assert_eq!(dashboard.slot(SLOT).status, "migrate");
     // Requests wait for up to ten seconds because of the announced migration.
-    let mut client = proxy.client().with_deadline(Duration::from_secs(15));
+    let mut client = proxy.client();
     assert_eq!(client.text(&["INCR", &key]), ":2\r\n");
     assert_eq!(product.one.client().text(&["GET", &key]), "$1\r\n2\r\n", "as with old proxies");
     assert_eq!(product.two.client().text(&["EXISTS", &key]), ":0\r\n");

@@ -18,9 +18,6 @@ use tempfile::TempDir;
 /// The maximum duration of an immediate reaction, on a busy machine.
 const SOON: Duration = Duration::from_secs(2);
 
-/// Attempts to connect take up to five seconds, with up to five seconds between them.
-const SOON_FOUND: Duration = Duration::from_secs(15);
-
 /// The longest session timeout of these tests. The proxy connects again within this time.
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
@@ -337,7 +334,7 @@ fn the_proxy_registers_again_after_a_long_outage() {
     proxy.wait_logged("the proxy is not registered with the coordinator, retrying");
     assert_serves(&proxy);
     gate.pass();
-    wait_registered(&client, &proxy, SOON_FOUND);
+    wait_registered(&client, &proxy, DEADLINE);
 }
 
 #[test]
@@ -364,7 +361,7 @@ fn a_coordinator_that_starts_after_the_proxy_is_found() {
     proxy.wait_logged("the proxy is not registered with the coordinator, retrying");
     assert_serves(&proxy);
     gate.pass();
-    wait_registered(&zookeeper.client(), &proxy, SOON_FOUND);
+    wait_registered(&zookeeper.client(), &proxy, DEADLINE);
 }
 
 #[test]
@@ -415,7 +412,7 @@ fn the_proxy_registers_again_after_a_long_outage_of_etcd() {
     while_serving(&proxy, Duration::from_secs(5));
     etcd.thaw();
     let data = data_of(&proxy);
-    etcd.wait_node(&path_of(&proxy), SOON_FOUND, |node| node.data == data);
+    etcd.wait_node(&path_of(&proxy), DEADLINE, |node| node.data == data);
     assert_serves(&proxy);
 }
 

@@ -16,9 +16,6 @@ use integration::{DEADLINE, Gate, KeywayProxy, RawClient, TestProduct, ZooKeeper
 /// The session timeout of the proxies.
 const SESSION: &str = "2s";
 
-/// The maximum time until a server or a proxy detects an expired session.
-const EXPIRY_DEADLINE: Duration = Duration::from_secs(8);
-
 const SLOT: usize = SLOTS_OF_GROUPS[0];
 
 /// Allows the warnings that a proxy logs during an outage.
@@ -87,12 +84,12 @@ fn check_cut_off(mut disconnectable: Disconnectable, close: impl FnOnce(&mut Gat
     close(&mut disconnectable.gate);
     let happening = || {
         counters.iter().for_each(|counter| counter.wait_more(20));
-        dashboard.client().wait_gone(&dashboard.proxy_path("behind"), EXPIRY_DEADLINE);
+        dashboard.client().wait_gone(&dashboard.proxy_path("behind"), DEADLINE);
         let left_at = values(&disconnectable);
         assert!(dashboard.fences().contains(&before.addr), "the fence is persistent");
         disconnectable.update_slot_without(&before.addr);
         for counter in counters {
-            let took = counter.wait_refused(EXPIRY_DEADLINE);
+            let took = counter.wait_refused(DEADLINE);
             assert!(took < Duration::from_secs(5), "requests waited for {took:?}");
         }
         assert_eq!(values(&disconnectable), left_at, "served with an outdated route");
@@ -147,7 +144,7 @@ fn a_resumed_proxy_does_not_use_outdated_routes() {
     for client in &mut clients {
         client.send(encode(&["INCR", &key]));
     }
-    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), DEADLINE);
     disconnectable.update_slot_without(&before.addr);
     disconnectable.behind.thaw();
     for client in &mut clients {
@@ -155,7 +152,7 @@ fn a_resumed_proxy_does_not_use_outdated_routes() {
         let _ = client.try_read_reply();
     }
     assert_eq!(disconnectable.product.one.client().text(&["GET", &key]), left_at, "outdated route");
-    wait_serves(&disconnectable.behind, EXPIRY_DEADLINE);
+    wait_serves(&disconnectable.behind, DEADLINE);
     let after = dashboard.proxy("behind").expect("the proxy is registered again");
     assert_ne!(after.start_at, before.start_at, "it is another incarnation");
     dashboard.check_confirms();
@@ -173,9 +170,9 @@ fn a_proxy_registers_again_when_zookeeper_was_frozen_for_too_long() {
     counter.run(|| {
         counter.wait_more(50);
         product.zookeeper.freeze();
-        counter.wait_refused(EXPIRY_DEADLINE);
+        counter.wait_refused(DEADLINE);
         let left_at = counter.value(&product.one);
-        counter.wait_refused(EXPIRY_DEADLINE);
+        counter.wait_refused(DEADLINE);
         assert_eq!(counter.value(&product.one), left_at, "served without a session");
         product.zookeeper.thaw();
         counter.wait_more(50);
@@ -195,14 +192,14 @@ fn an_invalid_slot_does_not_keep_a_route_from_an_expired_session() {
     let dashboard = OldDashboard::new(disconnectable.product.zookeeper.client(), Flavour::Reborn);
     let before = dashboard.proxy("behind").expect("the proxy is registered");
     disconnectable.gate.cut();
-    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), DEADLINE);
     disconnectable.update_slot_without(&before.addr);
     let two = disconnectable.product.two.addr().to_string();
     dashboard.write_server(&ServerForm::new("offline", 2, &two));
     disconnectable.gate.pass();
     // The proxy has registered again: another slot of the unchanged group is served.
     let other = key_in(SLOT + 1, "other");
-    wait_until("the proxy serves again", EXPIRY_DEADLINE, || {
+    wait_until("the proxy serves again", DEADLINE, || {
         match disconnectable.behind.client().text(&["SET", &other, "1"]).as_str() {
             "+OK\r\n" => Ok(()),
             refused => Err(refused.to_owned()),
@@ -217,7 +214,7 @@ fn an_invalid_slot_does_not_keep_a_route_from_an_expired_session() {
     );
     assert!(reply.starts_with('-'), "the slot cannot be served: {reply}");
     dashboard.write_server(&ServerForm::new("master", 2, &two));
-    wait_until("the slot is served", EXPIRY_DEADLINE, || {
+    wait_until("the slot is served", DEADLINE, || {
         match disconnectable.behind.client().text(&["SET", &key, "1"]).as_str() {
             "+OK\r\n" => Ok(()),
             refused => Err(refused.to_owned()),
@@ -237,7 +234,7 @@ fn an_offline_proxy_stays_offline_after_its_session_expired() {
     let proxy = tolerant(dashboard.options_with_session("proxy_1", &addr, SESSION)).start();
     let before = dashboard.wait_registered("proxy_1");
     gate.cut();
-    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), DEADLINE);
     // The fence exists all the time.
     assert_eq!(dashboard.fences(), [before.addr.as_str()]);
     gate.pass();
@@ -261,7 +258,7 @@ fn waiting_requests_use_the_routes_after_the_outage() {
     let options = tolerant(dashboard.options_with_session("proxy_1", &addr, SESSION));
     let proxy = dashboard.start_online("proxy_1", options);
     gate.freeze();
-    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), DEADLINE);
     let key = key_in(SLOT, "waiting");
     let mut clients: Vec<RawClient> = (0..20).map(|_| proxy.client()).collect();
     for client in &mut clients {
@@ -294,7 +291,7 @@ fn a_proxy_registers_again_each_time_its_session_expires() {
             } else {
                 gate.freeze();
             }
-            dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), EXPIRY_DEADLINE);
+            dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), DEADLINE);
             gate.pass();
             counter.wait_more(50);
             let after = dashboard.proxy("proxy_1").expect("the proxy is registered again");

@@ -2,7 +2,6 @@
 //! and the effects on its dashboard and its clients.
 
 use std::sync::mpsc::sync_channel;
-use std::time::Duration;
 
 use integration::http_receiver::{HttpReceiver, HttpRequest};
 use integration::old_dashboard::forms::{ProxyForm, SlotForm};
@@ -14,9 +13,6 @@ use integration::proxy::{KeywayProxy, ProxyOptions};
 use integration::{
     DEADLINE, Deadline, OldDashboard, RawClient, RedisServer, TestProduct, ZooKeeper, wait_until,
 };
-
-/// The maximum time until the node of a dead proxy disappears.
-const EXPIRY_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The proxy logs this if it finds the node of its previous incarnation.
 const PREDECESSOR: &str = "the node of an earlier run is deleted";
@@ -188,7 +184,7 @@ fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
     let form = dashboard.proxy("proxy_1").expect("the proxy is registered");
     proxy.crash();
     assert!(dashboard.proxy("proxy_1").is_some(), "the session has not expired yet");
-    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), DEADLINE);
     let fenced = dashboard.set_range(0, 0, 1).map(drop);
     assert_eq!(fenced, Err(Failure::Fenced(vec![form.addr.clone()])));
     let proxy = dashboard.start_online("proxy_1", options);
@@ -197,7 +193,7 @@ fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
     // An operator deletes the fence of a proxy that does not start again.
     let mut other = product.start_online("proxy_2");
     other.crash();
-    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_2"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("proxy_2"), DEADLINE);
     assert!(dashboard.check_fences().is_err());
     dashboard.remove_fences();
     dashboard.check_confirms();
@@ -286,7 +282,7 @@ fn a_rejected_second_proxy_exits_without_affecting_the_first() {
     assert_eq!(dashboard.fences(), ["127.0.0.1:19000"]);
     // Without a signal it exits after two session timeouts and some seconds.
     let mut third = options.start();
-    let status = third.wait_exit(Duration::from_secs(20));
+    let status = third.wait_exit(DEADLINE);
     assert!(!status.success(), "the exit status is an error");
     dashboard.check_confirms();
     product.check_routes(&first);

@@ -3,8 +3,6 @@
 
 #![expect(clippy::print_stderr, reason = "the seed and the statistics explain a failure")]
 
-use std::time::Duration;
-
 use integration::old_dashboard::forms::{ServerForm, SlotForm};
 use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, key_in};
@@ -166,7 +164,7 @@ fn requests_continue_if_an_announced_migration_never_starts() {
     let key = key_in(SLOTS_OF_GROUPS[0], "key");
     product.dashboard.prepare_move(moving_slot()).expect("the proxy answers");
     let client = waiting_client(&proxy, &["INCR", &key]);
-    let mut client = client.with_deadline(Duration::from_secs(15));
+    let mut client = client.with_deadline(DEADLINE);
     assert_eq!(client.read_reply(), b":1\r\n");
     assert_eq!(product.one.client().text(&["GET", &key]), "$1\r\n1\r\n");
 }

@@ -8,13 +8,12 @@
 #![expect(clippy::print_stderr, reason = "the seed and the statistics explain a failure")]
 
 use std::thread;
-use std::time::Duration;
 
 use integration::old_dashboard::{Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
 use integration::workload::{ProxyEndpoint, Report, Workload};
-use integration::{Gate, KeywayProxy, TestProduct, ZooKeeper, wait_until};
+use integration::{DEADLINE, Gate, KeywayProxy, TestProduct, ZooKeeper, wait_until};
 use routing::slot_of;
 
 /// Hash tags of slots that migrate, and of a slot that does not.
@@ -25,9 +24,6 @@ const CLIENTS: usize = 4;
 
 /// The minimum number of requests between two steps of a migration.
 const REQUESTS_BETWEEN: u64 = 40;
-
-/// The maximum time until an expired session is detected.
-const EXPIRY_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The servers and proxies of a scenario.
 struct Scene {
@@ -115,7 +111,7 @@ impl Scene {
     }
 
     fn wait_both_online(&self) {
-        wait_until("both proxies are online", EXPIRY_DEADLINE, || {
+        wait_until("both proxies are online", DEADLINE, || {
             match self.eyes.online_proxies().len() {
                 2 => Ok(()),
                 other => Err(other),
@@ -164,7 +160,7 @@ fn no_write_is_lost_when_sessions_expire_during_migrations() {
                 scene.gate.freeze();
             }
             let path = scene.eyes.proxy_path("proxy_1");
-            scene.eyes.client().wait_gone(&path, EXPIRY_DEADLINE);
+            scene.eyes.client().wait_gone(&path, DEADLINE);
             let fenced = scene.eyes.check_fences();
             assert!(fenced.is_err(), "updates require the proxy");
             scene.gate.pass();

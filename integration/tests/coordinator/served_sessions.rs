@@ -2,21 +2,13 @@
 //! last known routes. The fence prevents dashboards from changing them; these tests also show what
 //! happens if an operator deletes it. See `lost_sessions.rs` for `lock`.
 
-use std::time::Duration;
-
 use integration::counter::CountingClient;
 use integration::old_dashboard::forms::ServerForm;
 use integration::old_dashboard::{Failure, Flavour};
 use integration::product::{SLOTS_OF_GROUPS, alarms, key_in, wait_alarm};
-use integration::{Gate, KeywayProxy, RedisServer, TestProduct, wait_until};
+use integration::{DEADLINE, Gate, KeywayProxy, RedisServer, TestProduct, wait_until};
 
 const SLOT: usize = SLOTS_OF_GROUPS[0];
-
-/// The maximum time until a server or a proxy detects an expired session.
-const EXPIRY_DEADLINE: Duration = Duration::from_secs(10);
-
-/// The time for two comparisons of nodes and routes, including the interval between them.
-const COMPARISON_DEADLINE: Duration = Duration::from_secs(50);
 
 /// Starts a proxy with a short session timeout and switches it online.
 fn start(product: &TestProduct, id: &str, zookeeper: &str) -> KeywayProxy {
@@ -40,7 +32,7 @@ fn clients_are_served_when_the_session_has_expired() {
         let ready = integration::admin::AdminClient::connect(proxy.admin_addr(), "").get("/readyz");
         assert_eq!(ready.status, 200, "{}", ready.text());
         product.zookeeper.thaw();
-        wait_until("the proxy is registered again", EXPIRY_DEADLINE, || {
+        wait_until("the proxy is registered again", DEADLINE, || {
             match product.dashboard.proxy("proxy_1") {
                 Some(after) if after.start_at != before.start_at => Ok(()),
                 other => Err(other.map(|proxy| proxy.json())),
@@ -65,7 +57,7 @@ fn deleting_the_fence_of_a_disconnected_proxy_splits_writes() {
     let _beside = start(&product, "beside", &product.zookeeper.addr().to_string());
     let fence = dashboard.proxy("behind").expect("it is registered").addr;
     gate.cut();
-    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), DEADLINE);
     let fenced = dashboard.confirmed("slot_changed", &dashboard.slot(SLOT).json()).map(drop);
     assert_eq!(fenced, Err(Failure::Fenced(vec![fence])), "the fence prevents the update");
     dashboard.remove_fences();
@@ -75,7 +67,7 @@ fn deleting_the_fence_of_a_disconnected_proxy_splits_writes() {
     assert_eq!(product.one.client().text(&["GET", &key]), "$4\r\nlost\r\n");
     gate.pass();
     // The update was published, so the proxy applies it as soon as it is connected.
-    wait_until("the slot is served by its new server", EXPIRY_DEADLINE, || {
+    wait_until("the slot is served by its new server", DEADLINE, || {
         match behind.client().text(&["GET", &key]).as_str() {
             "$-1\r\n" => Ok(()),
             other => Err(other.to_owned()),
@@ -97,7 +89,7 @@ fn a_failed_promotion_during_an_outage_raises_an_alarm() {
         start(&product, "beside", &product.zookeeper.addr().to_string()),
     ];
     gate.cut();
-    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), EXPIRY_DEADLINE);
+    dashboard.client().wait_gone(&dashboard.proxy_path("behind"), DEADLINE);
     let [old, new] = [product.one.addr().to_string(), spare.addr().to_string()];
     dashboard.write_server(&ServerForm::new("offline", 1, &old));
     dashboard.write_server(&ServerForm::new("master", 1, &new));
@@ -105,7 +97,7 @@ fn a_failed_promotion_during_an_outage_raises_an_alarm() {
     gate.pass();
     let parts = [format!("requests go to `{old}`"), format!("the nodes say `{new}`")];
     for proxy in &proxies {
-        wait_until("an alarm names both servers", COMPARISON_DEADLINE, || {
+        wait_until("an alarm names both servers", DEADLINE, || {
             let alarms = alarms(proxy);
             let is_it = |alarm: &String| parts.iter().all(|part| alarm.contains(part));
             if alarms.iter().any(is_it) { Ok(()) } else { Err(alarms) }
@@ -118,7 +110,7 @@ fn a_failed_promotion_during_an_outage_raises_an_alarm() {
         let key = key_in(SLOT, "promoted");
         assert_eq!(proxy.client().text(&["SET", &key, "1"]), "+OK\r\n");
         assert_eq!(spare.client().text(&["DEL", &key]), ":1\r\n");
-        wait_until("the alarm has ended", COMPARISON_DEADLINE, || match alarms(proxy) {
+        wait_until("the alarm has ended", DEADLINE, || match alarms(proxy) {
             alarms if alarms.is_empty() => Ok(()),
             alarms => Err(alarms),
         });

@@ -3,7 +3,9 @@
 use std::fs;
 
 use integration::ports::free_port;
-use integration::{Authority, Etcd, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper};
+use integration::{
+    Authority, DEADLINE, Etcd, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper,
+};
 
 /// Stores a product in the coordinator, where a proxy finds its dashboard.
 fn check_product(authority: &Authority, kind: &str, port: u16) {
@@ -13,7 +15,7 @@ fn check_product(authority: &Authority, kind: &str, port: u16) {
         .map(|(name, value)| (format!("KEYWAY_DASHBOARD_COORDINATOR_{name}"), value.to_owned()));
     let variables = variables.into_iter().chain(own.variables("coordinator_tls"));
     let dashboard = KeywayDashboard::with_variables(authority.dir(), variables);
-    dashboard.wait_product("there is a leader", integration::DEADLINE * 2, |_| true);
+    dashboard.wait_product("there is a leader", integration::DEADLINE, |_| true);
     dashboard.add_servers(&[server.addr()]);
     let options = KeywayProxy::options().config(&own.settings("coordinator_tls"));
     let options = options.config("coordinator_tls = true").argument(&format!("--{kind}={addr}"));

@@ -1,9 +1,10 @@
 //! Rebalancing by keys and by load.
 
+use integration::DEADLINE;
 use integration::workload::{ProxyEndpoint, Workload};
 use serde_json::json;
 
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{Scene, is_idle, sizes};
 
 const KEYS: usize = 10_000;
 const KEYS_PER_REQUEST: usize = 1000;
@@ -20,7 +21,7 @@ fn a_rebalance_by_keys_migrates_slots_to_the_emptier_group() {
     }
     assert_eq!(scene.servers[1].client().text(&["FLUSHALL"]), "+OK\r\n");
     scene.dashboard.expect(&json!({"order": "rebalance", "by": "keys", "is_confirmed": true}));
-    scene.dashboard.wait_product("the slots have migrated", PATIENCE, is_idle);
+    scene.dashboard.wait_product("the slots have migrated", DEADLINE, is_idle);
     let sizes = sizes(&scene.dashboard.product().expect("there is a leader"));
     // Group 1 had all keys in half of the slots.
     assert!((240..=280).contains(&sizes[0]), "{sizes:?}");

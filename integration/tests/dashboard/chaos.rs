@@ -6,16 +6,13 @@
 use std::time::Duration;
 
 use integration::workload::{ProxyEndpoint, Workload};
-use integration::{Ensemble, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use integration::{DEADLINE, Ensemble, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
 use crate::scene::{is_idle, proxy_of, sizes};
 
 const SESSION: &str = "3s";
 const CLIENTS: usize = 4;
-
-/// The time for a migration with several faults on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How long a proxy is suspended. Longer than a lock of slots may take.
 const SUSPENSION: Duration = Duration::from_secs(4);
@@ -42,7 +39,7 @@ impl Scene {
 
     /// Executes an order as soon as there is a leader.
     fn order(&self, order: &Value) {
-        wait_until("the order is executed", PATIENCE, || {
+        wait_until("the order is executed", DEADLINE, || {
             let answers = self.dashboards.iter().map(|dashboard| dashboard.order(order));
             // Only the first dashboard that accepts it executes it.
             let mut refusals = Vec::new();
@@ -69,7 +66,7 @@ impl Scene {
         self.order(order);
         workload.wait_requests_or(50, Duration::from_secs(2));
         fault(self);
-        wait_until("the slots have migrated", PATIENCE, || {
+        wait_until("the slots have migrated", DEADLINE, || {
             let seen = self.dashboards.iter().find_map(|dashboard| dashboard.product().ok());
             match seen {
                 Some(product) if is_idle(&product) => Ok(()),

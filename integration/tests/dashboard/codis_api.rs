@@ -3,11 +3,11 @@
 mod statistics;
 
 use integration::admin::dashboard_xauth;
-use integration::{KeywayDashboard, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::scene::{PATIENCE, Scene, sizes};
+use crate::scene::{Scene, sizes};
 
 /// The xauth of dashboards for the default product.
 pub(crate) fn xauth() -> String {
@@ -30,9 +30,9 @@ fn groups_and_slots_are_managed_like_in_codis() {
     assert!((0..1024).all(|slot| plan[slot.to_string()] == 1 + slot / 512), "{plan}");
     scene
         .dashboard
-        .wait_product("all slots are assigned", PATIENCE, |product| sizes(product) == [512, 512]);
+        .wait_product("all slots are assigned", DEADLINE, |product| sizes(product) == [512, 512]);
     assert_eq!(scene.proxies[0].client().text(&["SET", "a", "1"]), "+OK\r\n");
-    let stats = wait_until("all servers have answered", PATIENCE, || {
+    let stats = wait_until("all servers have answered", DEADLINE, || {
         let stats = client.get(&format!("/api/topom/stats/{x}")).json();
         let version = |addr: &String| &stats["group"]["stats"][addr]["stats"]["redis_version"];
         if addrs.iter().all(|addr| version(addr).is_string()) { Ok(stats) } else { Err(stats) }
@@ -122,7 +122,7 @@ fn codis_tools_reload_and_stop_the_dashboard() {
     assert_eq!(groups.as_array().map(Vec::len), Some(3));
     client.put(&format!("/api/topom/shutdown/{x}")).expect_ok();
     let addr = scene.dashboard.addr();
-    wait_until("the dashboard has stopped", PATIENCE, || {
+    wait_until("the dashboard has stopped", DEADLINE, || {
         match std::net::TcpStream::connect(addr) {
             Ok(_) => Err("it accepts connections"),
             Err(_) => Ok(()),
@@ -177,10 +177,10 @@ fn proxies_replicas_and_migrations_are_managed_like_in_codis() {
         (&slots[8]["backend_addr"], &slots[9]["backend_addr"]),
         (&json!(primary), &Value::Null)
     );
-    wait_until("the server has answered", PATIENCE, || {
+    wait_until("the server has answered", DEADLINE, || {
         let info = client.get(&format!("/api/topom/group/info/{primary}")).text();
         if info.contains("\"maxmemory\"") { Ok(()) } else { Err(info) }
     });
     client.put(&format!("/api/topom/proxy/remove/{x}/{token}/0")).expect_ok();
-    assert!(scene.proxies[0].wait_exit(PATIENCE).success());
+    assert!(scene.proxies[0].wait_exit(DEADLINE).success());
 }

@@ -2,11 +2,10 @@
 
 mod proxies;
 
-use integration::{KeywayDashboard, ZooKeeper};
+use integration::{DEADLINE, KeywayDashboard, ZooKeeper};
 use serde_json::{Value, json};
 
 use crate::codis_api::xauth;
-use crate::scene::PATIENCE;
 
 const ROOT: &str = "/codis3/codis-demo";
 
@@ -77,8 +76,8 @@ fn a_change_leaves_the_rest_of_the_product_as_codis_has_stored_it() {
         nodes.put(&path(name), data);
     }
     let dashboard = KeywayDashboard::on_zookeeper(&zookeeper.addr().to_string(), "4s");
-    dashboard.wait_product("it leads", PATIENCE, |product| product["groups"][1]["id"] == 2);
-    dashboard.wait_product("the promotion is dropped", PATIENCE, |product| {
+    dashboard.wait_product("it leads", DEADLINE, |product| product["groups"][1]["id"] == 2);
+    dashboard.wait_product("the promotion is dropped", DEADLINE, |product| {
         product["events"].to_string().contains("had only begun to promote 127.0.0.1:2")
             && !nodes.data(&path("group/group-0001")).contains("preparing")
     });
@@ -102,5 +101,5 @@ fn a_change_leaves_the_rest_of_the_product_as_codis_has_stored_it() {
     for (name, data) in unchanged {
         assert_eq!(nodes.data(&path(name)), data);
     }
-    nodes.wait_gone(&path("topom"), PATIENCE);
+    nodes.wait_gone(&path("topom"), DEADLINE);
 }

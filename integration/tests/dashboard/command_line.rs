@@ -2,10 +2,11 @@
 
 use std::process::Output;
 
+use integration::DEADLINE;
 use integration::proxy::command;
 use serde_json::{Value, json};
 
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{Scene, is_idle, sizes};
 
 fn run(scene: &Scene, line: &str) -> Output {
     command(scene.dir.path()).arg("admin").args(line.split(' ')).output().expect("run keyway")
@@ -55,7 +56,7 @@ fn the_dashboard_of_a_proxy_runs_its_moves() {
     assert!(status.contains("wait for their migration (paused): 0-9"), "{status}");
     printed(&scene, &format!("{proxy} cancel"));
     printed(&scene, &format!("{dashboard} resume"));
-    scene.dashboard.wait_product("no slot migrates", PATIENCE, is_idle);
+    scene.dashboard.wait_product("no slot migrates", DEADLINE, is_idle);
     assert!(printed(&scene, &format!("{proxy} status")).contains("no slot migrates"));
     assert_eq!(sizes(&product(&scene)), [500, 524, 0]);
     assert_eq!(product(&scene)["groups"][2]["id"], 7);

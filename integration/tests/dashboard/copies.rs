@@ -5,11 +5,11 @@
 use integration::moves::{check_keys, keys, write_keys};
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
-use integration::{KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::scene::{PATIENCE, is_idle, proxy_with, sizes};
+use crate::scene::{is_idle, proxy_with, sizes};
 
 const KEYS: usize = 400;
 
@@ -41,7 +41,7 @@ impl Scene {
 
     /// Counts with a script that does not declare its key, until the product has a property.
     fn count_until(&mut self, is_reached: impl Fn(&Value) -> bool) -> Value {
-        wait_until("the product has reached a state", PATIENCE, || {
+        wait_until("the product has reached a state", DEADLINE, || {
             self.count += 1;
             let reply =
                 self.client.text(&["EVAL", "return redis.call('INCR', '{a}count')", "1", "a"]);
@@ -100,7 +100,7 @@ impl Scene {
 
     fn promote(&self, group: u16, server: usize) {
         let order = json!({"order": "promote", "group": group, "addr": self.servers[server].addr().to_string()});
-        wait_until("the replica is promoted", PATIENCE, || self.dashboard.order(&order));
+        wait_until("the replica is promoted", DEADLINE, || self.dashboard.order(&order));
     }
 }
 
@@ -199,7 +199,7 @@ fn the_source_keeps_its_keys_if_the_target_has_lost_them() {
     scene.switch_without_cleaning();
     scene.servers[1].kill();
     scene.servers[1].restart();
-    wait_until("the keys are reported as hidden", PATIENCE, || {
+    wait_until("the keys are reported as hidden", DEADLINE, || {
         let product = scene.dashboard.product()?;
         let is_reported = product.to_string().contains("but no slots");
         if is_reported { Ok(()) } else { Err(product["warnings"].to_string()) }

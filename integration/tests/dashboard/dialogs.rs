@@ -1,8 +1,9 @@
 //! The dialogs of the page, in a browser.
 
 use integration::Browser;
+use integration::DEADLINE;
 
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{Scene, is_idle, sizes};
 
 #[test]
 fn the_page_shows_a_plan_for_each_share_and_migrates_its_slots() {
@@ -24,7 +25,7 @@ fn the_page_shows_a_plan_for_each_share_and_migrates_its_slots() {
     );
     browser.wait_for("a plan by keys", &format!("{effect}.startsWith('Group 2 receives')"));
     browser.run("document.getElementById('dialog-confirm').click()");
-    scene.dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
+    scene.dashboard.wait_product("the slots have migrated", DEADLINE, |product| {
         is_idle(product) && sizes(product)[1] > 700
     });
 }
@@ -41,5 +42,5 @@ fn the_page_drains_a_proxy() {
         "const when = document.getElementById('form').elements.when; when.value = 'drain'; \
          document.getElementById('dialog-confirm').click()",
     );
-    assert!(scene.proxies[0].wait_exit(PATIENCE).success());
+    assert!(scene.proxies[0].wait_exit(DEADLINE).success());
 }

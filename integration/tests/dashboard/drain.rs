@@ -1,9 +1,10 @@
 //! A proxy stops when its last client has left.
 
+use integration::DEADLINE;
 use integration::proxy::command;
 use integration::wait_until;
 
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::Scene;
 
 #[test]
 fn a_drained_proxy_serves_its_clients_until_they_leave() {
@@ -23,7 +24,7 @@ fn a_drained_proxy_serves_its_clients_until_they_leave() {
     run(&["group", "replica-reads", "on"]);
     run(&["proxies", "drain", &admin_addr]);
     assert_eq!(scene.proxies[0].admin().get("/readyz").status, 503);
-    wait_until("the table shows it", PATIENCE, || {
+    wait_until("the table shows it", DEADLINE, || {
         let text = run(&["status"]);
         if text.contains("draining") { Ok(()) } else { Err(text) }
     });
@@ -31,8 +32,8 @@ fn a_drained_proxy_serves_its_clients_until_they_leave() {
     assert!(run(&["events", "--limit", "1"]).contains("drain the proxy"));
     assert!(!run(&["events", "--user", "nobody"]).contains("drain the proxy"));
     drop(client);
-    assert!(scene.proxies[0].wait_exit(PATIENCE).success());
-    scene.dashboard.wait_product("it does not belong to the product", PATIENCE, |product| {
+    assert!(scene.proxies[0].wait_exit(DEADLINE).success());
+    scene.dashboard.wait_product("it does not belong to the product", DEADLINE, |product| {
         product["proxies"].as_array().is_some_and(|proxies| proxies.len() == 1)
     });
     let events = run(&["events", "--user", "dashboard"]);

@@ -17,13 +17,13 @@ use integration::random::Random;
 use integration::wait::let_pass;
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{
-    Deadline, Ensemble, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until,
+    DEADLINE, Deadline, Ensemble, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until,
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::failover::{ROUNDS_PER_HISTORY, print, rounds, wait_confirmed};
-use crate::scene::{PATIENCE, proxy_of};
+use crate::scene::proxy_of;
 
 const SESSION: &str = "3s";
 const NO_PAUSE: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_PAUSE", "0s");
@@ -36,9 +36,6 @@ const PROMOTIONS_PER_FAILOVER: usize = 4;
 
 /// Keys in all groups.
 const PROBES: usize = 24;
-
-/// The time for a reply. Requests wait for a lease.
-const REPLY_PATIENCE: Duration = Duration::from_secs(20);
 
 /// The time for the recovery of everything after several faults at once.
 const RECOVERY: Duration = Duration::from_secs(90);
@@ -211,7 +208,7 @@ impl Scene {
         wait_until("clients can write", RECOVERY, || {
             let addr = self.proxies[proxy].addr();
             let client = RawClient::try_connect(addr).map_err(|error| error.to_string())?;
-            let mut client = client.with_deadline(REPLY_PATIENCE);
+            let mut client = client;
             for key in 0..PROBES {
                 match client.try_command(&["SET", &format!("probe{key}"), "1"]) {
                     Ok(reply) if reply == b"+OK\r\n" => {}
@@ -272,7 +269,7 @@ impl Scene {
         let group = number % GROUPS;
         let replica = 1 + number / GROUPS % (SERVERS_PER_GROUP - 1);
         let addr = servers(&product, group)[replica]["addr"].clone();
-        let begun = Deadline::after(PATIENCE);
+        let begun = Deadline::after(DEADLINE);
         self.order(&json!({"order": "promote", "group": group + 1, "addr": addr}));
         let taken = begun.elapsed();
         self.wait("the replica is the primary", |product| addr == primary(product, group));
@@ -373,7 +370,7 @@ fn disturbances_cause_no_failover() {
     let primaries = |product: &Value| (0..GROUPS).map(|group| primary(product, group)).collect();
     let expected: Vec<String> = primaries(&before);
     let mut random = Random::new(u64::from(std::process::id()));
-    let (begun, length) = (Deadline::after(PATIENCE), disturbance());
+    let (begun, length) = (Deadline::after(DEADLINE), disturbance());
     let mut count = 0;
     while begun.elapsed() < length {
         let workload = scene.workload(count);

@@ -15,7 +15,7 @@ use integration::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::scene::{PATIENCE, proxy_of};
+use crate::scene::proxy_of;
 
 const SESSION: &str = "3s";
 /// `failover_after` of the Sentinels.
@@ -99,7 +99,7 @@ impl Scene {
     }
 
     fn wait(&self, what: &str, is_reached: impl Fn(&Value) -> bool) {
-        wait_until(what, PATIENCE, || match self.product() {
+        wait_until(what, DEADLINE, || match self.product() {
             Ok(product) if is_reached(&product) => Ok(()),
             Ok(product) => Err(product.to_string()),
             Err(error) => Err(error),
@@ -133,7 +133,7 @@ impl Scene {
 
     /// Waits until a client can write, and returns the time since `begun`.
     fn wait_served(&self, begun: Deadline, reply_limit: Duration) -> Duration {
-        wait_until("a client can write", PATIENCE, || {
+        wait_until("a client can write", DEADLINE, || {
             match self.proxies[0].client().with_deadline(reply_limit).text(&["SET", "served", "1"])
             {
                 reply if reply == "+OK\r\n" => Ok(()),
@@ -160,7 +160,7 @@ pub(crate) fn wait_confirmed(primary: &RedisServer, replicas: usize) {
     let (mut client, count) = (primary.client(), replicas.to_string());
     // WAIT is about the last command of its connection that was replicated.
     assert_eq!(client.text(&["PUBLISH", "replicated", ""]), ":0\r\n");
-    wait_until("the replicas confirm all writes", PATIENCE, || {
+    wait_until("the replicas confirm all writes", DEADLINE, || {
         let reply = client.text(&["WAIT", &count, "1000"]);
         if reply == format!(":{count}\r\n") { Ok(()) } else { Err(reply) }
     });
@@ -175,7 +175,7 @@ fn primary(product: &Value) -> String {
 }
 
 fn clock() -> Deadline {
-    Deadline::after(PATIENCE)
+    Deadline::after(DEADLINE)
 }
 
 /// The number of rounds: `KEYWAY_FAILOVERS` in long runs, see `just failovers`.
@@ -255,7 +255,7 @@ fn the_next_leader_replaces_a_primary_that_died_together_with_the_first_one() {
         let leader = scene.dashboards.iter().position(KeywayDashboard::is_leader);
         // Each dashboard reads the state once per second, the followers after up to four seconds.
         let mut reads = scene.server(&old).calls("info");
-        wait_until("all dashboards know the offset", PATIENCE, || {
+        wait_until("all dashboards know the offset", DEADLINE, || {
             // The previous request of this test counts, too.
             reads += 1;
             let new = scene.server(&old).calls("info") - reads;
@@ -286,23 +286,23 @@ fn proxies_serve_without_dashboards_and_wait_without_the_coordinator() {
     let set = |scene: &Scene| scene.proxies[0].client().text(&["SET", "key", "value"]);
     let begun = clock();
     // Longer than the session timeout: the proxy renews its lease itself.
-    wait_until("the sessions of the dashboards are over", PATIENCE, || {
+    wait_until("the sessions of the dashboards are over", DEADLINE, || {
         assert_eq!(set(&scene), "+OK\r\n");
         if begun.elapsed() > DISTURBANCE * 2 { Ok(()) } else { Err(begun.elapsed()) }
     });
-    let mut blocked = scene.proxies[0].client().with_deadline(PATIENCE);
+    let mut blocked = scene.proxies[0].client();
     blocked.send("BLPOP list 0\r\n");
-    wait_until("the client is blocked", PATIENCE, || {
+    wait_until("the client is blocked", DEADLINE, || {
         let count = scene.servers[0].info("clients", "blocked_clients");
         if count.as_deref() == Some("1") { Ok(()) } else { Err(count) }
     });
     scene.zookeeper.as_mut().expect("it has one").kill();
-    wait_until("the proxy has no lease", PATIENCE, || {
+    wait_until("the proxy has no lease", DEADLINE, || {
         let ready = AdminClient::anonymous(scene.proxies[0].admin_addr()).get("/readyz");
         if ready.text().contains("lease_missing") { Ok(()) } else { Err(ready.text()) }
     });
     // The proxy waits for a lease as long as a client does by default.
-    let mut client = scene.proxies[0].client().with_deadline(PATIENCE);
+    let mut client = scene.proxies[0].client();
     let reply = client.text(&["SET", "key", "value"]);
     assert!(reply.starts_with('-'), "the request waits, and gets an error");
     // The server has confirmed that the command has taken nothing.
@@ -353,7 +353,7 @@ fn the_dashboard_follows_redis_sentinels() {
         }
         let begun = clock();
         // The request waits for a primary that hangs, and Sentinels may need several elections.
-        times[round % 2].push(scene.wait_served(begun, PATIENCE));
+        times[round % 2].push(scene.wait_served(begun, DEADLINE));
         scene.wait_replaced(&old, begun);
         match round % 2 {
             0 => scene.server(&old).restart(),
@@ -447,7 +447,7 @@ fn a_server_in_maintenance_is_not_promoted() {
     let refused = dashboard.order(&json!({"order": "promote", "group": 1, "addr": all[1]["addr"]}));
     assert!(refused.is_err_and(|cause| cause.contains("is in maintenance")));
     let other = all[2]["addr"].as_str().expect("an address");
-    wait_until("a failover would choose the other replica", PATIENCE, || {
+    wait_until("a failover would choose the other replica", DEADLINE, || {
         let answer = dashboard.expect(&json!({"order": "drill", "group": 1})).to_string();
         if answer.contains(&format!("{other} would be")) { Ok(()) } else { Err(answer) }
     });
@@ -458,7 +458,7 @@ fn a_server_in_maintenance_is_not_promoted() {
 fn an_isolated_primary_refuses_writes() {
     let mut scene = Scene::start(2, 1, &[("KEYWAY_DASHBOARD_MIN_REPLICAS_TO_WRITE", "1")]);
     let mut primary = scene.servers[0].client();
-    wait_until("the primary needs a replica", PATIENCE, || {
+    wait_until("the primary needs a replica", DEADLINE, || {
         let value = primary.text(&["CONFIG", "GET", "min-replicas-to-write"]);
         if value.ends_with("\r\n1\r\n") { Ok(()) } else { Err(value) }
     });
@@ -466,7 +466,7 @@ fn an_isolated_primary_refuses_writes() {
     // A dashboard that reaches the primary would lower the limit.
     scene.dashboards[0].kill();
     scene.servers[1..].iter_mut().for_each(RedisServer::kill);
-    wait_until("the primary refuses writes", PATIENCE, || {
+    wait_until("the primary refuses writes", DEADLINE, || {
         let reply = primary.text(&["SET", "key", "value"]);
         if reply.starts_with("-NOREPLICAS") { Ok(()) } else { Err(reply) }
     });

@@ -2,10 +2,10 @@
 
 use integration::product::key_in;
 use integration::proxy::command;
-use integration::{RedisServer, wait_until};
+use integration::{DEADLINE, RedisServer, wait_until};
 use serde_json::json;
 
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{Scene, is_idle, sizes};
 
 #[test]
 fn added_servers_get_all_slots_and_proxies_serve() {
@@ -47,7 +47,7 @@ fn replicas_are_found_and_a_restarted_dashboard_knows_everything() {
     assert_eq!(servers[1]["addr"], scene.servers[1].addr().to_string());
     scene.dashboard.kill();
     scene.dashboard = integration::KeywayDashboard::in_directory(scene.dir.path());
-    scene.dashboard.wait_product("the product is the same", PATIENCE, |product| {
+    scene.dashboard.wait_product("the product is the same", DEADLINE, |product| {
         product["groups"][0]["slots"] == "0-1023"
             && product["proxies"].as_array().is_some_and(|proxies| proxies[0]["is_online"] == true)
     });
@@ -71,10 +71,10 @@ fn the_command_line_shows_and_changes_the_product() {
     assert_eq!(text, "group 2 receives 512 slots\nnothing was changed: add --yes to start\n");
     let (status, text) = run(&["rebalance", "--yes"]);
     assert_eq!(status, Some(0), "{text}");
-    scene.dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
+    scene.dashboard.wait_product("the slots have migrated", DEADLINE, |product| {
         is_idle(product) && sizes(product) == [512, 512]
     });
-    wait_until("the table shows the new server", PATIENCE, || {
+    wait_until("the table shows the new server", DEADLINE, || {
         let (_, text) = run(&["status"]);
         if text.contains(&second) && text.contains("512-1023") { Ok(()) } else { Err(text) }
     });

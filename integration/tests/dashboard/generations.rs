@@ -7,12 +7,12 @@ use std::process::Command;
 
 use integration::moves::{check_keys, keys, write_keys};
 use integration::ports::free_port;
-use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::joining::{admin, has_problem, servers};
-use crate::scene::{PATIENCE, is_idle, proxy_of, proxy_with, sizes};
+use crate::scene::{is_idle, proxy_of, proxy_with, sizes};
 
 const KEYS: usize = 300;
 
@@ -38,7 +38,7 @@ fn role(server: &RedisServer) -> String {
 
 /// Waits until the proxy has a migrating slot.
 fn wait_migrating(proxy: &KeywayProxy) {
-    wait_until("keys are moving", PATIENCE, || {
+    wait_until("keys are moving", DEADLINE, || {
         let slot = proxy.admin().slots()[1023].clone();
         if slot["migrate_from"].is_string() && slot["locked"].is_null() {
             Ok(())
@@ -76,7 +76,7 @@ fn an_old_directory_changes_nothing_and_takes_a_promotion_and_a_migration_from_t
     let slots = proxy.admin().slots();
 
     let dashboard = KeywayDashboard::on_port(backup.path(), port);
-    dashboard.wait_product("it is outdated and has seen all roles", PATIENCE, |product| {
+    dashboard.wait_product("it is outdated and has seen all roles", DEADLINE, |product| {
         is_outdated(product) && product["groups"][0]["servers"][1]["role"] == "master"
     });
     let promote = format!("promote {} --force", new.addr());
@@ -91,7 +91,7 @@ fn an_old_directory_changes_nothing_and_takes_a_promotion_and_a_migration_from_t
         Some(all.iter().find(|one| one["kind"] == "outdated_dashboard")?["remedy"].clone())
     });
     dashboard.expect(&remedy.expect("a remedy")["order"]);
-    dashboard.wait_product("the migration has ended", PATIENCE, |product| {
+    dashboard.wait_product("the migration has ended", DEADLINE, |product| {
         !is_outdated(product) && is_idle(product) && sizes(product) == [992, 32]
     });
     let product = dashboard.product().expect("a leader");
@@ -122,16 +122,16 @@ fn an_old_directory_does_not_catch_up_and_stays_outdated_without_the_proxy() {
     proxy.thaw();
     assert!(dashboard.order(&json!({"order": "resend"})).is_err());
     assert_eq!(proxy.admin().slots()[7]["backend_addr"], json!(two.addr()));
-    dashboard.wait_product("it is outdated", PATIENCE, is_outdated);
+    dashboard.wait_product("it is outdated", DEADLINE, is_outdated);
     let error = admin(&dashboard, dir.path(), "recover --keep-product").expect_err("a refusal");
     assert!(error.contains(&format!("slots 7 on {}", two.addr())), "{error}");
 
     proxy.kill();
     drop(dashboard);
     let dashboard = KeywayDashboard::on_port(backup.path(), port);
-    dashboard.wait_product("it is still outdated", PATIENCE, is_outdated);
+    dashboard.wait_product("it is still outdated", DEADLINE, is_outdated);
     admin(&dashboard, dir.path(), "recover").expect("recover");
-    dashboard.wait_product("it has the slots of the proxy", PATIENCE, |product| {
+    dashboard.wait_product("it has the slots of the proxy", DEADLINE, |product| {
         !is_outdated(product) && sizes(product).starts_with(&[1023, 1])
     });
 }
@@ -151,12 +151,12 @@ fn proxies_register_with_a_lost_directory_and_only_a_current_backup_is_restored_
     dashboard.add_servers(&[two.addr()]);
     run(&dashboard, "migrate --slots 992-1023 --to 2").expect("migrate");
     dashboard
-        .wait_product("slots have migrated", PATIENCE, |it| is_idle(it) && sizes(it) == [992, 32]);
+        .wait_product("slots have migrated", DEADLINE, |it| is_idle(it) && sizes(it) == [992, 32]);
     run(&dashboard, "backup new.json").expect("save");
     drop(dashboard);
 
     let dashboard = KeywayDashboard::on_port(empty.path(), port);
-    dashboard.wait_product("the proxy has registered", PATIENCE, is_outdated);
+    dashboard.wait_product("the proxy has registered", DEADLINE, is_outdated);
     let error = run(&dashboard, "restore old.json").expect_err("a refusal");
     let loss = format!("slots 992-1023 on {} (about {} keys)", two.addr(), keys(&two));
     assert!(error.contains(&loss) && error.contains("--yes"), "{error}");
@@ -176,7 +176,7 @@ fn proxies_register_with_a_lost_directory_and_only_a_current_backup_is_restored_
     check_keys(&mut proxy.client(), KEYS, 1);
 
     run(&dashboard, "restore new.json").expect("restore");
-    dashboard.wait_product("it has the product and the proxy", PATIENCE, |product| {
+    dashboard.wait_product("it has the product and the proxy", DEADLINE, |product| {
         let is_online = product["proxies"][0]["is_online"] == true;
         !is_outdated(product) && sizes(product) == [992, 32] && is_online
     });

@@ -6,10 +6,10 @@ mod drains;
 use integration::moves::{keys, write_keys};
 use integration::product::key_in;
 use integration::proxy::command;
-use integration::{RedisServer, wait_until};
+use integration::{DEADLINE, RedisServer, wait_until};
 use serde_json::{Value, json};
 
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{Scene, is_idle, sizes};
 
 /// Runs `keyway admin`, checks its exit status and a part of its output, and returns the output.
 #[track_caller]
@@ -31,7 +31,7 @@ fn refused(scene: &Scene, line: &str, risk: &str, flag: &str) {
 
 /// Waits for a problem or a warning of this kind with this text.
 pub(crate) fn wait_problem(scene: &Scene, kind: &str, text: &str) -> Value {
-    wait_until(text, PATIENCE, || {
+    wait_until(text, DEADLINE, || {
         let details = scene.dashboard.product()?.get("details").cloned().unwrap_or_default();
         let mut all = details.as_array().into_iter().flatten();
         let found = all.find(|one| one["kind"] == kind && one["text"].to_string().contains(text));
@@ -45,7 +45,7 @@ pub(crate) fn follow_remedy(scene: &Scene, problem: &Value) {
 }
 
 fn wait_sizes(scene: &Scene, expected: &[usize]) {
-    scene.dashboard.wait_product("the migrations have ended", PATIENCE, |product| {
+    scene.dashboard.wait_product("the migrations have ended", DEADLINE, |product| {
         is_idle(product) && sizes(product) == expected
     });
 }

@@ -13,11 +13,9 @@ use integration::old_dashboard::{Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::process::Process;
 use integration::proxy::program;
-use integration::{KeywayDashboard, RedisServer, ZooKeeper, wait_until};
+use integration::{DEADLINE, KeywayDashboard, RedisServer, ZooKeeper, wait_until};
 use serde_json::json;
 use tempfile::TempDir;
-
-use crate::scene::PATIENCE;
 
 /// A process of `keyway ha`.
 struct Ha {
@@ -36,7 +34,7 @@ impl Ha {
     }
 
     fn wait_logged(&self, part: &str) {
-        wait_until(&format!("it logs `{part}`"), PATIENCE, || match self.log.text() {
+        wait_until(&format!("it logs `{part}`"), DEADLINE, || match self.log.text() {
             text if text.contains(part) => Ok(()),
             text => Err(text),
         });
@@ -62,7 +60,7 @@ fn stale_fence(dashboard: &OldDashboard) -> (TcpListener, String) {
 
 /// Waits until a server replicates this primary.
 fn wait_replica(server: &RedisServer, primary: &RedisServer) {
-    wait_until("it follows the new primary", PATIENCE, || {
+    wait_until("it follows the new primary", DEADLINE, || {
         let port = server.info("replication", "master_port");
         let status = server.info("replication", "master_link_status");
         let is_linked = status.as_deref() == Some("up");
@@ -92,7 +90,7 @@ fn dead_primaries_of_codis_2_are_replaced() {
     old.kill();
     let is_new =
         |server: &&RedisServer| server.info("replication", "role").as_deref() == Some("master");
-    let new = wait_until("a replica is the primary", PATIENCE, || {
+    let new = wait_until("a replica is the primary", DEADLINE, || {
         replicas.iter().position(|server| is_new(&server)).ok_or("none is")
     });
     wait_replica(&replicas[1 - new], &replicas[new]);
@@ -159,12 +157,12 @@ fn dead_primaries_of_codis_3_are_replaced() {
     let off = [("KEYWAY_DASHBOARD_FAILOVER", "off")];
     let dashboard = KeywayDashboard::with_failover(dir.path(), None, &off);
     dashboard.add_servers(&[old.addr()]);
-    dashboard.wait_product("the replica follows", PATIENCE, |product| {
+    dashboard.wait_product("the replica follows", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
     });
     let [first, _second] = start(&["--dashboard", &dashboard.addr().to_string()]);
     old.kill();
-    dashboard.wait_product("the replica is the primary", PATIENCE, |product| {
+    dashboard.wait_product("the replica is the primary", DEADLINE, |product| {
         product["groups"][0]["servers"][0]["addr"] == replica.addr().to_string()
     });
     old.restart();

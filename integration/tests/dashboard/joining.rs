@@ -8,11 +8,11 @@ use integration::counter::CountingClient;
 use integration::moves::{check_keys, run_slots, write_keys};
 use integration::ports::free_port;
 use integration::proxy::{ProxyOptions, command};
-use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::scene::{PATIENCE, proxy_of, proxy_with, sizes};
+use crate::scene::{proxy_of, proxy_with, sizes};
 
 const NOT_YET: &str = "the dashboard has not put the proxy online yet";
 const ONLINE: &str = "the dashboard has put the proxy online";
@@ -119,7 +119,7 @@ fn an_added_proxy_brings_its_slots_and_replicas_and_returns_after_a_restart() {
     }
     // Without its saved state, the proxy has no address of the dashboard.
     let proxy = machine.options().config("state_dir = \"\"").start();
-    wait_until("it is online again", PATIENCE, || match proxy.admin().get("/readyz").status {
+    wait_until("it is online again", DEADLINE, || match proxy.admin().get("/readyz").status {
         200 => Ok(()),
         status => Err(status),
     });
@@ -141,10 +141,10 @@ fn a_replaced_proxy_brings_its_slots_and_one_with_other_slots_needs_a_confirmati
         for _ in 0..2 {
             load.wait_more(10);
             let next = joining(&machine).argument("--replace").start();
-            assert!(proxy.wait_exit(PATIENCE).success());
+            assert!(proxy.wait_exit(DEADLINE).success());
             assert!(!proxy.log().text().contains("sign"), "{}", proxy.log().text());
             proxy = next;
-            dashboard.wait_product("it has joined", PATIENCE, |product| {
+            dashboard.wait_product("it has joined", DEADLINE, |product| {
                 product["proxies"][0]["is_online"] == true && sizes(product) == [768, 256]
             });
         }
@@ -159,7 +159,7 @@ fn a_replaced_proxy_brings_its_slots_and_one_with_other_slots_needs_a_confirmati
     let old_slots = std::fs::read(other.file("slots.json")).expect("saved slots");
     let refused = joining(&other).start();
     dashboard
-        .wait_product("it is refused", PATIENCE, |product| has_problem(product, "refused_proxy"));
+        .wait_product("it is refused", DEADLINE, |product| has_problem(product, "refused_proxy"));
     let add = format!("proxies add {}", refused.admin_addr());
     let error = admin(&dashboard, dir.path(), &add).expect_err("a refusal");
     assert!(error.contains(&format!("{} (about 30 keys)", three.addr())), "{error}");
@@ -180,7 +180,7 @@ fn a_restarted_proxy_waits_for_its_dashboard_and_brings_its_slots() {
     machine.grow(&one, &two).terminate();
     let options = machine.options().argument(&format!("--dashboard=127.0.0.1:{port}"));
     let mut proxy = options.allow_log(NOT_YET).start();
-    wait_until("it has made many attempts", PATIENCE, || {
+    wait_until("it has made many attempts", DEADLINE, || {
         let attempts = proxy.log().text().matches(NOT_YET).count();
         if attempts > 10 { Ok(()) } else { Err(attempts) }
     });
@@ -213,7 +213,7 @@ fn a_proxy_signs_off_after_its_last_request_and_blocks_no_failover() {
     let mut client = leaving.client();
     assert_eq!(primary.client().text(&["CLIENT", "PAUSE", "60000", "WRITE"]), "+OK\r\n");
     client.send("SET last 1\r\n");
-    wait_until("the request is in flight", PATIENCE, || {
+    wait_until("the request is in flight", DEADLINE, || {
         let blocked = primary.info("clients", "blocked_clients");
         if blocked.as_deref() == Some("1") { Ok(()) } else { Err(blocked) }
     });
@@ -222,15 +222,15 @@ fn a_proxy_signs_off_after_its_last_request_and_blocks_no_failover() {
     assert!(dashboard.order(&sign_off).is_err());
     assert_eq!(primary.client().text(&["CLIENT", "UNPAUSE"]), "+OK\r\n");
     assert_eq!(client.read_reply(), b"+OK\r\n");
-    assert!(leaving.wait_exit(PATIENCE).success());
+    assert!(leaving.wait_exit(DEADLINE).success());
     assert_eq!(proxy_count(&dashboard), 1);
 
     replica.wait_for_writes_of(&primary);
-    dashboard.wait_product("a replica can take over", PATIENCE, |product| {
+    dashboard.wait_product("a replica can take over", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
     });
     primary.kill();
-    dashboard.wait_product("the replica has taken over", PATIENCE, |product| {
+    dashboard.wait_product("the replica has taken over", DEADLINE, |product| {
         servers(product)[0][0] == json!(replica.addr())
     });
     assert_eq!(staying.client().text(&["GET", "last"]), "$1\r\n1\r\n");

@@ -2,10 +2,10 @@
 
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::zookeeper::{Lifetime, NodeAcl};
-use integration::{KeywayDashboard, RedisServer, ZooKeeper, wait_until};
+use integration::{DEADLINE, KeywayDashboard, RedisServer, ZooKeeper, wait_until};
 use serde_json::{Value, json};
 
-use crate::scene::{PATIENCE, is_idle, proxy_of, sizes};
+use crate::scene::{is_idle, proxy_of, sizes};
 
 const SESSION: &str = "2s";
 
@@ -14,7 +14,7 @@ fn dashboard(zookeeper: &ZooKeeper) -> KeywayDashboard {
 }
 
 fn leader(dashboards: &[KeywayDashboard]) -> usize {
-    wait_until("there is a leader", PATIENCE, || {
+    wait_until("there is a leader", DEADLINE, || {
         dashboards.iter().position(KeywayDashboard::is_leader).ok_or("none leads")
     })
 }
@@ -47,7 +47,7 @@ fn every_dashboard_accepts_requests_and_a_new_leader_continues() {
             .filter(|(at, _)| *at != first)
             .map(|(_, one)| one)
             .collect();
-        others[0].wait_product("another leader has migrated the slots", PATIENCE, |product| {
+        others[0].wait_product("another leader has migrated the slots", DEADLINE, |product| {
             is_idle(product) && sizes(product) == [342, 341, 341]
         });
         workload.wait_requests(300);
@@ -65,12 +65,12 @@ fn a_suspended_leader_does_not_write_when_it_continues() {
     let other = 1 - first;
     dashboards[first].add_servers(&[server.addr()]);
     dashboards[first].freeze();
-    wait_until("the other one leads", PATIENCE, || {
+    wait_until("the other one leads", DEADLINE, || {
         if dashboards[other].is_leader() { Ok(()) } else { Err("it does not") }
     });
     dashboards[other].expect(&json!({"order": "create_group", "group": 7}));
     dashboards[first].thaw();
-    wait_until("the old leader follows", PATIENCE, || {
+    wait_until("the old leader follows", DEADLINE, || {
         // Its answers come from the new leader.
         let product = dashboards[first].product()?;
         let is_new = product["leader"] == dashboards[other].addr().to_string();
@@ -90,11 +90,11 @@ fn a_new_leader_completes_added_servers() {
     let order = json!({"order": "add_servers", "addrs": addrs}).to_string();
     client.begin("POST", "/api/keyway/orders", &[], order.as_bytes());
     let coordinator = zookeeper.client();
-    wait_until("the first transaction is stored", PATIENCE, || {
+    wait_until("the first transaction is stored", DEADLINE, || {
         coordinator.get("/codis3/codis-demo/group/group-0001").map(drop).ok_or("no group")
     });
     dashboards[first].kill();
-    dashboards[1 - first].wait_product("the groups have all slots", PATIENCE, |product| {
+    dashboards[1 - first].wait_product("the groups have all slots", DEADLINE, |product| {
         sizes(product) == [512, 512]
     });
 }
@@ -105,29 +105,29 @@ fn a_lock_with_the_own_address_is_replaced() {
     let zookeeper = ZooKeeper::start();
     let (nodes, lock) = (zookeeper.client(), "/codis3/codis-demo/topom");
     let mut dashboard = dashboard(&zookeeper);
-    dashboard.wait_product("it leads", PATIENCE, |_| true);
+    dashboard.wait_product("it leads", DEADLINE, |_| true);
     let mut model: Value = nodes.data(lock).parse().expect("the lock is JSON");
     model["pid"] = json!(1);
     let mut put_lock = |lifetime| {
         dashboard.freeze();
-        nodes.wait_gone(lock, PATIENCE);
+        nodes.wait_gone(lock, DEADLINE);
         nodes.create(lock, &model.to_string(), lifetime, NodeAcl::File);
         dashboard.thaw();
     };
     put_lock(Lifetime::Persistent);
-    wait_until("the lock is replaced", PATIENCE, || {
+    wait_until("the lock is replaced", DEADLINE, || {
         let owner: Value = nodes.get(lock).ok_or("no lock")?.data.parse().expect("it is JSON");
         if owner["pid"] == 1 { Err("it is the old one") } else { Ok(()) }
     });
 
     // The session of an earlier process has not ended yet.
     put_lock(Lifetime::Session);
-    wait_until("the dashboard has a new session", PATIENCE, || {
+    wait_until("the dashboard has a new session", DEADLINE, || {
         let count = nodes.children("/codis3/codis-demo/dashboards").len();
         if count == 1 { Ok(()) } else { Err(count) }
     });
     // The response waits for the result of the election.
     assert_eq!(dashboard.client().get("/readyz").status, 503);
     nodes.delete(lock);
-    dashboard.wait_product("it leads again", PATIENCE, |_| true);
+    dashboard.wait_product("it leads again", DEADLINE, |_| true);
 }

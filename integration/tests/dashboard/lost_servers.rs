@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use integration::workload::{ProxyEndpoint, Workload};
-use integration::{KeywayDashboard, RedisServer};
+use integration::{DEADLINE, KeywayDashboard, RedisServer};
 use serde_json::{Value, json};
 
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::Scene;
 
 /// A group with a synchronized replica: servers 0 and 1.
 #[expect(clippy::indexing_slicing, reason = "a missing server fails the test")]
@@ -15,7 +15,7 @@ fn group(proxies: usize) -> Scene {
     let replica = RedisServer::options().replica_of(&scene.servers[0]).start();
     scene.servers.push(replica);
     scene.dashboard.add_servers(&[scene.servers[0].addr()]);
-    scene.dashboard.wait_product("the replica follows", PATIENCE, |product| {
+    scene.dashboard.wait_product("the replica follows", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
     });
     scene
@@ -40,11 +40,11 @@ fn a_failed_promotion_gives_the_group_back_to_its_primary() {
     promote(&scene, 1).expect_err("the replica does not answer");
     scene.servers[1].thaw();
     scene.servers[0].restart();
-    scene.dashboard.wait_product("no promotion is open", PATIENCE, |product| {
+    scene.dashboard.wait_product("no promotion is open", DEADLINE, |product| {
         product["groups"][0]["is_promoting"] == false
             && product["groups"][0]["servers"][1]["lag"].is_u64()
     });
-    integration::wait_until("the group serves again", PATIENCE, || {
+    integration::wait_until("the group serves again", DEADLINE, || {
         match scene.proxies[0].client().text(&["SET", "key", "value"]) {
             reply if reply == "+OK\r\n" => Ok(()),
             reply => Err(reply),
@@ -66,7 +66,7 @@ fn a_primary_that_hangs_is_replaced_while_clients_use_it() {
         workload.wait_requests(300);
         scene.servers[0].thaw();
     });
-    scene.dashboard.wait_product("the old primary follows", PATIENCE, |product| {
+    scene.dashboard.wait_product("the old primary follows", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
     });
     scene.proxies.iter_mut().for_each(integration::KeywayProxy::crash);
@@ -81,7 +81,7 @@ fn a_replica_without_data_is_not_promoted() {
         "+OK\r\n"
     );
     scene.dashboard.expect(&json!({"order": "add_replica", "group": 1, "addr": new}));
-    scene.dashboard.wait_product("the server waits for the data", PATIENCE, |product| {
+    scene.dashboard.wait_product("the server waits for the data", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["role"] == "slave"
     });
     scene.servers[0].kill();
@@ -108,14 +108,14 @@ fn a_returned_server_gets_its_role_and_pauses_survive_a_restart() {
     scene.servers[0].kill();
     promote(&scene, 1).expect("the replica is promoted");
     scene.servers[0].restart();
-    scene.dashboard.wait_product("the old primary follows", PATIENCE, |product| {
+    scene.dashboard.wait_product("the old primary follows", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
             && !has_problem(product, "should be a replica")
     });
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));
     scene.dashboard.kill();
     scene.dashboard = KeywayDashboard::in_directory(scene.dir.path());
-    scene.dashboard.wait_product("migrations are still paused", PATIENCE, |product| {
+    scene.dashboard.wait_product("migrations are still paused", DEADLINE, |product| {
         product["is_paused"] == true
     });
     scene.proxies[0].crash();
@@ -133,7 +133,7 @@ fn a_new_leader_undoes_a_planned_promotion_if_it_cannot_compare_the_offsets() {
     operator.send(format!(
         "PUT /api/topom/group/promote/{xauth}/1/{addr} HTTP/1.1\r\nHost: localhost\r\n\r\n"
     ));
-    integration::wait_until("the promotion waits for the replica", PATIENCE, || {
+    integration::wait_until("the promotion waits for the replica", DEADLINE, || {
         let overview = scene.dashboard.client().get("/topom").json();
         let state = &overview["stats"]["group"]["models"][0]["promoting"]["state"];
         if state == "prepared" { Ok(()) } else { Err(state.clone()) }
@@ -142,12 +142,12 @@ fn a_new_leader_undoes_a_planned_promotion_if_it_cannot_compare_the_offsets() {
     scene.servers[0].freeze();
     scene.dashboard = KeywayDashboard::in_directory(scene.dir.path());
     let primary = scene.servers[0].addr().to_string();
-    scene.dashboard.wait_product("the old primary stays", PATIENCE, |product| {
+    scene.dashboard.wait_product("the old primary stays", DEADLINE, |product| {
         let group = &product["groups"][0];
         group["is_promoting"] == false && group["servers"][0]["addr"] == primary
     });
     scene.servers[0].thaw();
-    integration::wait_until("the last write is readable", PATIENCE, || {
+    integration::wait_until("the last write is readable", DEADLINE, || {
         let reply = scene.proxies[0].client().text(&["GET", "key"]);
         if reply == "$4\r\nlast\r\n" { Ok(()) } else { Err(reply) }
     });

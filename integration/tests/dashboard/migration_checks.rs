@@ -1,11 +1,11 @@
 //! Migrations that would lose keys, and those whose keys cannot return.
 
 use integration::moves::{check_keys, evicted, keys, limit_memory, write_keys};
-use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
 use crate::guards::{follow_remedy, run, wait_problem};
-use crate::scene::{PATIENCE, Scene, is_idle, proxy_with, sizes};
+use crate::scene::{Scene, is_idle, proxy_with, sizes};
 
 const KEYS: usize = 300;
 
@@ -22,7 +22,7 @@ fn scene_of(source: RedisServer, target: RedisServer, bytes: usize) -> Scene {
 }
 
 fn wait_sizes(scene: &Scene, expected: [usize; 2]) {
-    scene.dashboard.wait_product("the migrations have ended", PATIENCE, |product| {
+    scene.dashboard.wait_product("the migrations have ended", DEADLINE, |product| {
         is_idle(product) && sizes(product) == expected
     });
 }
@@ -31,13 +31,13 @@ fn wait_sizes(scene: &Scene, expected: [usize; 2]) {
 fn start_slowly(scene: &Scene) {
     run(scene, "migrations limit --keys-per-second 1", 0, "done");
     run(scene, "migrate --slots 0-1023 --to 2", 0, "queued");
-    scene.dashboard.wait_product("some keys have moved", PATIENCE, |product| {
+    scene.dashboard.wait_product("some keys have moved", DEADLINE, |product| {
         product.pointer("/migrations/0/keys").and_then(Value::as_u64) > Some(0)
     });
 }
 
 fn wait_event(scene: &Scene, text: &str) {
-    scene.dashboard.wait_product(text, PATIENCE, |product| product.to_string().contains(text));
+    scene.dashboard.wait_product(text, DEADLINE, |product| product.to_string().contains(text));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_rollback_that_can_never_end_is_finished_on_the_target() {
     start_slowly(&scene);
     check_keys(&mut scene.proxies[0].client(), KEYS, 5);
     run(&scene, "migrations cancel 0-1023", 0, "done");
-    wait_until("some keys have returned", PATIENCE, || match keys(&scene.servers[0]) {
+    wait_until("some keys have returned", DEADLINE, || match keys(&scene.servers[0]) {
         0..=1 => Err("at most a trial key"),
         _ => Ok(()),
     });

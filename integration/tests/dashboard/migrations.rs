@@ -1,12 +1,12 @@
 //! Slots migrate between groups while clients read and write.
 
 use integration::workload::{ProxyEndpoint, Workload};
-use integration::{KeywayDashboard, KeywayProxy, RedisServer};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::guards::{follow_remedy, wait_problem};
-use crate::scene::{PATIENCE, Scene, is_idle, proxy_with, sizes};
+use crate::scene::{Scene, is_idle, proxy_with, sizes};
 
 const CLIENTS: usize = 4;
 
@@ -21,7 +21,7 @@ fn a_rebalance_loses_no_write() {
         scene.dashboard.expect(
             &json!({"order": "rebalance", "is_confirmed": true, "allow": {"scripts": true}}),
         );
-        scene.dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
+        scene.dashboard.wait_product("the slots have migrated", DEADLINE, |product| {
             is_idle(product) && sizes(product) == [342, 341, 341]
         });
         workload.wait_requests(500);
@@ -43,7 +43,7 @@ fn the_keys_of_a_cancelled_migration_return() {
     );
     let some = json!({"order": "migrate_some", "source": 1, "target": 2, "count": 1024});
     scene.dashboard.expect(&some);
-    scene.dashboard.wait_product("some keys have moved", PATIENCE, |product| {
+    scene.dashboard.wait_product("some keys have moved", DEADLINE, |product| {
         product["migrations"][0]["keys"].as_u64() > Some(0)
     });
     let all: Vec<u16> = (0..1024).collect();
@@ -51,7 +51,7 @@ fn the_keys_of_a_cancelled_migration_return() {
     scene
         .dashboard
         .expect(&json!({"order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0}));
-    scene.dashboard.wait_product("all slots are at home", PATIENCE, |product| {
+    scene.dashboard.wait_product("all slots are at home", DEADLINE, |product| {
         is_idle(product) && sizes(product) == [1024, 0]
     });
     assert_eq!(scene.servers[0].client().text(&["DBSIZE"]), ":2000\r\n");
@@ -71,11 +71,11 @@ fn a_new_limit_applies_to_running_migrations() {
     scene.dashboard.expect(&limit(10));
     let some = json!({"order": "migrate_some", "source": 1, "target": 2, "count": 1024});
     scene.dashboard.expect(&some);
-    scene.dashboard.wait_product("some keys have moved", PATIENCE, |product| {
+    scene.dashboard.wait_product("some keys have moved", DEADLINE, |product| {
         product["migrations"][0]["keys"].as_u64() > Some(0)
     });
     scene.dashboard.expect(&limit(0));
-    scene.dashboard.wait_product("all slots have migrated", PATIENCE, |product| {
+    scene.dashboard.wait_product("all slots have migrated", DEADLINE, |product| {
         is_idle(product) && sizes(product) == [0, 1024]
     });
     assert_eq!(scene.servers[1].client().text(&["DBSIZE"]), ":2000\r\n");
@@ -108,7 +108,7 @@ fn a_proxy_with_another_password_than_the_dashboard_moves_large_keys() {
     let limit = json!({"order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 1});
     dashboard.expect(&limit);
     dashboard.expect(&json!({"order": "migrate", "slots": [[routing::slot_of(b"t").number(), 2]]}));
-    dashboard.wait_product("the first key has moved", PATIENCE, |product| {
+    dashboard.wait_product("the first key has moved", DEADLINE, |product| {
         product.pointer("/migrations/0/keys") == Some(&json!(1))
     });
     let mut direct = target.client();
@@ -131,7 +131,7 @@ fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
     scene.servers[1].client().command(&["SET", "{t}outdated", "1"]);
     let slot = routing::slot_of(b"t").number();
     scene.dashboard.expect(&json!({"order": "migrate", "slots": [[slot, 2]]}));
-    scene.dashboard.wait_product("the migration names the key", PATIENCE, |product| {
+    scene.dashboard.wait_product("the migration names the key", DEADLINE, |product| {
         let error = product["migrations"][0]["error"].as_str().unwrap_or_default();
         error.contains("`{t}outdated` was not found")
             && !product.to_string().contains("delete-stray")
@@ -139,11 +139,11 @@ fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
     // The deletion is advised when the source has the key, too.
     client.command(&["SET", "{t}outdated", "1"]);
     let advice = format!("--dashboard {} migrations delete-stray {slot}`", scene.dashboard.addr());
-    scene.dashboard.wait_product("the migration names the command", PATIENCE, |product| {
+    scene.dashboard.wait_product("the migration names the command", DEADLINE, |product| {
         product["migrations"][0]["error"].as_str().is_some_and(|error| error.contains(&advice))
     });
     follow_remedy(&scene, &wait_problem(&scene, "stray_keys", "has all of them"));
-    scene.dashboard.wait_product("the slot has migrated", PATIENCE, |product| {
+    scene.dashboard.wait_product("the slot has migrated", DEADLINE, |product| {
         is_idle(product) && sizes(product) == [1023, 1]
     });
     assert_eq!(client.text(&["EXISTS", "{t}outdated"]), ":1\r\n");

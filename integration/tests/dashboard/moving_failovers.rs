@@ -3,9 +3,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use std::time::Duration;
-
-use integration::{KeywayDashboard, KeywayProxy, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -17,8 +15,6 @@ const KEYS: usize = 4000;
 
 /// The migration takes some seconds longer than the failover.
 const KEYS_PER_SECOND: u64 = 150;
-
-const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Slots migrate slowly from group 1 to group 2, which has none yet.
 struct Migrating {
@@ -53,7 +49,7 @@ impl Migrating {
             "order": "limit_migrations", "keys_per_second": keys_per_second, "bytes_per_second": 0
         }));
         dashboard.expect(&json!({"order": "migrate_some", "source": 1, "target": 2, "count": 500}));
-        dashboard.wait_product("keys migrate", PATIENCE, |product| {
+        dashboard.wait_product("keys migrate", DEADLINE, |product| {
             product["migrations"][0]["keys"]
                 .as_u64()
                 .is_some_and(|keys| keys > keys_per_second * 2 / 3)
@@ -64,7 +60,7 @@ impl Migrating {
 
     fn wait_replaced(&self, group: usize) {
         let expected = Value::from(self.replicas[group].addr().to_string());
-        self.dashboard.wait_product("the replica is the primary", PATIENCE, |product| {
+        self.dashboard.wait_product("the replica is the primary", DEADLINE, |product| {
             product["groups"][group]["servers"][0]["addr"] == expected
                 && product["failovers"].as_array().is_some_and(|all| all.len() == 1)
         });
@@ -74,7 +70,7 @@ impl Migrating {
         self.dashboard.expect(&json!({
             "order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0
         }));
-        self.dashboard.wait_product("the slots have migrated", PATIENCE, |product| {
+        self.dashboard.wait_product("the slots have migrated", DEADLINE, |product| {
             is_idle(product) && sizes(product) == [524, 500]
         });
     }
@@ -135,7 +131,7 @@ fn a_dead_target_is_replaced_during_a_migration() {
 fn a_migration_waits_for_a_dead_replica_until_it_is_removed() {
     let mut scene = Migrating::start(KEYS_PER_SECOND);
     scene.replicas[1].kill();
-    scene.dashboard.wait_product("the migration waits", PATIENCE, |product| {
+    scene.dashboard.wait_product("the migration waits", DEADLINE, |product| {
         product["migrations"][0]["error"].as_str().is_some_and(|text| text.contains("start one"))
     });
     let addr = scene.replicas[1].addr().to_string();
@@ -149,7 +145,7 @@ fn a_replica_outside_the_product_confirms_no_keys() {
     let backup = RedisServer::options().replica_of(&scene.primaries[1]).start();
     backup.wait_for_writes_of(&scene.primaries[1]);
     scene.replicas[1].client().command(&["CLIENT", "PAUSE", "60000", "WRITE"]);
-    scene.dashboard.wait_product("the migration waits", PATIENCE, |product| {
+    scene.dashboard.wait_product("the migration waits", DEADLINE, |product| {
         product["migrations"][0]["error"]
             .as_str()
             .is_some_and(|text| text.contains("has caught up"))
@@ -177,7 +173,7 @@ fn a_replaced_source_cannot_restore_deleted_keys() {
     scene.finish();
     scene.expect_all("DEL", ":1\r\n");
     scene.primaries[0].thaw();
-    wait_until("the target has refused keys of the old source", PATIENCE, || {
+    wait_until("the target has refused keys of the old source", DEADLINE, || {
         let refused = scene.primaries[1].client().text(&["ACL", "LOG"]);
         if refused.contains(&scene.source_user()) { Ok(()) } else { Err(refused) }
     });
@@ -201,12 +197,12 @@ fn source_and_target_that_hang_together_are_replaced_at_the_first_attempt() {
     // The migration has to continue without a user on the new target.
     scene.replicas[1].client().command(&["ACL", "SETUSER", "default", "-acl"]);
     scene.primaries.iter_mut().for_each(RedisServer::freeze);
-    scene.dashboard.wait_product("both are replaced", PATIENCE, |product| {
+    scene.dashboard.wait_product("both are replaced", DEADLINE, |product| {
         assert!(!product["events"].to_string().contains("may still send keys"), "{product}");
         product["failovers"].as_array().is_some_and(|all| all.len() == 2)
     });
     scene.primaries[1].thaw();
-    wait_until("the old target has no user that can write", PATIENCE, || {
+    wait_until("the old target has no user that can write", DEADLINE, || {
         let users = scene.primaries[1].client().try_command(&["ACL", "LIST"]).unwrap_or_default();
         let users = String::from_utf8_lossy(&users).into_owned();
         if users.contains("default") && !users.contains("+restore") { Ok(()) } else { Err(users) }
@@ -229,14 +225,14 @@ fn a_primary_that_dies_during_a_cancelled_migration_can_be_replaced_by_force() {
         .flat_map(numbers)
         .collect();
     dashboard.expect(&json!({"order": "cancel_migrations", "slots": slots}));
-    dashboard.wait_product("the keys return", PATIENCE, |product| {
+    dashboard.wait_product("the keys return", DEADLINE, |product| {
         product["migrations"][0]["source"] == 2
     });
     wait_confirmed(&scene.primaries[1], 1);
     scene.primaries[1].kill();
     let promote =
         json!({"order": "promote", "group": 2, "addr": scene.replicas[1].addr().to_string()});
-    dashboard.wait_product("a problem names the promotion", PATIENCE, |product| {
+    dashboard.wait_product("a problem names the promotion", DEADLINE, |product| {
         let mut details = product["details"].as_array().into_iter().flatten();
         details.any(|problem| problem["remedy"]["order"] == promote)
     });
@@ -245,7 +241,7 @@ fn a_primary_that_dies_during_a_cancelled_migration_can_be_replaced_by_force() {
     dashboard.confirm(&promote).expect("the replica is promoted");
     dashboard
         .expect(&json!({"order": "limit_migrations", "keys_per_second": 0, "bytes_per_second": 0}));
-    dashboard.wait_product("the keys have returned", PATIENCE, is_idle);
+    dashboard.wait_product("the keys have returned", DEADLINE, is_idle);
     scene.expect_all("GET", "$5\r\nvalue\r\n");
 }
 
@@ -268,7 +264,7 @@ fn old_keys_that_die_with_a_target_are_reported() {
     }
     scene.primaries[1].kill();
     scene.wait_replaced(1);
-    scene.dashboard.wait_product("an event names the slots", PATIENCE, |product| {
+    scene.dashboard.wait_product("an event names the slots", DEADLINE, |product| {
         let events = product["events"].as_array().into_iter().flatten();
         let mut texts = events.filter_map(|event| event["action"].as_str());
         product["failovers"][0]["is_loss_unknown"] == true

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use integration::ports::free_port;
 use integration::{
-    AdminClient, Deadline, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper, wait_until,
+    AdminClient, DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper,
+    wait_until,
 };
 use tempfile::TempDir;
 
-use crate::scene::{PATIENCE, proxy_with};
+use crate::scene::proxy_with;
 
 /// ZooKeeper chooses a longer session than the requested one.
 const SESSION: &str = "2s";
@@ -36,7 +37,7 @@ fn proxies_serve_without_the_coordinator_while_they_reach_most_dashboards() {
     let options = options.allow_log(GRANTED).allow_log("the proxy has no lease");
     let mut old = proxy_with(&dashboards[0], options.clone());
     let nodes = zookeeper.client();
-    wait_until("the proxy has confirmed all dashboards", PATIENCE, || {
+    wait_until("the proxy has confirmed all dashboards", DEADLINE, || {
         let stored = nodes.get("/codis3/codis-demo/leased").ok_or(String::new())?.data;
         let has = |dashboard: &KeywayDashboard| stored.contains(&dashboard.addr().to_string());
         let is_confirmed = stored.matches(&format!(r#""grant_ms":{CHOSEN_MS}"#)).count() == 1;
@@ -50,8 +51,8 @@ fn proxies_serve_without_the_coordinator_while_they_reach_most_dashboards() {
     dashboards[2].kill();
     let (mut client, mut count) = (old.client(), 0);
     let mut serve = || {
-        let begun = Deadline::after(PATIENCE);
-        wait_until("the outage has lasted", PATIENCE, || {
+        let begun = Deadline::after(DEADLINE);
+        wait_until("the outage has lasted", DEADLINE, || {
             count += 1;
             assert_eq!(client.text(&["INCR", "count"]), format!(":{count}\r\n"));
             if begun.elapsed() > OUTAGE { Ok(()) } else { Err(count) }
@@ -62,18 +63,18 @@ fn proxies_serve_without_the_coordinator_while_they_reach_most_dashboards() {
     let dashboard = dashboards[0].addr().to_string();
     let proxy = options.argument("--replace").argument("--dashboard").argument(&dashboard);
     let proxy = proxy.start();
-    assert!(old.wait_exit(PATIENCE).success());
+    assert!(old.wait_exit(DEADLINE).success());
     serve();
     assert!(!readiness(&proxy).contains("lease_missing"));
 
     // One of three dashboards could be isolated together with the proxy.
     dashboards[1].kill();
-    wait_until("the proxy has no lease", PATIENCE, || match readiness(&proxy) {
+    wait_until("the proxy has no lease", DEADLINE, || match readiness(&proxy) {
         text if text.contains("lease_missing") => Ok(()),
         text => Err(text),
     });
     zookeeper.restart();
-    wait_until("the proxy has a lease again", PATIENCE, || match readiness(&proxy) {
+    wait_until("the proxy has a lease again", DEADLINE, || match readiness(&proxy) {
         text if text.contains("lease_missing") => Err(text),
         _ => Ok(()),
     });

@@ -11,7 +11,7 @@ use integration::workload::{ProxyEndpoint, Workload};
 use integration::{Browser, DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::json;
 
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{Scene, is_idle, sizes};
 
 /// Enough keys for a visible migration with [`SLOW_RATE`].
 const KEYS: usize = 3000;
@@ -111,7 +111,7 @@ fn the_page_controls_a_rebalance_while_clients_write() {
     scene
         .dashboard
         .expect(&json!({"order": "migrate_some", "source": 3, "target": 1, "count": 300}));
-    scene.dashboard.wait_product("group 3 has fewer slots", PATIENCE, |product| {
+    scene.dashboard.wait_product("group 3 has fewer slots", DEADLINE, |product| {
         is_idle(product) && sizes(product) == [642, 341, 41]
     });
     let mut client = scene.proxies[0].client();
@@ -124,7 +124,7 @@ fn the_page_controls_a_rebalance_while_clients_write() {
     let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c", "d"], 5);
     let (mut report, ()) = workload.run_while(2, || {
-        wait_until("the clients have run a script", PATIENCE, || {
+        wait_until("the clients have run a script", DEADLINE, || {
             let listed = scene.proxies[0].client().text(&["PROXY", "READINESS"]);
             if listed.contains("eval") { Ok(()) } else { Err(listed) }
         });
@@ -159,7 +159,7 @@ fn the_page_controls_a_rebalance_while_clients_write() {
         confirm(&mut browser);
         browser.click("[data-action=limit]");
         confirm(&mut browser);
-        scene.dashboard.wait_product("all other slots have migrated", PATIENCE, |product| {
+        scene.dashboard.wait_product("all other slots have migrated", DEADLINE, |product| {
             is_idle(product) && sizes(product)[2] > 41
         });
         assert!(sizes(&scene.dashboard.product().expect("there is a leader"))[2] < 341);
@@ -185,7 +185,7 @@ fn slots_migrate_by_the_dialog_and_by_drag_and_drop() {
         &has_text("#dialog-effect", "group 1 has 412 slots and group 2 has 612"),
     );
     confirm(&mut browser);
-    scene.dashboard.wait_product("they have migrated", PATIENCE, |product| {
+    scene.dashboard.wait_product("they have migrated", DEADLINE, |product| {
         is_idle(product) && sizes(product) == [412, 612]
     });
     browser.wait_for("the page shows it", &has_text(".group[data-group=\"2\"]", "612 slots"));
@@ -198,7 +198,7 @@ fn slots_migrate_by_the_dialog_and_by_drag_and_drop() {
     browser
         .wait_for("half of the difference", &has_text("#dialog-effect", "group 2 has 512 slots"));
     confirm(&mut browser);
-    scene.dashboard.wait_product("they have returned", PATIENCE, |product| {
+    scene.dashboard.wait_product("they have returned", DEADLINE, |product| {
         is_idle(product) && sizes(product) == [512, 512]
     });
     expect_no_errors(&mut browser);

@@ -1,11 +1,11 @@
 //! What the page shows in unusual states and on other screens, and how it is used with the keyboard.
 
 use integration::browser::{ENTER, ESCAPE, TAB};
-use integration::{Browser, KeywayProxy, wait_until};
+use integration::{Browser, DEADLINE, KeywayProxy, wait_until};
 use serde_json::{Value, json};
 
 use crate::page::{IS_CLOSED, IS_SERVING, has_text, open, pictures};
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::Scene;
 
 /// The maximum number of elements before a button.
 const TABS_MAX: usize = 30;
@@ -178,7 +178,7 @@ fn the_slot_map_shows_the_load_of_all_proxies() {
     );
     // `foo` is in slot 289.
     let mut clients: Vec<_> = scene.proxies.iter().map(KeywayProxy::client).collect();
-    wait_until("the busiest slot is listed", PATIENCE, || {
+    wait_until("the busiest slot is listed", DEADLINE, || {
         clients.iter_mut().for_each(|client| {
             (0..100).for_each(|_| drop(client.text(&["GET", "foo"])));
         });
@@ -197,7 +197,7 @@ fn the_metrics_page_describes_the_product() {
         "keyway_product_server_up{{group=\"1\",server=\"{}\",role=\"primary\"}} 1",
         scene.servers[0].addr()
     );
-    wait_until("the server is up", PATIENCE, || {
+    wait_until("the server is up", DEADLINE, || {
         let text = scene.dashboard.client().get("/metrics").text();
         if text.lines().any(|known| known == line) { Ok(()) } else { Err(text) }
     });

@@ -1,12 +1,12 @@
 //! Placement rules with a dashboard.
 
 use integration::moves::keys;
-use integration::{Browser, KeywayDashboard, KeywayProxy, RedisServer};
+use integration::{Browser, DEADLINE, KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::command_line::{check_refused, printed};
-use crate::scene::{PATIENCE, Scene, proxy_of};
+use crate::scene::{Scene, proxy_of};
 
 fn rules(dashboard: &KeywayDashboard) -> Value {
     dashboard.product().expect("a leader").pointer("/placement/rules").cloned().unwrap_or_default()
@@ -52,12 +52,12 @@ fn the_rules_for_all_proxies_are_offered_stored_and_restored() {
     let dir = TempDir::new().expect("make a folder");
     scene.dashboard = KeywayDashboard::in_directory(dir.path());
     printed(&scene, &admin(&scene, "restore with.json"));
-    scene.dashboard.wait_product("it has the rules", PATIENCE, |it| {
+    scene.dashboard.wait_product("it has the rules", DEADLINE, |it| {
         it["placement"]["rules"] == json!(["rq:*"])
     });
     scene.dashboard.kill();
     scene.dashboard = KeywayDashboard::in_directory(dir.path());
-    scene.dashboard.wait_product("it has read them", PATIENCE, |it| {
+    scene.dashboard.wait_product("it has read them", DEADLINE, |it| {
         it["placement"]["rules"] == json!(["rq:*"])
     });
     work(&proxy_of(&scene.dashboard));

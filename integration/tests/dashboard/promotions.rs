@@ -1,10 +1,11 @@
 //! A replica becomes the primary while clients write.
 
+use integration::DEADLINE;
 use integration::RedisServer;
 use integration::workload::{ProxyEndpoint, Workload};
 use serde_json::json;
 
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::Scene;
 
 #[test]
 fn a_promotion_loses_no_write() {
@@ -20,7 +21,7 @@ fn a_promotion_loses_no_write() {
             workload.wait_requests(300);
             let promote = json!({"order": "promote", "group": 1, "addr": addr.to_string()});
             scene.dashboard.expect(&promote);
-            scene.dashboard.wait_product("the old primary follows", PATIENCE, |product| {
+            scene.dashboard.wait_product("the old primary follows", DEADLINE, |product| {
                 let servers = &product["groups"][0]["servers"];
                 servers[0]["addr"] == addr.to_string()
                     && servers[0]["role"] == "master"

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use integration::redis_server::RedisOptions;
 use integration::wait::let_pass;
-use integration::{FakeServer, KeywayDashboard, RedisServer};
+use integration::{DEADLINE, FakeServer, KeywayDashboard, RedisServer};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::failover::wait_confirmed;
 use crate::scene::cases::{self, Case, HASTY, wait_connected};
 use crate::scene::group::Group;
-use crate::scene::{PATIENCE, proxy_of};
+use crate::scene::proxy_of;
 
 /// Several observations of the dashboard.
 const OBSERVATIONS: Duration = Duration::from_secs(4);
@@ -116,7 +116,7 @@ fn a_promotion_keeps_the_credentials_for_replication() {
     let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[password]);
     dashboard.add_servers(&[servers[0].addr()]);
     let wait_followed = |primary: usize| {
-        dashboard.wait_product("both replicas follow", PATIENCE, |product| {
+        dashboard.wait_product("both replicas follow", DEADLINE, |product| {
             let members = &product["groups"][0]["servers"];
             members[0]["addr"] == servers[primary].addr().to_string()
                 && members[1]["lag"].is_u64()
@@ -160,11 +160,11 @@ fn the_primary_of_group_260_is_replaced() {
     // In one order, so that the last group gets slots, too.
     let addrs: Vec<_> = fakes.iter().map(FakeServer::addr).chain([primary.addr()]).collect();
     dashboard.add_servers(&addrs);
-    dashboard.wait_product("the replica follows", PATIENCE, |product| {
+    dashboard.wait_product("the replica follows", DEADLINE, |product| {
         product["groups"][259]["servers"][1]["lag"].is_u64()
     });
     primary.kill();
-    integration::wait_until("the replica is the primary", PATIENCE, || {
+    integration::wait_until("the replica is the primary", DEADLINE, || {
         let role = replica.info("replication", "role");
         if role.as_deref() == Some("master") { Ok(()) } else { Err(role) }
     });

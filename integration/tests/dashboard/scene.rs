@@ -5,15 +5,10 @@ pub(crate) mod group;
 mod watch;
 pub(crate) mod writer;
 
-use std::time::Duration;
-
 use integration::proxy::ProxyOptions;
 use integration::{KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::Value;
 use tempfile::TempDir;
-
-/// The time for migrations and new leaders on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 
 /// See the module.
 pub(crate) struct Scene {

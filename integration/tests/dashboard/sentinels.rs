@@ -4,13 +4,13 @@
 
 use std::net::SocketAddr;
 
-use integration::{KeywayDashboard, KeywayProxy, RedisServer, Sentinel, wait_until};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, Sentinel, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::codis_api::xauth;
 use crate::page::{IS_CLOSED, has_text, open};
-use crate::scene::{PATIENCE, proxy_with};
+use crate::scene::proxy_with;
 
 const SETTINGS: [(&str, &str); 2] = [
     ("KEYWAY_DASHBOARD_SENTINEL_DOWN_AFTER", "500ms"),
@@ -71,16 +71,16 @@ impl Scene {
         let addr = expected.to_string();
         let is_primary =
             |product: &Value| product["groups"][0]["servers"][0]["addr"] == addr.as_str();
-        self.dashboard.wait_product("the dashboard has the new primary", PATIENCE, is_primary);
+        self.dashboard.wait_product("the dashboard has the new primary", DEADLINE, is_primary);
         for sentinel in &self.sentinels {
-            wait_until("the Sentinel has the new primary", PATIENCE, || {
+            wait_until("the Sentinel has the new primary", DEADLINE, || {
                 match monitored(sentinel, NAMES[0]) {
                     Some(port) if port == expected.port() => Ok(()),
                     other => Err(other),
                 }
             });
         }
-        wait_until("clients can write", PATIENCE, || {
+        wait_until("clients can write", DEADLINE, || {
             // Slot 0 belongs to group 1.
             match self.proxy.client().text(&["SET", "{}", "1"]) {
                 reply if reply == "+OK\r\n" => Ok(()),
@@ -90,7 +90,7 @@ impl Scene {
     }
 
     fn wait_role(&self, server: usize, expected: &str) {
-        wait_until("the server has its role", PATIENCE, || {
+        wait_until("the server has its role", DEADLINE, || {
             match self.servers[server].info("replication", "role") {
                 Some(role) if role == expected => Ok(()),
                 role => Err(role),
@@ -123,12 +123,12 @@ fn the_sentinels_monitor_all_groups_and_replace_a_primary() {
     assert_eq!(product["failovers"], json!([]), "the Sentinels have replaced the primary");
 
     // Back again, by the dashboard. The Sentinels do not undo it.
-    wait_until("the old primary is promoted", PATIENCE, || {
+    wait_until("the old primary is promoted", DEADLINE, || {
         scene.dashboard.order(&json!({"order": "promote", "group": 1, "addr": old.to_string()}))
     });
     scene.wait_primary(old);
     scene.wait_role(1, "slave");
-    scene.dashboard.wait_product("no problems are left", PATIENCE, |product| {
+    scene.dashboard.wait_product("no problems are left", DEADLINE, |product| {
         product["problems"] == json!([]) && product["sentinels"][2]["groups"] == 2
     });
 }
@@ -144,7 +144,7 @@ fn the_sentinels_are_managed_like_in_codis() {
     client.put(&format!("/api/topom/sentinels/resync-all/{x}")).expect_ok();
     let primaries =
         json!({"1": scene.servers[0].addr().to_string(), "2": scene.servers[2].addr().to_string()});
-    let stats = wait_until("all Sentinels have answered", PATIENCE, || {
+    let stats = wait_until("all Sentinels have answered", DEADLINE, || {
         let stats = client.get(&format!("/api/topom/stats/{x}")).json()["sentinels"].clone();
         // The answers of the others are enough for the list of primaries.
         let first = &stats["stats"][&addrs[0]];
@@ -174,7 +174,7 @@ fn the_sentinels_are_managed_like_in_codis() {
     client.put(&format!("/api/topom/sentinels/del/{x}/{}/1", addrs[2])).expect_ok();
     client.put(&format!("/api/topom/sentinels/del/{x}/{}/0", addrs[0])).expect_ok();
     assert_eq!(scene.sentinels[0].client().text(&["SENTINEL", "MASTERS"]), "*0\r\n");
-    wait_until("the proxy has the new list", PATIENCE, || {
+    wait_until("the proxy has the new list", DEADLINE, || {
         let servers = scene.proxy.admin().stats()["sentinels"]["servers"].clone();
         if servers == json!([addrs[1]]) { Ok(()) } else { Err(servers) }
     });
@@ -195,7 +195,7 @@ fn the_sentinels_follow_changes_of_the_groups() {
     let new = RedisServer::start();
     scene.dashboard.add_servers(&[new.addr()]);
     for sentinel in &scene.sentinels {
-        wait_until("the Sentinel monitors the current groups", PATIENCE, || {
+        wait_until("the Sentinel monitors the current groups", DEADLINE, || {
             let names = [NAMES[0], NAMES[1], "codis-demo-3", "codis-demo-7"];
             let ports = names.map(|name| monitored(sentinel, name));
             let addrs = [scene.servers[0].addr(), scene.servers[2].addr(), new.addr()];

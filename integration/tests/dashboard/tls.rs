@@ -6,10 +6,12 @@ use std::process::Command;
 
 use integration::ports::free_port;
 use integration::proxy::command;
-use integration::{Authority, KeywayDashboard, KeywayProxy, PemFiles, RedisServer, wait_until};
+use integration::{
+    Authority, DEADLINE, KeywayDashboard, KeywayProxy, PemFiles, RedisServer, wait_until,
+};
 use serde_json::Value;
 
-use crate::scene::{PATIENCE, is_idle, proxy_with, sizes};
+use crate::scene::{is_idle, proxy_with, sizes};
 
 const KEYS: usize = 300;
 
@@ -49,7 +51,7 @@ impl Scene {
 
     fn wait_product(&self, what: &str, is_reached: impl Fn(&Value) -> bool) {
         let url = format!("https://{}/api/keyway/product", self.dashboard.addr());
-        wait_until(what, PATIENCE, || {
+        wait_until(what, DEADLINE, || {
             let text = curl(&url, &self.own.flags())?;
             if is_reached(&serde_json::from_str(&text).expect("JSON")) { Ok(()) } else { Err(text) }
         });
@@ -101,7 +103,7 @@ fn grow_and_fail(method: &str, scheme: &str) {
     let keys = (0..KEYS).map(|number| format!("key:{number}"));
     let request: Vec<String> = ["MGET".to_owned()].into_iter().chain(keys).collect();
     for proxy in &proxies {
-        wait_until("all keys are served", PATIENCE, || {
+        wait_until("all keys are served", DEADLINE, || {
             let reply = proxy.tls_client(&scene.own).text(&request);
             if reply.ends_with(&"$1\r\n3\r\n".repeat(KEYS)) { Ok(()) } else { Err(reply) }
         });

@@ -7,9 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use integration::moves::{
-    KeptProxy, MOVE_DEADLINE, keys, order, report, run_slots, to, wait_moved, wait_state,
-};
+use integration::moves::{KeptProxy, keys, order, report, run_slots, to, wait_moved, wait_state};
 use integration::random::Random;
 use integration::raw_client::RawClient;
 use integration::wait::{DEADLINE, Deadline, wait_until};
@@ -131,7 +129,7 @@ fn migrations_in_a_cycle_of_three_servers_alternate() {
                 (admin, id)
             });
         let mut ordered: Vec<_> = ordered.collect();
-        wait_until("all moves are done", MOVE_DEADLINE, || {
+        wait_until("all moves are done", DEADLINE, || {
             let slots = ordered[0].0.slots();
             let sources = slots.as_array().unwrap().iter().filter_map(|slot| {
                 slot.get("migrate_from").filter(|_| slot.get("locked").is_none())?.as_str()
@@ -220,7 +218,7 @@ fn cancelling_a_migration_rolls_back_unfinished_slots() {
     let before = admin.slots();
     let how = json!({"max_key_bytes": 1 << 20, "slots_at_once": 64, "keys_per_second": 1000});
     let id = order(&mut admin, &to(&servers[1], "0-127", &[], how));
-    wait_until("a slot is left and the next batch moves", MOVE_DEADLINE, || {
+    wait_until("a slot is left and the next batch moves", DEADLINE, || {
         let report = report(&mut admin, id);
         let phases: Vec<&str> = report["batches"]
             .as_array()

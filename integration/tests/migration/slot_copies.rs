@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use integration::moves::{KeptProxy, MOVE_DEADLINE, keys, order, report, to, wait_state};
+use integration::moves::{KeptProxy, keys, order, report, to, wait_state};
 use integration::proxy::ProxyOptions;
 use integration::random::Random;
 use integration::raw_client::encode;
@@ -60,7 +60,7 @@ impl Copying {
         mut work: impl FnMut(),
     ) -> Value {
         let mut admin = self.admin();
-        wait_until("the move has reached a state", MOVE_DEADLINE, || {
+        wait_until("the move has reached a state", DEADLINE, || {
             work();
             let report = report(&mut admin, id);
             if is_reached(&report) { Ok(report) } else { Err(report.to_string()) }

@@ -272,7 +272,7 @@ fn keys_move_one_by_one_if_the_source_cannot_make_a_snapshot() {
     let id = scene.order(&target, "0-1023", json!({"keys_per_second": 20}));
     scene.work_until(id, has_copied, || ());
     run(&mut source.client(), ["ACL SETUSER default -sync", "CLIENT KILL TYPE replica"]);
-    wait_until("the move has ended", DEADLINE * 3, || {
+    wait_until("the move has ended", DEADLINE, || {
         let report = report(&mut scene.admin(), id);
         if is_done(&report) && report["warning"].is_string() {
             Ok(())

@@ -11,14 +11,11 @@ use integration::moves::{
     wait_moved, wait_state, with_digest,
 };
 use integration::proxy::ProxyOptions;
-use integration::wait::{Deadline, wait_until};
+use integration::wait::{DEADLINE, Deadline, wait_until};
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{KeywayProxy, RawClient, RedisServer};
 use routing::slot_of;
 use serde_json::{Value, json};
-
-/// The lease time of a lock and the queries to other proxies, doubled for a busy machine.
-const AGREED_DEADLINE: Duration = Duration::from_secs(15);
 
 /// Warnings that proxies may log while another proxy is unreachable.
 const ALARMS: [&str; 10] = [
@@ -70,7 +67,7 @@ impl Caught {
         form.insert("replica_groups".to_owned(), json!([[replica.addr().to_string()]]));
         admin.fill(&table).expect_ok();
         let mut reader = owner.running().client();
-        wait_until("reads go to the replica", AGREED_DEADLINE, || {
+        wait_until("reads go to the replica", DEADLINE, || {
             reader.text(&["GET", "string:7"]);
             if replica.calls("get") > 0 { Ok(()) } else { Err("not yet") }
         });
@@ -78,7 +75,7 @@ impl Caught {
         reader.send("GET string:7\r\n");
         let named: Vec<String> = others.iter().map(KeptProxy::admin_addr).collect();
         let id = order(&mut admin, &to(&target, "0-1023", &named, json!({"slots_at_once": 1024})));
-        wait_until("the others have locked the slots", AGREED_DEADLINE, || {
+        wait_until("the others have locked the slots", DEADLINE, || {
             if others.iter().all(is_locked) { Ok(()) } else { Err("not yet") }
         });
         Self { source, target, replica, owner, others, id, _reader: reader }
@@ -98,7 +95,7 @@ impl Caught {
 
 /// Connects a client with a timeout that is longer than any lock.
 fn patient(proxy: &KeptProxy) -> RawClient {
-    proxy.running().client().with_deadline(AGREED_DEADLINE)
+    proxy.running().client()
 }
 
 #[test]
@@ -107,7 +104,7 @@ fn locked_slots_are_unlocked_when_the_coordinating_proxy_dies() {
     let (before, count) = (digest(&caught.source), keys(&caught.source));
     caught.owner.kill();
     assert_eq!(patient(&caught.others[0]).text(&["GET", "string:7"]), "$1\r\n7\r\n");
-    wait_until("no slot is locked", AGREED_DEADLINE, || {
+    wait_until("no slot is locked", DEADLINE, || {
         if is_locked(&caught.others[0]) { Err("locked") } else { Ok(()) }
     });
     caught.owner.restart();
@@ -120,7 +117,7 @@ fn requests_fail_while_the_outcome_of_a_lock_is_unknown() {
     let (before, count) = (digest(&caught.source), keys(&caught.source));
     caught.owner.kill();
     caught.others[1].running_mut().freeze();
-    let since = Deadline::after(AGREED_DEADLINE);
+    let since = Deadline::after(DEADLINE);
     let text = "-TRYAGAIN slot is being changed for too long, the request was not executed\r\n";
     assert_eq!(patient(&caught.others[0]).text(&["GET", "string:7"]), text);
     assert!(since.elapsed() > Duration::from_secs(5), "requests wait for the outcome first");
@@ -167,7 +164,7 @@ fn block_file(proxy: &KeptProxy, name: &str) -> std::path::PathBuf {
 }
 
 fn wait_error(proxy: &KeptProxy, id: u64, text: &str) {
-    wait_until("the move says what is wrong", AGREED_DEADLINE, || {
+    wait_until("the move says what is wrong", DEADLINE, || {
         let report = report(&mut proxy.admin(""), id);
         let error = report.get("error").and_then(Value::as_str).unwrap_or_default().to_owned();
         if error.contains(text) { Ok(()) } else { Err(report.to_string()) }

@@ -2,10 +2,10 @@
 
 use integration::admin::AdminClient;
 use integration::moves::{
-    KeptProxy, MOVE_DEADLINE, check_keys, evicted, keys, large_members, limit_memory, order,
-    report, run_slots, to, wait_moved, wait_state, write_keys,
+    KeptProxy, check_keys, evicted, keys, large_members, limit_memory, order, report, run_slots,
+    to, wait_moved, wait_state, write_keys,
 };
-use integration::{KeywayProxy, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
 use crate::slot_moves_checks::{check_unfit, move_all};
@@ -46,7 +46,7 @@ impl Paused {
     /// Resumes the move, and waits until it has this error.
     fn stall(&mut self, error: &str) -> Value {
         self.control("resume");
-        wait_until("the move is stalled", MOVE_DEADLINE, || {
+        wait_until("the move is stalled", DEADLINE, || {
             let report = report(&mut self.admin, self.id);
             let has_error = report
                 .get("error")
@@ -133,7 +133,7 @@ fn such_a_key_is_also_named_during_a_move_and_if_it_seems_small() {
         client.command(&["RPUSH", "large", &member]);
     }
     paused.stall("can never accept the key `large`");
-    wait_until("all other keys move", MOVE_DEADLINE, || match keys(&paused.source) {
+    wait_until("all other keys move", DEADLINE, || match keys(&paused.source) {
         1 => Ok(()),
         left => Err(left),
     });

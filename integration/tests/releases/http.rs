@@ -170,7 +170,7 @@ fn routes_and_metrics_can_be_recorded() {
             "proxy sample keyway_hot_key_requests_per_second key",
         ]);
     }
-    let names = wait_until("the responses are complete", 2 * DEADLINE, || {
+    let names = wait_until("the responses are complete", DEADLINE, || {
         let names = scene.names();
         expected.iter().find(|name| !names.contains(**name)).map_or(Ok(names), Err)
     });
@@ -180,7 +180,7 @@ fn routes_and_metrics_can_be_recorded() {
 #[test]
 fn all_routes_fields_and_metrics_of_releases_exist() {
     let (scene, mut missing) = (Scene::start(true), recorded_names(FILE));
-    wait_until("all names were in a response", 2 * DEADLINE, || {
+    wait_until("all names were in a response", DEADLINE, || {
         let names = scene.names();
         missing.retain(|name| !has(&names, name));
         if missing.is_empty() { Ok(()) } else { Err(missing.clone()) }

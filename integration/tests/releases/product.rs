@@ -1,7 +1,6 @@
 //! The directory of a dashboard that was killed during a migration.
 
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use integration::ports::free_port;
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, wait_until};
@@ -10,9 +9,6 @@ use serde_json::{Value, json};
 use crate::recording::{Servers, has_dashboard, new_recording, numbers, read, recorded, temporary};
 
 pub(crate) const PRODUCT: &str = "product";
-
-/// The time for a migration on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(25);
 
 /// The directory of a dashboard below `XDG_STATE_HOME`.
 pub(crate) fn directory(home: &Path) -> PathBuf {
@@ -89,7 +85,7 @@ fn check(recording: &Path) {
     dashboard.expect(&json!({"order": "remove_proxy", "token": token, "is_forced": true}));
     dashboard.expect(&limit(0));
     let proxy = proxy_of(&dashboard);
-    dashboard.wait_product("the migration has finished", PATIENCE, |product| {
+    dashboard.wait_product("the migration has finished", DEADLINE, |product| {
         let is_idle = product["migrations"].as_array().is_some_and(Vec::is_empty);
         is_idle && product["groups"][1]["slots"] == "512-1023"
     });

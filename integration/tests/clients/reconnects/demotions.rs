@@ -43,7 +43,7 @@ fn all_connections_follow_the_address_after_one_refused_write() {
     std::thread::scope(|scope| {
         // The connection always has requests in flight, and none of them fails.
         scope.spawn(|| {
-            let deadline = integration::wait::Deadline::after(2 * DEADLINE);
+            let deadline = integration::wait::Deadline::after(DEADLINE);
             reader.send("GET key\r\n".repeat(20));
             while !is_done.load(Ordering::Relaxed) && deadline.remaining().is_some() {
                 assert_eq!(reader.text(&["GET", "key"]), "$1\r\n1\r\n");

@@ -2,12 +2,12 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use integration::{KeywayDashboard, RedisServer, ZooKeeper, wait_until};
+use integration::{DEADLINE, KeywayDashboard, RedisServer, ZooKeeper, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::xauth;
-use crate::scene::{PATIENCE, proxy_of};
+use crate::scene::proxy_of;
 
 /// Reads the statistics, and checks that they have an entry for every proxy and every server of the first group.
 #[track_caller]
@@ -52,7 +52,7 @@ fn the_statistics_are_complete_after_a_reload_and_consistent_after_a_promotion()
     complete_stats(&dashboard);
     other.thaw();
     let wait_linked = |replica: &RedisServer, primary: &RedisServer| {
-        wait_until("it follows", PATIENCE, || match link(&complete_stats(&dashboard), replica) {
+        wait_until("it follows", DEADLINE, || match link(&complete_stats(&dashboard), replica) {
             link if link == [json!(primary.addr()), json!("up")] => Ok(()),
             link => Err(link),
         });
@@ -60,7 +60,7 @@ fn the_statistics_are_complete_after_a_reload_and_consistent_after_a_promotion()
     wait_linked(&other, &old);
 
     client.put(&format!("/api/topom/group/promote/{x}/1/{}", new.addr())).expect_ok();
-    wait_until("all servers follow the new primary", PATIENCE, || {
+    wait_until("all servers follow the new primary", DEADLINE, || {
         let stats = complete_stats(&dashboard);
         let links = [&old, &other].map(|server| link(&stats, server));
         assert!(links.iter().all(|[primary, _]| *primary == json!(new.addr())), "{links:?}");
@@ -74,7 +74,7 @@ fn the_statistics_are_complete_after_a_reload_and_consistent_after_a_promotion()
 
     // A parked replica.
     assert_eq!(other.client().text(&["SLAVEOF", "127.0.0.1", "0"]), "+OK\r\n");
-    let stats = wait_until("its link is down", PATIENCE, || match complete_stats(&dashboard) {
+    let stats = wait_until("its link is down", DEADLINE, || match complete_stats(&dashboard) {
         stats if link(&stats, &other)[1] == "down" => Ok(stats),
         stats => Err(link(&stats, &other)),
     });
@@ -97,7 +97,7 @@ fn codis_ha_chooses_the_replica_that_the_dashboard_accepts() {
     dashboard.add_servers(&[old.addr()]);
     complete_stats(&dashboard);
     old.kill();
-    wait_until("only the best replica has a downtime", PATIENCE, || {
+    wait_until("only the best replica has a downtime", DEADLINE, || {
         let stats = complete_stats(&dashboard);
         let down = [&worse, &best].map(|server| {
             assert_eq!(link(&stats, server)[0], json!(old.addr()));
@@ -115,14 +115,14 @@ fn the_statistics_are_not_refused_without_a_leader_or_a_coordinator() {
     let (server, mut zookeeper) = (RedisServer::start(), ZooKeeper::start());
     let addr = zookeeper.addr().to_string();
     let mut first = KeywayDashboard::on_zookeeper(&addr, "2s");
-    first.wait_product("it leads", PATIENCE, |_| true);
+    first.wait_product("it leads", DEADLINE, |_| true);
     first.add_servers(&[server.addr()]);
     let mut second = KeywayDashboard::on_zookeeper(&addr, "2s");
-    second.wait_product("it follows", PATIENCE, |_| true);
+    second.wait_product("it follows", DEADLINE, |_| true);
     first.kill();
     complete_stats(&second);
     zookeeper.kill();
-    second.wait_product("its term is over", PATIENCE, |product| product["outdated_for"].is_u64());
+    second.wait_product("its term is over", DEADLINE, |product| product["outdated_for"].is_u64());
     complete_stats(&second);
     assert_eq!(second.client().get("/topom").status, 200);
     second.kill();

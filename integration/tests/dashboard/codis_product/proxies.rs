@@ -9,12 +9,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use integration::admin::HttpReply;
-use integration::{KeywayDashboard, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::codis_api::xauth;
-use crate::scene::{PATIENCE, Scene, is_idle, sizes};
+use crate::scene::{Scene, is_idle, sizes};
 
 /// Longer than the time limits for a proxy of Keyway.
 const BLOCKED_TIME: Duration = Duration::from_secs(6);
@@ -124,7 +124,7 @@ fn proxies_of_codis_do_not_count_as_observers() {
     dashboard.add_servers(&[primary.addr()]);
     FakeCodisProxy::start().join(&dashboard).expect_ok();
     primary.kill();
-    dashboard.wait_product("the only observer gives advice", PATIENCE, |product| {
+    dashboard.wait_product("the only observer gives advice", DEADLINE, |product| {
         let problems = product["problems"].to_string();
         problems.contains("is dead for 1 of 1") && problems.contains("can confirm it")
     });
@@ -139,7 +139,7 @@ fn a_promotion_waits_for_a_codis_proxy_that_a_hung_primary_blocks() {
     dashboard.add_servers(&[primary.addr()]);
     let proxy = FakeCodisProxy::start();
     proxy.join(&dashboard).expect_ok();
-    dashboard.wait_product("the replica follows", PATIENCE, |product| {
+    dashboard.wait_product("the replica follows", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
     });
     let drill = dashboard.expect(&json!({"order": "drill", "group": 1})).to_string();
@@ -153,7 +153,7 @@ fn a_promotion_waits_for_a_codis_proxy_that_a_hung_primary_blocks() {
         &[],
         b"",
     );
-    wait_until("the requests in flight time out", PATIENCE, || {
+    wait_until("the requests in flight time out", DEADLINE, || {
         let stats = dashboard.client().get("/topom/stats").json()["proxy"]["stats"].to_string();
         assert!(
             !stats.contains("timeout") && !stats.contains("Cause"),
@@ -187,14 +187,14 @@ fn a_codis_proxy_serves_no_slots_that_migrate_from_a_stock_server() {
     assert!(proxy.join(dashboard).cause().contains(&expected));
     assert_eq!(dashboard.product().expect("there is a leader")["proxies"], json!([]));
     pause(false);
-    dashboard.wait_product("the slot has migrated", PATIENCE, is_idle);
+    dashboard.wait_product("the slot has migrated", DEADLINE, is_idle);
 
     proxy.join(dashboard).expect_ok();
     assert!(migrate(1).is_err_and(|error| error.contains(&expected)));
 
     // It restarts, and stays offline until the migration has ended.
     pause(true);
-    wait_until("a migration is requested before it is started", PATIENCE, || {
+    wait_until("a migration is requested before it is started", DEADLINE, || {
         proxy.state().is_online = false;
         migrate(1)
     });
@@ -204,8 +204,8 @@ fn a_codis_proxy_serves_no_slots_that_migrate_from_a_stock_server() {
     assert!(resent.is_err_and(|error| error.contains(&expected)));
     pause(false);
     dashboard
-        .wait_product("the slot has migrated", PATIENCE, |product| sizes(product) == [510, 514]);
-    wait_until("it is started", PATIENCE, || {
+        .wait_product("the slot has migrated", DEADLINE, |product| sizes(product) == [510, 514]);
+    wait_until("it is started", DEADLINE, || {
         proxy.state().is_online.then_some(()).ok_or("it is not")
     });
 }

@@ -1,13 +1,11 @@
 //! A big key blocks its source while it migrates. That is no reason for a failover.
 
-use std::time::Duration;
-
 use integration::product::key_in;
-use integration::{KeywayDashboard, KeywayProxy, RedisServer};
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::{Value, json};
 
 use super::{run, wait_sizes};
-use crate::scene::{PATIENCE, Scene, proxy_with};
+use crate::scene::{Scene, proxy_with};
 
 /// How long the target delays a key, in milliseconds: clearly longer than a failover takes.
 const TRANSFER_MS: &str = "5000";
@@ -36,7 +34,7 @@ fn migrating(megabytes: &[usize]) -> Scene {
         Scene { proxies: vec![proxy], dashboard, servers: vec![source, target, replica], dir };
     run(&scene, "migrations limit --bytes-per-second 1", 0, "done");
     run(&scene, "migrate --slots 7 --to 2", 0, "");
-    scene.dashboard.wait_product("the first key has moved", PATIENCE, |product| {
+    scene.dashboard.wait_product("the first key has moved", DEADLINE, |product| {
         product.pointer("/migrations/0/keys").and_then(Value::as_u64) == Some(1)
     });
     scene
@@ -65,7 +63,7 @@ fn a_killed_source_gets_no_time_for_its_big_key() {
     let mut scene = migrating(&[150]);
     scene.servers[0].kill();
     let replica = scene.servers[2].addr().to_string();
-    scene.dashboard.wait_product("the replica takes over", Duration::from_secs(25), |product| {
+    scene.dashboard.wait_product("the replica takes over", DEADLINE, |product| {
         product["groups"][0]["servers"][0]["addr"] == replica
     });
 }

@@ -1,11 +1,12 @@
 //! One command spreads the slots of a group over the others, and removes it.
 
+use integration::DEADLINE;
 use integration::KeywayDashboard;
 use integration::moves::{check_keys, keys, write_keys};
 use serde_json::json;
 
 use super::{follow_remedy, run, wait_problem, wait_sizes, write_in};
-use crate::scene::{PATIENCE, Scene};
+use crate::scene::Scene;
 
 const KEYS: usize = 300;
 
@@ -23,7 +24,7 @@ fn a_drain_survives_a_new_leader_and_its_group_is_not_refilled() {
     run(&scene, "group drain 2", 1, "migrate to group 2");
     scene.dashboard.kill();
     scene.dashboard = KeywayDashboard::in_directory(scene.dir.path());
-    scene.dashboard.wait_product("the new leader continues the drain", PATIENCE, |product| {
+    scene.dashboard.wait_product("the new leader continues the drain", DEADLINE, |product| {
         product["groups"][2]["is_draining"] == true
     });
     run(&scene, "migrations resume", 0, "done");
@@ -55,7 +56,7 @@ fn a_drain_can_be_cancelled_and_keeps_a_group_that_still_has_keys() {
     write_in(&scene.servers[1], 7, &["of group 1"]);
     run(&scene, "migrations resume", 0, "done");
     follow_remedy(&scene, &wait_problem(&scene, "stalled_drain", "has 1 key of slots"));
-    scene.dashboard.wait_product("the group stays", PATIENCE, |product| {
+    scene.dashboard.wait_product("the group stays", DEADLINE, |product| {
         product["groups"][1]["is_draining"] == false
     });
     run(&scene, "group drain 2 --yes --wait", 0, "done");

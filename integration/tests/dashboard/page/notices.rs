@@ -1,13 +1,13 @@
 //! What the page reports: problems and their remedies, warnings, failovers, events, and the last hour.
 
-use integration::{Browser, KeywayDashboard, RedisServer, wait_until};
+use integration::{Browser, DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{
     IS_CLOSED, click_when_shown, confirm, expect_no_errors, has_text, is_visible, open, pictures,
 };
-use crate::scene::{PATIENCE, Scene, proxy_of};
+use crate::scene::{Scene, proxy_of};
 
 /// A script that returns the summary of a chart.
 fn summary(place: &str, figure: &str) -> String {
@@ -22,11 +22,11 @@ fn a_page_that_is_opened_after_a_failover_shows_it_with_the_errors_of_clients() 
     let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
     let mut proxy = proxy_of(&dashboard);
     dashboard.add_servers(&[old.addr()]);
-    dashboard.wait_product("the replica follows", PATIENCE, |product| {
+    dashboard.wait_product("the replica follows", DEADLINE, |product| {
         product.pointer("/groups/0/servers/1/lag").is_some_and(Value::is_u64)
     });
     let wait_point = |series: &str, minimum: f64| {
-        wait_until(series, PATIENCE, || {
+        wait_until(series, DEADLINE, || {
             let history = dashboard.client().get("/api/keyway/history").json();
             let mut points =
                 history.pointer(series).and_then(Value::as_array).into_iter().flatten();
@@ -40,7 +40,7 @@ fn a_page_that_is_opened_after_a_failover_shows_it_with_the_errors_of_clients() 
     old.kill();
     assert!(client.text(&["GET", "key"]).starts_with('-'));
     wait_point("/product/errors_per_second", 0.01);
-    dashboard.wait_product("the failover", PATIENCE, |product| {
+    dashboard.wait_product("the failover", DEADLINE, |product| {
         product.pointer("/failovers/0").is_some()
     });
 

@@ -1,5 +1,6 @@
 //! The buttons for the upkeep of groups and servers.
 
+use integration::DEADLINE;
 use integration::RedisServer;
 use serde_json::{Value, json};
 
@@ -7,7 +8,7 @@ use super::{
     button_of, click_when_shown, confirm, expect_no_errors, has_text, is_visible, open, pictures,
     set_field,
 };
-use crate::scene::{PATIENCE, Scene, sizes};
+use crate::scene::{Scene, sizes};
 
 #[test]
 fn the_page_drills_enables_replica_reads_and_prepares_a_maintenance() {
@@ -15,7 +16,7 @@ fn the_page_drills_enables_replica_reads_and_prepares_a_maintenance() {
     let replica = RedisServer::options().replica_of(&scene.servers[0]).start();
     scene.servers.push(replica);
     scene.dashboard.add_servers(&[scene.servers[0].addr()]);
-    scene.dashboard.wait_product("the replica follows", PATIENCE, |product| {
+    scene.dashboard.wait_product("the replica follows", DEADLINE, |product| {
         product.pointer("/groups/0/servers/1/lag").is_some_and(Value::is_u64)
     });
     let replica = &scene.servers[1];
@@ -55,7 +56,7 @@ fn the_page_drills_enables_replica_reads_and_prepares_a_maintenance() {
     click_when_shown(&mut browser, "[data-problem=offline_slots] button");
     browser.wait_for("the plan", &has_text("#dialog-effect", "Group 1 receives 11 slots"));
     confirm(&mut browser);
-    scene.dashboard.wait_product("the remedy works", PATIENCE, |product| sizes(product) == [1024]);
+    scene.dashboard.wait_product("the remedy works", DEADLINE, |product| sizes(product) == [1024]);
     expect_no_errors(&mut browser);
 }
 
@@ -103,7 +104,7 @@ fn the_page_asks_before_keys_are_hidden_and_drains_a_group() {
     browser.screenshot(&pictures(), "dashboard-draining.png");
     click_when_shown(&mut browser, "[data-problem=paused_migrations] [data-action=remedy]");
     confirm(&mut browser);
-    scene.dashboard.wait_product("one group remains", PATIENCE, |product| sizes(product) == [1024]);
+    scene.dashboard.wait_product("one group remains", DEADLINE, |product| sizes(product) == [1024]);
     browser.wait_for("the page shows it", &has_text("#subtitle", "1 group,"));
     for key in keys.iter().map(String::as_str).chain(["foo"]) {
         assert_eq!(client.text(&["EXISTS", key]), ":1\r\n", "{key}");

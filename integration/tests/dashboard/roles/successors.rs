@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use integration::wait::let_pass;
-use integration::{KeywayDashboard, RedisServer};
+use integration::{DEADLINE, KeywayDashboard, RedisServer};
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::scene::cases::{self, Case, HASTY, wait_connected};
 use crate::scene::group::Group;
+use crate::scene::proxy_of;
 use crate::scene::writer::Writer;
-use crate::scene::{PATIENCE, proxy_of};
 
 /// Longer than the time limit of the dashboard for a reply.
 const STALL: Duration = Duration::from_secs(3);
@@ -184,7 +184,7 @@ fn a_dashboard_that_notices_a_death_late_still_replaces_the_primary() {
     let mut proxy = proxy_of(&dashboard);
     dashboard.add_servers(&[primary.addr()]);
     assert_eq!(proxy.client().text(&["SET", "key", "value"]), "+OK\r\n");
-    dashboard.wait_product("the replica has the key", PATIENCE, |product| {
+    dashboard.wait_product("the replica has the key", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["keys"] == 1
     });
     primary.kill();
@@ -194,7 +194,7 @@ fn a_dashboard_that_notices_a_death_late_still_replaces_the_primary() {
         dashboard.thaw();
         let_pass(Duration::from_millis(500));
     }
-    dashboard.wait_product("the replica is the primary", PATIENCE, |product| {
+    dashboard.wait_product("the replica is the primary", DEADLINE, |product| {
         let group = &product["groups"][0];
         group["servers"][0]["addr"] == replica.addr().to_string() && group["is_promoting"] == false
     });

@@ -9,13 +9,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::thread;
 
 use integration::redis_server::RedisOptions;
-use integration::{Gate, KeywayDashboard, RedisServer, wait_until};
+use integration::{DEADLINE, Gate, KeywayDashboard, RedisServer, wait_until};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use super::group::Group;
+use super::proxy_of;
 use super::watch::Watch;
-use super::{PATIENCE, proxy_of};
 
 /// The default of `repl-diskless-sync-delay` in all supported servers, in seconds. The fixture sets 0.
 pub(crate) const SYNC_DELAY: u64 = 5;
@@ -115,7 +115,7 @@ pub(crate) fn follow(replica: &RedisServer, primary: SocketAddr) {
 
 /// Waits until a replica has loaded the data of its primary.
 pub(crate) fn wait_connected(replica: &RedisServer) {
-    wait_until("the replica is connected", PATIENCE, || {
+    wait_until("the replica is connected", DEADLINE, || {
         let status = replica.info("replication", "master_link_status");
         if status.as_deref() == Some("up") { Ok(()) } else { Err(status) }
     });

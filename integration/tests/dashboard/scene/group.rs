@@ -8,10 +8,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use integration::value::Value as Reply;
-use integration::{Gate, KeywayDashboard, RawClient, RedisServer, wait_until};
+use integration::{DEADLINE, Gate, KeywayDashboard, RawClient, RedisServer, wait_until};
 use serde_json::{Value, json};
 
-use super::PATIENCE;
 use super::cases::Members;
 use super::watch::Watch;
 use crate::failover::wait_confirmed;
@@ -110,7 +109,7 @@ impl<'a> Group<'a> {
 
     /// A client of the proxy.
     pub(crate) fn client(&self) -> RawClient {
-        RawClient::connect(self.proxy).with_deadline(PATIENCE)
+        RawClient::connect(self.proxy)
     }
 
     pub(crate) fn addr(&self, server: usize) -> String {
@@ -186,7 +185,7 @@ impl<'a> Group<'a> {
     }
 
     pub(crate) fn wait(&self, what: &str, is_reached: impl FnMut(&Report) -> bool) -> Report {
-        self.wait_within(what, PATIENCE, is_reached)
+        self.wait_within(what, DEADLINE, is_reached)
     }
 
     pub(crate) fn wait_within(

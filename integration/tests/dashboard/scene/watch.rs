@@ -4,10 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use integration::wait::let_pass;
-use integration::{Deadline, KeywayDashboard, wait_until};
+use integration::{DEADLINE, Deadline, KeywayDashboard, wait_until};
 use serde_json::Value;
-
-use super::PATIENCE;
 
 const QUERY_PAUSE: Duration = Duration::from_millis(300);
 
@@ -21,7 +19,7 @@ pub(super) struct Watch<'a> {
 
 impl<'a> Watch<'a> {
     pub(super) fn new(dashboard: &'a KeywayDashboard) -> Self {
-        Self { dashboard, clock: Deadline::after(PATIENCE), last: Mutex::default() }
+        Self { dashboard, clock: Deadline::after(DEADLINE), last: Mutex::default() }
     }
 
     /// The product, from a query that begins after this call.
@@ -32,7 +30,7 @@ impl<'a> Watch<'a> {
             let_pass(QUERY_PAUSE);
             let begun = self.clock.elapsed();
             let product =
-                wait_until("the dashboard answers", PATIENCE, || self.dashboard.product());
+                wait_until("the dashboard answers", DEADLINE, || self.dashboard.product());
             *last = (begun, Arc::new(product));
         }
         Arc::clone(&last.1)

@@ -8,9 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use integration::wait::let_pass;
-use integration::{RawClient, wait_until};
+use integration::{DEADLINE, RawClient, wait_until};
 
-use super::PATIENCE;
 use super::group::Group;
 
 /// Much shorter than the second between two observations of the dashboard.
@@ -45,7 +44,7 @@ impl Writer {
     pub(crate) fn wait_writes(&self) {
         let count = || self.acknowledged.lock().expect("the writer has not panicked").len();
         let wanted = count() + 10;
-        wait_until("writes succeed", PATIENCE, || {
+        wait_until("writes succeed", DEADLINE, || {
             if count() >= wanted { Ok(()) } else { Err(count()) }
         });
     }
