@@ -244,7 +244,8 @@ fn wrong_passwords_are_counted_logged_and_delayed() {
     assert_eq!(guesser.read_reply(), WRONG_PASS.as_bytes());
     // A correct password is not delayed.
     assert_eq!(known.text(&["AUTH", "secret"]), "+OK\r\n");
-    assert!(clock.elapsed() < Duration::from_secs(1), "{:?}", clock.elapsed());
+    let checked = proxy.admin().get("/keyway/stats").json()["wrong_passwords_total"].as_u64();
+    assert!(checked < Some(8), "the correct password has waited for all wrong ones");
     assert_eq!(guesser.read_replies(7), WRONG_PASS.repeat(7).as_bytes());
     assert!(clock.elapsed() > Duration::from_secs(1), "{:?}", clock.elapsed());
     let stats = proxy.admin().get("/keyway/stats").json();

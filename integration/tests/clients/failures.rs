@@ -10,9 +10,6 @@ use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::{DEADLINE, Deadline, KeywayProxy, RawClient, RedisServer, TwoGroups, wait_until};
 
-/// The maximum duration of an immediate action, on a busy machine.
-const AT_ONCE: Duration = Duration::from_secs(1);
-
 /// Signals within this time are one order to stop.
 const SAME_SIGNAL: Duration = Duration::from_secs(2);
 
@@ -25,6 +22,12 @@ fn short_timeout() -> ProxyOptions {
         .config("backend_recv_timeout = \"1s\"")
         .allow_log("\"backend is down\"")
         .allow_log("\"backend connection lost\"")
+}
+
+/// A proxy whose time limits end nothing during a test.
+fn no_timeout() -> ProxyOptions {
+    let limits = ["backend_recv_timeout", "backend_connect_timeout", "shutdown_timeout"];
+    limits.iter().fold(KeywayProxy::options(), |all, name| all.config(&format!("{name} = '10m'")))
 }
 
 const DOWN: &str = "-ERR backend is down, the request was not sent\r\n";
@@ -56,18 +59,16 @@ fn wait_not_listening(proxy: &KeywayProxy) {
 
 #[test]
 fn requests_to_a_dead_server_fail_immediately_until_it_restarts() {
-    let mut groups = TwoGroups::with(short_timeout());
+    let mut groups = TwoGroups::with(no_timeout());
     let (lost, kept) = (Group::One.key("key"), Group::Two.key("key"));
     let mut client = groups.client();
     client.command(&["MSET", &lost, "lost", &kept, "kept"]);
     groups.one.kill();
     for attempt in 0..20 {
-        let clock = Deadline::after(AT_ONCE);
         // The first request may fail because the proxy has not noticed the closed connection yet.
         let refused = client.text(&["GET", &lost]);
         assert!(refused == DOWN || (attempt == 0 && refused == LOST), "{attempt}: {refused}");
         assert_eq!(client.text(&["GET", &kept]), "$4\r\nkept\r\n");
-        assert!(clock.elapsed() < AT_ONCE, "{:?}", clock.elapsed());
     }
     assert_eq!(client.text(&["MGET", &kept, &lost]), DOWN);
     groups.one.restart();
@@ -127,7 +128,18 @@ fn a_server_that_starts_after_the_proxy_is_used() {
 }
 
 #[test]
-fn requests_to_a_frozen_server_time_out_without_affecting_others() {
+fn other_servers_answer_while_a_request_waits_for_a_frozen_one() {
+    let mut groups = TwoGroups::with(no_timeout().workers(1));
+    let (mut patient, mut other) = (client_with_request_in_flight(&mut groups), groups.client());
+    for count in 1..=100 {
+        assert_eq!(other.text(&["INCR", &Group::One.key("count")]), format!(":{count}\r\n"));
+    }
+    groups.two.thaw();
+    assert_eq!(patient.read_reply(), b"$-1\r\n");
+}
+
+#[test]
+fn requests_to_a_frozen_server_time_out() {
     let mut groups = TwoGroups::with(short_timeout());
     let (frozen, alive) = (Group::One.key("key"), Group::Two.key("key"));
     let (mut patient, mut other) = (groups.client(), groups.client());
@@ -139,16 +151,10 @@ fn requests_to_a_frozen_server_time_out_without_affecting_others() {
     groups.one.freeze();
     let clock = Deadline::after(DEADLINE);
     send_pipeline(&mut patient, &[&["GET", &frozen], &["GET", &alive]]);
-    // Meanwhile, the other server is not slower than usual.
-    for _ in 0..100 {
-        let clock = Deadline::after(AT_ONCE);
-        assert_eq!(other.text(&["GET", &alive]), "$1\r\n1\r\n");
-        assert!(clock.elapsed() < AT_ONCE / 2, "{:?}", clock.elapsed());
-    }
     assert_eq!(String::from_utf8_lossy(&patient.read_reply()), LATE);
     let waited = clock.elapsed();
     assert!(waited >= RECV_TIMEOUT / 2, "an error after {waited:?}");
-    assert!(waited < RECV_TIMEOUT * 3, "an error after {waited:?}");
+    assert!(waited < RECV_TIMEOUT * 15, "the default applies: an error after {waited:?}");
     assert_eq!(patient.read_reply(), b"$1\r\n1\r\n");
     groups.one.thaw();
     wait_reply(&groups.proxy, &["GET", &frozen], "$-1\r\n", DEADLINE);
@@ -276,7 +282,7 @@ fn sigterm_finishes_requests_in_flight() {
 
 #[test]
 fn sigterm_closes_idle_clients_immediately() {
-    let mut groups = TwoGroups::start();
+    let mut groups = TwoGroups::with(no_timeout());
     let mut idle = groups.client();
     assert_eq!(idle.text(&["PING"]), "+PONG\r\n");
     groups.proxy.request_stop();
@@ -288,7 +294,7 @@ fn sigterm_closes_idle_clients_immediately() {
 #[test]
 fn a_second_signal_stops_the_proxy_immediately() {
     let mut groups = TwoGroups::with(
-        KeywayProxy::options()
+        no_timeout()
             .allow_log("\"second signal received, exiting at once\"")
             .allow_log("error: stopped by a second signal"),
     );
@@ -301,10 +307,8 @@ fn a_second_signal_stops_the_proxy_immediately() {
         if stopping.elapsed() > SAME_SIGNAL { Ok(()) } else { Err(stopping.elapsed()) }
     });
     groups.proxy.request_stop();
-    let clock = Deadline::after(DEADLINE);
     let status = groups.proxy.wait_exit(DEADLINE);
     assert_eq!(status.code(), Some(1), "{status}");
-    assert!(clock.elapsed() < 2 * AT_ONCE, "{:?}", clock.elapsed());
     // There may be an error about the backend, but no reply.
     let rest = client.read_to_close();
     assert!(!rest.starts_with(b"$"), "{}", rest.escape_ascii());

@@ -16,9 +16,6 @@ const ABSENT: [(&str, &str); 2] = [
 /// The section that only the proxy has.
 const OWN_SECTION: &str = "# Keyway";
 
-/// The limit for INFO when a server does not answer.
-const INFO_TIME_MAX: Duration = Duration::from_secs(2);
-
 /// Returns the sections and fields of an INFO as `# Section` and `# Section field`. Names of commands,
 /// error codes and databases are replaced, because they depend on earlier requests.
 fn names(info: &str) -> BTreeSet<String> {
@@ -111,8 +108,9 @@ fn keys_of_all_servers_are_counted() {
 
 #[test]
 fn a_server_that_does_not_answer_is_left_out() {
-    let mut groups = TwoGroups::start();
-    let mut client = groups.client().with_deadline(INFO_TIME_MAX);
+    let mut groups =
+        TwoGroups::with(integration::KeywayProxy::options().config("backend_recv_timeout = '10m'"));
+    let mut client = groups.client();
     client.command(&["SET", &Group::One.key("a"), "value"]);
     client.command(&["SET", &Group::Two.key("a"), "value"]);
     let keys =

@@ -26,10 +26,6 @@ const COMPLAINTS: [&str; 6] = [
     "no majority of the sentinels answers",
 ];
 
-/// The maximum time from the notification about a new primary until requests to the hung old one
-/// fail: one second, plus delays on a busy machine.
-const CUT_OFF_DEADLINE: Duration = Duration::from_secs(4);
-
 /// All servers, and the proxy.
 struct Deployment {
     proxy: KeywayProxy,
@@ -162,12 +158,11 @@ fn a_hung_primary_does_not_delay_the_switch() {
     deployment.primaries[0].freeze();
     client.send(encode(&["SET", &Group::One.key("a"), "2"]));
     deployment.proxy.wait_logged("sentinels replaced a primary");
-    let cut_off = Deadline::after(CUT_OFF_DEADLINE);
     // The request was sent to the hung primary, so it is unknown whether it was executed.
     let reply = String::from_utf8_lossy(&client.read_reply()).into_owned();
     assert!(reply.starts_with("-ERR") && reply.contains("may have been executed"), "{reply}");
+    assert!(!reply.contains("in time"), "the switch has waited for the reply timeout: {reply}");
     assert_eq!(client.text(&["SET", &Group::One.key("a"), "3"]), "+OK\r\n");
-    assert!(cut_off.remaining().is_some(), "after {:?}", cut_off.elapsed());
     deployment.wait_slots([deployment.replicas[0].addr(), two]);
 }
 

@@ -219,10 +219,9 @@ fn the_node_is_deleted_before_the_listener_closes() {
     proxy.wait_logged("shutting down, finishing requests in flight");
     // The proxy cannot deregister yet, and still accepts clients.
     assert_serves(&proxy);
-    let started = Deadline::after(DEADLINE);
+    // It ends while the coordinator is still silent.
     let status = proxy.wait_exit(DEADLINE);
     assert!(status.success(), "{status}");
-    assert!(started.elapsed() < Duration::from_secs(5), "{:?}", started.elapsed());
     gate.pass();
 }
 

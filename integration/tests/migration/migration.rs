@@ -345,25 +345,15 @@ fn a_frozen_target_blocks_the_source_for_one_timeout_only() {
     // Open the connections to the target before it freezes.
     let (mut client, mut other) = (scene.proxy.client(), scene.proxy.client());
     scene.target.freeze();
-    let clock = Deadline::after(DEADLINE);
-    let (mut longest, mut slow) = (Duration::ZERO, 0);
-    let mut refused = 0;
-    while clock.elapsed() < Duration::from_secs(4) {
-        client.send(encode(&["INCR", &format!("{{m}}{}", refused % 100)]));
-        let before = clock.elapsed();
+    for number in 0..100 {
+        client.send(encode(&["INCR", &format!("{{m}}{number}")]));
         assert_eq!(other.text(&["SET", "{s}key", "value"]), "+OK\r\n");
-        let took = clock.elapsed().saturating_sub(before);
-        longest = longest.max(took);
-        slow += u32::from(took > Duration::from_millis(100));
         let reply = String::from_utf8_lossy(&client.read_reply()).into_owned();
         assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
-        refused += 1;
     }
-    // The source is only blocked during single attempts. Redis may need its timeout twice: for
-    // connecting and for the reply.
-    assert!(longest < Duration::from_millis(1500), "{longest:?}");
-    assert!(slow <= 8, "the source was blocked {slow} times in four seconds");
-    assert!(refused > 50, "{refused}");
+    // Each attempt blocks the source. Most requests are refused without one.
+    let attempts = scene.source.calls("migrate");
+    assert!(attempts <= 8, "the source was blocked {attempts} times");
     scene.target.thaw();
     wait_until("keys move again", DEADLINE, || match client.text(&["GET", "{m}99"]) {
         reply if reply == "$1\r\n1\r\n" => Ok(()),
