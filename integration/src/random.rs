@@ -1,5 +1,18 @@
 //! Pseudo-random numbers from a seed (xorshift).
 
+/// The seed for random requests and faults: `KEYWAY_CHAOS_SEED`, or a fixed one. The output of a failed test shows it.
+///
+/// # Panics
+/// When the variable is not a number.
+#[must_use]
+#[expect(clippy::print_stderr, reason = "the seed belongs to the failure")]
+pub fn chaos_seed() -> u64 {
+    let given = std::env::var("KEYWAY_CHAOS_SEED");
+    let seed = given.map_or(1, |text| text.parse().expect("KEYWAY_CHAOS_SEED is a number"));
+    eprintln!("KEYWAY_CHAOS_SEED={seed}");
+    seed
+}
+
 /// See the module.
 #[derive(Clone, Debug)]
 pub struct Random(u64);

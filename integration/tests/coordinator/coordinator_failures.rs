@@ -11,6 +11,7 @@ use integration::old_dashboard::{Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, key_in};
 use integration::proxy::ProxyOptions;
+use integration::random::chaos_seed;
 use integration::raw_client::encode;
 use integration::workload::{ProxyEndpoint, Report, Workload};
 use integration::{DEADLINE, Ensemble, Gate, KeywayProxy, RedisServer, TestProduct};
@@ -33,7 +34,7 @@ fn tolerant(options: ProxyOptions) -> ProxyOptions {
 /// Runs clients during `happening` and checks their history.
 fn under_load(proxies: &[&KeywayProxy], happening: impl FnOnce(&Workload)) -> Report {
     let endpoints = proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
-    let workload = Workload::new(endpoints, &["a", "b", "c"], u64::from(std::process::id()));
+    let workload = Workload::new(endpoints, &["a", "b", "c"], chaos_seed());
     let workload = workload.in_one_database();
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         workload.wait_requests(REQUESTS_DURING_OUTAGE_MIN);
@@ -239,7 +240,7 @@ fn no_write_is_lost_when_a_proxy_is_killed_under_load() {
     let mut first = dashboard.start_online("proxy_1", options.clone());
     let second = product.start_online("proxy_2");
     let endpoints = [&first, &second].map(|proxy| ProxyEndpoint::new(proxy.addr()));
-    let workload = Workload::new(endpoints.into(), &["a", "b"], u64::from(std::process::id()));
+    let workload = Workload::new(endpoints.into(), &["a", "b"], chaos_seed());
     let workload = workload.in_one_database();
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         for _ in 0..2 {

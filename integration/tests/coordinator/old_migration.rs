@@ -6,6 +6,7 @@
 use integration::old_dashboard::forms::{ServerForm, SlotForm};
 use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, key_in};
+use integration::random::chaos_seed;
 use integration::raw_client::encode;
 use integration::value::Value;
 use integration::workload::{ProxyEndpoint, Workload};
@@ -45,9 +46,7 @@ fn move_forth_and_back(dashboard: &OldDashboard, workload: &Workload) -> Result<
 /// Migrates slots one by one in the same way as this type of dashboard, and checks that the
 /// histories of the clients of two proxies are possible on a single correct server.
 fn check_moves(flavour: Flavour) {
-    let seed = std::env::var("KEYWAY_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
-    eprintln!("KEYWAY_CHAOS_SEED={seed}");
+    let seed = chaos_seed();
     let product = TestProduct::start(flavour);
     let proxies = ["proxy_1", "proxy_2"].map(|id| product.start_online(id));
     let endpoints = proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();

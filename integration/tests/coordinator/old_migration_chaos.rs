@@ -12,6 +12,7 @@ use std::thread;
 use integration::old_dashboard::{Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
+use integration::random::chaos_seed;
 use integration::workload::{ProxyEndpoint, Report, Workload};
 use integration::{DEADLINE, Gate, KeywayProxy, TestProduct, ZooKeeper, wait_until};
 use routing::slot_of;
@@ -56,9 +57,7 @@ impl Scene {
 
     /// Migrates the slots to the other group and back. Calls `disturb` before each step.
     fn run(&mut self, mut disturb: impl FnMut(&mut Self, &Workload)) -> Report {
-        let seed = std::env::var("KEYWAY_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
-        let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
-        eprintln!("KEYWAY_CHAOS_SEED={seed}");
+        let seed = chaos_seed();
         let endpoints = self.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
         let tags: Vec<&str> = MOVING.into_iter().chain([SETTLED]).collect();
         let workload = Workload::new(endpoints, &tags, seed).in_one_database();

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use integration::random::chaos_seed;
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{DEADLINE, Ensemble, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
@@ -84,9 +85,7 @@ impl Scene {
 #[test]
 fn every_migration_completes_whatever_fails() {
     let mut scene = Scene::start();
-    let seed = std::env::var("KEYWAY_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
-    eprintln!("KEYWAY_CHAOS_SEED={seed}");
+    let seed = chaos_seed();
     let endpoints = scene.proxies.iter().map(|proxy| ProxyEndpoint::new(proxy.addr())).collect();
     let workload = Workload::new(endpoints, &["a", "b", "c", "d", "e", "f"], seed);
     let (mut report, ()) = workload.run_while(CLIENTS, || {

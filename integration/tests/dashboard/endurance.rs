@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use integration::gate::Gate;
-use integration::random::Random;
+use integration::random::{Random, chaos_seed};
 use integration::wait::let_pass;
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{
@@ -369,7 +369,7 @@ fn disturbances_cause_no_failover() {
     let before = scene.wait_followed();
     let primaries = |product: &Value| (0..GROUPS).map(|group| primary(product, group)).collect();
     let expected: Vec<String> = primaries(&before);
-    let mut random = Random::new(u64::from(std::process::id()));
+    let mut random = Random::new(chaos_seed());
     let (begun, length) = (Deadline::after(DEADLINE), disturbance());
     let mut count = 0;
     while begun.elapsed() < length {

@@ -15,7 +15,7 @@ use std::thread;
 use std::time::Duration;
 
 use integration::proxy::ProxyOptions;
-use integration::random::Random;
+use integration::random::{Random, chaos_seed};
 use integration::slot_mover::{MoverProgress, SlotMover};
 use integration::value::Value;
 use integration::workload::{ProxyEndpoint, Report, Workload};
@@ -97,9 +97,7 @@ fn fill_fillers(server: &RedisServer) {
 
 /// Runs a scenario.
 fn run(fault: Fault) {
-    let seed = std::env::var("KEYWAY_CHAOS_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = seed.unwrap_or_else(|| u64::from(std::process::id()));
-    eprintln!("KEYWAY_CHAOS_SEED={seed}");
+    let seed = chaos_seed();
     let slots: Vec<SlotId> = MOVING.iter().map(|tag| slot_of(tag.as_bytes())).collect();
     let mut servers = [durable_server(), durable_server()];
     fill_fillers(&servers[0]);

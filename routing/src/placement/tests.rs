@@ -128,7 +128,7 @@ fn few_rules_are_suggested() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), cases: 4096, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 4096, ..ProptestConfig::default() })]
 
     #[test]
     fn the_text_of_a_rule_gives_the_same_rule(text in r"!?[ab*{}@=1]{0,6}(\\x00|\\\*|ä)?[a*]?") {
