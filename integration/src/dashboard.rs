@@ -1,7 +1,7 @@
 //! Runs `keyway dashboard`.
 //!
-//! The dashboard uses a free port. When the fixture is dropped, it must exit with status 0 on SIGTERM, and must not
-//! have logged any errors. If the test fails, the log is printed.
+//! The dashboard uses a free port. When the fixture is dropped, it must exit with status 0 on SIGTERM, and its log must
+//! pass [`Log::check`]. If the test fails, the log is printed.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::admin::AdminClient;
-use crate::log::Log;
+use crate::log::{ExpectedLines, Log};
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::proxy::{command, program};
@@ -26,6 +26,7 @@ pub struct KeywayDashboard {
     process: Process,
     log: Log,
     addr: SocketAddr,
+    expected: ExpectedLines,
     is_killed: bool,
 }
 
@@ -138,7 +139,17 @@ impl KeywayDashboard {
             let addr = url.split_once("://").and_then(|(_, addr)| addr.parse().ok());
             addr.ok_or("a line without an address")
         });
-        Self { process, log, addr, is_killed: false }
+        Self { process, log, addr, expected: ExpectedLines::default(), is_killed: false }
+    }
+
+    /// Allows warnings that contain this text, also before a fault.
+    pub fn allow_log(&mut self, text: &str) {
+        self.expected.warnings.push(text.to_owned());
+    }
+
+    /// Names an error that the test causes on purpose.
+    pub fn expect_error(&mut self, text: &str) {
+        self.expected.errors.push(text.to_owned());
     }
 
     /// The address of its HTTP server.
@@ -253,11 +264,12 @@ impl Drop for KeywayDashboard {
             eprintln!("log of the dashboard:\n{}", self.log.text());
             return;
         }
-        if self.is_killed {
-            return;
+        if !self.is_killed {
+            self.process.signal(Signal::TERM);
+            let status = self.process.wait_exit(DEADLINE);
+            assert!(status.success(), "the dashboard ended with {status}");
         }
-        self.process.signal(Signal::TERM);
-        let status = self.process.wait_exit(DEADLINE);
-        assert!(status.success(), "the dashboard ended with {status}");
+        self.log.finish();
+        self.log.check(&self.expected);
     }
 }

@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
+use crate::log::note_fault;
 use crate::ports::free_port;
 use crate::wait::{DEADLINE, wait_until};
 
@@ -105,12 +106,14 @@ impl Gate {
     /// When the gate is cut.
     pub fn freeze(&mut self) {
         assert!(self.acceptor.is_some(), "a gate that is cut cannot be frozen");
+        note_fault();
         self.shared.change(Mode::Frozen);
     }
 
     /// Delays the replies of each connection from the moment in which its client sends this text, until [`Self::pass`].
     /// The server still receives all requests.
     pub fn hold_replies(&self, trigger: &'static str) {
+        note_fault();
         self.shared.lock().trigger = Some(trigger);
     }
 
@@ -119,6 +122,7 @@ impl Gate {
     /// # Panics
     /// When the gate's own thread has panicked.
     pub fn cut(&mut self) {
+        note_fault();
         self.shared.change(Mode::Cut);
         if let Some(acceptor) = self.acceptor.take() {
             // Wakes the thread, which checks the mode. It closes the port before it ends.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::log::note_fault;
 use crate::wait::{DEADLINE, wait_until};
 
 /// A running child process.
@@ -57,6 +58,7 @@ impl Process {
     /// # Panics
     /// When the process has already ended, or does not stop.
     pub fn freeze(&mut self) {
+        note_fault();
         self.signal(Signal::STOP);
         let tasks = format!("/proc/{}/task", self.id());
         wait_until(&format!("{} is suspended", self.name), DEADLINE, || {
@@ -95,6 +97,7 @@ impl Process {
     /// # Panics
     /// When the system returns an error.
     pub fn kill(&mut self) {
+        note_fault();
         // `Child::kill` succeeds for a child that has ended but was not waited for.
         let ended = self.child.kill().and_then(|()| self.child.wait());
         if let Err(error) = ended {
@@ -105,6 +108,9 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        if matches!(self.child.try_wait(), Ok(None)) {
+            note_fault();
+        }
         // Errors are ignored, because a panic here would hide the original one.
         let _ = self.child.kill();
         let _ = self.child.wait();

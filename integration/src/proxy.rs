@@ -2,7 +2,7 @@
 //!
 //! The proxy uses ports of its test. When
 //! [`KeywayProxy::terminate`] is called or the fixture is dropped, the proxy must exit with status
-//! 0 on SIGTERM, and must not have logged any warnings or errors except those that the test allows.
+//! 0 on SIGTERM, and its log must pass [`Log::check`].
 //! If the test fails, the log is printed. Its default `state_dir` is in a temporary directory.
 //!
 //! The program is `$KEYWAY_BIN`, or `target/<profile>/keyway`.
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::admin::AdminClient;
 use crate::certificates::PemFiles;
-use crate::log::{Log, LogLine};
+use crate::log::{ExpectedLines, Log};
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -26,16 +26,6 @@ use crate::wait::{DEADLINE, wait_until};
 
 const PROXY_IS_LISTENING: &str = "proxy is listening";
 const ADMIN_IS_LISTENING: &str = "admin api is listening";
-
-/// Warning about an advertised loopback address, which is expected in tests.
-const ON_LOOPBACK: &str = "which other machines cannot reach";
-
-/// Warning about passwords on the command line, which is expected in tests.
-const VISIBLE_PASSWORD: &str = "can read the password on the command line";
-
-/// Tests use this address for a server that does not exist. A proxy with slots logs a warning about
-/// it.
-const ABSENT_SERVER: &str = "\"backend\":\"127.0.0.1:1\"";
 
 /// The options of a proxy.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +38,7 @@ pub struct ProxyOptions {
     ports: Option<(u16, u16)>,
     open_files_max: Option<u32>,
     state_home: Option<PathBuf>,
-    allowed: Vec<String>,
+    expected: ExpectedLines,
 }
 
 impl ProxyOptions {
@@ -131,10 +121,17 @@ impl ProxyOptions {
         self
     }
 
-    /// Allows warnings and errors that contain this text.
+    /// Allows warnings that contain this text, also before a fault.
     #[must_use]
     pub fn allow_log(mut self, text: &str) -> Self {
-        self.allowed.push(text.to_owned());
+        self.expected.warnings.push(text.to_owned());
+        self
+    }
+
+    /// Names an error that the test causes on purpose.
+    #[must_use]
+    pub fn expect_error(mut self, text: &str) -> Self {
+        self.expected.errors.push(text.to_owned());
         self
     }
 
@@ -183,7 +180,7 @@ impl ProxyOptions {
             process,
             listen: (Ipv4Addr::LOCALHOST, 0).into(),
             admin: (Ipv4Addr::LOCALHOST, 0).into(),
-            allowed: self.allowed,
+            expected: self.expected,
             is_finished: false,
             _dir: dir,
         };
@@ -200,7 +197,7 @@ pub struct KeywayProxy {
     log: Log,
     listen: SocketAddr,
     admin: SocketAddr,
-    allowed: Vec<String>,
+    expected: ExpectedLines,
     // Whether the end of the proxy has been checked.
     is_finished: bool,
     _dir: TempDir,
@@ -355,8 +352,7 @@ impl KeywayProxy {
         self.is_finished = true;
         let status = self.process.wait_exit(deadline);
         self.log.finish();
-        let alarms: Vec<String> = self.alarms().collect();
-        assert!(alarms.is_empty(), "the proxy logged:\n{}", alarms.join("\n"));
+        self.log.check(&self.expected);
         status
     }
 
@@ -368,29 +364,6 @@ impl KeywayProxy {
         self.request_stop();
         let status = self.wait_exit(DEADLINE);
         assert!(status.success(), "the proxy ended with {status}");
-    }
-
-    /// Kills the proxy with SIGKILL without checking its log.
-    pub fn crash(&mut self) {
-        self.is_finished = true;
-        self.process.kill();
-        self.log.finish();
-    }
-
-    fn alarms(&self) -> impl Iterator<Item = String> {
-        let allowed = self.allowed.iter().map(String::as_str).chain([
-            ON_LOOPBACK,
-            VISIBLE_PASSWORD,
-            ABSENT_SERVER,
-        ]);
-        let allowed: Vec<&str> = allowed.collect();
-        let is_allowed =
-            move |line: &LogLine| allowed.iter().any(|allowed| line.text().contains(allowed));
-        self.log
-            .lines()
-            .into_iter()
-            .filter(move |line| line.is_alarm() && !is_allowed(line))
-            .map(|line| line.text().to_owned())
     }
 
     fn wait_address(&mut self, message: &str, field: &str) -> SocketAddr {

@@ -22,17 +22,21 @@ fn fields_are_found_by_message() {
 }
 
 #[test]
-fn alarms_are_warnings_errors_and_lines_without_a_level() {
-    let check = |line: &'static str, is_alarm: bool| {
-        let log = collect(line);
-        assert_eq!(log.lines()[0].is_alarm(), is_alarm, "{line}");
-    };
-    check(r#"{"level":"INFO"}"#, false);
-    check(r#"{"level":"DEBG"}"#, false);
-    check(r#"{"level":"WARN"}"#, true);
-    check(r#"{"level":"ERRO"}"#, true);
-    check(r#"{"level":"ERROR"}"#, true);
-    check(r#"{"level":"CRIT"}"#, true);
-    check(r#"{"msg":"no level"}"#, true);
-    check("thread 'main' panicked", true);
+fn a_fault_excuses_warnings_but_no_errors_or_panics() {
+    let expected = ExpectedLines { warnings: vec!["slow".into()], errors: vec!["full".into()] };
+    for (line, before_and_after_fault) in [
+        (r#"{"level":"INFO"}"#, [false, false]),
+        (r#"{"level":"DEBG"}"#, [false, false]),
+        (r#"{"level":"WARN"}"#, [true, false]),
+        (r#"{"level":"WARN","msg":"slow"}"#, [false, false]),
+        (r#"{"level":"ERRO","msg":"slow"}"#, [true, true]),
+        (r#"{"level":"ERRO","msg":"full"}"#, [false, false]),
+        (r#"{"level":"ERROR"}"#, [true, true]),
+        (r#"{"level":"CRIT"}"#, [true, true]),
+        (r#"{"msg":"no level"}"#, [true, true]),
+        ("thread 'main' panicked", [true, true]),
+    ] {
+        let seen = [false, true].map(|is_after| LogLine::parse(line, is_after).is_alarm(&expected));
+        assert_eq!(seen, before_and_after_fault, "{line}");
+    }
 }

@@ -191,8 +191,7 @@ fn an_invalid_command_line_exits_with_status_2() {
 #[test]
 fn a_dead_server_is_marked_and_listed_first() {
     let mut servers = [RedisServer::start(), RedisServer::start()];
-    let lost = "\"backend connection lost\"";
-    let options = KeywayProxy::options().allow_log("\"backend is down\"").allow_log(lost);
+    let options = KeywayProxy::options();
     let proxy = options.over(&servers).start();
     let [first, second] = servers.each_ref().map(|server| server.addr().to_string());
     let found = text(&proxy, &["find", "foo"]);

@@ -40,8 +40,6 @@ fn a_restarted_primary_gets_no_requests_until_it_is_accepted() {
         .config("backend_retry_delay_min = \"10m\"")
         .config("backend_retry_delay_max = \"10m\"")
         .allow_log(RESTARTED)
-        .allow_log("backend is down")
-        .allow_log("backend connection lost")
         .workers(1)
         .state_home(home.path())
         .ports(free_port(), free_port());

@@ -69,11 +69,7 @@ fn wait_up(proxy: &KeywayProxy, server: &RedisServer, expected: f64) {
 fn a_backend_failure_is_detected_without_client_requests() {
     let (mut absent, mut present) = (RedisServer::start(), RedisServer::start());
     absent.kill();
-    let proxy = KeywayProxy::options()
-        .over([&absent, &present])
-        .allow_log("backend does not respond")
-        .allow_log("backend is down")
-        .start();
+    let proxy = KeywayProxy::options().over([&absent, &present]).start();
     wait_up(&proxy, &absent, 0.0);
     wait_up(&proxy, &present, 1.0);
     // A frozen server keeps its connections open.

@@ -73,8 +73,7 @@ fn served_keys() -> Vec<String> {
 
 /// Starts a proxy with two groups. Some slots are locked and some are offline.
 fn proxy_over([first, second]: &[RedisServer; 2]) -> KeywayProxy {
-    let lost = "\"backend connection lost\"";
-    let options = KeywayProxy::options().allow_log("\"backend is down\"").allow_log(lost);
+    let options = KeywayProxy::options();
     let proxy = options.start();
     let slot = |id: usize| {
         if OFFLINE.contains(&id) {

@@ -195,8 +195,7 @@ fn timeouts_are_in_the_slow_log() {
     let mut server = RedisServer::start();
     let options = KeywayProxy::options().config("backend_recv_timeout = \"500ms\"");
     let options = options.config("fill_timeout = \"1s\"").workers(1).over([&server]);
-    let proxy =
-        options.allow_log("\"backend connection lost\"").allow_log("\"backend is down\"").start();
+    let proxy = options.start();
     let mut client = proxy.client();
     client.command(&["SET", "key", "value"]);
     server.freeze();

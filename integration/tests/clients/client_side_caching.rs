@@ -132,7 +132,7 @@ fn reads_in_a_transaction_are_tracked_if_the_client_selects_them() {
 #[test]
 fn everything_is_invalidated_when_a_connection_is_lost() {
     let mut servers = [RedisServer::start(), RedisServer::start()];
-    let proxy = KeywayProxy::options().over(&servers).allow_log("backend is down").start();
+    let proxy = KeywayProxy::options().over(&servers).start();
     let mut client = tracking(&proxy, &[]);
     client.text(&["MGET", "a", "b", "c"]);
     servers[0].restart();

@@ -55,12 +55,7 @@ fn password_and_database_errors_have_the_texts_of_codis() {
 fn backend_errors_have_the_texts_of_codis() {
     let (mut server, mut proxy) = {
         let server = RedisServer::start();
-        let proxy = KeywayProxy::options()
-            .config("compat = \"codis\"")
-            .allow_log("backend is down")
-            .allow_log("backend connection lost")
-            .over([&server])
-            .start();
+        let proxy = KeywayProxy::options().config("compat = \"codis\"").over([&server]).start();
         (server, proxy)
     };
     let mut client = proxy.client();

@@ -326,8 +326,6 @@ fn backend_errors_do_not_close_the_connection() {
         let mut server = RedisServer::start();
         let mut proxy = KeywayProxy::options()
             .config(&format!("compat = \"{compat}\""))
-            .allow_log("backend is down")
-            .allow_log("backend connection lost")
             .over([&server])
             .start();
         let mut client: RawClient = proxy.client();

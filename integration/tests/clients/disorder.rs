@@ -135,11 +135,7 @@ impl Writer {
 
 #[test]
 fn replies_are_complete_and_in_order_while_a_server_restarts() {
-    let mut groups = TwoGroups::with(
-        KeywayProxy::options()
-            .allow_log("\"backend is down\"")
-            .allow_log("\"backend connection lost\""),
-    );
+    let mut groups = TwoGroups::with(KeywayProxy::options());
     let clients: Vec<RawClient> = (0..24).map(|_| groups.client()).collect();
     let (is_over, pipelines, errors) =
         (AtomicBool::new(false), AtomicUsize::new(0), AtomicUsize::new(0));

@@ -16,12 +16,9 @@ const SAME_SIGNAL: Duration = Duration::from_secs(2);
 /// The configured timeout for replies of backends.
 const RECV_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A proxy with a short timeout for backends, which may log warnings about them.
+/// A proxy with a short timeout for backends.
 fn short_timeout() -> ProxyOptions {
-    KeywayProxy::options()
-        .config("backend_recv_timeout = \"1s\"")
-        .allow_log("\"backend is down\"")
-        .allow_log("\"backend connection lost\"")
+    KeywayProxy::options().config("backend_recv_timeout = \"1s\"")
 }
 
 /// A proxy whose time limits end nothing during a test.
@@ -117,10 +114,7 @@ fn a_server_that_starts_after_the_proxy_is_used() {
     let mut late = RedisServer::start();
     let other = RedisServer::start();
     late.kill();
-    let proxy = short_timeout()
-        .allow_log("\"backend does not respond: requests to its slots will fail\"")
-        .over([&late, &other])
-        .start();
+    let proxy = short_timeout().over([&late, &other]).start();
     let key = Group::One.key("key");
     assert_eq!(proxy.client().text(&["GET", &key]), DOWN);
     late.restart();
@@ -296,7 +290,7 @@ fn a_second_signal_stops_the_proxy_immediately() {
     let mut groups = TwoGroups::with(
         no_timeout()
             .allow_log("\"second signal received, exiting at once\"")
-            .allow_log("error: stopped by a second signal"),
+            .expect_error("error: stopped by a second signal"),
     );
     let mut client = client_with_request_in_flight(&mut groups);
     groups.proxy.request_stop();

@@ -171,8 +171,8 @@ fn a_server_that_cannot_be_examined_does_not_prevent_the_start() {
     write_keys(&silent);
     down.kill();
     let launch = Launch::new();
-    let options = launch.options().allow_log("backend does not respond");
-    let options = options.allow_log("\"backend is down\"");
+    let options = launch.options();
+    let options = options;
     let mut proxy = options.over([&down, &silent]).start();
     proxy.terminate();
     // The servers are examined again at the next start.

@@ -153,8 +153,7 @@ fn slotsscan_of_a_locked_slot_waits_for_its_new_primary() {
 
 #[test]
 fn ping_and_info_are_sent_to_the_named_backend() {
-    let mut groups =
-        TwoGroups::with(codis().allow_log("backend connection lost").allow_log("backend is down"));
+    let mut groups = TwoGroups::with(codis());
     let mut client = groups.client();
     for server in [&groups.one, &groups.two] {
         let addr = server.addr().to_string();
@@ -251,10 +250,7 @@ fn requests_to_a_named_replica_are_not_retried_on_the_primary() {
 
 #[test]
 fn requests_to_a_dead_named_replica_fail() {
-    let mut groups = TwoGroups::with_replicas(
-        codis().allow_log("backend connection lost").allow_log("backend is down"),
-        &RedisServer::options(),
-    );
+    let mut groups = TwoGroups::with_replicas(codis(), &RedisServer::options());
     let mut client = groups.client();
     let addr = groups.replicas[0].addr().to_string();
     let info = client.text(&["INFO", &addr, "replication"]);

@@ -23,9 +23,7 @@ fn pipeline(client: &mut RawClient, commands: &[&[&str]]) -> Vec<String> {
 
 #[test]
 fn errors_of_split_writes_mention_partial_execution() {
-    let options = KeywayProxy::options()
-        .allow_log("\"backend is down\"")
-        .allow_log("\"backend connection lost\"");
+    let options = KeywayProxy::options();
     let mut groups = TwoGroups::with(options);
     let (live, dead) = (Group::One.key("key"), Group::Two.key("key"));
     let mut client = groups.client();

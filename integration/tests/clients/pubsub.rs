@@ -112,7 +112,6 @@ fn subscriptions_survive_the_restart_of_a_server() {
     let proxy = KeywayProxy::options()
         .over([&server])
         .allow_log("clients receive no messages from a server")
-        .allow_log("backend is down")
         .start();
     let mut client = subscribed(&proxy, &["SUBSCRIBE", "news"]);
     server.restart();

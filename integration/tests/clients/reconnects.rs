@@ -79,8 +79,7 @@ fn requests_that_were_never_written_are_sent_on_the_next_connection() {
     // Only requests that the server may have received return an error. The server is frozen while
     // 60 MB are sent to it, of which the socket buffers hold a few. When it resumes, it closes the
     // connections first, so some requests must fail and most must succeed.
-    let mut groups =
-        TwoGroups::with(KeywayProxy::options().workers(1).allow_log("\"backend connection lost\""));
+    let mut groups = TwoGroups::with(KeywayProxy::options().workers(1));
     let keys: Vec<String> = (0..60).map(|number| Group::One.key(&format!("k{number}"))).collect();
     let mut client = groups.client();
     assert_eq!(client.text(&["GET", &keys[0]]), "$-1\r\n");
@@ -114,11 +113,7 @@ fn requests_that_were_never_written_are_sent_on_the_next_connection() {
 
 #[test]
 fn the_proxy_reconnects_soon_after_a_server_restart() {
-    let mut groups = TwoGroups::with(
-        KeywayProxy::options()
-            .allow_log("\"backend is down\"")
-            .allow_log("\"backend connection lost\""),
-    );
+    let mut groups = TwoGroups::with(KeywayProxy::options());
     let key = Group::Two.key("key");
     let mut client = groups.client();
     for round in 0..3 {
@@ -136,11 +131,7 @@ fn the_proxy_reconnects_soon_after_a_server_restart() {
 
 #[test]
 fn databases_are_selected_again_after_reconnecting() {
-    let mut groups = TwoGroups::with(
-        KeywayProxy::options()
-            .allow_log("\"backend is down\"")
-            .allow_log("\"backend connection lost\""),
-    );
+    let mut groups = TwoGroups::with(KeywayProxy::options());
     let key = Group::One.key("key");
     let mut client = groups.client();
     client.command(&["SELECT", "9"]);
@@ -183,9 +174,7 @@ fn keepalives_detect_a_frozen_server() {
             .config("backend_ping_period = \"1s\"")
             .config("backend_recv_timeout = \"1s\"")
             .config("backend_connect_timeout = \"1s\"")
-            .workers(1)
-            .allow_log("\"backend is down\"")
-            .allow_log("\"backend connection lost\""),
+            .workers(1),
     );
     let key = Group::One.key("key");
     let mut client = groups.client();

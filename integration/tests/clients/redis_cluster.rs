@@ -146,7 +146,7 @@ fn a_replica_takes_over_under_load() {
 #[test]
 fn the_proxy_recovers_from_the_death_of_a_primary() {
     let mut cluster = RedisCluster::start();
-    let proxy = proxy(&cluster).allow_log("backend").allow_log("node of the cluster").start();
+    let proxy = proxy(&cluster).start();
     let mut client = proxy.client();
     let keys: Vec<String> = (0..20).map(|key| format!("key-{key}")).collect();
     for key in &keys {

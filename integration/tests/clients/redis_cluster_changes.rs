@@ -83,7 +83,7 @@ fn a_node_is_added_and_removed_with_redis_cli_under_load() {
 #[test]
 fn a_primary_is_killed_under_load() {
     let mut cluster = RedisCluster::start();
-    let proxy = proxy(&cluster).allow_log("backend").allow_log("node of the cluster").start();
+    let proxy = proxy(&cluster).start();
     // The primary has the slot of `b`. A request for both kinds of slots would fail in part, which the checker can hardly decide.
     let [affected, others] = [&["b"][..], &["a", "c"]].map(|tags| {
         Workload::new(vec![ProxyEndpoint::new(proxy.addr())], tags, 7).in_one_database()

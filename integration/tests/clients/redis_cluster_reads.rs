@@ -162,7 +162,7 @@ fn no_read_misses_a_write_that_is_older_than_the_lag_limit() {
 fn a_replica_that_hangs_does_not_stop_reads_on_other_replicas() {
     let mut cluster = RedisCluster::start();
     let proxy = proxy(&cluster).config("cluster_reads = 'replica'\nreplica_lag_max = '400ms'");
-    let proxy = proxy.allow_log("backend").allow_log("node of the cluster").start();
+    let proxy = proxy.start();
     let mut client = reader(&proxy, &cluster);
     cluster.replicas[1].freeze();
     let (before, end) =

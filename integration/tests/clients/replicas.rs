@@ -90,9 +90,7 @@ fn primary_only_does_not_use_replicas() {
 
 #[test]
 fn the_primary_serves_reads_if_the_replica_is_dead() {
-    let options = KeywayProxy::options()
-        .allow_log("\"backend is down\"")
-        .allow_log("\"backend connection lost\"");
+    let options = KeywayProxy::options();
     let mut groups = TwoGroups::with_replicas(options, &RedisServer::options());
     write_everywhere(&groups);
     wait_reads(&groups, Group::One, &groups.replicas[0], (0, READS));
@@ -111,9 +109,7 @@ fn the_primary_serves_reads_if_the_replica_is_dead() {
 fn no_read_fails_when_a_replica_dies_under_load() {
     // Reads on a failing replica are repeated on the primary. The replica is killed while clients
     // read continuously.
-    let options = KeywayProxy::options()
-        .allow_log("\"backend is down\"")
-        .allow_log("\"backend connection lost\"");
+    let options = KeywayProxy::options();
     let mut groups = TwoGroups::with_replicas(options, &RedisServer::options());
     write_everywhere(&groups);
     wait_reads(&groups, Group::One, &groups.replicas[0], (0, READS));

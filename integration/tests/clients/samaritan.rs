@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::{Command, Stdio};
 
-use integration::log::Log;
+use integration::log::{ExpectedLines, Log};
 use integration::ports::free_port;
 use integration::process::Process;
 use integration::proxy::command;
@@ -84,9 +84,8 @@ impl Services {
     fn expect_success(mut self) {
         let status = self.process.wait_exit(DEADLINE);
         self.log.finish();
-        let lines = self.log.lines();
-        let alarms: Vec<_> = lines.iter().filter(|line| line.is_alarm()).collect();
-        assert!(status.success() && alarms.is_empty(), "{status}: {alarms:?}");
+        self.log.check(&ExpectedLines::default());
+        assert!(status.success(), "{status}");
     }
 }
 

@@ -16,16 +16,6 @@ use serde_json::{Value, json};
 
 const NAMES: [&str; 2] = ["codis-demo-1", "codis-demo-2"];
 
-/// Warnings that the proxy may log when a primary fails.
-const COMPLAINTS: [&str; 6] = [
-    "backend is down",
-    "backend connection lost",
-    "backend connection closed with requests in flight",
-    "sentinel is not reachable",
-    "no majority of the sentinels is reachable",
-    "no majority of the sentinels answers",
-];
-
 /// All servers, and the proxy.
 struct Deployment {
     proxy: KeywayProxy,
@@ -45,9 +35,7 @@ impl Deployment {
         for sentinel in &sentinels {
             NAMES.iter().for_each(|name| sentinel.wait_knows(name, 1, 2));
         }
-        let options = COMPLAINTS
-            .iter()
-            .fold(KeywayProxy::options(), |options, complaint| options.allow_log(complaint));
+        let options = KeywayProxy::options();
         let proxy = options.config("session_recv_timeout = \"2m\"").start();
         let mut deployment = Self { admin: proxy.admin(), proxy, sentinels, primaries, replicas };
         let primaries = [deployment.primaries[0].addr(), deployment.primaries[1].addr()];

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
 
-use integration::log::{Log, LogLine};
+use integration::log::{ExpectedLines, Log};
 use integration::management_server::wire::{Compression, Config, RedisOption};
 use integration::management_server::{FakeManagementServer, redis};
 use integration::ports::free_port;
@@ -71,10 +71,9 @@ impl Proxies {
         self.process.signal(Signal::TERM);
         let status = self.process.wait_exit(DEADLINE);
         self.log.finish();
-        let is_allowed = |line: &LogLine| allowed.iter().any(|text| line.text().contains(text));
-        let lines = self.log.lines();
-        let alarms: Vec<_> = lines.iter().filter(|it| it.is_alarm() && !is_allowed(it)).collect();
-        assert!(status.success() && alarms.is_empty(), "{status}: {alarms:#?}");
+        let warnings = allowed.iter().map(ToString::to_string).collect();
+        self.log.check(&ExpectedLines { warnings, errors: Vec::new() });
+        assert!(status.success(), "{status}");
     }
 }
 

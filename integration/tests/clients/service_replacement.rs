@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use integration::log::Log;
+use integration::log::{ExpectedLines, Log};
 use integration::management_server::{FakeManagementServer, redis};
 use integration::ports::free_port;
 use integration::process::Process;
@@ -127,8 +127,8 @@ impl Keyway {
     fn expect_success(mut self) {
         let status = self.process.wait_exit(DEADLINE);
         self.log.finish();
-        let alarms = self.log.lines().iter().filter(|line| line.is_alarm()).count();
-        assert!(status.success() && alarms == 0, "{status}: {}", self.log.text());
+        self.log.check(&ExpectedLines::default());
+        assert!(status.success(), "{status}: {}", self.log.text());
     }
 
     fn terminate(mut self) {

@@ -42,12 +42,7 @@ fn the_replies_are_those_of_one_server() {
 #[test]
 fn nothing_runs_if_any_part_is_refused() {
     let mut servers = [(); 2].map(|()| RedisServer::start());
-    let proxy = KeywayProxy::options()
-        .config(SPLIT)
-        .over(&servers)
-        .allow_log("backend")
-        .allow_log("one client")
-        .start();
+    let proxy = KeywayProxy::options().config(SPLIT).over(&servers).start();
     let (mut client, writes) = (proxy.client(), ["SET a 1", "SET xa 1"]);
     for last in ["GET", "RENAME a xa", "SELECT 1"] {
         assert!(execute(&mut client, &["SET a 1", "SET xa 1", last]).starts_with('-'), "{last}");

@@ -69,7 +69,7 @@ fn a_failover_of_sentinels_is_followed() {
     let replica = RedisServer::options().tls(&own).replica_of(&primary).start();
     let sentinel = Sentinel::start(&[("codis-demo-1", &primary)], 1);
     sentinel.wait_knows("codis-demo-1", 1, 0);
-    let proxy = trusting(&own).config("backend_tls = true").allow_log("backend").start();
+    let proxy = trusting(&own).config("backend_tls = true").start();
     let addr = primary.addr().to_string();
     let slot = |id| json!({"id": id, "backend_addr": addr, "backend_addr_group_id": 1});
     let mut admin = proxy.admin();

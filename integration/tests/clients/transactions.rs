@@ -93,7 +93,7 @@ fn commands_with_keys_in_several_slots_work_with_a_single_server() {
 #[test]
 fn a_lost_server_never_causes_a_partial_reply() {
     let mut server = RedisServer::start();
-    let proxy = KeywayProxy::options().over([&server]).allow_log("backend").start();
+    let proxy = KeywayProxy::options().over([&server]).start();
     let mut client = proxy.client();
     assert_eq!(client.text(&["WATCH", "key"]), "+OK\r\n");
     server.kill();

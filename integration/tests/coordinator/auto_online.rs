@@ -92,7 +92,6 @@ fn a_dashboard_that_starts_later_is_found() {
     let proxy = KeywayProxy::options()
         .config("dashboard_retry_delay = \"500ms\"")
         .argument(&format!("--dashboard=127.0.0.1:{port}"))
-        .allow_log(NOT_YET)
         .start();
     proxy.wait_logged(NOT_YET);
     let _dashboard = HttpReceiver::start(port, dashboard_of("codis-demo", all_slots_on(&server)));
@@ -109,7 +108,6 @@ fn a_dashboard_is_found_in_a_file_system_coordinator_when_it_appears() {
         .config("dashboard_retry_delay = \"300ms\"")
         .argument("--filesystem")
         .argument(&store.path().display().to_string())
-        .allow_log(NOT_YET)
         .start();
     proxy.wait_logged(NOT_YET);
     store_dashboard(store.path(), dashboard.addr());
@@ -124,7 +122,6 @@ fn a_dashboard_is_found_in_zookeeper_when_it_appears() {
     let proxy = KeywayProxy::options()
         .config("dashboard_retry_delay = \"300ms\"")
         .argument(&format!("--zookeeper={}", zookeeper.addr()))
-        .allow_log(NOT_YET)
         .start();
     proxy.wait_logged(NOT_YET);
     assert!(proxy.log().text().contains("has no `/codis3/codis-demo/topom`: is the dashboard"));
@@ -166,7 +163,6 @@ fn a_dashboard_is_found_in_etcd() {
         .config("dashboard_retry_delay = \"300ms\"")
         .argument(&format!("--etcd={}", etcd.addr()))
         .argument("--etcd-auth=root:s3cret")
-        .allow_log(NOT_YET)
         .start();
     proxy.wait_logged(NOT_YET);
     etcd.put(STORED, &stored(dashboard.addr()));
@@ -184,7 +180,6 @@ fn the_proxy_waits_for_a_dashboard_or_a_coordinator_that_does_not_run() {
         let mut proxy = KeywayProxy::options()
             .config("dashboard_retry_delay = \"1ms\"")
             .argument(&format!("{flag}=127.0.0.1:{}", free_port()))
-            .allow_log(NOT_YET)
             .start();
         // A codis-proxy exits after 30 attempts at most. Only each 20th one is logged by then.
         wait_until("the proxy has made 40 attempts", DEADLINE, || {
@@ -268,10 +263,8 @@ fn an_address_of_another_proxy_is_reported() {
 #[test]
 fn a_signal_ends_the_attempts() {
     // The next attempt would be after three seconds.
-    let mut proxy = KeywayProxy::options()
-        .argument(&format!("--dashboard=127.0.0.1:{}", free_port()))
-        .allow_log(NOT_YET)
-        .start();
+    let mut proxy =
+        KeywayProxy::options().argument(&format!("--dashboard=127.0.0.1:{}", free_port())).start();
     proxy.wait_logged(NOT_YET);
     proxy.terminate();
 }

@@ -245,7 +245,7 @@ fn no_write_is_lost_when_a_proxy_is_killed_under_load() {
     let (mut report, ()) = workload.run_while(CLIENTS, || {
         for _ in 0..2 {
             workload.wait_requests(REQUESTS_DURING_OUTAGE_MIN);
-            first.crash();
+            first.kill();
             // Its clients switch to the other proxy, as Jodis clients do.
             workload.endpoints[0].change(second.addr());
             workload.wait_requests(REQUESTS_DURING_OUTAGE_MIN);

@@ -28,7 +28,7 @@ fn a_proxy_that_restarts_during_a_migration_is_not_marked_offline() {
         let beside = product.start_online("proxy_2");
         let key = key_in(SLOT, "key");
         assert_eq!(proxy.client().text(&["SET", &key, "1"]), "+OK\r\n");
-        proxy.crash();
+        proxy.kill();
         let session = product.zookeeper.client();
         let moving = thread::spawn(move || {
             let dashboard = OldDashboard::new(session, flavour)

@@ -210,7 +210,6 @@ fn the_node_is_deleted_before_the_listener_closes() {
     let client = zookeeper.client();
     let mut proxy = options("zookeeper", gate.addr(), &server)
         .allow_log("the session could not be closed: the node remains until the session expires")
-        .allow_log(SESSION_OVER)
         .start();
     wait_registered(&client, &proxy, DEADLINE);
     proxy.wait_logged(WATCHING);
@@ -321,10 +320,7 @@ fn the_proxy_registers_again_after_a_long_outage() {
     let (server, zookeeper) = (RedisServer::start(), ZooKeeper::start());
     let mut gate = Gate::before(zookeeper.addr());
     let client = zookeeper.client();
-    let proxy = options("zookeeper", gate.addr(), &server)
-        .allow_log(SESSION_OVER)
-        .allow_log(NOT_REGISTERED)
-        .start();
+    let proxy = options("zookeeper", gate.addr(), &server).allow_log(NOT_REGISTERED).start();
     let path = path_of(&proxy);
     wait_registered(&client, &proxy, DEADLINE);
     gate.cut();
@@ -340,7 +336,7 @@ fn the_proxy_registers_again_after_a_long_outage() {
 fn a_proxy_registers_again_after_a_long_suspension() {
     let (server, zookeeper) = (RedisServer::start(), ZooKeeper::start());
     let client = zookeeper.client();
-    let mut proxy = options("zookeeper", zookeeper.addr(), &server).allow_log(SESSION_OVER).start();
+    let mut proxy = options("zookeeper", zookeeper.addr(), &server).start();
     let path = path_of(&proxy);
     wait_registered(&client, &proxy, DEADLINE);
     proxy.freeze();
@@ -402,10 +398,7 @@ fn a_killed_proxy_registers_in_etcd_immediately_after_a_restart() {
 #[test]
 fn the_proxy_registers_again_after_a_long_outage_of_etcd() {
     let (server, mut etcd) = (RedisServer::start(), Etcd::start());
-    let proxy = options("etcd", etcd.addr(), &server)
-        .allow_log(SESSION_OVER)
-        .allow_log(NOT_REGISTERED)
-        .start();
+    let proxy = options("etcd", etcd.addr(), &server).allow_log(NOT_REGISTERED).start();
     wait_registered_etcd(&etcd, &proxy, DEADLINE);
     etcd.freeze();
     while_serving(&proxy, Duration::from_secs(5));

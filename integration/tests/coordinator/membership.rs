@@ -182,7 +182,7 @@ fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
     let options = product.options("proxy_1").ports(free_port(), free_port());
     let mut proxy = dashboard.start_online("proxy_1", options.clone());
     let form = dashboard.proxy("proxy_1").expect("the proxy is registered");
-    proxy.crash();
+    proxy.kill();
     assert!(dashboard.proxy("proxy_1").is_some(), "the session has not expired yet");
     dashboard.client().wait_gone(&dashboard.proxy_path("proxy_1"), DEADLINE);
     let fenced = dashboard.set_range(0, 0, 1).map(drop);
@@ -192,7 +192,7 @@ fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
     product.check_routes(&proxy);
     // An operator deletes the fence of a proxy that does not start again.
     let mut other = product.start_online("proxy_2");
-    other.crash();
+    other.kill();
     dashboard.client().wait_gone(&dashboard.proxy_path("proxy_2"), DEADLINE);
     assert!(dashboard.check_fences().is_err());
     dashboard.remove_fences();
@@ -207,7 +207,7 @@ fn a_proxy_can_restart_before_its_previous_session_expires() {
     let mut proxy = dashboard.start_online("proxy_1", options.clone());
     for _ in 0..2 {
         let before = dashboard.proxy("proxy_1").expect("the proxy is registered");
-        proxy.crash();
+        proxy.kill();
         proxy = options.clone().start();
         let form = dashboard.wait_process("proxy_1", &proxy);
         assert_eq!((&form.addr, form.state.as_str()), (&before.addr, "online"));
@@ -366,7 +366,6 @@ fn a_proxy_of_codis_2_requests_to_go_online() {
         .options("proxy_1")
         .config(&format!("dashboard_addr = \"{}\"", receiver.addr()))
         .config("dashboard_retry_delay = \"200ms\"")
-        .allow_log("the dashboard does not put the proxy online yet")
         .start();
     let request = asked.recv_timeout(DEADLINE).expect("the proxy sends a request");
     assert_eq!((request.method.as_str(), request.path.as_str()), ("POST", "/api/proxy"));
@@ -387,7 +386,7 @@ fn a_proxy_with_a_new_address_waits_until_its_previous_session_expires() {
     let dashboard = &product.dashboard;
     let mut proxy = product.start_online("proxy_1");
     let before = dashboard.proxy("proxy_1").expect("the proxy is registered");
-    proxy.crash();
+    proxy.kill();
     let options = product.options("proxy_1");
     let proxy = options.allow_log("is another proxy with the id or the address").start();
     // Until the session expires, the state is online.

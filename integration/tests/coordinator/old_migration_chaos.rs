@@ -181,7 +181,7 @@ fn no_write_is_lost_when_a_proxy_dies_during_migrations() {
             let [first, second] = scene.proxies.as_mut_slice() else {
                 unreachable!("there are two")
             };
-            first.crash();
+            first.kill();
             // Its clients switch to the other proxy, as Jodis clients do.
             let [endpoint, _] = workload.endpoints.as_slice() else {
                 unreachable!("there are two")

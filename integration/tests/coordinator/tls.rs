@@ -19,7 +19,7 @@ fn check_product(authority: &Authority, kind: &str, port: u16) {
     dashboard.add_servers(&[server.addr()]);
     let options = KeywayProxy::options().config(&own.settings("coordinator_tls"));
     let options = options.config("coordinator_tls = true").argument(&format!("--{kind}={addr}"));
-    let proxy = options.allow_log("the dashboard has not put the proxy online yet").start();
+    let proxy = options.start();
     proxy.wait_logged("the dashboard has put the proxy online");
     assert_eq!(proxy.client().text(&["SET", "a", "1"]), "+OK\r\n");
 }

@@ -116,7 +116,7 @@ fn every_migration_completes_whatever_fails() {
         let rebalance =
             json!({"order": "rebalance", "is_confirmed": true, "allow": {"scripts": true}});
         scene.run(&workload, &rebalance, |scene| {
-            scene.proxies[1].crash();
+            scene.proxies[1].kill();
             let token = &product["proxies"][1]["token"];
             scene.order(&json!({"order": "remove_proxy", "token": token, "is_forced": true}));
             scene.proxies[1] = proxy_of(&scene.dashboards[0]);

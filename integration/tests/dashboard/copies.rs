@@ -195,7 +195,7 @@ fn keys_that_wait_for_their_deletion_are_not_taken_for_lost_ones() {
 
 #[test]
 fn the_source_keeps_its_keys_if_the_target_has_lost_them() {
-    let mut scene = Scene::start_with(2, KeywayProxy::options().allow_log("backend is down"));
+    let mut scene = Scene::start_with(2, KeywayProxy::options());
     scene.switch_without_cleaning();
     scene.servers[1].kill();
     scene.servers[1].restart();

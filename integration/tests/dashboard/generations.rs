@@ -56,7 +56,7 @@ fn an_old_directory_changes_nothing_and_takes_a_promotion_and_a_migration_from_t
     let (dir, port) = (folder(), free_port());
     let dashboard = KeywayDashboard::on_port(dir.path(), port);
     dashboard.add_servers(&[old.addr()]);
-    let proxy = proxy_with(&dashboard, KeywayProxy::options().allow_log("backend"));
+    let proxy = proxy_with(&dashboard, KeywayProxy::options());
     // The migration needs several batches, because the rate limit does not delay the first one.
     write_keys(&mut proxy.client(), 5000, 1);
     drop(dashboard);

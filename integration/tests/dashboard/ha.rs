@@ -123,7 +123,7 @@ fn a_promotion_that_a_stale_fence_blocks_is_completed_when_its_proxy_is_dead() {
     ha.wait_logged("a dead primary was replaced");
     assert_eq!(proxy.client().text(&["SET", "key", "value"]), "+OK\r\n");
     assert_eq!(dashboard.fences().len(), 1);
-    proxy.crash();
+    proxy.kill();
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn a_replaced_proxy_brings_its_slots_and_one_with_other_slots_needs_a_confirmati
     let dashboard = KeywayDashboard::in_directory(dir.path());
     let mut proxy = machine.grow(&one, &two);
     let joining = |machine: &Machine| {
-        let options = machine.options().allow_log(NOT_YET);
+        let options = machine.options();
         options.argument(&format!("--dashboard={}", dashboard.addr()))
     };
     let load = CountingClient::new(&proxy, "counter");
@@ -179,7 +179,7 @@ fn a_restarted_proxy_waits_for_its_dashboard_and_brings_its_slots() {
         (Machine::new(), TempDir::new().expect("make a folder"), free_port());
     machine.grow(&one, &two).terminate();
     let options = machine.options().argument(&format!("--dashboard=127.0.0.1:{port}"));
-    let mut proxy = options.allow_log(NOT_YET).start();
+    let mut proxy = options.start();
     wait_until("it has made many attempts", DEADLINE, || {
         let attempts = proxy.log().text().matches(NOT_YET).count();
         if attempts > 10 { Ok(()) } else { Err(attempts) }
@@ -206,7 +206,7 @@ fn a_proxy_signs_off_after_its_last_request_and_blocks_no_failover() {
     replica.wait_for_writes_of(&primary);
     dashboard.add_servers(&[primary.addr()]);
     let mut leaving = proxy_of(&dashboard);
-    let staying = proxy_with(&dashboard, KeywayProxy::options().allow_log("backend"));
+    let staying = proxy_with(&dashboard, KeywayProxy::options());
     let sign_off = json!({"order": "sign_off_proxy", "addr": leaving.admin_addr()});
     assert!(dashboard.order(&sign_off).is_err_and(|it| it.contains("does not confirm")));
 

@@ -50,7 +50,7 @@ fn a_failed_promotion_gives_the_group_back_to_its_primary() {
             reply => Err(reply),
         }
     });
-    scene.proxies[0].crash();
+    scene.proxies[0].kill();
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn a_replica_without_data_is_not_promoted() {
     scene.servers[0].kill();
     let refused = promote(&scene, 1).expect_err("it has no data");
     assert!(refused.contains("never received the data"), "{refused}");
-    scene.proxies[0].crash();
+    scene.proxies[0].kill();
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_returned_server_gets_its_role_and_pauses_survive_a_restart() {
     scene.dashboard.wait_product("migrations are still paused", DEADLINE, |product| {
         product["is_paused"] == true
     });
-    scene.proxies[0].crash();
+    scene.proxies[0].kill();
 }
 
 #[test]
@@ -151,5 +151,5 @@ fn a_new_leader_undoes_a_planned_promotion_if_it_cannot_compare_the_offsets() {
         let reply = scene.proxies[0].client().text(&["GET", "key"]);
         if reply == "$4\r\nlast\r\n" { Ok(()) } else { Err(reply) }
     });
-    scene.proxies[0].crash();
+    scene.proxies[0].kill();
 }

@@ -43,7 +43,7 @@ fn a_dead_server_and_a_dead_proxy_are_obvious() {
     let mut browser = open(&scene.dashboard);
     browser.wait_for("nothing is wrong", IS_SERVING);
     scene.servers[1].kill();
-    scene.proxies[1].crash();
+    scene.proxies[1].kill();
     browser.wait_for("both problems", &has_text("#status", "✕ 2 problems"));
     browser.wait_for("they are in the title", "return document.title.startsWith('✕ 2 problems')");
     browser.wait_for("the effect", &has_text("#problems li", "its 512 slots are not served"));
@@ -69,8 +69,7 @@ fn a_dead_server_and_a_dead_proxy_are_obvious() {
     browser.wait_for("the dialog closes", IS_CLOSED);
     browser.wait_for("one problem is left", &has_text("#status", "✕ 1 problem"));
     assert_eq!(browser.errors(), Vec::<String>::new());
-    // Its log has warnings about the server.
-    scene.proxies[0].crash();
+    scene.proxies[0].kill();
 }
 
 #[test]

@@ -168,5 +168,5 @@ fn the_primary_of_group_260_is_replaced() {
         let role = replica.info("replication", "role");
         if role.as_deref() == Some("master") { Ok(()) } else { Err(role) }
     });
-    proxy.crash();
+    proxy.kill();
 }

@@ -41,11 +41,7 @@ pub(crate) fn proxy_of(dashboard: &KeywayDashboard) -> KeywayProxy {
 
 /// The same with these options.
 pub(crate) fn proxy_with(dashboard: &KeywayDashboard, options: ProxyOptions) -> KeywayProxy {
-    let proxy = options
-        .argument("--dashboard")
-        .argument(&dashboard.addr().to_string())
-        .allow_log("the dashboard has not put the proxy online yet")
-        .start();
+    let proxy = options.argument("--dashboard").argument(&dashboard.addr().to_string()).start();
     proxy.wait_logged("the dashboard has put the proxy online");
     proxy
 }

@@ -17,14 +17,6 @@ const SETTINGS: [(&str, &str); 2] = [
     ("KEYWAY_DASHBOARD_SENTINEL_FAILOVER_TIMEOUT", "3s"),
 ];
 
-/// What the proxy logs when a primary or a Sentinel dies.
-const COMPLAINTS: [&str; 4] = [
-    "backend is down",
-    "backend connection lost",
-    "backend connection closed with requests in flight",
-    "sentinel is not reachable",
-];
-
 const NAMES: [&str; 2] = ["codis-demo-1", "codis-demo-2"];
 
 /// Group 1 has a primary and a replica, group 2 only a primary. The Sentinels monitor nothing at first.
@@ -43,9 +35,7 @@ impl Scene {
         let replica = RedisServer::options().replica_of(&primary).start();
         let servers = vec![primary, replica, RedisServer::start()];
         let dashboard = KeywayDashboard::with_failover(dir.path(), None, &SETTINGS);
-        let options = COMPLAINTS
-            .iter()
-            .fold(KeywayProxy::options(), |options, complaint| options.allow_log(complaint));
+        let options = KeywayProxy::options();
         let proxy = proxy_with(&dashboard, options);
         dashboard.add_servers(&[servers[0].addr(), servers[2].addr()]);
         let sentinels = (0..3).map(|_| Sentinel::start(&[], 2)).collect();

@@ -61,10 +61,6 @@ fn patient() -> ProxyOptions {
     KeywayProxy::options()
         .config("backend_recv_timeout = \"2s\"")
         .config("migration_timeout = \"300ms\"")
-        .allow_log("\"backend is down\"")
-        .allow_log("\"backend connection lost\"")
-        .allow_log("\"backend does not respond")
-        .allow_log("not moved")
 }
 
 #[test]
@@ -421,7 +417,7 @@ fn replicas_are_not_used_during_a_migration() {
 
 #[test]
 fn the_admin_api_reports_migrations() {
-    let options = KeywayProxy::options().allow_log("not moved");
+    let options = KeywayProxy::options();
     let scene = Scene::with(options, [RedisServer::options(), RedisServer::options()]);
     let mut client = scene.proxy.client();
     assert_eq!(client.text(&["SET", "{m}key", "value"]), "+OK\r\n");

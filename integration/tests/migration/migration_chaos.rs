@@ -48,17 +48,6 @@ const FAULT_MAX: Duration = Duration::from_secs(2);
 /// Keys that clients do not use, so that the sweep has to migrate them.
 const FILLERS: usize = 50;
 
-/// Warnings that the proxies may log while servers fail.
-const ALARMS: [&str; 7] = [
-    "\"backend is down\"",
-    "\"backend connection lost\"",
-    "not moved",
-    "\"fill",
-    "\"backend does not respond",
-    "\"slots",
-    "\"sent an error",
-];
-
 /// The kind of failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
@@ -77,9 +66,7 @@ fn options(fault: Fault) -> ProxyOptions {
     if fault == Fault::None {
         return options;
     }
-    let options =
-        options.config("backend_recv_timeout = \"1s\"").config("migration_timeout = \"300ms\"");
-    ALARMS.into_iter().fold(options, ProxyOptions::allow_log)
+    options.config("backend_recv_timeout = \"1s\"").config("migration_timeout = \"300ms\"")
 }
 
 fn durable_server() -> RedisServer {

@@ -9,17 +9,6 @@ use serde_json::{Value, json};
 /// Keys of the data set.
 const KEYS: u64 = 10_000;
 
-/// Log messages that are expected while a proxy is lost.
-const ALARMS: [&str; 7] = [
-    "slot move stalled, retrying",
-    "slots not filled",
-    "another proxy has adopted this move",
-    "an operator declared a proxy lost",
-    "slots stay locked",
-    "the process was suspended",
-    "cannot update slots that migrated without this proxy",
-];
-
 struct Fleet {
     // Dropped first: a proxy would report that its servers are down.
     proxies: Vec<KeptProxy>,
@@ -33,7 +22,7 @@ impl Fleet {
         let servers = [RedisServer::start(), RedisServer::start()];
         let start = |_| {
             let options = KeywayProxy::options().argument(&servers[0].addr().to_string());
-            KeptProxy::start(ALARMS.into_iter().fold(options, ProxyOptions::allow_log), &servers[1])
+            KeptProxy::start(options, &servers[1])
         };
         let fleet = Self { proxies: (0..proxies).map(start).collect(), servers };
         let mut client = fleet.proxies[0].running().client();

@@ -101,7 +101,7 @@ fn a_copy_starts_again_after_its_target_has_restarted() {
 #[test]
 fn the_source_is_only_cleaned_if_a_restarted_target_has_the_keys() {
     for is_saved in [false, true] {
-        let mut paused = Paused::start_with(KeywayProxy::options().allow_log("backend is down"));
+        let mut paused = Paused::start_with(KeywayProxy::options());
         run(&mut paused.source.client(), ["ACL SETUSER default -unlink -del"]);
         paused.resume_until_error("NOPERM");
         if is_saved {

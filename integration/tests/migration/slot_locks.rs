@@ -17,22 +17,8 @@ use integration::{KeywayProxy, RawClient, RedisServer};
 use routing::slot_of;
 use serde_json::{Value, json};
 
-/// Warnings that proxies may log while another proxy is unreachable.
-const ALARMS: [&str; 10] = [
-    "the process was suspended",
-    "slot move stalled, retrying",
-    "slots not filled",
-    "slots cannot be saved",
-    "cannot save moves",
-    "another proxy has adopted this move",
-    "an operator declared a proxy lost",
-    "slots stay locked",
-    "backend connection lost",
-    "backend is down",
-];
-
 fn options() -> ProxyOptions {
-    ALARMS.into_iter().fold(KeywayProxy::options(), ProxyOptions::allow_log)
+    KeywayProxy::options()
 }
 
 /// A migration whose slots are locked on all proxies except for the coordinating one.

@@ -59,7 +59,7 @@ fn record(recording: &Path, is_interrupted: bool) {
         true => wait_moved(&mut admin, id, 30),
         false => drop(wait_state(&mut admin, id, "done")),
     }
-    proxy.crash();
+    proxy.kill();
     site.servers.record(site.dir.path(), "json", &site.places(), recording);
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn directory(home: &Path) -> PathBuf {
 pub(crate) fn proxy_of(dashboard: &KeywayDashboard) -> KeywayProxy {
     let options = KeywayProxy::options().argument("--dashboard");
     let options = options.argument(&dashboard.addr().to_string());
-    let proxy = options.allow_log("the dashboard has not put the proxy online yet").start();
+    let proxy = options.start();
     proxy.wait_logged("the dashboard has put the proxy online");
     proxy
 }
@@ -59,7 +59,7 @@ fn record(recording: &Path) {
         (r#"\"@host@\""#, format!(r#"\"{}\""#, model(1, "hostname"))),
     ]);
     dashboard.kill();
-    proxy.crash();
+    proxy.kill();
     servers.record(&directory(home.path()), "tree", &places, recording);
 }
 

@@ -64,8 +64,7 @@ fn a_page_that_is_opened_after_a_failover_shows_it_with_the_errors_of_clients() 
     let link = browser.run("return document.querySelector('#proxies a').href");
     browser.open(link.as_str().expect("a text"));
     browser.wait_for("the link opens the live page", &is_visible("#requests-line"));
-    // Its log has warnings about the server.
-    proxy.crash();
+    proxy.kill();
 }
 
 /// Replaces the dashboard in the page: it reports `window.product`, notes all other requests in `window.sent`, and

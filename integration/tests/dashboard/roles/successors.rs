@@ -199,5 +199,5 @@ fn a_dashboard_that_notices_a_death_late_still_replaces_the_primary() {
         group["servers"][0]["addr"] == replica.addr().to_string() && group["is_promoting"] == false
     });
     assert_eq!(proxy.client().text(&["GET", "key"]), "$5\r\nvalue\r\n");
-    proxy.crash();
+    proxy.kill();
 }

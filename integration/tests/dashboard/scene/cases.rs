@@ -154,8 +154,7 @@ pub(crate) fn run(variables: &[(&str, &str)], cases: Vec<Case>) {
     });
     assert!(failed.is_empty(), "these cases have failed, see above: {failed:#?}");
     assert_eq!(proxy.client().text(&["GET", &other_key]), "$5\r\nvalue\r\n");
-    // Its log contains the alarms that the cases have caused.
-    proxy.crash();
+    proxy.kill();
 }
 
 /// A hash tag for the first slot of a group.
