@@ -360,6 +360,7 @@ pub fn online_over(server: &RedisServer, options: ProxyOptions) -> KeywayProxy {
     let mut admin = proxy.admin();
     admin.fill(&all_slots_on(server)).expect_ok();
     admin.put("/api/proxy/start/{x}").expect_ok();
+    proxy.wait_settled();
     proxy
 }
 

@@ -135,7 +135,7 @@ impl ProxyOptions {
         self
     }
 
-    /// Starts the proxy and waits until it is listening.
+    /// Starts the proxy and waits until it is listening and [settled](KeywayProxy::wait_settled).
     ///
     /// # Panics
     /// When the program does not exist, or exits before it is listening.
@@ -181,11 +181,15 @@ impl ProxyOptions {
             listen: (Ipv4Addr::LOCALHOST, 0).into(),
             admin: (Ipv4Addr::LOCALHOST, 0).into(),
             expected: self.expected,
+            is_readable: !["admin_tls", "admin_read_token"]
+                .iter()
+                .any(|it| self.config.contains(it)),
             is_finished: false,
             _dir: dir,
         };
         proxy.listen = proxy.wait_address(PROXY_IS_LISTENING, "listen");
         proxy.admin = proxy.wait_address(ADMIN_IS_LISTENING, "admin");
+        proxy.wait_settled();
         proxy
     }
 }
@@ -198,6 +202,8 @@ pub struct KeywayProxy {
     listen: SocketAddr,
     admin: SocketAddr,
     expected: ExpectedLines,
+    // Whether its statistics can be read without TLS and without a token.
+    is_readable: bool,
     // Whether the end of the proxy has been checked.
     is_finished: bool,
     _dir: TempDir,
@@ -288,6 +294,25 @@ impl KeywayProxy {
     #[must_use]
     pub fn log(&self) -> &Log {
         &self.log
+    }
+
+    /// Waits until the first connection to each server of its slots is open or has failed. The proxy opens it in the background,
+    /// which would race with a test that counts requests or causes a fault.
+    ///
+    /// # Panics
+    /// When a connection is still being opened at the deadline.
+    pub fn wait_settled(&self) {
+        wait_until("the proxy has connected to its servers", DEADLINE, || {
+            let read = || AdminClient::try_request(self.admin, "GET", "/keyway/live", b"").ok();
+            // Some tests start a proxy that exits at once.
+            let reply = self.is_readable.then(read).flatten().filter(|reply| reply.status == 200);
+            let live = reply.map(|reply| reply.json()).unwrap_or_default();
+            let backends = live.get("backends").and_then(serde_json::Value::as_array);
+            let pending = backends.into_iter().flatten().find(|backend| {
+                backend.get("state").is_some_and(|state| state == "unused" || state == "connecting")
+            });
+            pending.map_or(Ok(()), |backend| Err(backend.to_string()))
+        });
     }
 
     /// Waits until the proxy has logged this message.

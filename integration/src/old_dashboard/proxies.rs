@@ -186,6 +186,7 @@ impl OldDashboard {
             self.put_online(id).unwrap_or_else(|failure| panic!("bring {id} online: {failure}"));
         }
         wait_serves(&proxy, DEADLINE);
+        proxy.wait_settled();
         proxy
     }
 }

@@ -25,10 +25,11 @@ impl Scene {
         let dir = TempDir::new().expect("make a folder");
         let servers: Vec<RedisServer> = (0..servers).map(|_| RedisServer::start()).collect();
         let dashboard = KeywayDashboard::in_directory(dir.path());
-        let proxies = (0..proxies).map(|_| proxy_of(&dashboard)).collect();
+        let proxies: Vec<_> = (0..proxies).map(|_| proxy_of(&dashboard)).collect();
         let addrs: Vec<_> = servers.iter().take(added).map(RedisServer::addr).collect();
         if !addrs.is_empty() {
             dashboard.add_servers(&addrs);
+            proxies.iter().for_each(KeywayProxy::wait_settled);
         }
         Self { proxies, dashboard, servers, dir }
     }
@@ -43,6 +44,7 @@ pub(crate) fn proxy_of(dashboard: &KeywayDashboard) -> KeywayProxy {
 pub(crate) fn proxy_with(dashboard: &KeywayDashboard, options: ProxyOptions) -> KeywayProxy {
     let proxy = options.argument("--dashboard").argument(&dashboard.addr().to_string()).start();
     proxy.wait_logged("the dashboard has put the proxy online");
+    proxy.wait_settled();
     proxy
 }
 
