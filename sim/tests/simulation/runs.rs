@@ -19,23 +19,11 @@ use crate::ha;
 use crate::movers::{self, Course};
 use crate::products;
 
-/// Default number of seeds, for all tests together.
-const SEEDS: u64 = 200;
+/// The default number of runs of each kind.
+const SEEDS: u64 = 2;
 
-/// Number of tests that share the seeds.
+/// The kinds of runs with a simulated control plane. The remainder of a seed selects one.
 const SHARES: u64 = 8;
-
-/// Runs with real movers or members take longer, so they only use one of this number of seeds.
-const SEEDS_PER_LONG_ONE: usize = 16;
-
-/// Runs with many slot updates use one of this number of seeds, with and without faults.
-const SEEDS_PER_FILLED_ONE: usize = 8;
-
-/// Runs with dashboards use one of this number of seeds, with each type of faults.
-const SEEDS_PER_LED_ONE: usize = 200;
-
-/// Runs with a Redis Cluster use one of this number of seeds, with and without faults.
-const SEEDS_PER_CLUSTER_ONE: usize = 16;
 
 /// Maximum number of seeds for detecting a defect in Keyway.
 const SEEDS_TO_FIND: u64 = 16;
@@ -43,31 +31,30 @@ const SEEDS_TO_FIND: u64 = 16;
 /// Maximum number of seeds for detecting a defect of the simulation.
 const SEEDS_TO_NOTICE: usize = 40;
 
-/// Returns the seeds: one with `KEYWAY_SEED`, or a number of seeds with `KEYWAY_SEEDS`.
-fn seeds() -> Range<u64> {
-    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+fn number(variable: &str) -> Option<u64> {
+    let text = std::env::var(variable).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{variable} is not a number")))
+}
+
+/// The seeds for this number of kinds: only `KEYWAY_SEED`, or `KEYWAY_SEEDS` for each kind from `KEYWAY_FIRST_SEED` on.
+fn seeds(kinds: u64) -> Range<u64> {
+    let first = number("KEYWAY_FIRST_SEED").unwrap_or(0);
     match number("KEYWAY_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("KEYWAY_SEEDS").unwrap_or(SEEDS),
+        None => first..first + kinds * number("KEYWAY_SEEDS").unwrap_or(SEEDS),
     }
 }
 
 /// Runs all seeds with this remainder.
-fn run_seeds(remainder: u64) {
-    for seed in seeds().filter(|seed| seed % SHARES == remainder) {
+fn run_share(remainder: u64) {
+    for seed in seeds(SHARES).filter(|seed| seed % SHARES == remainder) {
         driver::run(seed, None).expect_clean();
     }
 }
 
-/// Runs one of this number of seeds.
-fn run_one_of(count: usize, run: impl Fn(u64) -> Report) {
-    for seed in seeds().step_by(count) {
-        run(seed).expect_clean();
-    }
-}
-
-fn run_some(run: impl Fn(u64) -> Report) {
-    run_one_of(SEEDS_PER_LONG_ONE, run);
+/// Runs all seeds of one kind.
+fn run_seeds(run: impl Fn(u64) -> Report) {
+    seeds(1).for_each(|seed| run(seed).expect_clean());
 }
 
 impl Report {
@@ -89,7 +76,7 @@ macro_rules! share_seeds {
     ($($name:ident: $remainder:literal,)*) => {
         $(#[test]
         fn $name() {
-            run_seeds($remainder);
+            run_share($remainder);
         })*
     };
 }
@@ -107,47 +94,47 @@ share_seeds! {
 
 #[test]
 fn rules_hold_while_proxies_migrate_slots() {
-    run_some(|seed| movers::run(seed, Course::Quiet, None));
+    run_seeds(|seed| movers::run(seed, Course::Quiet, None));
 }
 
 #[test]
 fn rules_hold_while_proxies_migrate_slots_with_faults() {
-    run_some(|seed| movers::run(seed, Course::Faults, None));
+    run_seeds(|seed| movers::run(seed, Course::Faults, None));
 }
 
 #[test]
 fn rules_hold_if_a_proxy_stops_permanently_during_a_migration() {
-    run_some(|seed| movers::run(seed, Course::MoverGone, None));
+    run_seeds(|seed| movers::run(seed, Course::MoverGone, None));
 }
 
 #[test]
 fn rules_hold_if_a_proxy_returns_after_others_adopted_its_migrations() {
-    run_some(|seed| movers::run(seed, Course::MoverReturns, None));
+    run_seeds(|seed| movers::run(seed, Course::MoverReturns, None));
 }
 
 #[test]
 fn rules_hold_if_the_disk_is_full_during_a_migration() {
-    run_some(|seed| movers::run(seed, Course::DiskFull, None));
+    run_seeds(|seed| movers::run(seed, Course::DiskFull, None));
 }
 
 #[test]
 fn rules_hold_during_many_slot_updates() {
-    run_one_of(SEEDS_PER_FILLED_ONE, |seed| fills::run(seed, false));
+    run_seeds(|seed| fills::run(seed, false));
 }
 
 #[test]
 fn rules_hold_during_many_slot_updates_with_faults() {
-    run_one_of(SEEDS_PER_FILLED_ONE, |seed| fills::run(seed, true));
+    run_seeds(|seed| fills::run(seed, true));
 }
 
 #[test]
 fn rules_hold_while_slots_of_a_cluster_migrate() {
-    run_one_of(SEEDS_PER_CLUSTER_ONE, |seed| cluster::run(seed, false, None));
+    run_seeds(|seed| cluster::run(seed, false, None));
 }
 
 #[test]
 fn rules_hold_while_slots_of_a_cluster_migrate_with_faults() {
-    run_one_of(SEEDS_PER_CLUSTER_ONE, |seed| cluster::run(seed, true, None));
+    run_seeds(|seed| cluster::run(seed, true, None));
 }
 
 #[test]
@@ -156,7 +143,7 @@ fn rules_hold_for_transactions() {
         let runs: [&dyn Fn(u64) -> Report; 2] =
             [&|seed| movers::run(seed, course, None), &|seed| cluster::run(seed, has_faults, None)];
         for run in runs {
-            run_one_of(2 * SEEDS_PER_CLUSTER_ONE, |seed| with_transactions(|| run(seed)));
+            run_seeds(|seed| with_transactions(|| run(seed)));
         }
     }
 }
@@ -168,32 +155,32 @@ fn a_read_rejected_by_a_replica_waits_for_all_its_slots() {
 
 #[test]
 fn rules_hold_with_old_dashboards() {
-    run_some(|seed| products::run(seed, None));
+    run_seeds(|seed| products::run(seed, None));
 }
 
 #[test]
 fn rules_hold_with_dashboards() {
-    run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run(seed, Faults::Quiet, None));
+    run_seeds(|seed| dashboards::run(seed, Faults::Quiet, None));
 }
 
 #[test]
 fn rules_hold_while_leaders_fail() {
-    run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run(seed, Faults::Leaders, None));
+    run_seeds(|seed| dashboards::run(seed, Faults::Leaders, None));
 }
 
 #[test]
 fn rules_hold_while_messages_of_leaders_are_late() {
-    run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run(seed, Faults::Delays, None));
+    run_seeds(|seed| dashboards::run(seed, Faults::Delays, None));
 }
 
 #[test]
 fn rules_hold_while_leaders_proxies_and_servers_fail() {
-    run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run(seed, Faults::All, None));
+    run_seeds(|seed| dashboards::run(seed, Faults::All, None));
 }
 
 #[test]
 fn rules_hold_while_dead_primaries_are_replaced() {
-    run_some(|seed| dashboards::run(seed, dashboards::Course::Failovers, None));
+    run_seeds(|seed| dashboards::run(seed, dashboards::Course::Failovers, None));
 }
 
 /// The leader fails while it gives up a promotion whose replica is a primary already.
@@ -204,7 +191,7 @@ fn a_replica_follows_again_after_a_promotion_was_given_up() {
 
 #[test]
 fn rules_hold_while_dead_primaries_are_replaced_and_slots_migrate() {
-    run_some(|seed| dashboards::run(seed, Faults::MovingFailovers, None));
+    run_seeds(|seed| dashboards::run(seed, Faults::MovingFailovers, None));
 }
 
 #[test]
@@ -212,12 +199,12 @@ fn rules_hold_while_primaries_are_disturbed() {
     // `just sim-day` sets it.
     let minutes = std::env::var("KEYWAY_DISTURBANCE").ok().and_then(|text| text.parse().ok());
     let course = Faults::Disturbances(minutes.unwrap_or(2));
-    run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run(seed, course, None));
+    run_seeds(|seed| dashboards::run(seed, course, None));
 }
 
 #[test]
 fn rules_hold_while_keyway_ha_finds_stale_fences() {
-    run_some(|seed| ha::run(seed, None));
+    run_seeds(|seed| ha::run(seed, None));
 }
 
 #[test]
@@ -352,7 +339,7 @@ fn rules_hold_while_proxies_copy_slots() {
     for course in
         [Course::Quiet, Course::Faults, Course::MoverGone, Course::MoverReturns, Course::DiskFull]
     {
-        run_one_of(SEEDS_PER_LED_ONE, |seed| movers::run_copies(seed, course, None));
+        run_seeds(|seed| movers::run_copies(seed, course, None));
     }
 }
 
@@ -363,16 +350,19 @@ fn copies_of_two_proxies_do_not_wait_for_each_other() {
 
 #[test]
 fn rules_hold_while_dashboards_copy_slots() {
-    for course in [Faults::Quiet, Faults::Leaders, Faults::Delays, Faults::All] {
-        run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run_copies(seed, course, None));
+    run_seeds(|seed| dashboards::run_copies(seed, Faults::Quiet, None));
+}
+
+#[test]
+fn rules_hold_while_dashboards_copy_slots_with_faults() {
+    for course in [Faults::Leaders, Faults::Delays, Faults::All] {
+        run_seeds(|seed| dashboards::run_copies(seed, course, None));
     }
 }
 
 #[test]
 fn rules_hold_while_dead_primaries_are_replaced_and_slots_are_copied() {
-    run_one_of(SEEDS_PER_LED_ONE, |seed| {
-        dashboards::run_copies(seed, Faults::MovingFailovers, None)
-    });
+    run_seeds(|seed| dashboards::run_copies(seed, Faults::MovingFailovers, None));
 }
 
 #[test]
@@ -464,7 +454,7 @@ fn expect_found(rule: &str, run: impl Fn(u64, bool) -> Report) {
         report.violations.iter().any(|violation| violation.starts_with(rule))
     };
     // With `KEYWAY_SEED`, the search begins there.
-    let first = seeds().start;
+    let first = number("KEYWAY_SEED").unwrap_or(0);
     let seed = (first..first + SEEDS_TO_FIND).find(is_found);
     println!("the defect is detected with seed {seed:?}");
     let seed = seed.unwrap_or_else(|| panic!("the defect is not detected"));

@@ -2,7 +2,7 @@
 
 use dashboard::sim::Defect;
 
-use super::{SEEDS_PER_LED_ONE, expect_found, lead, run_one_of};
+use super::{expect_found, lead, run_seeds};
 use crate::dashboards::{self, Course, Defect as Rule, Outage, Scenario};
 
 fn course(outage: Outage) -> Course {
@@ -39,5 +39,5 @@ fn a_dead_proxy_does_not_need_its_dashboards_after_its_lease_has_ended() {
 
 #[test]
 fn rules_hold_with_random_outages_of_the_coordinator() {
-    run_one_of(SEEDS_PER_LED_ONE, |seed| dashboards::run(seed, course(Outage::Random), None));
+    run_seeds(|seed| dashboards::run(seed, course(Outage::Random), None));
 }

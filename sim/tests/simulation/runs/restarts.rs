@@ -3,25 +3,18 @@
 use config::FailoverMode;
 use dashboard::sim::Defect;
 
-use super::run_one_of;
+use super::run_seeds;
 use super::scenarios::expect_needed;
 use crate::dashboards::{self, Course as Faults, Defect as Rule, Scenario};
 
-/// Runs with restarts use one of this number of seeds, with and without failovers.
-const SEEDS_PER_RESTARTING_ONE: usize = 50;
-
 #[test]
 fn rules_hold_while_servers_restart() {
-    run_one_of(SEEDS_PER_RESTARTING_ONE, |seed| {
-        dashboards::run(seed, Faults::Restarts(FailoverMode::On), None)
-    });
+    run_seeds(|seed| dashboards::run(seed, Faults::Restarts(FailoverMode::On), None));
 }
 
 #[test]
 fn rules_hold_while_servers_restart_without_failovers() {
-    run_one_of(SEEDS_PER_RESTARTING_ONE, |seed| {
-        dashboards::run(seed, Faults::Restarts(FailoverMode::Advise), None)
-    });
+    run_seeds(|seed| dashboards::run(seed, Faults::Restarts(FailoverMode::Advise), None));
 }
 
 #[test]
