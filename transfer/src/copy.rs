@@ -91,6 +91,9 @@ const IDLE_PAUSE: Duration = Duration::from_millis(50);
 const HOLD_DELAY_MIN: Duration = Duration::from_millis(500);
 const HOLD_DELAY_MAX: Duration = Duration::from_secs(10);
 
+/// A replica that passes on no marker in this many holds in a row is not read again.
+const SILENT_HOLDS_MAX: u32 = 2;
+
 /// A database and the name of a key.
 type KeyId = (u32, Vec<u8>);
 
@@ -116,6 +119,7 @@ pub struct SlotCopy {
     phase: CopyPhase,
     hold_delays: Backoff,
     has_held: bool,
+    silent_holds: u32,
 }
 
 impl SlotCopy {
@@ -148,6 +152,7 @@ impl SlotCopy {
             phase: CopyPhase::Starting,
             hold_delays: Backoff::new(HOLD_DELAY_MIN, HOLD_DELAY_MAX),
             has_held: false,
+            silent_holds: 0,
             source,
         })
     }
@@ -213,17 +218,35 @@ impl SlotCopy {
     ) -> Result<bool, TransferError> {
         self.phase = CopyPhase::Holding;
         self.report();
-        let mut completed = pin!(self.complete());
-        let in_time = timeout(HOLD_MAX, &mut completed).await;
-        if matches!(in_time, Ok(Ok(true))) {
-            return Ok(true);
-        }
-        unlock.await;
-        match in_time {
-            Ok(result) => result,
-            // Requests that are in flight must end before the copy continues.
-            Err(_) => completed.await.map(|_| false),
-        }
+        let ticks = Rc::clone(&self.feed.ticks);
+        let marker = ticks.last_marker.get();
+        let is_silent = {
+            let mut completed = pin!(self.complete());
+            let in_time = timeout(HOLD_MAX, &mut completed).await;
+            if matches!(in_time, Ok(Ok(true))) {
+                return Ok(true);
+            }
+            let is_silent = ticks.last_marker.get() == marker;
+            unlock.await;
+            match in_time {
+                Ok(result) => result?,
+                // Requests that are in flight must end before the copy continues.
+                Err(_) => completed.await?,
+            };
+            is_silent
+        };
+        self.silent_holds = if is_silent { self.silent_holds + 1 } else { 0 };
+        self.check_replica().map(|()| false)
+    }
+
+    /// A replica that follows the source through a proxy receives nothing while that proxy has locked slots.
+    fn check_replica(&self) -> Result<(), TransferError> {
+        let silent = self.feed.replica.as_ref().filter(|_| self.silent_holds >= SILENT_HOLDS_MAX);
+        let Some(replica) = silent else { return Ok(()) };
+        self.source.transfer.notes.failed_replicas.borrow_mut().insert(replica.clone());
+        Err(failed(format!(
+            "the replica {replica} receives no changes while the slots are locked: the next attempt reads another server"
+        )))
     }
 
     /// INVARIANT M-2.

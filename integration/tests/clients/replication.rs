@@ -14,7 +14,9 @@ fn server() -> RedisServer {
 }
 
 fn start(servers: &[RedisServer], state: &Path) -> KeywayProxy {
-    KeywayProxy::options().config("operator_commands = true").state_dir(state).over(servers).start()
+    let options =
+        KeywayProxy::options().allow_log("receives no changes while the slots are locked");
+    options.config("operator_commands = true").state_dir(state).over(servers).start()
 }
 
 /// Writes keys of several types to two databases. `round` makes the values different.

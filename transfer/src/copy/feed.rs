@@ -64,6 +64,8 @@ pub(super) struct Ticks {
     sent: RefCell<VecDeque<(u64, Instant, Option<Instant>)>>,
     /// One has arrived, so those from before the snapshot are removed.
     has_arrived: Cell<bool>,
+    /// The number of the last marker that has arrived, whether it is applied or not.
+    pub(super) last_marker: Cell<u64>,
 }
 
 impl Ticks {
@@ -113,6 +115,8 @@ impl Ticks {
 pub(super) struct Feed {
     pub(super) spool: Rc<Spool>,
     pub(super) ticks: Rc<Ticks>,
+    /// The server that it reads, unless that is the source itself.
+    pub(super) replica: Option<BackendAddr>,
     route: Route,
     tasks: JoinSet<()>,
 }
@@ -120,7 +124,7 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) fn new(route: Route, directory: PathBuf) -> Self {
         let spool = Rc::new(Spool::new(directory));
-        Self { spool, ticks: Rc::default(), route, tasks: JoinSet::new() }
+        Self { spool, ticks: Rc::default(), replica: None, route, tasks: JoinSet::new() }
     }
 
     /// Requests a snapshot from a replica of the source, or from the source.
@@ -130,6 +134,7 @@ impl Feed {
         let has_failed =
             |addr: &BackendAddr| transfer.notes.failed_replicas.borrow().contains(addr);
         let replica = source.current_replica(has_failed).await?;
+        self.replica.clone_from(&replica);
         let addr = replica.clone().unwrap_or_else(|| primary.clone());
         let valkey = source.version.valkey.clone();
         let (route, spool, ticks) = (self.route.clone(), self.spool.clone(), self.ticks.clone());
@@ -303,7 +308,10 @@ impl FeedReader {
         }
         if args.is_word(0, "publish") || args.is_word(0, "spublish") {
             return Ok(self.markers.find(argument(1), argument(2)).map(|found| match found {
-                (Series::Marker, number) => CopyRecord::Marker(number),
+                (Series::Marker, number) => {
+                    self.ticks.last_marker.set(number);
+                    CopyRecord::Marker(number)
+                }
                 (Series::Tick, number) => {
                     if !self.ticks.has_arrived.replace(true) {
                         self.ticks.pass(number.saturating_sub(1));
