@@ -357,7 +357,12 @@ impl Control {
             differs || self.is_outdated(&proxy.token)
         };
         if differs {
-            warn!(self.log, "updating a proxy whose slots are out of date"; "proxy" => &proxy.admin_addr);
+            if self.is_outdated(&proxy.token) {
+                warn!(self.log, "updating a proxy whose slots are out of date"; "proxy" => &proxy.admin_addr);
+            } else {
+                // Also for an ordinary change that is stored, and whose update has not begun yet.
+                slog::info!(self.log, "updating a proxy whose slots are out of date"; "proxy" => &proxy.admin_addr);
+            }
             self.fill_proxy(proxy).await?;
         }
         if is_open { self.enroll(proxy, false).await } else { Ok(()) }
