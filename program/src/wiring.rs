@@ -303,6 +303,13 @@ impl Proxy {
         } else {
             warn!(self.log, "clients were disconnected: their requests did not finish within \
                 shutdown_timeout"; "shutdown_timeout" => config::duration_text(deadline));
+            if self.workers.has_blocked_clients() {
+                slog::error!(
+                    self.log,
+                    "a server has not answered blocking commands: elements that it takes for them later \
+                    are lost. A longer shutdown_timeout lets the proxy wait for it"
+                );
+            }
             // Before the proxy leaves the product, no more requests may reach a server.
             end_workers(std::mem::take(&mut self.arbiters)).await;
         }

@@ -89,3 +89,18 @@ fn an_element_that_the_server_has_taken_is_delivered() {
     assert!(old.wait_exit(DEADLINE).success());
     assert_eq!(client.text(&["PING"]), "+PONG\r\n");
 }
+
+#[test]
+fn a_pop_that_a_hung_server_may_still_execute_is_reported() {
+    const ERROR: &str = "a server has not answered blocking commands";
+    let (mut servers, home) = ([RedisServer::start()], TempDir::new().expect("a folder"));
+    let options = super::options(&servers, &home).config("shutdown_timeout = '1s'");
+    let mut old = options.clone().expect_error(ERROR).start();
+    let mut client = old.client();
+    client.send(encode(&["BLPOP", "list", "0"]));
+    wait_blocked(servers[0].client(), 1);
+    servers[0].freeze();
+    let _new = replace(&options);
+    assert!(old.wait_exit(DEADLINE).success());
+    assert!(old.log().text().contains(ERROR));
+}
