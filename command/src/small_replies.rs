@@ -4,6 +4,8 @@
 //! These commands are exempt. If in doubt, leave a command out: a missing command is only slower at
 //! the start of a long pipeline, but a wrong one circumvents the limit.
 
+use std::sync::LazyLock;
+
 /// The names of the commands.
 const ALWAYS: &str = "\
     append arcount ardel ardelrange arinsert arlen armset arnext arring arseek arset bitcount \
@@ -22,9 +24,10 @@ const SET_ARGS: usize = 3;
 
 /// The maximum number of arguments (including the name) with which the reply is small.
 pub(crate) fn args_max(name: &str) -> usize {
+    static SORTED: LazyLock<Vec<&str>> = LazyLock::new(|| ALWAYS.split_whitespace().collect());
     if name == "set" {
         SET_ARGS
-    } else if ALWAYS.split_whitespace().any(|small| small == name) {
+    } else if SORTED.binary_search(&name).is_ok() {
         usize::MAX
     } else {
         0
