@@ -49,17 +49,6 @@ impl KeywayDashboard {
         Self::launch(command(dir), &["--listen", &format!("127.0.0.1:{port}")])
     }
 
-    /// The same with the default method for migrations. All other dashboards move keys one by one.
-    ///
-    /// # Panics
-    /// When it does not start.
-    #[must_use]
-    pub fn copying(dir: &Path, port: u16) -> Self {
-        let mut command = command(dir);
-        command.env(METHOD_VARIABLE, "auto");
-        Self::launch(command, &["--listen", &format!("127.0.0.1:{port}")])
-    }
-
     /// Starts a dashboard for the product in a ZooKeeper. Another one takes over after the session timeout.
     ///
     /// # Panics
@@ -114,14 +103,14 @@ impl KeywayDashboard {
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Self {
         let mut command = command(dir);
-        command.env(METHOD_VARIABLE, "auto").envs(variables);
+        command.envs(variables);
         Self::launch(command, &[])
     }
 
     fn launch(mut command: Command, arguments: &[&str]) -> Self {
         command.args(["dashboard", "--log-format", "json"]);
         if command.get_envs().all(|(name, _)| name != METHOD_VARIABLE) {
-            command.env(METHOD_VARIABLE, "migrate");
+            command.envs(crate::method::chosen().map(|method| (METHOD_VARIABLE, method)));
         }
         if !arguments.contains(&"--listen") {
             command.args(["--listen", &format!("127.0.0.1:{}", free_port())]);
@@ -142,14 +131,11 @@ impl KeywayDashboard {
         Self { process, log, addr, expected: ExpectedLines::default(), is_killed: false }
     }
 
-    /// Allows warnings that contain this text, also before a fault.
-    pub fn allow_log(&mut self, text: &str) {
-        self.expected.warnings.push(text.to_owned());
-    }
-
-    /// Names an error that the test causes on purpose.
-    pub fn expect_error(&mut self, text: &str) {
-        self.expected.errors.push(text.to_owned());
+    /// For a test that takes the coordinator or the session from a leader, which logs an error if it is writing then.
+    #[must_use]
+    pub fn may_resign(mut self) -> Self {
+        self.expected.errors.push("this dashboard resigns as the leader".to_owned());
+        self
     }
 
     /// The address of its HTTP server.

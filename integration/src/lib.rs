@@ -15,6 +15,7 @@
 //!   support.
 //! * [`groups`]: two groups of servers with a proxy, used by most tests.
 //! * [`moves`]: servers, proxies and data for slot migrations with the mover of Keyway.
+//! * [`method`]: how slots move in a test.
 //! * [`history`]: records the replies of clients and checks that they are consistent.
 //! * [`workload`]: clients that create such histories.
 //! * [`counter`]: a client that shows which server a proxy uses.
@@ -48,6 +49,7 @@ pub mod history;
 pub mod http_receiver;
 pub mod log;
 pub mod management_server;
+pub mod method;
 pub mod moves;
 pub mod old_dashboard;
 pub mod ports;

@@ -102,8 +102,7 @@ impl KeptProxy {
     }
 }
 
-/// Runs `keyway admin slots` with these arguments and the admin addresses of these proxies. Without `--method`, keys
-/// move one by one.
+/// Runs `keyway admin slots` with these arguments and the admin addresses of these proxies.
 ///
 /// # Panics
 /// When the program does not exist.
@@ -117,7 +116,7 @@ pub fn run_slots(proxies: &[String], arguments: &[&str]) -> Output {
     }
     command.arg("slots").args(arguments);
     if arguments.contains(&"--to") && !arguments.contains(&"--method") {
-        command.args(["--method", "migrate"]);
+        command.args(crate::method::chosen().map(|method| format!("--method={method}")));
     }
     let output = command.output();
     output.unwrap_or_else(|error| panic!("run {}: {error}", program.display()))
@@ -187,10 +186,12 @@ pub fn order(admin: &mut AdminClient, order: &Value) -> u64 {
     id.unwrap_or_else(|| panic!("no number: {}", reply.text()))
 }
 
-/// Returns the parameters of a migration to a server. Without a method, keys move one by one.
+/// Returns the parameters of a migration to a server.
 #[must_use]
 pub fn to(server: &RedisServer, slots: &str, proxies: &[String], mut options: Value) -> Value {
-    options.as_object_mut().map(|options| options.entry("method").or_insert(json!("migrate")));
+    if let Some((options, method)) = options.as_object_mut().zip(crate::method::chosen()) {
+        options.entry("method").or_insert(json!(method));
+    }
     let to = server.addr().to_string();
     json!({"slots": slots, "to": to, "proxies": proxies, "options": options})
 }

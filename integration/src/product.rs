@@ -68,6 +68,12 @@ impl TestProduct {
         self.dashboard.proxy_options(id, &self.zookeeper.addr().to_string())
     }
 
+    /// The same for a test that waits until the session of the proxy has expired.
+    #[must_use]
+    pub fn short_session(&self, id: &str) -> ProxyOptions {
+        self.dashboard.options_with_session(id, &self.zookeeper.addr().to_string(), "4s")
+    }
+
     /// Starts a proxy and brings it online.
     ///
     /// # Panics

@@ -86,6 +86,13 @@ impl ProxyOptions {
         self
     }
 
+    /// Puts the time limits for servers and for the shutdown out of reach, so that they cannot explain a result.
+    #[must_use]
+    pub fn without_timeouts(self) -> Self {
+        self.config("backend_recv_timeout = '10m'\nbackend_connect_timeout = '10m'")
+            .config("fill_timeout = '30m'\nshutdown_timeout = '10m'")
+    }
+
     /// Sets the hard limit of open files of the process.
     #[must_use]
     pub fn open_files_max(mut self, files: u32) -> Self {
@@ -308,10 +315,15 @@ impl KeywayProxy {
             let reply = self.is_readable.then(read).flatten().filter(|reply| reply.status == 200);
             let live = reply.map(|reply| reply.json()).unwrap_or_default();
             let backends = live.get("backends").and_then(serde_json::Value::as_array);
-            let pending = backends.into_iter().flatten().find(|backend| {
-                backend.get("state").is_some_and(|state| state == "unused" || state == "connecting")
-            });
-            pending.map_or(Ok(()), |backend| Err(backend.to_string()))
+            let states = backends.into_iter().flatten().filter_map(|it| it.get("state")?.as_str());
+            let states = Vec::from_iter(states);
+            // It begins all connections at once, but some replicas stay unused.
+            let has_begun = states.is_empty() || states.iter().any(|state| *state != "unused");
+            if has_begun && !states.contains(&"connecting") {
+                Ok(())
+            } else {
+                Err(states.join(" "))
+            }
         });
     }
 

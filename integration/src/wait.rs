@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 /// The limit for every wait. It is far above the time that a busy machine needs, and costs a passing test nothing.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-const PAUSE: Duration = Duration::from_millis(10);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 /// A deadline.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +68,9 @@ pub fn poll<T, E>(limit: Duration, mut probe: impl FnMut() -> Result<T, E>) -> R
         if result.is_ok() || deadline.remaining().is_none() {
             return result;
         }
-        std::thread::sleep(PAUSE);
+        // Frequent attempts in a long wait would take CPU time from what it waits for.
+        let pause = (deadline.elapsed() / 10).clamp(PAUSE_MIN, PAUSE_MAX);
+        std::thread::sleep(pause.min(deadline.remaining().unwrap_or_default()));
     }
 }
 

@@ -9,11 +9,14 @@ use crate::proxy::{KeywayProxy, ProxyOptions};
 use crate::raw_client::RawClient;
 use crate::wait::{DEADLINE, wait_until};
 
+/// The default of `coordinator_session_timeout`.
+const DEFAULT_SESSION: &str = "30s";
+
 impl OldDashboard {
     /// Returns the options of a proxy of the product, with a session timeout of four seconds.
     #[must_use]
     pub fn proxy_options(&self, id: &str, coordinator_addr: &str) -> ProxyOptions {
-        self.options_with_session(id, coordinator_addr, "4s")
+        self.options_with_session(id, coordinator_addr, DEFAULT_SESSION)
     }
 
     /// The same with another session timeout.

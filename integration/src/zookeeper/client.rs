@@ -22,7 +22,7 @@ use crate::wait::{DEADLINE, Deadline, wait_until};
 const SESSION: Duration = Duration::from_secs(120);
 
 /// Timeout for a server, after which another connection is tried.
-const SILENCE: Duration = Duration::from_secs(3);
+const SILENCE: Duration = Duration::from_secs(10);
 
 /// Timeout for closing a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -2,11 +2,10 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Command, Output, Stdio};
-use std::time::Duration;
 
 use integration::admin::all_slots_on;
 use integration::ports::free_port;
-use integration::{DEADLINE, Deadline, KeywayProxy, RedisServer};
+use integration::{DEADLINE, KeywayProxy, RedisServer};
 use serde_json::{Value, json};
 
 /// Returns a command for a proxy, with an environment without settings.
@@ -174,7 +173,7 @@ fn an_unreachable_proxy_is_reported() {
     for (addr, reason) in [(closed, "connection refused"), (silent, "connection timed out")] {
         let error = failure(&run(addr, &["stats"]), 1);
         assert!(error.starts_with("error: ") && error.contains(&addr.to_string()), "{error}");
-        assert!(error.contains(reason), "{error}");
+        assert!(error.to_lowercase().contains(reason), "{error}");
     }
 }
 

@@ -1,11 +1,9 @@
 //! A slot update waits for requests in flight in its slots, up to a time limit. Other requests do
 //! not wait.
 
-use std::time::Duration;
-
 use integration::groups::Group;
 use integration::raw_client::encode;
-use integration::wait::{DEADLINE, Deadline};
+use integration::wait::DEADLINE;
 use integration::{KeywayProxy, TwoGroups, wait_until};
 use routing::slot_of;
 use serde_json::json;

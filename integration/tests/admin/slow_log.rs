@@ -101,7 +101,11 @@ fn lock(proxy: &KeywayProxy, server: &RedisServer, is_locked: bool) {
 #[test]
 fn a_suspended_backend_causes_backend_time() {
     let mut server = RedisServer::start();
-    let proxy = KeywayProxy::options().workers(2).over([&server]).start();
+    let proxy = KeywayProxy::options()
+        .config("slowlog_log_slower_than = 300000")
+        .workers(2)
+        .over([&server])
+        .start();
     let mut client = proxy.client();
     client.command(&["CLIENT", "SETNAME", "app"]);
     client.command(&["SET", "key", "value"]);
@@ -326,7 +330,7 @@ fn secrets_are_not_logged() {
 #[test]
 fn latency_shows_the_slow_part() {
     let mut server = RedisServer::start();
-    let options = KeywayProxy::options().config("latency_monitor_threshold = 10");
+    let options = KeywayProxy::options().config("latency_monitor_threshold = 300");
     let proxy = options.workers(2).over([&server]).start();
     let mut client = proxy.client();
     client.command(&["SET", "key", "value"]);

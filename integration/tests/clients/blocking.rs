@@ -113,8 +113,7 @@ fn a_client_can_be_unblocked_by_another_one() {
 #[test]
 fn blocked_clients_do_not_delay_the_end_of_the_proxy() {
     let server = RedisServer::start();
-    let mut proxy =
-        KeywayProxy::options().config("shutdown_timeout = '10m'").over([&server]).start();
+    let mut proxy = KeywayProxy::options().without_timeouts().over([&server]).start();
     let mut blocked = proxy.client();
     blocked.send(encode(&["BLPOP", "list", "0"]));
     wait_blocked(server.client(), 1);

@@ -21,12 +21,6 @@ fn short_timeout() -> ProxyOptions {
     KeywayProxy::options().config("backend_recv_timeout = \"1s\"")
 }
 
-/// A proxy whose time limits end nothing during a test.
-fn no_timeout() -> ProxyOptions {
-    let limits = ["backend_recv_timeout", "backend_connect_timeout", "shutdown_timeout"];
-    limits.iter().fold(KeywayProxy::options(), |all, name| all.config(&format!("{name} = '10m'")))
-}
-
 const DOWN: &str = "-ERR backend is down, the request was not sent\r\n";
 const LOST: &str = "-ERR backend connection was lost, the request may have been executed\r\n";
 const LATE: &str = "-ERR backend did not reply in time, the request may have been executed\r\n";
@@ -56,7 +50,7 @@ fn wait_not_listening(proxy: &KeywayProxy) {
 
 #[test]
 fn requests_to_a_dead_server_fail_immediately_until_it_restarts() {
-    let mut groups = TwoGroups::with(no_timeout());
+    let mut groups = TwoGroups::with(KeywayProxy::options().without_timeouts());
     let (lost, kept) = (Group::One.key("key"), Group::Two.key("key"));
     let mut client = groups.client();
     client.command(&["MSET", &lost, "lost", &kept, "kept"]);
@@ -123,7 +117,7 @@ fn a_server_that_starts_after_the_proxy_is_used() {
 
 #[test]
 fn other_servers_answer_while_a_request_waits_for_a_frozen_one() {
-    let mut groups = TwoGroups::with(no_timeout().workers(1));
+    let mut groups = TwoGroups::with(KeywayProxy::options().without_timeouts().workers(1));
     let (mut patient, mut other) = (client_with_request_in_flight(&mut groups), groups.client());
     for count in 1..=100 {
         assert_eq!(other.text(&["INCR", &Group::One.key("count")]), format!(":{count}\r\n"));
@@ -276,7 +270,7 @@ fn sigterm_finishes_requests_in_flight() {
 
 #[test]
 fn sigterm_closes_idle_clients_immediately() {
-    let mut groups = TwoGroups::with(no_timeout());
+    let mut groups = TwoGroups::with(KeywayProxy::options().without_timeouts());
     let mut idle = groups.client();
     assert_eq!(idle.text(&["PING"]), "+PONG\r\n");
     groups.proxy.request_stop();
@@ -288,7 +282,8 @@ fn sigterm_closes_idle_clients_immediately() {
 #[test]
 fn a_second_signal_stops_the_proxy_immediately() {
     let mut groups = TwoGroups::with(
-        no_timeout()
+        KeywayProxy::options()
+            .without_timeouts()
             .allow_log("\"second signal received, exiting at once\"")
             .expect_error("error: stopped by a second signal"),
     );

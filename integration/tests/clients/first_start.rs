@@ -172,7 +172,6 @@ fn a_server_that_cannot_be_examined_does_not_prevent_the_start() {
     down.kill();
     let launch = Launch::new();
     let options = launch.options();
-    let options = options;
     let mut proxy = options.over([&down, &silent]).start();
     proxy.terminate();
     // The servers are examined again at the next start.

@@ -1,7 +1,6 @@
 //! INFO has the sections and fields of a real server, with the data of all servers.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use integration::groups::Group;
 use integration::wait::{DEADLINE, wait_until};
@@ -108,8 +107,7 @@ fn keys_of_all_servers_are_counted() {
 
 #[test]
 fn a_server_that_does_not_answer_is_left_out() {
-    let mut groups =
-        TwoGroups::with(integration::KeywayProxy::options().config("backend_recv_timeout = '10m'"));
+    let mut groups = TwoGroups::with(integration::KeywayProxy::options().without_timeouts());
     let mut client = groups.client();
     client.command(&["SET", &Group::One.key("a"), "value"]);
     client.command(&["SET", &Group::Two.key("a"), "value"]);

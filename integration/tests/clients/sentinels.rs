@@ -6,11 +6,10 @@
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use integration::groups::Group;
 use integration::raw_client::encode;
-use integration::wait::{DEADLINE, Deadline};
+use integration::wait::DEADLINE;
 use integration::{AdminClient, KeywayProxy, RedisServer, Sentinel, wait_until};
 use serde_json::{Value, json};
 

@@ -3,11 +3,8 @@
 //!
 //! `bench --unread` measures the latency.
 
-use std::time::Duration;
-
 use integration::groups::Group;
 use integration::raw_client::encode;
-use integration::wait::Deadline;
 use integration::{KeywayProxy, RawClient, RedisServer, TwoGroups};
 
 const MB: usize = 1024 * 1024;

@@ -13,9 +13,7 @@ use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::product::{MOMENT, SLOTS_OF_GROUPS, key_in, send_surely};
 use integration::raw_client::encode;
 use integration::zookeeper::{Lifetime, NodeAcl};
-use integration::{
-    DEADLINE, Deadline, KeywayProxy, RawClient, RedisServer, TestProduct, wait_until,
-};
+use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, TestProduct, wait_until};
 
 /// Waits for the answer to an action and checks its content.
 fn check_answered(dashboard: &OldDashboard, sequence: &str) {
@@ -134,7 +132,8 @@ fn only_receivers_answer() {
     let slot = dashboard.slot(7).json();
     let others = [
         Vec::new(),
-        vec![ProxyForm { pid: me.pid + 1, ..me.clone() }.json()],
+        // A process that runs: the proxy would answer for one that has ended.
+        vec![ProxyForm { pid: std::process::id().into(), ..me.clone() }.json()],
         vec![ProxyForm { start_at: "another time".to_owned(), ..me.clone() }.json()],
         vec![ProxyForm { id: "proxy_2".to_owned(), ..me.clone() }.json()],
         vec!["proxy_2".to_owned()],

@@ -217,7 +217,7 @@ fn the_proxy_exits_if_the_dashboard_has_another_product() {
     );
     let mut proxy = KeywayProxy::options()
         .argument(&format!("--dashboard={}", dashboard.addr()))
-        .allow_log(&text)
+        .expect_error(&text)
         .start();
     release.send(()).expect("the dashboard waits");
     assert_eq!(proxy.wait_exit(DEADLINE).code(), Some(1));

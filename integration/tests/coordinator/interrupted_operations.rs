@@ -3,10 +3,10 @@
 
 use std::thread;
 
+use integration::TestProduct;
 use integration::old_dashboard::{Failure, Flavour, OldDashboard};
 use integration::ports::free_port;
 use integration::product::{SLOTS_OF_GROUPS, key_in};
-use integration::{DEADLINE, TestProduct};
 use routing::SlotId;
 
 const SLOT: usize = SLOTS_OF_GROUPS[0];

@@ -21,7 +21,6 @@ const SOON: Duration = Duration::from_secs(2);
 /// The longest session timeout of these tests. The proxy connects again within this time.
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
-const SESSION_OVER: &str = "the session with the coordinator is over";
 const NOT_REGISTERED: &str = "the proxy is not registered with the coordinator";
 const REGISTERED: &str = "registered with the coordinator";
 

@@ -179,7 +179,7 @@ fn a_proxy_deregisters_on_shutdown() {
 fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
     let product = TestProduct::start(Flavour::Reborn);
     let dashboard = &product.dashboard;
-    let options = product.options("proxy_1").ports(free_port(), free_port());
+    let options = product.short_session("proxy_1").ports(free_port(), free_port());
     let mut proxy = dashboard.start_online("proxy_1", options.clone());
     let form = dashboard.proxy("proxy_1").expect("the proxy is registered");
     proxy.kill();
@@ -191,7 +191,7 @@ fn a_killed_proxy_leaves_its_fence_permanently_and_its_node_temporarily() {
     dashboard.check_confirms();
     product.check_routes(&proxy);
     // An operator deletes the fence of a proxy that does not start again.
-    let mut other = product.start_online("proxy_2");
+    let mut other = product.dashboard.start_online("proxy_2", product.short_session("proxy_2"));
     other.kill();
     dashboard.client().wait_gone(&dashboard.proxy_path("proxy_2"), DEADLINE);
     assert!(dashboard.check_fences().is_err());
@@ -272,7 +272,7 @@ fn a_rejected_second_proxy_exits_without_affecting_the_first() {
     let reason = "is another proxy with the id or the address";
     let zookeeper = product.zookeeper.addr().to_string();
     let options = dashboard.options_with_session("proxy_1", &zookeeper, "2s");
-    let options = options.config(here).allow_log(reason);
+    let options = options.config(here).allow_log(reason).expect_error(reason);
     let mut second = options.clone().start();
     wait_until("the second proxy is rejected", DEADLINE, || {
         if second.log().text().contains(reason) { Ok(()) } else { Err("it is not") }
@@ -366,6 +366,7 @@ fn a_proxy_of_codis_2_requests_to_go_online() {
         .options("proxy_1")
         .config(&format!("dashboard_addr = \"{}\"", receiver.addr()))
         .config("dashboard_retry_delay = \"200ms\"")
+        .allow_log("the dashboard does not put the proxy online yet")
         .start();
     let request = asked.recv_timeout(DEADLINE).expect("the proxy sends a request");
     assert_eq!((request.method.as_str(), request.path.as_str()), ("POST", "/api/proxy"));
@@ -384,10 +385,10 @@ fn a_proxy_of_codis_2_requests_to_go_online() {
 fn a_proxy_with_a_new_address_waits_until_its_previous_session_expires() {
     let product = TestProduct::start(Flavour::Codis20);
     let dashboard = &product.dashboard;
-    let mut proxy = product.start_online("proxy_1");
+    let mut proxy = product.dashboard.start_online("proxy_1", product.short_session("proxy_1"));
     let before = dashboard.proxy("proxy_1").expect("the proxy is registered");
     proxy.kill();
-    let options = product.options("proxy_1");
+    let options = product.short_session("proxy_1");
     let proxy = options.allow_log("is another proxy with the id or the address").start();
     // Until the session expires, the state is online.
     let after = dashboard.wait_registered("proxy_1");

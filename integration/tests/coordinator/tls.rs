@@ -3,9 +3,7 @@
 use std::fs;
 
 use integration::ports::free_port;
-use integration::{
-    Authority, DEADLINE, Etcd, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper,
-};
+use integration::{Authority, Etcd, KeywayDashboard, KeywayProxy, RedisServer, ZooKeeper};
 
 /// Stores a product in the coordinator, where a proxy finds its dashboard.
 fn check_product(authority: &Authority, kind: &str, port: u16) {

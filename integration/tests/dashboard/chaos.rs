@@ -29,8 +29,9 @@ impl Scene {
     fn start() -> Self {
         let zookeeper = Ensemble::start();
         let servers: Vec<RedisServer> = (0..3).map(|_| RedisServer::start()).collect();
-        let dashboards: Vec<KeywayDashboard> =
-            (0..3).map(|_| KeywayDashboard::on_zookeeper(&zookeeper.addrs(), SESSION)).collect();
+        let dashboards: Vec<KeywayDashboard> = (0..3)
+            .map(|_| KeywayDashboard::on_zookeeper(&zookeeper.addrs(), SESSION).may_resign())
+            .collect();
         let proxies = dashboards.iter().take(2).map(proxy_of).collect();
         let addrs: Vec<String> = servers.iter().map(|server| server.addr().to_string()).collect();
         let scene = Self { proxies, dashboards, zookeeper, _servers: servers };

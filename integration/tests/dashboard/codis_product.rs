@@ -2,6 +2,7 @@
 
 mod proxies;
 
+use integration::log::note_fault;
 use integration::{DEADLINE, KeywayDashboard, ZooKeeper};
 use serde_json::{Value, json};
 
@@ -62,6 +63,7 @@ fn keys(object: &Value) -> String {
 
 #[test]
 fn a_change_leaves_the_rest_of_the_product_as_codis_has_stored_it() {
+    note_fault();
     let zookeeper = ZooKeeper::start();
     let nodes = zookeeper.client();
     let path = |name: &str| format!("{ROOT}/{name}");

@@ -2,6 +2,7 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use integration::log::note_fault;
 use integration::moves::{check_keys, keys, write_keys};
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
@@ -31,7 +32,7 @@ impl Scene {
     fn start_with(groups: usize, options: ProxyOptions) -> Self {
         let dir = TempDir::new().expect("make a folder");
         let servers: Vec<RedisServer> = (0..groups).map(|_| RedisServer::start()).collect();
-        let dashboard = KeywayDashboard::copying(dir.path(), free_port());
+        let dashboard = KeywayDashboard::on_port(dir.path(), free_port());
         let proxy = proxy_with(&dashboard, options);
         dashboard.add_servers(&[servers[0].addr()]);
         dashboard.add_servers(&Vec::from_iter(servers[1..].iter().map(RedisServer::addr)));
@@ -83,6 +84,7 @@ impl Scene {
 
     /// Moves all slots to group 2, whose source cannot delete keys.
     fn switch_without_cleaning(&mut self) -> Value {
+        note_fault();
         self.begin_copy();
         let denied =
             self.servers[0].client().text(&["ACL", "SETUSER", "default", "-unlink", "-del"]);
@@ -139,6 +141,7 @@ fn a_cancel_deletes_the_copy_and_clients_never_see_it() {
 
 #[test]
 fn replicas_of_both_groups_are_promoted_during_a_copy() {
+    note_fault();
     let mut scene = Scene::start(2);
     let replicas = [scene.add_replica(1), scene.add_replica(2)];
     scene.begin_copy();
@@ -157,7 +160,7 @@ fn the_next_leader_deletes_a_copy_and_starts_again() {
     let port = scene.dashboard.addr().port();
     scene.dashboard.kill();
     assert_eq!(scene.servers[1].client().text(&["SET", "deleted-meanwhile", "1"]), "+OK\r\n");
-    scene.dashboard = KeywayDashboard::copying(scene.dir.path(), port);
+    scene.dashboard = KeywayDashboard::on_port(scene.dir.path(), port);
     scene.count_until(|_| true);
     scene.finish(&[0, 1024]);
 }
@@ -215,6 +218,7 @@ fn the_source_keeps_its_keys_if_the_target_has_lost_them() {
 
 #[test]
 fn a_consent_to_a_copy_is_none_to_moving_keys_one_by_one() {
+    note_fault();
     let mut scene = Scene::start(2);
     scene.count_until(|_| true);
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));

@@ -142,6 +142,7 @@ impl Scene {
     fn dashboard(&self) -> KeywayDashboard {
         let addrs = self.zookeeper.addrs();
         KeywayDashboard::with_failover(self.dir.path(), Some((&addrs, SESSION)), &[NO_PAUSE])
+            .may_resign()
     }
 
     fn workload(&self, round: usize) -> Workload {
@@ -316,7 +317,7 @@ fn no_write_is_lost_in_many_failovers_and_promotions() {
     print("a primary with others", combined);
     print("all failovers", all);
     print("promotions", promotions);
-    scene.proxies.iter_mut().for_each(KeywayProxy::crash);
+    scene.proxies.iter_mut().for_each(KeywayProxy::kill);
 }
 
 /// The duration of the disturbances: `KEYWAY_DISTURBANCE` minutes in long runs.
@@ -390,5 +391,5 @@ fn disturbances_cause_no_failover() {
         eprintln!("{count} disturbances in {:.0?}: no failover", begun.elapsed());
     }
     scene.wait_served(0, Deadline::after(RECOVERY));
-    scene.proxies.iter_mut().for_each(KeywayProxy::crash);
+    scene.proxies.iter_mut().for_each(KeywayProxy::kill);
 }

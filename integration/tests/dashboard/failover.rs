@@ -52,7 +52,8 @@ impl Scene {
         let zookeeper = (dashboards > 1).then(ZooKeeper::start);
         let addr = zookeeper.as_ref().map(|zookeeper| zookeeper.addr().to_string());
         let coordinator = addr.as_ref().map(|addr| (addr.as_str(), SESSION));
-        let start = |_| KeywayDashboard::with_failover(dir.path(), coordinator, variables);
+        let start =
+            |_| KeywayDashboard::with_failover(dir.path(), coordinator, variables).may_resign();
         let dashboards: Vec<_> = (0..dashboards).map(start).collect();
         let proxies = (0..2).map(|_| proxy_of(&dashboards[0])).collect();
         dashboards[0].add_servers(&[servers[0].addr()]);
@@ -151,7 +152,7 @@ impl Scene {
 
     /// The logs of proxies contain the alarms that the test has caused.
     fn end(mut self) {
-        self.proxies.iter_mut().for_each(KeywayProxy::crash);
+        self.proxies.iter_mut().for_each(KeywayProxy::kill);
     }
 }
 

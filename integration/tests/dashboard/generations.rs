@@ -5,6 +5,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use integration::log::note_fault;
+use integration::method::move_key_by_key;
 use integration::moves::{check_keys, keys, write_keys};
 use integration::ports::free_port;
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
@@ -50,6 +52,8 @@ fn wait_migrating(proxy: &KeywayProxy) {
 
 #[test]
 fn an_old_directory_changes_nothing_and_takes_a_promotion_and_a_migration_from_the_proxies() {
+    move_key_by_key();
+    note_fault();
     let (old, target) = (RedisServer::start(), RedisServer::start());
     let new = RedisServer::options().replica_of(&old).start();
     new.wait_for_writes_of(&old);
@@ -102,6 +106,7 @@ fn an_old_directory_changes_nothing_and_takes_a_promotion_and_a_migration_from_t
 
 #[test]
 fn an_old_directory_does_not_catch_up_and_stays_outdated_without_the_proxy() {
+    note_fault();
     let (one, two) = (RedisServer::start(), RedisServer::start());
     let (dir, port) = (folder(), free_port());
     let dashboard = KeywayDashboard::on_port(dir.path(), port);
@@ -138,6 +143,7 @@ fn an_old_directory_does_not_catch_up_and_stays_outdated_without_the_proxy() {
 
 #[test]
 fn proxies_register_with_a_lost_directory_and_only_a_current_backup_is_restored_at_once() {
+    note_fault();
     let (one, two) = (RedisServer::start(), RedisServer::start());
     let (dir, empty, port) = (folder(), folder(), free_port());
     let dashboard = KeywayDashboard::on_port(dir.path(), port);

@@ -3,6 +3,7 @@
 mod big_keys;
 mod drains;
 
+use integration::log::note_fault;
 use integration::moves::{keys, write_keys};
 use integration::product::key_in;
 use integration::proxy::command;
@@ -124,6 +125,7 @@ fn slots_only_leave_their_keys_behind_with_a_confirmation() {
 
 #[test]
 fn the_only_copies_of_stray_keys_are_only_deleted_with_a_confirmation() {
+    note_fault();
     let scene = Scene::start(2, 1, 0);
     let [source, target] = &scene.servers[..] else { panic!("two servers") };
     scene.dashboard.add_servers(&[target.addr()]);

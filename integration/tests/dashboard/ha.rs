@@ -111,8 +111,10 @@ fn a_promotion_that_a_stale_fence_blocks_is_completed_when_its_proxy_is_dead() {
         Flavour::Reborn,
         &[(1, &[&old, &replica])],
     ));
-    let mut proxy = dashboard
-        .start_online("one", dashboard.proxy_options("one", &zookeeper.addr().to_string()));
+    let mut proxy = dashboard.start_online(
+        "one",
+        dashboard.options_with_session("one", &zookeeper.addr().to_string(), "4s"),
+    );
     let (listener, fence) = stale_fence(&dashboard);
     let api = dashboard.serve();
     let ha = Ha::start(&["--codis-config", &api.addr().to_string()]);

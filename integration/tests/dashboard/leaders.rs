@@ -10,7 +10,7 @@ use crate::scene::{is_idle, proxy_of, sizes};
 const SESSION: &str = "2s";
 
 fn dashboard(zookeeper: &ZooKeeper) -> KeywayDashboard {
-    KeywayDashboard::on_zookeeper(&zookeeper.addr().to_string(), SESSION)
+    KeywayDashboard::on_zookeeper(&zookeeper.addr().to_string(), SESSION).may_resign()
 }
 
 fn leader(dashboards: &[KeywayDashboard]) -> usize {

@@ -69,7 +69,7 @@ fn a_primary_that_hangs_is_replaced_while_clients_use_it() {
     scene.dashboard.wait_product("the old primary follows", DEADLINE, |product| {
         product["groups"][0]["servers"][1]["lag"].is_u64()
     });
-    scene.proxies.iter_mut().for_each(integration::KeywayProxy::crash);
+    scene.proxies.iter_mut().for_each(integration::KeywayProxy::kill);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Migrations that would lose keys, and those whose keys cannot return.
 
+use integration::log::note_fault;
+use integration::method::move_key_by_key;
 use integration::moves::{check_keys, evicted, keys, limit_memory, write_keys};
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
@@ -55,6 +57,8 @@ fn keys_that_do_not_fit_only_migrate_to_a_cache() {
 
 #[test]
 fn a_migration_stops_before_its_target_evicts_keys() {
+    move_key_by_key();
+    note_fault();
     let scene = scene_of(RedisServer::start(), RedisServer::start(), 20_000);
     start_slowly(&scene);
     limit_memory(&scene.servers[1], "allkeys-lru", 1 << 20);
@@ -72,6 +76,7 @@ fn a_migration_stops_before_its_target_evicts_keys() {
 
 #[test]
 fn the_remedy_of_a_stalled_migration_cancels_it() {
+    move_key_by_key();
     let mut scene = scene_of(RedisServer::start(), RedisServer::start(), 1);
     scene.servers[1].kill();
     run(&scene, "migrate --slots 0-9 --to 2", 0, "queued");
@@ -81,6 +86,7 @@ fn the_remedy_of_a_stalled_migration_cancels_it() {
 
 #[test]
 fn unfit_targets_are_refused() {
+    move_key_by_key();
     let target = RedisServer::options().option("databases", "1").start();
     let scene = scene_of(RedisServer::start(), target, 1);
     run(&scene, "migrate --slots 0-9 --to 2", 1, "may select database 1");
@@ -93,6 +99,7 @@ fn unfit_targets_are_refused() {
 
 #[test]
 fn scripts_need_a_confirmation() {
+    move_key_by_key();
     let scene = scene_of(RedisServer::start(), RedisServer::start(), 1);
     scene.proxies[0].client().command(&["EVAL", "return 1", "1", "{q}"]);
     let warning = "warning: clients use scripts or functions (EVAL)";
@@ -109,6 +116,7 @@ fn scripts_need_a_confirmation() {
 
 #[test]
 fn a_cancelled_migration_to_a_newer_server_finishes_its_open_batch() {
+    move_key_by_key();
     let options = RedisServer::options;
     let scene = scene_of(options().redis7().start(), options().redis8().start(), 5);
     start_slowly(&scene);
@@ -121,6 +129,8 @@ fn a_cancelled_migration_to_a_newer_server_finishes_its_open_batch() {
 
 #[test]
 fn a_rollback_that_can_never_end_is_finished_on_the_target() {
+    move_key_by_key();
+    note_fault();
     let scene = scene_of(RedisServer::start(), RedisServer::start(), 5);
     start_slowly(&scene);
     check_keys(&mut scene.proxies[0].client(), KEYS, 5);

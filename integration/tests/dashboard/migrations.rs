@@ -1,5 +1,7 @@
 //! Slots migrate between groups while clients read and write.
 
+use integration::log::note_fault;
+use integration::method::move_key_by_key;
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::json;
@@ -32,6 +34,7 @@ fn a_rebalance_loses_no_write() {
 
 #[test]
 fn the_keys_of_a_cancelled_migration_return() {
+    move_key_by_key();
     let scene = Scene::start(2, 1, 1);
     let mut client = scene.proxies[0].client();
     for key in 0..2000 {
@@ -84,6 +87,7 @@ fn a_new_limit_applies_to_running_migrations() {
 /// The user of the source has the password of the dashboard, so its login fails in a `MIGRATE` of the proxy.
 #[test]
 fn a_proxy_with_another_password_than_the_dashboard_moves_large_keys() {
+    move_key_by_key();
     let dir = TempDir::new().expect("make a folder");
     let options = RedisServer::options;
     let options = || options().password("one").option("user", "app on >two ~* +@all");
@@ -124,6 +128,7 @@ fn a_proxy_with_another_password_than_the_dashboard_moves_large_keys() {
 
 #[test]
 fn stray_keys_prevent_a_migration_until_an_operator_deletes_them() {
+    note_fault();
     let scene = Scene::start(2, 1, 1);
     scene.dashboard.add_servers(&[scene.servers[1].addr()]);
     let mut client = scene.proxies[0].client();

@@ -3,6 +3,8 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+use integration::log::note_fault;
+use integration::method::move_key_by_key;
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -105,7 +107,7 @@ impl Migrating {
 
 impl Drop for Migrating {
     fn drop(&mut self) {
-        self.proxies.iter_mut().for_each(KeywayProxy::crash);
+        self.proxies.iter_mut().for_each(KeywayProxy::kill);
     }
 }
 
@@ -119,16 +121,19 @@ fn kill_during_a_migration(killed: usize) {
 
 #[test]
 fn a_dead_source_is_replaced_during_a_migration() {
+    move_key_by_key();
     kill_during_a_migration(0);
 }
 
 #[test]
 fn a_dead_target_is_replaced_during_a_migration() {
+    move_key_by_key();
     kill_during_a_migration(1);
 }
 
 #[test]
 fn a_migration_waits_for_a_dead_replica_until_it_is_removed() {
+    move_key_by_key();
     let mut scene = Migrating::start(KEYS_PER_SECOND);
     scene.replicas[1].kill();
     scene.dashboard.wait_product("the migration waits", DEADLINE, |product| {
@@ -141,6 +146,8 @@ fn a_migration_waits_for_a_dead_replica_until_it_is_removed() {
 
 #[test]
 fn a_replica_outside_the_product_confirms_no_keys() {
+    move_key_by_key();
+    note_fault();
     let mut scene = Migrating::start(KEYS_PER_SECOND);
     let backup = RedisServer::options().replica_of(&scene.primaries[1]).start();
     backup.wait_for_writes_of(&scene.primaries[1]);
@@ -161,6 +168,7 @@ fn a_replica_outside_the_product_confirms_no_keys() {
 
 #[test]
 fn a_replaced_source_cannot_restore_deleted_keys() {
+    move_key_by_key();
     let mut scene = Migrating::start(1);
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));
     // The first request opens the connection. The second one leaves a MIGRATE in the socket of the source.
@@ -182,6 +190,8 @@ fn a_replaced_source_cannot_restore_deleted_keys() {
 
 #[test]
 fn requests_succeed_if_the_target_loses_the_user_of_its_source() {
+    move_key_by_key();
+    note_fault();
     let scene = Migrating::start(1);
     let mut target = scene.primaries[1].client();
     assert_eq!(target.text(&["ACL", "DELUSER", &scene.source_user()]), ":1\r\n");
@@ -192,6 +202,7 @@ fn requests_succeed_if_the_target_loses_the_user_of_its_source() {
 
 #[test]
 fn source_and_target_that_hang_together_are_replaced_at_the_first_attempt() {
+    move_key_by_key();
     let mut scene = Migrating::start(1);
     scene.dashboard.expect(&json!({"order": "pause_migrations", "is_paused": true}));
     // The migration has to continue without a user on the new target.
@@ -214,6 +225,7 @@ fn source_and_target_that_hang_together_are_replaced_at_the_first_attempt() {
 
 #[test]
 fn a_primary_that_dies_during_a_cancelled_migration_can_be_replaced_by_force() {
+    move_key_by_key();
     let mut scene = Migrating::with(KEYS_PER_SECOND, &[HASTY]);
     let dashboard = &scene.dashboard;
     // So the keys are still returning when the primary dies.
@@ -247,6 +259,7 @@ fn a_primary_that_dies_during_a_cancelled_migration_can_be_replaced_by_force() {
 
 #[test]
 fn old_keys_that_die_with_a_target_are_reported() {
+    move_key_by_key();
     let mut scene = Migrating::with(1, &[HASTY]);
     // The replica cannot connect again with this user.
     scene.replicas[1].client().command(&[

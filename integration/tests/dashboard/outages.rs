@@ -30,7 +30,8 @@ fn proxies_serve_without_the_coordinator_while_they_reach_most_dashboards() {
     let mut zookeeper = ZooKeeper::start_with(&format!("minSessionTimeout={CHOSEN_MS}\n"));
     let server = RedisServer::start();
     let addr = zookeeper.addr().to_string();
-    let start = || KeywayDashboard::with_failover(dir.path(), Some((&addr, SESSION)), &[]);
+    let start =
+        || KeywayDashboard::with_failover(dir.path(), Some((&addr, SESSION)), &[]).may_resign();
     let mut dashboards = [start(), start(), start()];
     dashboards[0].add_servers(&[server.addr()]);
     let options = KeywayProxy::options().state_home(dir.path()).ports(free_port(), free_port());

@@ -7,6 +7,7 @@ mod upkeep;
 
 use std::path::{Path, PathBuf};
 
+use integration::method::move_key_by_key;
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{Browser, DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::json;
@@ -107,6 +108,7 @@ fn the_page_adds_servers_and_shows_why_it_cannot() {
 /// Rebalances with its preview; pauses, resumes and cancels; no write is lost.
 #[test]
 fn the_page_controls_a_rebalance_while_clients_write() {
+    move_key_by_key();
     let scene = Scene::start(3, 3, 2);
     scene
         .dashboard

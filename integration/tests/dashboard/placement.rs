@@ -26,6 +26,7 @@ fn work(proxy: &KeywayProxy) {
 
 #[test]
 fn the_rules_for_all_proxies_are_offered_stored_and_restored() {
+    let dir = TempDir::new().expect("make a folder");
     let mut scene = Scene::start(2, 1, 2);
     let admin =
         |scene: &Scene, line: &str| format!("--dashboard {} {line}", scene.dashboard.addr());
@@ -49,7 +50,6 @@ fn the_rules_for_all_proxies_are_offered_stored_and_restored() {
 
     // A dashboard that has lost its store.
     scene.dashboard.kill();
-    let dir = TempDir::new().expect("make a folder");
     scene.dashboard = KeywayDashboard::in_directory(dir.path());
     printed(&scene, &admin(&scene, "restore with.json"));
     scene.dashboard.wait_product("it has the rules", DEADLINE, |it| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use integration::method::move_key_by_key;
 use integration::moves::{KeptProxy, order, to, wait_state};
 use integration::{KeywayProxy, RawClient, RedisServer};
 use serde_json::json;
@@ -37,6 +38,7 @@ fn scan(client: &mut RawClient) -> BTreeSet<String> {
 
 #[test]
 fn scan_and_keys_miss_no_key() {
+    move_key_by_key();
     let (source, target, proxy, mut client) = start();
     let mut admin = proxy.admin("");
     for server in [&target, &source, &target] {
@@ -56,6 +58,7 @@ fn scan_and_keys_miss_no_key() {
 
 #[test]
 fn a_scan_finds_keys_that_have_migrated_to_a_server_that_it_has_left() {
+    move_key_by_key();
     let (source, target, proxy, mut client) = start();
     let mut admin = proxy.admin("");
     // The scan begins while each server has half of the slots.
@@ -83,6 +86,7 @@ fn a_scan_finds_keys_that_have_migrated_to_a_server_that_it_has_left() {
 
 #[test]
 fn flushall_deletes_all_keys() {
+    move_key_by_key();
     let (_source, target, proxy, mut client) = start();
     let mut admin = proxy.admin("");
     let id = order(&mut admin, &to(&target, "0-1023", &[], json!({"slots_at_once": 64})));
@@ -94,6 +98,7 @@ fn flushall_deletes_all_keys() {
 
 #[test]
 fn a_loaded_script_runs_on_the_target() {
+    move_key_by_key();
     let (_source, target, proxy, mut client) = start();
     let mut admin = proxy.admin("");
     let digest = "4a2267357833227dd98abdedb8cf24b15a986445";

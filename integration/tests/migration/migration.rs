@@ -4,12 +4,11 @@
 //! the source, keys with the tag `t` on the target. Requests must find their keys on either server,
 //! and migrate them to the target.
 
-use std::time::Duration;
-
+use integration::log::note_fault;
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::redis_server::RedisOptions;
-use integration::{DEADLINE, Deadline, KeywayProxy, RawClient, RedisServer, wait_until};
+use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, wait_until};
 use routing::slot_of;
 use serde_json::{Value, json};
 
@@ -277,6 +276,7 @@ fn the_source_authenticates_with_a_user_name() {
 
 #[test]
 fn clients_get_the_reason_if_the_target_rejects_keys() {
+    note_fault();
     // The user may connect to the target, but not restore keys.
     let target = RedisServer::options().option("user", "default on nopass ~* &* +@all -restore");
     for (options, ours) in [
@@ -417,6 +417,7 @@ fn replicas_are_not_used_during_a_migration() {
 
 #[test]
 fn the_admin_api_reports_migrations() {
+    note_fault();
     let options = KeywayProxy::options();
     let scene = Scene::with(options, [RedisServer::options(), RedisServer::options()]);
     let mut client = scene.proxy.client();

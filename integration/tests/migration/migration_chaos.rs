@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
 
+use integration::log::note_fault;
 use integration::proxy::ProxyOptions;
 use integration::random::{Random, chaos_seed};
 use integration::slot_mover::{MoverProgress, SlotMover};
@@ -285,5 +286,6 @@ fn no_write_is_lost_when_a_proxy_freezes() {
 
 #[test]
 fn no_write_is_lost_when_server_connections_are_closed() {
+    note_fault();
     run(Fault::CutConnections);
 }

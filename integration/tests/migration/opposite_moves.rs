@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use integration::method::move_key_by_key;
 use integration::moves::{KeptProxy, keys, order, report, run_slots, to, wait_moved, wait_state};
 use integration::random::Random;
 use integration::raw_client::RawClient;
@@ -94,6 +95,7 @@ fn with_clients(proxies: &[&KeptProxy], work: impl FnOnce()) {
 
 #[test]
 fn two_migrations_in_opposite_directions_alternate() {
+    move_key_by_key();
     let servers = [RedisServer::start(), RedisServer::start()];
     let (one, two) = (proxy_over(&servers), proxy_over(&servers));
     fill(&one);
@@ -113,6 +115,7 @@ fn two_migrations_in_opposite_directions_alternate() {
 
 #[test]
 fn migrations_in_a_cycle_of_three_servers_alternate() {
+    move_key_by_key();
     let servers = [RedisServer::start(), RedisServer::start(), RedisServer::start()];
     let proxies = [proxy_over(&servers), proxy_over(&servers), proxy_over(&servers)];
     fill(&proxies[0]);
@@ -165,6 +168,7 @@ fn leave_big_key(proxy: &KeptProxy, servers: &[RedisServer; 2]) -> String {
 
 #[test]
 fn a_migration_against_unfinished_slots_is_rejected_with_advice() {
+    move_key_by_key();
     let servers = [RedisServer::start(), RedisServer::start()];
     let proxy = proxy_over(&servers);
     fill(&proxy);
@@ -185,6 +189,7 @@ fn a_migration_against_unfinished_slots_is_rejected_with_advice() {
 
 #[test]
 fn a_waiting_migration_does_not_block_the_one_that_finishes_its_slots() {
+    move_key_by_key();
     let servers = [RedisServer::start(), RedisServer::start()];
     let proxy = proxy_over(&servers);
     fill(&proxy);
@@ -210,6 +215,7 @@ fn a_waiting_migration_does_not_block_the_one_that_finishes_its_slots() {
 
 #[test]
 fn cancelling_a_migration_rolls_back_unfinished_slots() {
+    move_key_by_key();
     let servers = [RedisServer::start(), RedisServer::start()];
     let proxy = proxy_over(&servers);
     fill(&proxy);
@@ -245,6 +251,7 @@ fn cancelling_a_migration_rolls_back_unfinished_slots() {
 
 #[test]
 fn a_batch_that_cannot_be_rolled_back_is_finished() {
+    move_key_by_key();
     // Another migration has left a slot migrating in the direction of the rollback.
     let servers = [RedisServer::start(), RedisServer::start()];
     let proxy = proxy_over(&servers);

@@ -1,7 +1,7 @@
 //! Proxies that are lost or suspended during slot migrations, and return.
 
+use integration::method::move_key_by_key;
 use integration::moves::{KeptProxy, keys, order, report, run_slots, to, wait_moved, wait_state};
-use integration::proxy::ProxyOptions;
 use integration::{KeywayProxy, RedisServer};
 use routing::slot_of;
 use serde_json::{Value, json};
@@ -64,6 +64,7 @@ fn key_in(slots: std::ops::Range<u16>) -> String {
 
 #[test]
 fn a_proxy_that_returns_has_all_slots_that_migrated_without_it() {
+    move_key_by_key();
     let mut fleet = Fleet::start(2);
     let id = fleet.start_move();
     fleet.proxies[0].kill();
@@ -85,6 +86,7 @@ fn a_proxy_that_returns_has_all_slots_that_migrated_without_it() {
 
 #[test]
 fn a_proxy_that_returns_takes_part_in_the_moves_that_are_running() {
+    move_key_by_key();
     let mut fleet = Fleet::start(2);
     fleet.start_move();
     fleet.proxies[0].kill();
@@ -108,6 +110,7 @@ fn a_proxy_that_returns_takes_part_in_the_moves_that_are_running() {
 
 #[test]
 fn adopting_needs_all_proxies_that_share_the_slots() {
+    move_key_by_key();
     let mut fleet = Fleet::start(3);
     fleet.start_move();
     fleet.proxies[0].kill();
@@ -124,6 +127,7 @@ fn adopting_needs_all_proxies_that_share_the_slots() {
 
 #[test]
 fn adopted_moves_of_a_suspended_proxy_end_when_it_continues() {
+    move_key_by_key();
     let mut fleet = Fleet::start(2);
     let id = fleet.start_move();
     fleet.proxies[0].running_mut().freeze();
@@ -138,6 +142,7 @@ fn adopted_moves_of_a_suspended_proxy_end_when_it_continues() {
 
 #[test]
 fn a_migration_that_another_one_has_finished_is_done() {
+    move_key_by_key();
     let fleet = Fleet::start(1);
     let first = fleet.start_move();
     let mut admin = fleet.proxies[0].admin("");

@@ -43,8 +43,7 @@ impl Copying {
     }
 
     /// Starts to move slots with the default method.
-    pub(crate) fn order(&self, target: &RedisServer, slots: &str, mut options: Value) -> u64 {
-        options["method"] = json!("auto");
+    pub(crate) fn order(&self, target: &RedisServer, slots: &str, options: Value) -> u64 {
         order(&mut self.admin(), &to(target, slots, &[], options))
     }
 

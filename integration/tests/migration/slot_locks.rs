@@ -6,20 +6,17 @@
 
 use std::time::Duration;
 
+use integration::log::note_fault;
+use integration::method::move_key_by_key;
 use integration::moves::{
     KeptProxy, check_slots_on, digest, fill_with_every_kind, keys, order, report, run_slots, to,
     wait_moved, wait_state, with_digest,
 };
-use integration::proxy::ProxyOptions;
 use integration::wait::{DEADLINE, Deadline, wait_until};
 use integration::workload::{ProxyEndpoint, Workload};
 use integration::{KeywayProxy, RawClient, RedisServer};
 use routing::slot_of;
 use serde_json::{Value, json};
-
-fn options() -> ProxyOptions {
-    KeywayProxy::options()
-}
 
 /// A migration whose slots are locked on all proxies except for the coordinating one.
 struct Caught {
@@ -43,8 +40,9 @@ impl Caught {
         let (source, target) = (with_digest().start(), with_digest().start());
         fill_with_every_kind(&source);
         let mut replica = RedisServer::options().replica_of(&source).start();
-        let owner = KeptProxy::start(options(), &source);
-        let others: Vec<_> = (0..others).map(|_| KeptProxy::start(options(), &source)).collect();
+        let owner = KeptProxy::start(KeywayProxy::options(), &source);
+        let others: Vec<_> =
+            (0..others).map(|_| KeptProxy::start(KeywayProxy::options(), &source)).collect();
         let mut admin = owner.admin("");
         let mut table = admin.slots();
         // One slot has a replica, which is sufficient because all slots are locked together.
@@ -79,17 +77,12 @@ impl Caught {
     }
 }
 
-/// Connects a client with a timeout that is longer than any lock.
-fn patient(proxy: &KeptProxy) -> RawClient {
-    proxy.running().client()
-}
-
 #[test]
 fn locked_slots_are_unlocked_when_the_coordinating_proxy_dies() {
     let mut caught = Caught::new(1);
     let (before, count) = (digest(&caught.source), keys(&caught.source));
     caught.owner.kill();
-    assert_eq!(patient(&caught.others[0]).text(&["GET", "string:7"]), "$1\r\n7\r\n");
+    assert_eq!(caught.others[0].running().client().text(&["GET", "string:7"]), "$1\r\n7\r\n");
     wait_until("no slot is locked", DEADLINE, || {
         if is_locked(&caught.others[0]) { Err("locked") } else { Ok(()) }
     });
@@ -105,11 +98,11 @@ fn requests_fail_while_the_outcome_of_a_lock_is_unknown() {
     caught.others[1].running_mut().freeze();
     let since = Deadline::after(DEADLINE);
     let text = "-TRYAGAIN slot is being changed for too long, the request was not executed\r\n";
-    assert_eq!(patient(&caught.others[0]).text(&["GET", "string:7"]), text);
+    assert_eq!(caught.others[0].running().client().text(&["GET", "string:7"]), text);
     assert!(since.elapsed() > Duration::from_secs(5), "requests wait for the outcome first");
     caught.others[1].running_mut().thaw();
     for proxy in &caught.others {
-        assert_eq!(patient(proxy).text(&["GET", "string:7"]), "$1\r\n7\r\n");
+        assert_eq!(proxy.running().client().text(&["GET", "string:7"]), "$1\r\n7\r\n");
     }
     caught.owner.restart();
     caught.finish(&before, count);
@@ -142,6 +135,7 @@ fn no_write_is_lost_when_the_coordinating_proxy_hangs() {
 
 /// Makes all writes to the next version of a file fail, as with a full disk.
 fn block_file(proxy: &KeptProxy, name: &str) -> std::path::PathBuf {
+    note_fault();
     let path = proxy.state_dir().join(name);
     // The proxy may have reserved space with this file.
     let _ = std::fs::remove_file(&path);
@@ -164,7 +158,7 @@ fn slots_are_unlocked_when_the_migration_cannot_be_saved() {
     let full = block_file(&caught.owner, "moves.new");
     caught.replica.thaw();
     for proxy in [&caught.owner, &caught.others[0]] {
-        assert_eq!(patient(proxy).text(&["GET", "string:7"]), "$1\r\n7\r\n");
+        assert_eq!(proxy.running().client().text(&["GET", "string:7"]), "$1\r\n7\r\n");
     }
     wait_error(&caught.owner, caught.id, "moves.json`: ");
     std::fs::remove_dir(full).unwrap();
@@ -175,7 +169,7 @@ fn slots_are_unlocked_when_the_migration_cannot_be_saved() {
 fn a_migration_is_not_paused_or_cancelled_if_that_cannot_be_saved() {
     let (source, target) = (RedisServer::start(), RedisServer::start());
     fill_with_every_kind(&source);
-    let proxy = KeptProxy::start(options(), &source);
+    let proxy = KeptProxy::start(KeywayProxy::options(), &source);
     let mut admin = proxy.admin("");
     let how = json!({"slots_at_once": 1024, "keys_per_second": 1000, "batch_keys_max": 50});
     let id = order(&mut admin, &to(&target, "0-1023", &[], how));
@@ -197,14 +191,15 @@ fn a_migration_is_not_paused_or_cancelled_if_that_cannot_be_saved() {
 fn slots_are_unlocked_when_the_end_of_a_lock_cannot_be_saved() {
     let (source, target) = (RedisServer::start(), RedisServer::start());
     fill_with_every_kind(&source);
-    let owner = KeptProxy::start(options(), &source);
-    let other = KeptProxy::start(options(), &source);
+    let owner = KeptProxy::start(KeywayProxy::options(), &source);
+    let other =
+        KeptProxy::start(KeywayProxy::options().expect_error("slots cannot be saved"), &source);
     let full = block_file(&other, "slots.new");
     let mut admin = owner.admin("");
     let id = order(&mut admin, &to(&target, "0-1023", &[other.admin_addr()], json!({})));
     wait_error(&owner, id, "could not be saved in `state_dir`");
     for proxy in [&owner, &other] {
-        assert_eq!(patient(proxy).text(&["GET", "string:7"]), "$1\r\n7\r\n");
+        assert_eq!(proxy.running().client().text(&["GET", "string:7"]), "$1\r\n7\r\n");
     }
     std::fs::remove_dir(full).unwrap();
     wait_state(&mut admin, id, "done");
@@ -212,11 +207,12 @@ fn slots_are_unlocked_when_the_end_of_a_lock_cannot_be_saved() {
 
 #[test]
 fn another_proxy_can_adopt_a_migration() {
+    move_key_by_key();
     let (source, target) = (with_digest().start(), with_digest().start());
     fill_with_every_kind(&source);
     let (before, count) = (digest(&source), keys(&source));
-    let mut lost = KeptProxy::start(options(), &source);
-    let other = KeptProxy::start(options(), &source);
+    let mut lost = KeptProxy::start(KeywayProxy::options(), &source);
+    let other = KeptProxy::start(KeywayProxy::options(), &source);
     let mut admin = lost.admin("");
     let how = json!({"slots_at_once": 1024, "keys_per_second": 1000, "batch_keys_max": 50});
     let id = order(&mut admin, &to(&target, "0-1023", &[other.admin_addr()], how));
@@ -242,8 +238,8 @@ fn another_proxy_can_adopt_a_migration() {
 fn a_migration_continues_without_a_removed_proxy() {
     let (source, target) = (RedisServer::start(), RedisServer::start());
     fill_with_every_kind(&source);
-    let owner = KeptProxy::start(options(), &source);
-    let mut gone = KeptProxy::start(options(), &source);
+    let owner = KeptProxy::start(KeywayProxy::options(), &source);
+    let mut gone = KeptProxy::start(KeywayProxy::options(), &source);
     let mut admin = owner.admin("");
     let how = json!({"slots_at_once": 1024, "keys_per_second": 2000});
     let id = order(&mut admin, &to(&target, "0-1023", &[gone.admin_addr()], how));

@@ -1,5 +1,6 @@
 //! Migrations of whole slots without failures, and rejected migrations.
 
+use integration::method::move_key_by_key;
 use integration::moves::{
     KeptProxy, check_slots_on, digest, fill_with_every_kind, keys, order, report, run_slots, to,
     wait_moved, wait_state, with_digest,
@@ -63,6 +64,7 @@ fn a_password_without_a_user_name_works() {
 
 #[test]
 fn every_step_is_applied_by_all_proxies() {
+    move_key_by_key();
     let (source, target) = (RedisServer::start(), RedisServer::start());
     fill_with_every_kind(&source);
     let count = keys(&source);
@@ -132,6 +134,7 @@ fn a_migration_can_be_paused_and_resumed() {
 
 #[test]
 fn a_cancelled_migration_is_rolled_back() {
+    move_key_by_key();
     let (source, target) = (with_digest().start(), with_digest().start());
     fill_with_every_kind(&source);
     let (before, count) = (digest(&source), keys(&source));
@@ -155,6 +158,7 @@ fn a_cancelled_migration_is_rolled_back() {
 
 #[test]
 fn big_keys_are_reported_and_can_be_skipped() {
+    move_key_by_key();
     let (source, target) = (RedisServer::start(), RedisServer::start());
     fill_with_every_kind(&source);
     let mut client = source.client();
@@ -184,6 +188,7 @@ fn big_keys_are_reported_and_can_be_skipped() {
 
 #[test]
 fn impossible_migrations_are_rejected_before_slots_are_locked() {
+    move_key_by_key();
     let (source, target) = (RedisServer::start(), RedisServer::start());
     let replica = RedisServer::options().replica_of(&source).start();
     let proxy = KeptProxy::start(options(), &source);
@@ -299,7 +304,10 @@ fn waiting_commands_return_the_result() {
 #[test]
 fn slot_updates_survive_a_crash() {
     let (one, two) = (RedisServer::start(), RedisServer::start());
-    let mut proxy = KeptProxy::start(options().allow_log("not saved"), &one);
+    let mut proxy = KeptProxy::start(
+        options().allow_log("not saved").expect_error("slots cannot be saved"),
+        &one,
+    );
     let mut admin = proxy.admin("");
     let filled = json!([
         {"id": 5, "backend_addr": two.addr().to_string(), "backend_addr_group_id": 2,

@@ -5,6 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
 use integration::fake_server::FakeServer;
+use integration::method::move_key_by_key;
 use integration::moves::{
     KeptProxy, check_keys, keys, order, run_slots, to, wait_state, write_keys,
 };
@@ -46,6 +47,7 @@ fn check_refused(unknown: &'static [&str], settings: &[&str], target: &RedisServ
 
 #[test]
 fn a_source_that_cannot_authenticate_to_the_target_is_rejected() {
+    move_key_by_key();
     let target = RedisServer::options().password("s3cret").start();
     let settings = ["product_auth = \"s3cret\""];
     check_refused(&["AUTH"], &settings, &target, "from version 4.0.7 on");
@@ -56,6 +58,7 @@ fn a_source_that_cannot_authenticate_to_the_target_is_rejected() {
 
 #[test]
 fn a_source_without_multi_key_migrate_is_rejected() {
+    move_key_by_key();
     check_refused(&["KEYS"], &[], &RedisServer::start(), "from version 3.0.6 on");
 }
 
@@ -93,6 +96,7 @@ pub(crate) fn move_all(proxy: &KeptProxy, target: &RedisServer, options: &[&str]
 
 #[test]
 fn a_target_that_cannot_read_the_keys_is_rejected() {
+    move_key_by_key();
     let options = RedisServer::options;
     let (source, target) = (options().valkey().start(), options().redis7().start());
     let expected = format!("{} cannot read the keys of {}", target.addr(), source.addr());
@@ -101,6 +105,7 @@ fn a_target_that_cannot_read_the_keys_is_rejected() {
 
 #[test]
 fn a_full_source_is_checked_like_any_other() {
+    move_key_by_key();
     let options = RedisServer::options;
     let source = options().redis8().start();
     write_keys(&mut source.client(), 100, 10);
@@ -128,6 +133,7 @@ fn a_target_with_fewer_databases_is_rejected() {
 
 #[test]
 fn missing_permissions_are_found_before_slots_are_locked() {
+    move_key_by_key();
     let without = |command: &str| {
         let user = format!("default on nopass ~* &* +@all -{command}");
         RedisServer::options().option("user", &user).start()
@@ -143,6 +149,7 @@ fn missing_permissions_are_found_before_slots_are_locked() {
 
 #[test]
 fn a_source_without_migrate_is_rejected() {
+    move_key_by_key();
     let source = RedisServer::options().option("rename-command", "MIGRATE other").start();
     let texts = ["does not have the command MIGRATE", "enable it"];
     check_unfit(&source, &RedisServer::start(), &texts);
@@ -150,6 +157,7 @@ fn a_source_without_migrate_is_rejected() {
 
 #[test]
 fn a_source_that_does_not_reach_the_target_is_rejected() {
+    move_key_by_key();
     let target = RedisServer::start();
     for (answer, expected) in [
         ("-IOERR error or timeout connecting to the client\r\n", "cannot reach"),
@@ -208,6 +216,7 @@ fn the_error_for_a_new_server_says_where_its_password_belongs() {
 
 #[test]
 fn scripts_of_any_proxy_need_a_confirmation() {
+    move_key_by_key();
     let (source, target) = (RedisServer::start(), RedisServer::start());
     let proxies = [(); 2].map(|()| KeptProxy::start(KeywayProxy::options(), &source));
     proxies[1].running().client().command(&["EVAL", "return 1", "1", "{q}"]);
@@ -325,6 +334,7 @@ fn stray_keys_can_be_deleted_or_kept() {
 
 #[test]
 fn keys_of_an_unfinished_migration_are_not_stray_keys() {
+    move_key_by_key();
     // A partially migrated slot has keys on the target, and the remaining keys are migrated later.
     let (source, target) = (RedisServer::start(), RedisServer::start());
     source.client().command(&["SET", "{a}small", "1"]);

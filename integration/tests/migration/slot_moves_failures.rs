@@ -1,5 +1,6 @@
 //! Slot migrations while proxies and servers crash, hang, stop and are replaced.
 
+use integration::method::move_key_by_key;
 use integration::moves::{
     KeptProxy, check_slots_on, digest, fill_with_every_kind, keys, order, report, to, wait_moved,
     wait_state, with_digest,
@@ -51,31 +52,37 @@ fn check_crash_in(phase: &str) {
 
 #[test]
 fn a_crash_while_slots_are_prepared_loses_nothing() {
+    move_key_by_key();
     check_crash_in("preparing");
 }
 
 #[test]
 fn a_crash_while_the_migration_starts_loses_nothing() {
+    move_key_by_key();
     check_crash_in("migrating");
 }
 
 #[test]
 fn a_crash_while_keys_migrate_loses_nothing() {
+    move_key_by_key();
     check_crash_in("moving");
 }
 
 #[test]
 fn a_crash_while_the_source_is_checked_loses_nothing() {
+    move_key_by_key();
     check_crash_in("verifying");
 }
 
 #[test]
 fn a_crash_while_slots_are_finished_loses_nothing() {
+    move_key_by_key();
     check_crash_in("finishing");
 }
 
 #[test]
 fn a_crash_between_two_batches_loses_nothing() {
+    move_key_by_key();
     check_crash_in("done");
 }
 
@@ -96,6 +103,7 @@ fn a_migration_continues_after_a_restart_of_the_proxy() {
 
 #[test]
 fn a_hung_target_does_not_block_the_source() {
+    move_key_by_key();
     let (source, mut target) = (with_digest().start(), with_digest().start());
     fill_with_every_kind(&source);
     let (before, count) = (digest(&source), keys(&source));
@@ -171,6 +179,7 @@ fn a_migration_waits_for_an_unreachable_proxy_without_locking_slots() {
 
 #[test]
 fn a_migration_continues_after_a_failover_of_the_target() {
+    move_key_by_key();
     let source = with_digest().start();
     let mut target = RedisServer::start();
     let successor = with_digest().replica_of(&target).start();

@@ -1,6 +1,7 @@
 //! Moves to a target that has too little memory, or cannot accept a key.
 
 use integration::admin::AdminClient;
+use integration::method::move_key_by_key;
 use integration::moves::{
     KeptProxy, check_keys, evicted, keys, large_members, limit_memory, order, report, run_slots,
     to, wait_moved, wait_state, write_keys,
@@ -81,6 +82,7 @@ fn keys_that_do_not_fit_only_move_to_a_cache() {
 
 #[test]
 fn a_move_stops_before_its_target_evicts_keys() {
+    move_key_by_key();
     let mut paused = Paused::start();
     limit_memory(&paused.target, "allkeys-lru", 1 << 20);
     paused.stall("would evict keys");
@@ -92,6 +94,7 @@ fn a_move_stops_before_its_target_evicts_keys() {
 
 #[test]
 fn evicted_keys_are_reported_and_a_cache_can_continue() {
+    move_key_by_key();
     let mut paused = Paused::start();
     limit_memory(&paused.target, "allkeys-lru", 1 << 20);
     let mut direct = paused.target.client();
@@ -108,6 +111,7 @@ fn evicted_keys_are_reported_and_a_cache_can_continue() {
 
 #[test]
 fn a_key_that_the_target_can_never_accept_is_named() {
+    move_key_by_key();
     let target = RedisServer::options().option("proto-max-bulk-len", "1mb").start();
     let source = RedisServer::start();
     let mut client = source.client();
@@ -124,6 +128,7 @@ fn a_key_that_the_target_can_never_accept_is_named() {
 /// `MEMORY USAGE` only examines the first members of a list.
 #[test]
 fn such_a_key_is_also_named_during_a_move_and_if_it_seems_small() {
+    move_key_by_key();
     let mut paused = Paused::start();
     paused.target.client().command(&["CONFIG", "SET", "proto-max-bulk-len", "1mb"]);
     let mut client = paused.source.client();
@@ -143,6 +148,7 @@ fn such_a_key_is_also_named_during_a_move_and_if_it_seems_small() {
 
 #[test]
 fn no_more_keys_are_reported_as_moved_than_there_are() {
+    move_key_by_key();
     let mut paused = Paused::start();
     let mut source = paused.source.client();
     for number in 0..5 {

@@ -1,5 +1,6 @@
 //! Cancelled moves whose keys cannot return to their source.
 
+use integration::method::move_key_by_key;
 use integration::moves::{
     KeptProxy, check_keys, check_slots_on, keys, order, report, run_slots, to, wait_moved,
     wait_state, write_keys,
@@ -11,6 +12,7 @@ const KEYS: usize = 300;
 
 #[test]
 fn a_cancelled_move_to_a_newer_server_finishes_its_open_batch() {
+    move_key_by_key();
     let options = RedisServer::options;
     for target in [options().redis8().start(), options().valkey().start()] {
         let source = options().redis7().start();
@@ -38,6 +40,7 @@ fn a_cancelled_move_to_a_newer_server_finishes_its_open_batch() {
 
 #[test]
 fn a_saved_rollback_that_can_never_end_is_finished_on_the_target() {
+    move_key_by_key();
     let (source, target) = (RedisServer::start(), RedisServer::start());
     write_keys(&mut source.client(), KEYS, 5);
     let allowed = ["slot move stalled", "not moved"];

@@ -6,8 +6,8 @@ use zookeeper_client as zk;
 
 use super::{NodeAcl, ZooKeeperClient, acl_of};
 
-/// Maximum number of concurrent calls.
-const CALLS_AT_ONCE: usize = 1000;
+/// Maximum number of concurrent calls. A busy server must answer them before the client gives up its connection.
+const CALLS_AT_ONCE: usize = 100;
 
 impl ZooKeeperClient {
     /// Creates many persistent nodes without waiting for each.

@@ -1,5 +1,6 @@
 //! A big key blocks its source while it migrates. That is no reason for a failover.
 
+use integration::method::move_key_by_key;
 use integration::product::key_in;
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RedisServer};
 use serde_json::{Value, json};
@@ -42,6 +43,7 @@ fn migrating(megabytes: &[usize]) -> Scene {
 
 #[test]
 fn a_slow_transfer_of_a_big_key_causes_no_failover() {
+    move_key_by_key();
     let scene = migrating(&[60, 70]);
     let delay_target =
         || scene.servers[1].client().command(&["CLIENT", "PAUSE", TRANSFER_MS, "WRITE"]);
@@ -59,6 +61,7 @@ fn a_slow_transfer_of_a_big_key_causes_no_failover() {
 
 #[test]
 fn a_killed_source_gets_no_time_for_its_big_key() {
+    move_key_by_key();
     // This key has a grace of 30 s.
     let mut scene = migrating(&[150]);
     scene.servers[0].kill();
