@@ -3,13 +3,17 @@
 use std::path::Path;
 
 use integration::KeywayProxy;
+use integration::method::move_key_by_key;
 use integration::moves::{order, to, wait_moved, wait_state};
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::recording::{Places, Servers, new_recording, read_json, recorded, temporary};
+use crate::recording::{
+    Places, RULE, Servers, WITH_RULE, check_rule, has_rule, new_recording, read_json, recorded,
+    temporary,
+};
 
 pub(crate) const FINISHED: &str = "finished-move";
 const INTERRUPTED: &str = "interrupted-move";
@@ -50,7 +54,8 @@ impl Site {
 fn record(recording: &Path, is_interrupted: bool) {
     let site = Site::new();
     site.servers.fill();
-    let mut proxy = site.options().start();
+    let rule = if has_rule(recording) { format!("placement = '{RULE}'") } else { String::new() };
+    let mut proxy = site.options().config(&rule).start();
     let mut admin = proxy.admin();
     let rate = if is_interrupted { 150 } else { 0 };
     let how = json!({"slots_at_once": 256, "batch_keys_max": 10, "keys_per_second": rate});
@@ -71,13 +76,15 @@ fn check(recording: &Path) {
         let proxy = site.options().start();
         wait_state(&mut proxy.admin(), 1, "done");
         site.servers.check_migrated(&proxy);
+        check_rule(recording, &proxy);
     }
 }
 
 #[test]
 fn moves_can_be_recorded() {
+    move_key_by_key();
     let temporary = temporary();
-    for name in [FINISHED, INTERRUPTED] {
+    for name in [FINISHED, INTERRUPTED, &[FINISHED, WITH_RULE].concat()] {
         let recording = new_recording(&temporary).join(name);
         record(&recording, name == INTERRUPTED);
         check(&recording);
@@ -86,7 +93,8 @@ fn moves_can_be_recorded() {
 
 #[test]
 fn finished_moves_of_releases_have_all_keys() {
-    recorded(FINISHED).iter().for_each(|recording| check(recording));
+    let recordings = [FINISHED, &[FINISHED, WITH_RULE].concat()].map(recorded);
+    recordings.iter().flatten().for_each(|recording| check(recording));
 }
 
 #[test]

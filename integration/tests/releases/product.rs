@@ -1,14 +1,19 @@
-//! The directory of a dashboard that was killed during a migration.
+//! The directory of a dashboard that was killed during a migration, and its backup from before the migration.
 
 use std::path::{Path, PathBuf};
 
+use integration::method::move_key_by_key;
 use integration::ports::free_port;
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, wait_until};
 use serde_json::{Value, json};
 
-use crate::recording::{Servers, has_dashboard, new_recording, numbers, read, recorded, temporary};
+use crate::recording::{
+    RULE, Servers, WITH_RULE, check_rule, has_rule, new_recording, numbers, read, recorded, run,
+    temporary,
+};
 
 pub(crate) const PRODUCT: &str = "product";
+const BACKUP: &str = "backup.json";
 
 /// The directory of a dashboard below `XDG_STATE_HOME`.
 pub(crate) fn directory(home: &Path) -> PathBuf {
@@ -28,6 +33,12 @@ fn limit(keys_per_second: u64) -> Value {
     json!({"order": "limit_migrations", "keys_per_second": keys_per_second, "bytes_per_second": 0})
 }
 
+fn admin(dashboard: &KeywayDashboard, arguments: &[&str]) {
+    let addr = dashboard.addr().to_string();
+    let output = run(&[&["admin", "--dashboard", &addr], arguments].concat(), &[]);
+    assert!(output.status.success(), "{output:?}");
+}
+
 fn record(recording: &Path) {
     let (servers, home) = (Servers::start(), temporary());
     servers.fill();
@@ -35,6 +46,10 @@ fn record(recording: &Path) {
     let mut proxy = proxy_of(&dashboard);
     dashboard.add_servers(&[servers.first.addr()]);
     dashboard.add_servers(&[servers.second.addr()]);
+    if has_rule(recording) {
+        admin(&dashboard, &["placement", "add", RULE]);
+    }
+    admin(&dashboard, &["backup", &home.path().join(BACKUP).to_string_lossy()]);
     dashboard.expect(&limit(50));
     let slots: Vec<[u16; 2]> = (512..1024).map(|slot| [slot, 2]).collect();
     dashboard.expect(&json!({"order": "migrate", "slots": slots}));
@@ -53,6 +68,7 @@ fn record(recording: &Path) {
         ("@proxy@", proxy.addr().to_string()),
         ("@admin@", proxy.admin_addr().to_string()),
         ("@folder@", model(0, "pwd")),
+        ("@folder@", model(1, "pwd")),
         ("@system@", model(0, "sys")),
         ("@system@", model(1, "sys")),
         // With quotes, because a host name can be part of other texts.
@@ -61,11 +77,14 @@ fn record(recording: &Path) {
     dashboard.kill();
     proxy.kill();
     servers.record(&directory(home.path()), "tree", &places, recording);
+    places.push((r#""@host@""#, format!(r#""{}""#, model(1, "hostname"))));
+    servers.record(home.path(), "json", &places, recording);
 }
 
 /// Restores a recorded product below `home`. Its proxy has stopped.
 pub(crate) fn restore(recording: &Path, servers: &Servers, home: &Path) {
     let mut places = servers.places();
+    integration::log::note_fault();
     let unused = |name| (name, format!("127.0.0.1:{}", free_port()));
     places.extend(["@dashboard@", "@proxy@", "@admin@"].map(unused));
     servers.restore(recording, &places, &directory(home));
@@ -90,13 +109,15 @@ fn check(recording: &Path) {
         is_idle && product["groups"][1]["slots"] == "512-1023"
     });
     servers.check_migrated(&proxy);
+    check_rule(recording, &proxy);
 }
 
 #[test]
 fn a_product_can_be_recorded() {
-    if has_dashboard() {
+    move_key_by_key();
+    for name in [PRODUCT, &[PRODUCT, WITH_RULE].concat()] {
         let temporary = temporary();
-        let recording = new_recording(&temporary).join(PRODUCT);
+        let recording = new_recording(&temporary).join(name);
         record(&recording);
         let tree = read(&recording.join("keyway.tree"));
         assert!(!tree.contains(env!("CARGO_MANIFEST_DIR")) && !tree.contains("127.0.0.1:"));
@@ -106,8 +127,29 @@ fn a_product_can_be_recorded() {
 
 #[test]
 fn products_of_releases_finish_their_migration_with_all_keys() {
-    for recording in recorded(PRODUCT) {
+    for recording in [PRODUCT, &[PRODUCT, WITH_RULE].concat()].map(recorded).concat() {
         assert!(read(&recording.join("keyway.tree")).contains("migrating"));
         check(&recording);
+    }
+}
+
+#[test]
+fn backups_of_releases_are_restored() {
+    for backup in ["", WITH_RULE].map(|end| recorded(&format!("{PRODUCT}{end}/{BACKUP}"))).concat()
+    {
+        let (servers, files, home) = (Servers::start(), temporary(), temporary());
+        let recording = backup.parent().expect("a folder");
+        restore(recording, &servers, files.path());
+        // The keys at the time of the backup.
+        servers.fill();
+        servers.second.client().command(&["FLUSHALL"]);
+        let dashboard = KeywayDashboard::in_directory(home.path());
+        admin(&dashboard, &["restore", &directory(files.path()).join(BACKUP).to_string_lossy()]);
+        let product = dashboard.product().expect("a leader");
+        assert_eq!(product["groups"][0]["slots"], "0-1023");
+        assert_eq!(product["groups"][1]["servers"][0]["addr"], json!(servers.second.addr()));
+        let proxy = proxy_of(&dashboard);
+        assert_eq!(proxy.client().text(&["GET", "key:7"]), "$5\r\nkey:7\r\n");
+        check_rule(recording, &proxy);
     }
 }

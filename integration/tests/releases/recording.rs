@@ -89,6 +89,20 @@ pub(crate) fn has_dashboard() -> bool {
     run(&["dashboard", "--help"], &[]).status.success()
 }
 
+/// The placement rule of the recordings whose names end with [`WITH_RULE`]. Rules need newer formats.
+pub(crate) const RULE: &str = "rq:*";
+pub(crate) const WITH_RULE: &str = "-with-rule";
+
+pub(crate) fn has_rule(recording: &Path) -> bool {
+    recording.to_string_lossy().ends_with(WITH_RULE)
+}
+
+/// Checks that a proxy has the rules of a recording.
+pub(crate) fn check_rule(recording: &Path, proxy: &KeywayProxy) {
+    let found = proxy.admin().get("/keyway/find?key=rq:1").json();
+    assert_eq!(found["rule"].as_str(), has_rule(recording).then_some(RULE), "{found}");
+}
+
 /// The two servers of a recorded directory.
 pub(crate) struct Servers {
     pub(crate) first: RedisServer,

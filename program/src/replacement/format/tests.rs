@@ -1,4 +1,4 @@
-//! The files contain the messages between two processes of release 08a45204, each after the name of its sender. The
+//! The files contain the messages between two processes of a release, each after the name of its sender. The
 //! slot table is shortened to two slots.
 
 use serde::de::DeserializeOwned;
@@ -45,6 +45,21 @@ fn the_messages_of_release_08a45204_are_read_and_written() {
     let recorded = include_str!("08a45204-services.txt");
     assert_eq!(read::<services::Request>(recorded, "new ").len(), 2);
     assert_eq!(read::<services::Answer>(recorded, "old ").len(), 2);
+}
+
+#[test]
+fn the_messages_of_release_1820d1c4_are_read_and_written() {
+    let recorded = include_str!("1820d1c4-proxy.txt");
+    let [Request::Begin(begin), Request::Take, Request::Serving] = &read(recorded, "new ")[..]
+    else {
+        panic!("other requests");
+    };
+    assert!(begin.format_max.common().has_rules());
+    let answers = read(recorded, "old ");
+    assert!(matches!(
+        answers[..],
+        [Answer::Offer(_), Answer::Slots(_), Answer::Client(_), Answer::Subscriber { .. }]
+    ));
 }
 
 #[test]
