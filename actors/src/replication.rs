@@ -14,12 +14,13 @@
 //! reserves all slots, and ends when one of them gets another server. The replica then connects again and
 //! loads a new snapshot.
 //!
-//! Bounds: [`PIPE_BYTES`] towards the client, and per server one command and [`READ_BYTES`]. A primary whose
+//! Bounds: [`PIPE_BYTES`] towards the client, and per server one command or element and [`READ_BYTES`]. A primary whose
 //! data is not read keeps it, so its output limit for replicas applies. All waits up to the end of the snapshot have
 //! a deadline. After it, a server may have nothing to send, and the replica may load the snapshot for any time.
 
 pub(crate) mod connected;
 mod merge;
+mod own_keys;
 mod snapshot;
 mod source;
 
@@ -28,9 +29,10 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use command::Args;
+use rdb::SnapshotFilter;
 use resp::request::{Framed, RequestFramer, RequestLimits, Span};
 use routing::BackendAddr;
-use slog::{Logger, info};
+use slog::{Logger, info, warn};
 use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
 use tokio::time::{Instant, sleep, timeout};
@@ -39,6 +41,7 @@ use crate::message::client_error::RequestFailure;
 use crate::servers::Servers;
 use crate::worker::random_hex;
 use merge::{Conflict, Merge};
+use own_keys::OwnKeys;
 use snapshot::UnknownFormat;
 use source::Source;
 
@@ -225,9 +228,14 @@ async fn replicate_from(
     writer: &mut WriteHalf<DuplexStream>,
     log: &Logger,
 ) -> End {
+    let list = match servers.list().await {
+        Ok(list) => list,
+        Err(failure) => return refuse(writer, End::Unavailable(failure)).await,
+    };
     let mut sources = Vec::with_capacity(addrs.len());
-    for addr in addrs {
-        match Source::open(servers, addr, wanted.rdb_only.as_ref()).await {
+    for server in addrs {
+        let keys = OwnKeys { worker: servers.worker(), list: &list, server };
+        match Source::open(servers, keys, wanted.rdb_only.as_ref()).await {
             Ok(source) => sources.push(source),
             Err(end) => return refuse(writer, end).await,
         }
@@ -266,7 +274,7 @@ async fn write(writer: &mut WriteHalf<DuplexStream>, data: &[u8]) -> Result<(), 
 
 /// Sends the snapshots of all servers as one.
 async fn send_snapshot(
-    sources: &mut [Source],
+    sources: &mut [Source<'_>],
     wanted: &Wanted,
     writer: &mut WriteHalf<DuplexStream>,
 ) -> Result<(), End> {
@@ -287,18 +295,42 @@ async fn send_snapshot(
     write(writer, format!("${len}\r\n").as_bytes()).await?;
     write(writer, header).await?;
     for source in sources.iter_mut() {
-        while let Some(data) = source.next_of_snapshot().await? {
-            if !wanted.is_without_data {
-                write(writer, &data).await?;
-            }
+        if wanted.is_without_data {
+            while source.next_of_snapshot().await?.is_some() {}
+        } else {
+            send_own_keys(source, writer).await?;
         }
     }
     write(writer, &snapshot::END).await
 }
 
+/// Sends the rest of a server's snapshot, without the keys of slots that it does not serve.
+async fn send_own_keys(
+    source: &mut Source<'_>,
+    writer: &mut WriteHalf<DuplexStream>,
+) -> Result<(), End> {
+    let (keys, mut filter) = (source.keys, SnapshotFilter::after(&source.header));
+    let (mut removed, mut is_last) = (0, false);
+    while !is_last {
+        let data = source.next_of_snapshot().await?;
+        is_last = data.is_none();
+        let kept = filter.pass(&data.unwrap_or_default(), is_last, |database, key| {
+            let is_own = keys.has(database, key);
+            removed += u64::from(!is_own);
+            is_own
+        });
+        write(writer, &kept.map_err(|_| UnknownFormat)?).await?;
+    }
+    if removed > 0 {
+        warn!(keys.worker.log, "a snapshot leaves out the keys of slots that their server does not serve";
+            "backend" => %keys.server, "keys" => removed);
+    }
+    Ok(())
+}
+
 /// Sends the commands of all servers, until one of them disconnects.
 async fn send_commands(
-    sources: &mut [Source],
+    sources: &mut [Source<'_>],
     writer: &mut WriteHalf<DuplexStream>,
 ) -> Result<std::convert::Infallible, End> {
     let mut merge = Merge::new(sources.len());

@@ -3,13 +3,17 @@
 //! Properties:
 //! * no input causes a panic or an allocation that only a length has announced;
 //! * the result does not depend on how the input is split;
-//! * a payload that the reader produces can be read again.
+//! * a payload that the reader produces can be read again;
+//! * a filter keeps the length of the entries.
 #![no_main]
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use libfuzzer_sys::fuzz_target;
-use rdb::{KeyHeader, RdbError, RdbFormat, SnapshotReader, ValuePart, Visitor, read_payload};
+use rdb::{
+    KeyHeader, RdbError, RdbFormat, SnapshotFilter, SnapshotReader, ValuePart, Visitor,
+    read_payload,
+};
 
 /// Hashes the keys with a name of an odd length.
 struct Hashed {
@@ -65,4 +69,11 @@ fuzz_target!(|input: &[u8]| {
     };
     let whole = read(snapshot, usize::MAX, destination);
     assert_eq!(read(snapshot, usize::from(piece) + 16, destination), whole);
+    let (header, entries) = snapshot.split_at(snapshot.len().min(9));
+    let mut filter = SnapshotFilter::after(header);
+    let pieces = entries.chunks(usize::from(piece) + 1).chain([&[][..]]);
+    let passed = pieces.map(|it| filter.pass(it, it.is_empty(), |_, name| name.len() % 2 == 1));
+    if let Ok(passed) = passed.collect::<Result<Vec<_>, _>>() {
+        assert_eq!(passed.concat().len(), entries.len());
+    }
 });

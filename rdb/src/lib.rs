@@ -29,6 +29,7 @@ use std::borrow::Cow;
 use thiserror::Error;
 
 pub use format::RdbFormat;
+pub use snapshot::filter::SnapshotFilter;
 pub use snapshot::{SnapshotReader, read_payload};
 pub use stream::StreamId;
 

@@ -6,6 +6,8 @@
 //!
 //! Functions, and the data of modules that belongs to no key, are skipped.
 
+pub(crate) mod filter;
+
 use crc::{Digest, Table};
 
 use crate::cursor::RdbCursor;

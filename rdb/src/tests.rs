@@ -111,6 +111,44 @@ fn a_snapshot_names_the_database_of_the_changes_after_it() {
     }
 }
 
+/// The entries without one key, if they arrive in pieces of this size.
+fn without(name: &str, entries: &[u8], piece: usize) -> Vec<u8> {
+    let mut filter = SnapshotFilter::after(b"REDIS0010");
+    let pieces = entries.chunks(piece).map(|piece| (piece, false)).chain([(&b""[..], true)]);
+    let keeps = |_, key: &[u8]| key != name.as_bytes();
+    pieces.flat_map(|(piece, is_last)| filter.pass(piece, is_last, keeps).unwrap()).collect()
+}
+
+#[test]
+fn a_filter_removes_a_key_with_its_deadline_and_keeps_the_length() {
+    let whole = mixed();
+    let entries = &whole[9..whole.len() - 9];
+    for (index, name) in ["a", "c", "e", ""].into_iter().enumerate() {
+        let mut expected = read(&whole, 1, OLDEST).unwrap();
+        expected.drain(2 * index..2 * index + 2);
+        for piece in 1..=entries.len() {
+            let rest = without(name, entries, piece);
+            assert_eq!(rest.len(), entries.len());
+            assert_eq!(read(&snapshot("REDIS0010", &[&rest]), 9, OLDEST).unwrap(), expected);
+        }
+    }
+    for len in (15_985..16_005).chain([100_000]) {
+        let entries = [&b"\0\x01a"[..], &string(&vec![b'x'; len]), b"\0\x01b\x01y"].concat();
+        let rest = without("a", &entries, 1000);
+        assert_eq!(rest.len(), entries.len());
+        assert_eq!(
+            read(&snapshot("REDIS0010", &[&rest]), 9000, OLDEST).unwrap(),
+            ["y", "b in 0 None"]
+        );
+    }
+}
+
+#[test]
+fn a_filter_passes_on_what_it_cannot_read() {
+    let entries = b"\xf9\x01\x77\x01k\0\x01a\x01x";
+    assert_eq!(without("a", entries, 2), entries);
+}
+
 #[test]
 fn every_truncation_and_every_changed_byte_is_refused() {
     let bytes = mixed();

@@ -66,6 +66,11 @@ impl Merge {
         self.sources.iter().any(|source| source.flush.is_some())
     }
 
+    /// The database of a server's next command.
+    pub(super) fn database_of(&self, index: usize) -> Option<u32> {
+        std::str::from_utf8(self.sources.get(index)?.database.as_ref()?).ok()?.parse().ok()
+    }
+
     /// Adds a command of a server, encoded in `frame`, to the data for the replica.
     pub(super) fn add(
         &mut self,

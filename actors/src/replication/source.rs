@@ -10,12 +10,12 @@ use command::Args;
 use net::Socket;
 use resp::ProtocolError;
 use resp::request::{Framed, RequestFramer, RequestLimits, Span};
-use routing::BackendAddr;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 use tokio_util::io::poll_read_buf;
 
 use super::merge::Merge;
+use super::own_keys::OwnKeys;
 use super::snapshot::{
     END, HEADER_BYTES, PROPERTIES_BYTES_MAX, Preamble, UnknownFormat, hide_replication_id,
 };
@@ -28,7 +28,8 @@ const SYNC: &[u8] = b"*1\r\n$4\r\nSYNC\r\n";
 const LINE_BYTES_MAX: usize = 4096;
 
 /// See the module.
-pub(super) struct Source {
+pub(super) struct Source<'s> {
+    pub(super) keys: OwnKeys<'s>,
     io: Socket,
     /// What the server has sent and the replica has not received.
     data: BytesMut,
@@ -40,14 +41,14 @@ pub(super) struct Source {
     spans: Vec<Span>,
 }
 
-impl Source {
+impl<'s> Source<'s> {
     /// Connects to a server and requests its data. `option` is an encoded request that must succeed before.
     pub(super) async fn open(
         servers: &Servers,
-        addr: &BackendAddr,
+        keys: OwnKeys<'s>,
         option: Option<&Bytes>,
     ) -> Result<Self, End> {
-        let mut client = servers.connect_once(addr).await.map_err(End::Unavailable)?;
+        let mut client = servers.connect_once(keys.server).await.map_err(End::Unavailable)?;
         let begun = async {
             if let Some(option) = option {
                 client.send(option).await?;
@@ -60,6 +61,7 @@ impl Source {
         let begun = timeout(servers.reply_timeout(), begun).await.map_err(|_| End::Silent)?;
         begun.map_err(|error| End::Refused(error.to_string()))??;
         Ok(Self {
+            keys,
             io: client.into_socket(),
             data: BytesMut::new(),
             header: Bytes::new(),
@@ -153,7 +155,13 @@ impl Source {
             match self.framer.next(&self.data, &mut self.spans)? {
                 Framed::Request { len } => {
                     let frame = self.data.split_to(len);
-                    merge.add(index, &Args::new(&frame, &self.spans), &frame, out)?;
+                    let args = Args::new(&frame, &self.spans);
+                    if !merge
+                        .database_of(index)
+                        .is_some_and(|database| self.keys.excludes(database, &args))
+                    {
+                        merge.add(index, &args, &frame, out)?;
+                    }
                     is_any = true;
                 }
                 // An empty line.
@@ -179,7 +187,7 @@ fn closed() -> io::Error {
 }
 
 /// Waits until a server has sent data whose commands can be added.
-pub(super) async fn read_any(sources: &mut [Source], merge: &Merge) -> Result<(), End> {
+pub(super) async fn read_any(sources: &mut [Source<'_>], merge: &Merge) -> Result<(), End> {
     poll_fn(|cx| {
         let mut read = Poll::Pending;
         for (index, source) in sources.iter_mut().enumerate() {

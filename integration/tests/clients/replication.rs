@@ -14,8 +14,9 @@ fn server() -> RedisServer {
 }
 
 fn start(servers: &[RedisServer], state: &Path) -> KeywayProxy {
-    let options =
-        KeywayProxy::options().allow_log("receives no changes while the slots are locked");
+    let options = KeywayProxy::options()
+        .allow_log("receives no changes while the slots are locked")
+        .allow_log("a snapshot leaves out");
     options.config("operator_commands = true").state_dir(state).over(servers).start()
 }
 
@@ -109,6 +110,31 @@ fn a_replica_has_all_keys_after_slots_have_migrated_to_a_second_server() {
     let moved = run_slots(&[proxy.admin_addr().to_string()], &arguments);
     assert!(moved.status.success(), "{}", String::from_utf8_lossy(&moved.stderr));
     write(&mut proxy.client(), "second");
+    wait_equal(&proxy, &servers, &replica);
+}
+
+/// As the target of a copy has them before the switch, and its source afterwards.
+#[test]
+fn a_replica_gets_no_duplicates_and_none_of_their_changes() {
+    let (servers, state) = ([server(), server()], TempDir::new().expect("make a folder"));
+    let proxy = start(&servers, state.path());
+    write(&mut proxy.client(), "first");
+    let on_the_other_server = |command: &str, rest: &[&str]| {
+        for key in (0..KEYS).map(|number| format!("string:{number}")) {
+            let other = &servers[usize::from(routing::slot_of(key.as_bytes()).number() < 512)];
+            assert!(!other.client().text(&[&[command, &key], rest].concat()).starts_with('-'));
+        }
+    };
+    on_the_other_server("SET", &["duplicate", "EX", "9000"]);
+    let replica = server();
+    replicate(&replica, &proxy);
+    wait_until("the replica has its snapshot", DEADLINE, || {
+        let status = replica.info("replication", "master_link_status");
+        if status.as_deref() == Some("up") { Ok(()) } else { Err(status) }
+    });
+    on_the_other_server("DEL", &[]);
+    // These follow the deletions in the streams of both servers.
+    proxy.client().command(&["MSET", "a", "1", "xa", "1"]);
     wait_equal(&proxy, &servers, &replica);
 }
 

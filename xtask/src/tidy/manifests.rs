@@ -67,7 +67,10 @@ const DIRECTIONS: [(&str, &[&str]); 22] = [
     ),
     // Its tests frame requests.
     ("acl", &["command", "resp"]),
-    ("actors", &["acl", "net", "routing", "command", "compression", "resp", "config", "hot_keys"]),
+    (
+        "actors",
+        &["acl", "net", "routing", "command", "compression", "rdb", "resp", "config", "hot_keys"],
+    ),
     ("net", &["resp", "routing", "config"]),
     ("command", &["resp", "routing"]),
     ("coordinator", &["net", "routing", "integration"]),
