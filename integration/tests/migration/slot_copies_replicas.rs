@@ -13,7 +13,9 @@ fn writes_after_the_snapshot_of_a_replica_stay_in_their_database() {
     for options in [options().redis7(), options().redis8(), options().valkey()] {
         let [source, target] = [(); 2].map(|()| options.clone().start());
         // Without a delay, the snapshot would directly follow the first tick, which selects database 0.
-        let replica = options.replica_of(&source).option("repl-diskless-sync-delay", "1").start();
+        let options = options.option("repl-diskless-sync-delay", "1");
+        // The snapshot takes long enough for further writes.
+        let replica = options.option("rdb-key-save-delay", "10000").replica_of(&source).start();
         let scene = Copying::start(&source);
         let (mut client, mut written) = (scene.client(), 0);
         run(&mut client, ["SET count untouched", "SELECT 1"]);

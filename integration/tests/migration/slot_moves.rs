@@ -188,11 +188,10 @@ fn big_keys_are_reported_and_can_be_skipped() {
 
 #[test]
 fn impossible_migrations_are_rejected_before_slots_are_locked() {
-    move_key_by_key();
     let (source, target) = (RedisServer::start(), RedisServer::start());
     let replica = RedisServer::options().replica_of(&source).start();
     let proxy = KeptProxy::start(options(), &source);
-    let bare = options().over([&source]).start();
+    let bare = options().config("state_dir = ''").over([&source]).start();
     let mut admin = proxy.admin("");
     let before = admin.slots();
     let mut refusal = |order: Value| {

@@ -68,7 +68,8 @@ fn many_workers_keep_their_connections_between_pops() {
         let connections = wait_until("all workers are blocked", DEADLINE, || {
             let list = server.client().text(&["CLIENT", "LIST"]);
             let blocked = list.lines().filter(|line| line.contains("flags=b"));
-            let ids = Vec::from_iter(blocked.flat_map(|line| line.split(' ').next()));
+            let mut ids = Vec::from_iter(blocked.flat_map(|line| line.split(' ').next()));
+            ids.sort_unstable();
             if ids.len() == WORKERS { Ok(ids.join(" ")) } else { Err(list) }
         });
         pipeline(&mut server.client(), &format!("RPUSH q{}", " job".repeat(WORKERS)));

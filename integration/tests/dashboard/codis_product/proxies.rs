@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use integration::admin::HttpReply;
+use integration::log::note_fault;
 use integration::method::move_key_by_key;
 use integration::{DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::{Value, json};
@@ -178,6 +179,7 @@ fn a_promotion_waits_for_a_codis_proxy_that_a_hung_primary_blocks() {
 #[test]
 fn a_codis_proxy_serves_no_slots_that_migrate_from_a_stock_server() {
     move_key_by_key();
+    note_fault();
     let scene = Scene::start(2, 2, 0);
     let (dashboard, proxy) = (&scene.dashboard, FakeCodisProxy::start());
     let pause =
