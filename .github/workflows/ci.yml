@@ -3,6 +3,8 @@ name: CI
 on:
   push:
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
@@ -14,7 +16,7 @@ defaults:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 150
     # The tests of the packages need mount namespaces.
     container: { image: "rust:1.95-bookworm", options: --privileged --init }
     steps:
@@ -23,7 +25,21 @@ jobs:
       - run: rustup component add clippy rustfmt
       - uses: taiki-e/install-action@v2
         with: { tool: cargo-nextest }
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ github.event_name == 'schedule' && 'full' || 'default' }}
+          workspaces: |
+            .
+            fuzz
+      - if: github.event_name != 'schedule' && github.ref_type != 'tag'
+        run: .ci/run
+      - if: github.ref_type == 'tag'
+        run: .ci/run --full
+      - name: Run all tests with the seed ${{ github.run_id }}
+        if: github.event_name == 'schedule'
+        run: .ci/run --full --seed "$GITHUB_RUN_ID"
+      # The cache would keep only parts of the programs that the tests have installed.
+      - run: find target -mindepth 1 -maxdepth 1 -type d ! -name debug ! -name fast ! -name sim -exec rm -rf {} +
 
   packages:
     if: startsWith(github.ref, 'refs/tags/v')
