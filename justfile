@@ -14,28 +14,27 @@ lint:
 
 # Run the unit and property tests.
 test *args:
-    cargo nextest run --workspace --exclude keyway-integration --exclude keyway-sim {{args}}
+    ./test unit -- {{args}}
 
 # Run the integration tests against a fresh build.
 it *args:
-    cargo build --features samaritan-discovery --package keyway && cargo nextest run --workspace --exclude keyway-sim -E 'package(keyway-integration)' {{args}}
+    ./test integration -- --ignore-default-filter -E 'package(keyway-integration)' {{args}}
 
 # Let each framework work while the product grows from one server to three.
 frameworks:
-    .ci/packages sidekiq:ruby-sidekiq php:php-cli /usr/share/doc/php-redis:php-redis && integration/clients/install frameworks
-    cargo build --package keyway && KEYWAY_FRAMEWORKS=all cargo test --package keyway-integration --test clients frameworks::
+    ./test slow -- frameworks::
 
 # Run the test suite of Redis and write docs/reference/compatibility.md, or run some units: just compat unit/multi
 compat *units:
     cargo build --profile fast --features samaritan-discovery --package keyway && KEYWAY_BIN=target/fast/keyway integration/redis_suite/run {{units}}
 
-# Run the simulations with this number of seeds. KEYWAY_SEED=7 repeats one seed, KEYWAY_TRACE=1 prints every event.
-sim seeds="1000":
+# Run each kind of simulation with this number of seeds. KEYWAY_SEED=7 repeats one seed, KEYWAY_TRACE=1 prints every event.
+sim seeds="100":
     KEYWAY_SEEDS={{seeds}} cargo test --profile sim --package keyway-sim --test simulation -- --nocapture rules_hold
 
 # Simulate one day of disturbances: no primary may be replaced.
 sim-day:
-    KEYWAY_DISTURBANCE=1440 cargo test --profile sim --package keyway-sim --test simulation -- --nocapture primaries_are_disturbed
+    KEYWAY_SEEDS=1 KEYWAY_DISTURBANCE=1440 cargo test --profile sim --package keyway-sim --test simulation -- --nocapture primaries_are_disturbed
 
 # Let this many primaries fail, alone and together with others, with four promotions each, and print the time until clients are served, also with Redis Sentinels.
 failovers count="50":

@@ -1,5 +1,5 @@
 //! Defects that a simulation (`sim/`) can add, to prove that it finds them. This module exists only with the
-//! feature `sim`, which no build of the proxy has.
+//! feature `sim`, which no release of the proxy has.
 
 use std::cell::Cell;
 

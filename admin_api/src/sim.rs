@@ -1,4 +1,4 @@
-//! HTTP in memory, for the simulation (`sim/`). This module exists only with the feature `sim`, which no build
+//! HTTP in memory, for the simulation (`sim/`). This module exists only with the feature `sim`, which no release
 //! of the proxy has.
 
 use std::cell::RefCell;

@@ -9,7 +9,7 @@
 //!   warm up ─► counters to zero ─► count ─► redis-benchmark ─► stop counting ─► read the total
 //! ```
 //!
-//! The budgets apply to the build profile `fast`, which the tests use.
+//! The budgets apply to the build profile `fast`, which `./test --full` uses.
 //!
 //! Hot keys have their own budget, per counted key. The share of the keys that is counted depends on the requests per second, and
 //! so on the machine: in callgrind, it is up to all of them.

@@ -1,5 +1,5 @@
-//! Hooks for the simulation (`sim/`): the coordinator, the clock and defects. Only the feature `sim` includes them; the
-//! dashboard is never built with it. Requests to proxies and servers are simulated by `admin_api` and `net`.
+//! Hooks for the simulation (`sim/`): the coordinator, the clock and defects. Only the feature `sim` includes them; a
+//! release is never built with it. Requests to proxies and servers are simulated by `admin_api` and `net`.
 //!
 //! A simulation sets one [`Environment`] for its thread. All dashboards of that thread then use it.
 

@@ -21,7 +21,7 @@ The test suite of Redis {version} runs against the proxy, as against any externa
 **{one} ({one_percent} %) pass with one server and {two} ({two_percent} %) with two servers** behind the proxy. Tests that the suite itself
 skips for external servers, and those with the tag `slow`, do not count.
 
-`just compat` repeats the run and writes this page. `./test` runs the quickest units, and fails if a test fails that is not in
+`just compat` repeats the run and writes this page. `./test --full` runs the quickest units, and fails if a test fails that is not in
 `integration/redis_suite/expected-failures.txt`.
 
 ## Results

@@ -1,4 +1,4 @@
-//! Hooks for the simulation (`sim/`): files and defects. Only the feature `sim` includes them; the proxy
+//! Hooks for the simulation (`sim/`): files and defects. Only the feature `sim` includes them; a release
 //! is never built with it.
 //!
 //! A simulation sets one [`Environment`] for its thread. All movers of that thread then use it instead of

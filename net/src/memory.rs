@@ -1,5 +1,5 @@
 //! Connections in memory, for the simulation (`sim/`). This module exists only with the feature
-//! `sim`, which no build of the proxy has.
+//! `sim`, which no release of the proxy has.
 //!
 //! A simulation runs many proxies on one thread. It sets the [`MemoryConnector`] of that thread, which then
 //! opens every connection to a server.

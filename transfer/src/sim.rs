@@ -1,4 +1,4 @@
-//! Defects for the simulation (`sim/`). Only the feature `sim` includes them; the proxy is never built with it.
+//! Defects for the simulation (`sim/`). Only the feature `sim` includes them; a release is never built with it.
 
 use std::cell::Cell;
 
