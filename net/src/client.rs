@@ -177,6 +177,14 @@ impl RedisClient {
         Ok(self.io.write_all(requests).await?)
     }
 
+    /// Closes the sending side. Replies can still be read.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub async fn close_write(&mut self) -> Result<(), ClientError> {
+        Ok(self.io.shutdown().await?)
+    }
+
     /// Reads the next reply, or the next message of a subscription.
     ///
     /// # Errors

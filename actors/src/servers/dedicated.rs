@@ -266,6 +266,14 @@ impl DedicatedConn {
         }
     }
 
+    /// Closes the sending side, and returns the reply to a command that the server has executed before. It discards one that
+    /// is blocked or paused. The caller sets the time limit.
+    pub(crate) async fn last_reply(&mut self) -> Option<Bytes> {
+        // The reply may have arrived even if this fails.
+        let _ = self.conn.client.close_write().await;
+        self.read().await.ok()
+    }
+
     /// Selects the database and the protocol version, if the client has changed them.
     pub(crate) async fn change_mode(&mut self, mode: ConnMode) -> Result<(), ClientError> {
         let old = std::mem::replace(&mut self.key.1, mode);

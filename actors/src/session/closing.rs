@@ -37,3 +37,11 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
     session.drain(reason);
     true
 }
+
+/// The same for a client that has closed its sending side during a blocking command.
+pub(super) fn close_after_input(session: &mut SessionActor) -> bool {
+    session.input.is_half_closed = true;
+    let is_closing = session.client.record.lingering_ms.get().is_some();
+    interrupt(session, Cause::EndOfInput)
+        && (is_closing || close_later(session, CloseReason::ByClient))
+}

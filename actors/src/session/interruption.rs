@@ -22,6 +22,8 @@ pub(super) enum Cause {
     HandOver,
     /// The client is closed.
     Close,
+    /// The client has closed its sending side. It may have left, or may still read.
+    EndOfInput,
 }
 
 /// Shared by a session and its last blocking command.

@@ -218,10 +218,13 @@ impl SessionActor {
         if self.cancellable.is_none() {
             return Ok(());
         }
-        self.read_ahead(cx).inspect_err(|_| {
-            // Earlier replies may have waited to be written together with later ones.
-            let _ = self.out.poll_send(cx, &mut self.io);
-        })
+        let Err(reason) = self.read_ahead(cx) else { return Ok(()) };
+        if super::closing::close_after_input(self) {
+            return Ok(());
+        }
+        // Earlier replies may have waited to be written together with later ones.
+        let _ = self.out.poll_send(cx, &mut self.io);
+        Err(reason)
     }
 
     /// Reads without taking requests. Fails if the client has closed its side.

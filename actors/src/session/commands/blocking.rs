@@ -52,7 +52,7 @@ struct Blocking {
 /// The reply of a server to one attempt.
 struct Answer {
     reply: Bytes,
-    /// The proxy has sent CLIENT UNBLOCK, which may still reach the next command of the connection.
+    /// The proxy has closed its side, or has sent CLIENT UNBLOCK, which may still reach the next command of the connection.
     is_unblocked: bool,
     /// Another client has asked for that.
     is_by_client: bool,
@@ -112,9 +112,7 @@ impl Blocking {
             let is_final = answer.is_by_client || !self.request.has_time();
             if self.is_refused(&answer.reply).await? {
                 if is_final {
-                    let is_resp3 = self.servers.mode().protocol == Protocol::Resp3;
-                    let null: &[u8] = if is_resp3 { b"_\r\n" } else { b"*-1\r\n" };
-                    return Ok(Some(Bytes::from_static(null)));
+                    return Ok(Some(self.null()));
                 }
                 continue;
             }
@@ -149,8 +147,31 @@ impl Blocking {
         if self.request.is_repeatable() { Cause::HandOver } else { Cause::Close }
     }
 
-    /// Sends the command, and waits for its reply.
+    /// Runs the command once. If the client closes its sending side, the server sees the same.
     async fn attempt(&mut self, conn: &mut DedicatedConn) -> Result<Answer, RequestFailure> {
+        let (interruption, mut is_sent) = (Rc::clone(&self.interruption), false);
+        tokio::select! {
+            biased;
+            () = interruption.requested(Cause::EndOfInput) => {}
+            answer = self.exchange(conn, &mut is_sent) => return answer,
+        }
+        let reply = if is_sent { conn.last_reply().await } else { None };
+        let reply = reply.unwrap_or_else(|| self.null());
+        Ok(Answer { reply, is_unblocked: true, is_by_client: false, may_be_early: true })
+    }
+
+    /// The reply to a command that has taken nothing.
+    fn null(&self) -> Bytes {
+        let is_resp3 = self.servers.mode().protocol == Protocol::Resp3;
+        Bytes::from_static(if is_resp3 { b"_\r\n" } else { b"*-1\r\n" })
+    }
+
+    /// Sends the command, and waits for its reply.
+    async fn exchange(
+        &mut self,
+        conn: &mut DedicatedConn,
+        is_sent: &mut bool,
+    ) -> Result<Answer, RequestFailure> {
         let prepared = async {
             let id = conn.id().await?;
             conn.send_asking().await?;
@@ -160,6 +181,7 @@ impl Blocking {
         let id = id.map_err(|error| failed(&error))?;
         let encoded = self.request.encoded(self.is_repeated, id.is_none().then_some(SHORT_LIMIT));
         conn.send(&encoded).await.map_err(|error| failed(&error))?;
+        *is_sent = true;
         self.blocked.record_blocked();
         let (recalled, cause) = (conn.reservation.recalled(Recall::Finish), self.least_cause());
         let by_client = tokio::select! {

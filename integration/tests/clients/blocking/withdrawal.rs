@@ -134,3 +134,19 @@ fn a_client_that_closes_its_side_receives_the_elements_that_were_taken() {
         assert_eq!(server.client().text(&["LLEN", "l"]) == ":0\r\n", is_received, "{later}");
     }
 }
+
+#[test]
+fn a_pop_that_runs_after_its_client_has_closed_its_side_is_delivered() {
+    let mut server = RedisServer::start();
+    let proxy = KeywayProxy::options().workers(1).over([&server]).start();
+    let (mut client, mut other) = (proxy.client(), proxy.client());
+    pipeline(&mut client, "RPUSH l first job, BLPOP l 0");
+    server.freeze();
+    client.send("BLPOP l 0\r\n");
+    wait_blocked(proxy.client(), 1);
+    client.close_write();
+    // The only worker notices the end of the input before the second reply.
+    (0..2).for_each(|_| assert_eq!(other.text(&["PING"]), "+PONG\r\n"));
+    server.thaw();
+    assert_eq!(client.read_to_close(), b"*2\r\n$1\r\nl\r\n$3\r\njob\r\n");
+}
