@@ -142,7 +142,7 @@ fn requests_to_a_frozen_server_time_out() {
     assert_eq!(String::from_utf8_lossy(&patient.read_reply()), LATE);
     let waited = clock.elapsed();
     assert!(waited >= RECV_TIMEOUT / 2, "an error after {waited:?}");
-    assert!(waited < RECV_TIMEOUT * 15, "the default applies: an error after {waited:?}");
+    assert!(waited < RECV_TIMEOUT * 3, "an error after {waited:?}");
     assert_eq!(patient.read_reply(), b"$1\r\n1\r\n");
     groups.one.thaw();
     wait_reply(&groups.proxy, &["GET", &frozen], "$-1\r\n", DEADLINE);

@@ -235,7 +235,10 @@ fn ten_thousand_old_actions_are_skipped() {
     let product = TestProduct::start(Flavour::Codis192);
     let dashboard = &product.dashboard;
     dashboard.create_history(10_000, &["proxy_1".to_owned()]);
+    let clock = integration::Deadline::after(DEADLINE);
     let proxy = product.start_online("proxy_1");
+    let took = clock.elapsed();
+    assert!(took < Duration::from_secs(10), "it took {took:?} to come online");
     let action = dashboard.confirmed("slot_changed", &dashboard.slot(7).json());
     let action = action.expect("a new action is answered");
     check_answered(dashboard, &action.sequence);

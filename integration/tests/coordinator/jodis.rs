@@ -218,7 +218,7 @@ fn the_node_is_deleted_before_the_listener_closes() {
     // The proxy cannot deregister yet, and still accepts clients.
     assert_serves(&proxy);
     // It ends while the coordinator is still silent.
-    let status = proxy.wait_exit(DEADLINE);
+    let status = proxy.wait_exit(Duration::from_secs(5));
     assert!(status.success(), "{status}");
     gate.pass();
 }

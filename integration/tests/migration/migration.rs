@@ -343,7 +343,10 @@ fn a_frozen_target_blocks_the_source_for_one_timeout_only() {
     scene.target.freeze();
     for number in 0..100 {
         client.send(encode(&["INCR", &format!("{{m}}{number}")]));
+        let clock = integration::Deadline::after(DEADLINE);
         assert_eq!(other.text(&["SET", "{s}key", "value"]), "+OK\r\n");
+        // Redis may need its timeout twice: for connecting and for the reply.
+        assert!(clock.elapsed().as_millis() < 1500, "{:?}", clock.elapsed());
         let reply = String::from_utf8_lossy(&client.read_reply()).into_owned();
         assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
     }
