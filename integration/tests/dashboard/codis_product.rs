@@ -81,7 +81,7 @@ fn a_change_leaves_the_rest_of_the_product_as_codis_has_stored_it() {
     dashboard.wait_product("it leads", DEADLINE, |product| product["groups"][1]["id"] == 2);
     dashboard.wait_product("the promotion is dropped", DEADLINE, |product| {
         product["events"].to_string().contains("had only begun to promote 127.0.0.1:2")
-            && !nodes.data(&path("group/group-0001")).contains("preparing")
+            && product["groups"][0]["is_promoting"] == false
     });
     let (mut client, x) = (dashboard.client(), xauth());
     let stats = client.get(&format!("/api/topom/stats/{x}")).json();
