@@ -137,7 +137,7 @@ impl<'a> RdbString<'a> {
             Self::Number(number) => Ok(number.to_string().into_bytes().into()),
             Self::Compressed { bytes, len } => lzf_rust::decompress_into_vec(bytes, len)
                 .map(Cow::Owned)
-                .map_err(|_| RdbError::Invalid("a string cannot be decompressed")),
+                .map_err(|_| crate::lzf::DAMAGED),
         }
     }
 }

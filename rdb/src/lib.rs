@@ -9,7 +9,7 @@
 //! | `value.rs`    | the encodings of values                             |
 //! | `stream.rs`   | the entries and the groups of a stream              |
 //! | `packed.rs`   | ziplists, listpacks and sets of integers            |
-//! | `cursor.rs`   | lengths and strings                                 |
+//! | `cursor.rs`   | lengths and strings; `lzf.rs` expands large ones    |
 //! | `format.rs`   | which servers have which encodings                  |
 //!
 //! Pure. Bounds: the reader holds one element, or one value that cannot be split: that of a module, an array, or the groups
@@ -17,6 +17,7 @@
 
 mod cursor;
 mod format;
+mod lzf;
 mod packed;
 mod snapshot;
 mod stream;
@@ -89,8 +90,10 @@ pub enum ValuePart<'a> {
     Text {
         /// The bytes.
         bytes: &'a [u8],
-        /// The string begins with them.
-        is_first: bool,
+        /// Their position in the string.
+        offset: u64,
+        /// The length of the whole string.
+        len: u64,
     },
     /// The next element of a list.
     Item(&'a [u8]),

@@ -49,6 +49,7 @@ struct SnapshotParser {
     format: RdbFormat,
     key: KeyHeader,
     payload: Vec<u8>,
+    window: Vec<u8>,
     stream_database: Option<u32>,
 }
 
@@ -153,7 +154,7 @@ pub fn read_payload(
 
 impl SnapshotParser {
     fn new(step: SnapshotStep, format: RdbFormat, key: KeyHeader) -> Self {
-        Self { step, format, key, payload: Vec::new(), stream_database: None }
+        Self { step, format, key, payload: Vec::new(), window: Vec::new(), stream_database: None }
     }
 
     /// Reads up to the checksum. After an error, the cursor is at the step that has failed.
@@ -184,10 +185,14 @@ impl SnapshotParser {
                 self.choose(&mut at, number, destination, visitor)?
             }
             SnapshotStep::Value { mut reader, destination } => {
-                let key = &self.key;
+                let (key, window) = (&self.key, &mut self.window);
                 let visit = &mut |part: ValuePart<'_>| visitor.visit(key, part);
-                let mut sink =
-                    destination.map(|destination| PartSink { key: &key.name, destination, visit });
+                let mut sink = destination.map(|destination| PartSink {
+                    key: &key.name,
+                    destination,
+                    window,
+                    visit,
+                });
                 reader.read(&mut at, sink.as_mut())?;
                 match reader.is_over() {
                     true => self.end_value(destination.map(|_| reader), visitor),

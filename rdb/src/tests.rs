@@ -225,6 +225,46 @@ fn large_values_are_split() {
     assert_eq!(read(&bytes, 1000, OLDEST).unwrap().len(), 10_001);
 }
 
+/// Joins the pieces of a string.
+impl Visitor for Vec<u8> {
+    fn destination(&mut self, _: u32, _: &[u8]) -> Option<RdbFormat> {
+        Some(OLDEST)
+    }
+
+    fn visit(&mut self, _: &KeyHeader, part: ValuePart<'_>) {
+        if let ValuePart::Text { bytes, offset, .. } = part {
+            assert!(offset == self.len() as u64 && bytes.len() < 257 << 10);
+            self.extend(bytes);
+        }
+    }
+}
+
+#[test]
+fn a_compressed_string_is_expanded_while_it_arrives() {
+    // Three bytes, a long reference that includes its own result, and a short one that reaches far back.
+    let mut stored = [b"\x00a".to_vec(), b"\xe0\xff\x00".repeat(40)].concat();
+    (0..10_000_u16)
+        .map(u16::to_be_bytes)
+        .for_each(|[high, low]| stored.extend([2, high, low, 7, 0xe0, low, 2, 0x5f, low]));
+    let mut text = vec![0; 2 << 20];
+    let (stored_len, len) = (stored.len(), lzf_rust::decompress(&stored, &mut text).unwrap());
+    text.truncate(len);
+    let with_length = |len: usize| {
+        let mut head = b"\x00\x01k\xc3".to_vec();
+        [stored_len, len].iter().for_each(|len| cursor::write_length(&mut head, *len as u64));
+        snapshot("REDIS0010", &[&head, &stored])
+    };
+    let (mut reader, mut joined) = (SnapshotReader::default(), Vec::new());
+    for (index, piece) in with_length(text.len()).chunks(50_000).enumerate() {
+        assert_eq!(joined.is_empty(), index == 0);
+        reader.read(piece, false, &mut joined).unwrap();
+    }
+    assert!(joined == text);
+    for wrong in [text.len() - 1, text.len() + 1] {
+        assert_eq!(read(&with_length(wrong), 999, OLDEST), Err(lzf::DAMAGED));
+    }
+}
+
 #[test]
 fn announced_lengths_use_no_memory() {
     let error = |value: &[u8]| read(&snapshot("REDIS0010", &[b"\x02\x01k\x01", value]), 99, OLDEST);

@@ -7,10 +7,13 @@ use crate::cursor::{RdbCursor, RdbString, StringStart};
 use crate::format::Encoding;
 use crate::packed::{PackedReader, Packing};
 use crate::stream::{self, StreamState};
-use crate::{RdbError, RdbFormat, ValuePart};
+use crate::{RdbError, RdbFormat, ValuePart, lzf};
 
 /// The size of the pieces of a string.
 const PIECE_BYTES: usize = 256 << 10;
+
+/// The input for one piece of a compressed string.
+const COMPRESSED_PIECE_BYTES: u64 = 32 << 10;
 
 /// What an element adds to the size of its value, beyond its bytes.
 const ELEMENT_OVERHEAD_BYTES: u64 = 32;
@@ -22,6 +25,8 @@ const PLAIN_NODE: u64 = 1;
 pub(crate) struct PartSink<'s> {
     pub(crate) key: &'s [u8],
     pub(crate) destination: RdbFormat,
+    /// The end of the compressed string that is being expanded.
+    pub(crate) window: &'s mut Vec<u8>,
     pub(crate) visit: &'s mut dyn FnMut(ValuePart<'_>),
 }
 
@@ -30,10 +35,12 @@ enum ValueStep {
     Start,
     /// So many elements or nodes follow.
     Elements(u64),
-    /// So many bytes of a string follow.
-    Text {
-        left: u64,
-        is_first: bool,
+    /// The rest of a string of this length follows.
+    Text(u64),
+    /// The same in so many compressed bytes.
+    Compressed {
+        len: u64,
+        stored_left: u64,
     },
     Over,
 }
@@ -72,16 +79,16 @@ impl ValueReader {
                 next.bytes += ELEMENT_OVERHEAD_BYTES;
                 next.element(&mut at, sink).map(|()| ValueStep::Elements(left - 1))?
             }
-            ValueStep::Text { left, is_first } => {
-                let bytes = at.bytes(left.min(PIECE_BYTES as u64))?;
+            ValueStep::Text(len) => {
+                let bytes = at.bytes((len - self.bytes).min(PIECE_BYTES as u64))?;
                 next.bytes += bytes.len() as u64;
                 if let Some(sink) = sink {
-                    (sink.visit)(ValuePart::Text { bytes, is_first });
+                    (sink.visit)(ValuePart::Text { bytes, offset: self.bytes, len });
                 }
-                match left - bytes.len() as u64 {
-                    0 => ValueStep::Over,
-                    left => ValueStep::Text { left, is_first: false },
-                }
+                if next.bytes == len { ValueStep::Over } else { self.step }
+            }
+            ValueStep::Compressed { len, stored_left } => {
+                next.expand(&mut at, len, stored_left, sink.ok_or(lzf::DAMAGED)?)?
             }
             ValueStep::Over => ValueStep::Over,
         };
@@ -123,25 +130,47 @@ impl ValueReader {
         cursor: &mut RdbCursor<'_>,
         sink: Option<&mut PartSink<'_>>,
     ) -> Result<ValueStep, RdbError> {
-        let mut after = *cursor;
-        let left = match after.string_start()? {
-            StringStart::Plain(len) => Some(len),
-            StringStart::Compressed { stored_len, .. } if sink.is_none() => Some(stored_len),
-            StringStart::Compressed { .. } | StringStart::Number(_) => None,
+        let start = *cursor;
+        match (cursor.string_start()?, sink) {
+            (StringStart::Plain(len), _)
+            | (StringStart::Compressed { stored_len: len, .. }, None) => Ok(ValueStep::Text(len)),
+            (StringStart::Compressed { stored_len, len }, Some(sink))
+                if len > PIECE_BYTES as u64 =>
+            {
+                sink.window.clear();
+                Ok(ValueStep::Compressed { len, stored_left: stored_len })
+            }
+            (_, sink) => {
+                *cursor = start;
+                let bytes = &*self.string(cursor)?.text()?;
+                if let Some(sink) = sink {
+                    (sink.visit)(ValuePart::Text { bytes, offset: 0, len: bytes.len() as u64 });
+                }
+                Ok(ValueStep::Over)
+            }
+        }
+    }
+
+    fn expand(
+        &mut self,
+        cursor: &mut RdbCursor<'_>,
+        len: u64,
+        stored_left: u64,
+        sink: &mut PartSink<'_>,
+    ) -> Result<ValueStep, RdbError> {
+        let start = RdbCursor { rest: { *cursor }.bytes(stored_left.min(COMPRESSED_PIECE_BYTES))? };
+        let (mut input, offset) = (start, self.bytes);
+        let bytes = lzf::expand(&mut input, PIECE_BYTES, sink.window)?;
+        let used = input.since(start).len() as u64;
+        cursor.bytes(used)?;
+        self.bytes += bytes.len() as u64;
+        let next = match stored_left - used {
+            0 if self.bytes == len => ValueStep::Over,
+            stored_left @ 1.. if self.bytes < len => ValueStep::Compressed { len, stored_left },
+            _ => return Err(lzf::DAMAGED),
         };
-        if let Some(left) = left {
-            *cursor = after;
-            return Ok(ValueStep::Text { left, is_first: true });
-        }
-        let text = self.string(cursor)?;
-        if let Some(sink) = sink {
-            let text = text.text()?;
-            let mut pieces = text.chunks(PIECE_BYTES);
-            let bytes = pieces.next().unwrap_or_default();
-            (sink.visit)(ValuePart::Text { bytes, is_first: true });
-            pieces.for_each(|bytes| (sink.visit)(ValuePart::Text { bytes, is_first: false }));
-        }
-        Ok(ValueStep::Over)
+        (sink.visit)(ValuePart::Text { bytes, offset, len });
+        Ok(next)
     }
 
     fn element(

@@ -39,6 +39,8 @@ pub(super) struct ValuePiece<'a> {
     pub(super) key: &'a [u8],
     /// Empty if the earlier pieces have everything.
     pub(super) request: &'a [u8],
+    /// The length of the string that it creates. Never in the last piece.
+    pub(super) allocates: u64,
     /// Only in the last piece.
     pub(super) end: Option<ValueEnd>,
 }
@@ -56,15 +58,15 @@ impl<'a> CopyRecord<'a> {
     /// Appends the record. Its key and its request have less than 4 GB each.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         let (kind, database, number, key, request): (_, _, _, &[u8], &[u8]) = match *self {
-            Self::Value(ValuePiece { database, key, request, end }) => {
+            Self::Value(ValuePiece { database, key, request, allocates, end }) => {
                 let flags = end.map_or(0, |end| {
                     IS_LAST
                         | (u8::from(end.deadline.is_some()) * HAS_DEADLINE)
                         | (u8::from(end.is_large) * IS_LARGE)
                         | (u8::from(end.has_field_deadlines) * HAS_FIELD_DEADLINES)
                 });
-                let deadline = end.and_then(|end| end.deadline).unwrap_or(0);
-                (PIECE | flags, database, deadline, key, request)
+                let number = end.and_then(|end| end.deadline).unwrap_or(allocates);
+                (PIECE | flags, database, number, key, request)
             }
             Self::Change { database, request } => (CHANGE, database, 0, b"", request),
             Self::SnapshotEnd => (SNAPSHOT_END, 0, 0, b"", b""),
@@ -102,7 +104,8 @@ impl<'a> CopyRecord<'a> {
                     is_large: kind & IS_LARGE != 0,
                     has_field_deadlines: kind & HAS_FIELD_DEADLINES != 0,
                 });
-                Self::Value(ValuePiece { database, key, request, end })
+                let allocates = if end.is_none() { number } else { 0 };
+                Self::Value(ValuePiece { database, key, request, allocates, end })
             }
             CHANGE => Self::Change { database, request },
             SNAPSHOT_END => Self::SnapshotEnd,

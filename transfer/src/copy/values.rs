@@ -15,6 +15,8 @@ use crate::key_transfer::KeyTransfer;
 const ELEMENTS_MAX: usize = 1000;
 const REQUEST_BYTES: usize = 64 << 10;
 
+const ZEROS: &[u8] = &[0; 1024];
+
 /// Records in the order in which they are applied.
 #[derive(Debug, Default)]
 pub(super) struct Converted {
@@ -57,9 +59,25 @@ impl ValueWriter {
 
     fn finish_request(&mut self, key: &KeyHeader, end: Option<ValueEnd>) {
         if !self.request.is_empty() || end.is_some() {
-            piece(key, &self.request, end).encode(&mut self.converted.records);
+            CopyRecord::Value(piece(key, &self.request, end)).encode(&mut self.converted.records);
             self.request.clear();
             self.request.shrink_to(8 * REQUEST_BYTES);
+        }
+    }
+
+    /// A string that grows gets up to twice the memory that it needs. So a large one is created with its final length.
+    fn write_text(&mut self, key: &KeyHeader, bytes: &[u8], offset: u64, len: u64) {
+        if bytes.len() as u64 == len {
+            return self.write(key, &[b"SET", &key.name, bytes]);
+        }
+        if offset == 0 {
+            let (mut request, last) = (Vec::new(), len.saturating_sub(1).to_string());
+            encode::request(&mut request, &[b"SETRANGE", &key.name, last.as_bytes(), b"\0"]);
+            let first = ValuePiece { allocates: len, ..piece(key, &request, None) };
+            CopyRecord::Value(first).encode(&mut self.converted.records);
+        }
+        if !bytes.chunks(ZEROS.len()).all(|chunk| ZEROS.starts_with(chunk)) {
+            self.write(key, &[b"SETRANGE", &key.name, offset.to_string().as_bytes(), bytes]);
         }
     }
 
@@ -94,7 +112,7 @@ impl ValueWriter {
     fn write_groups(&mut self, key: &KeyHeader, payload: &[u8]) {
         let (mut request, mut record) = (Vec::new(), Vec::new());
         encode::request(&mut request, &[b"RESTORE", &key.name, b"0", payload, b"REPLACE"]);
-        piece(key, &request, None).encode(&mut record);
+        CopyRecord::Value(piece(key, &request, None)).encode(&mut record);
         match self.converted.open_stream.take() {
             Some(at) => drop(self.converted.records.splice(at..at, record)),
             None => self.converted.groups = Some(record),
@@ -102,8 +120,8 @@ impl ValueWriter {
     }
 }
 
-fn piece<'a>(key: &'a KeyHeader, request: &'a [u8], end: Option<ValueEnd>) -> CopyRecord<'a> {
-    CopyRecord::Value(ValuePiece { database: key.database, key: &key.name, request, end })
+fn piece<'a>(key: &'a KeyHeader, request: &'a [u8], end: Option<ValueEnd>) -> ValuePiece<'a> {
+    ValuePiece { database: key.database, key: &key.name, request, allocates: 0, end }
 }
 
 impl Visitor for ValueWriter {
@@ -117,8 +135,7 @@ impl Visitor for ValueWriter {
             ValuePart::Payload(payload) => {
                 self.write(key, &[b"RESTORE", name, b"0", payload, b"REPLACE"]);
             }
-            ValuePart::Text { bytes, is_first: true } => self.write(key, &[b"SET", name, bytes]),
-            ValuePart::Text { bytes, .. } => self.write(key, &[b"APPEND", name, bytes]),
+            ValuePart::Text { bytes, offset, len } => self.write_text(key, bytes, offset, len),
             ValuePart::Item(item) => self.collect(key, b"RPUSH", &[item]),
             ValuePart::Member(member) => self.collect(key, b"SADD", &[member]),
             ValuePart::Scored { member, score } => self.collect(key, b"ZADD", &[score, member]),
