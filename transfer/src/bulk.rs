@@ -69,7 +69,7 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
     let mut source = transfer.connect_source().await?;
     // Clients may have loaded functions just before the target got its first slots.
     if transfer.request.keeps_target {
-        functions::copy(&mut source, &mut target, transfer).await?;
+        functions::copy(&mut source, &mut target, transfer, Default::default()).await?;
     }
     let options = &transfer.request.options;
     let time = Duration::from_millis(options.batch_time_ms);

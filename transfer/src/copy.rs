@@ -11,6 +11,7 @@
 //! | file           | content                                                          |
 //! |----------------|------------------------------------------------------------------|
 //! | `choice.rs`    | whether slots can be copied                                      |
+//! | `attempts.rs`  | what earlier attempts have found out                             |
 //! | `source.rs`    | the source: its markers, and the server that gives the snapshot  |
 //! | `feed.rs`      | reads the snapshot and the changes at full speed                 |
 //! | `values.rs`    | converts values to requests; `records.rs` has their stored form  |
@@ -27,6 +28,7 @@
 //!
 //! Bounds: [`HOLD_MAX`] for the time in which clients wait. Each file states those of its memory.
 
+pub(crate) mod attempts;
 mod changes;
 pub(crate) mod choice;
 mod expiry;
@@ -57,7 +59,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
-use crate::prepare::Method;
 use crate::server::{ServerConn, ServerError};
 use changes::Changes;
 pub(crate) use changes::command_table;
@@ -243,7 +244,7 @@ impl SlotCopy {
     fn check_replica(&self) -> Result<(), TransferError> {
         let silent = self.feed.replica.as_ref().filter(|_| self.silent_holds >= SILENT_HOLDS_MAX);
         let Some(replica) = silent else { return Ok(()) };
-        self.source.transfer.notes.failed_replicas.borrow_mut().insert(replica.clone());
+        self.source.transfer.attempts(|it| it.failed_replicas.insert(replica.clone()));
         Err(failed(format!(
             "the replica {replica} receives no changes while the slots are locked: the next attempt reads another server"
         )))
@@ -266,9 +267,7 @@ impl SlotCopy {
         }
         self.replay.write_withheld_deadlines().await?;
         for target in &mut self.replay.targets {
-            if self.changes.has_functions {
-                target.transfer.copy_functions(Method::Migrate).await?;
-            }
+            target.copy_functions(&mut self.source.conn).await?;
             target.check().await?;
         }
         self.source.check_role().await?;

@@ -14,18 +14,22 @@ use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 /// How often both servers are compared. A client may replace a library while its old version is being copied.
 const PASSES_MAX: usize = 3;
 
-/// Loads all libraries of the source that the target does not have in the same version.
+/// Loads all libraries of the source that the target does not have in the same version. Returns their names.
+///
+/// `earlier` is the result of an earlier call. The target loses those of them that the source has deleted since.
 pub(crate) async fn copy(
     source: &mut ServerConn,
     target: &mut ServerConn,
     transfer: &KeyTransfer,
-) -> Result<(), ServerError> {
-    let (log, mut copied) = (&transfer.context.log, BTreeSet::new());
+    mut earlier: BTreeSet<String>,
+) -> Result<BTreeSet<String>, ServerError> {
+    let log = &transfer.context.log;
     for _ in 0..PASSES_MAX {
         let Some(wanted) = libraries(source, log).await? else { break };
         let present = libraries(target, log).await?.unwrap_or_default();
+        earlier.extend(wanted.iter().map(|(name, _)| name.clone()));
         let is_deleted =
-            |name| copied.contains(name) && wanted.iter().all(|(other, _)| other != name);
+            |name| earlier.contains(name) && wanted.iter().all(|(other, _)| other != name);
         let outdated = present.difference(&wanted).map(|(name, _)| name);
         let outdated: Vec<_> =
             outdated.filter(|name| transfer.is_target_new || is_deleted(*name)).collect();
@@ -39,12 +43,11 @@ pub(crate) async fn copy(
         }
         for (name, code) in wanted.difference(&present) {
             target.expect(&[b"FUNCTION", b"LOAD", b"REPLACE", code]).await?;
-            copied.insert(name.clone());
             info!(log, "function library copied"; "library" => name, "source" => %source.addr(),
                 "target" => %target.addr());
         }
     }
-    Ok(())
+    Ok(earlier)
 }
 
 /// The names and the code of all libraries. None if the server is older than Redis 7, or does not permit `FUNCTION`.

@@ -10,7 +10,7 @@
 //! Bounds: [`MEASURED_MAX`] lengths of keys; one count of evictions per server.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::client::info_field;
@@ -21,6 +21,7 @@ use slog::warn;
 use tokio::time::Instant;
 
 use crate::blocking::BlockingKeys;
+use crate::copy::attempts::CopyAttempts;
 use crate::error::key_text;
 use crate::key_transfer::KeyTransfer;
 use crate::scan::{Scan, extrapolate, sizes};
@@ -54,10 +55,8 @@ pub struct TransferNotes {
     unchecked_until: Cell<Option<Instant>>,
     /// The lengths of keys as `MIGRATE` sends them.
     measured: RefCell<BTreeMap<Estimated, u64>>,
-    /// Why the last copy from a source has turned out to be impossible.
-    pub(crate) copy_refusals: RefCell<BTreeMap<BackendAddr, String>>,
-    /// Replicas that have failed to give a snapshot or the changes.
-    pub(crate) failed_replicas: RefCell<BTreeSet<BackendAddr>>,
+    /// By source.
+    pub(crate) copies: RefCell<BTreeMap<BackendAddr, CopyAttempts>>,
     /// Keys that block both servers for long.
     pub blocking: BlockingKeys,
     /// Set together with an error for which an operator has a special remedy. The driver takes it.

@@ -28,7 +28,7 @@ impl KeyTransfer {
     pub async fn copy_functions(&self, method: Method) -> Result<(), TransferError> {
         if method == Method::Migrate {
             let (mut source, mut target) = self.connect_both().await?;
-            functions::copy(&mut source, &mut target, self).await?;
+            functions::copy(&mut source, &mut target, self, Default::default()).await?;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use crate::error::{TransferError, failed, key_text};
 const DESCRIBED_MAX: usize = 1024;
 
 /// Commands that change no key. The feed handles SELECT and messages.
-const WITHOUT_EFFECT: [&str; 5] = ["ping", "multi", "exec", "replconf", "script"];
+const WITHOUT_EFFECT: [&str; 6] = ["ping", "multi", "exec", "replconf", "script", "function"];
 
 static TABLE: LazyLock<Option<CommandTable>> = LazyLock::new(|| CommandTable::load().ok());
 
@@ -118,8 +118,6 @@ pub(super) struct Changes {
     spans: Vec<Span>,
     /// Whether a command that the table lacks has one key, in its first argument.
     described: BTreeMap<Vec<u8>, bool>,
-    /// The source has changed its functions.
-    pub(super) has_functions: bool,
 }
 
 impl Changes {
@@ -135,10 +133,6 @@ impl Changes {
         }
         let args = Args::new(request, &self.spans);
         let addr = &source.transfer.request.source;
-        if args.is_word(0, "function") {
-            self.has_functions = true;
-            return Ok(Vec::new());
-        }
         if args.is_word(0, "eval") || args.is_word(0, "evalsha") {
             let remedy = match source.version.redis >= (5, 0) {
                 true => "CONFIG SET lua-replicate-commands yes",

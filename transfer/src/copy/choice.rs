@@ -6,6 +6,7 @@
 //! | `auto`  | copy, unless both servers are Codis servers           | key by key, with the reason |
 //! | others  | key by key                                            | key by key                  |
 
+use std::collections::BTreeSet;
 use std::slice;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
 use crate::prepare::{Method, check_roles, method};
 use crate::server::{Questions, ServerConn, ServerError};
-use crate::{memory, stray};
+use crate::{functions, memory, stray};
 
 /// Deadlines are copied as they are, so keys expire earlier or later by the difference of the clocks.
 pub(super) const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
@@ -78,7 +79,11 @@ impl KeyTransfer {
         check_databases(&mut source, &mut target, 0).await?;
         stray::is_clean(self, &self.request.slots).await?;
         memory::check_fit(slice::from_ref(self), Some(ESTIMATE_TIME)).await?;
-        self.copy_functions(Method::Migrate).await
+        // The search for stray keys may have taken longer than a server keeps an idle connection.
+        let (mut source, mut target) = self.connect_both().await?;
+        let libraries = functions::copy(&mut source, &mut target, self, BTreeSet::new()).await?;
+        self.attempts(|it| it.libraries = libraries);
+        Ok(())
     }
 
     /// The error for a copy that has turned out to be impossible. The next choice considers it.
@@ -90,7 +95,7 @@ impl KeyTransfer {
 
     /// Lets the next [`Self::with_chosen_method`] find that a copy is not possible.
     pub fn exclude_copy(&self, reason: String) {
-        self.notes.copy_refusals.borrow_mut().insert(self.request.source.clone(), reason);
+        self.attempts(|it| it.refusal = Some(reason));
     }
 }
 
@@ -109,7 +114,7 @@ async fn check_possible(
 ) -> Result<(), ServerError> {
     let unfit = |text: &str| Err(ServerError::Unfit(text.to_owned()));
     let options = &transfer.request.options;
-    if let Some(reason) = transfer.notes.copy_refusals.borrow_mut().remove(source.addr()) {
+    if let Some(reason) = transfer.attempts(|it| it.refusal.take()) {
         return unfit(&reason);
     }
     if options.stray == StrayKeys::Keep {

@@ -132,7 +132,7 @@ impl Feed {
         let (transfer, markers) = (source.transfer.clone(), source.markers.clone());
         let primary = &transfer.request.source;
         let has_failed =
-            |addr: &BackendAddr| transfer.notes.failed_replicas.borrow().contains(addr);
+            |addr: &BackendAddr| transfer.attempts(|it| it.failed_replicas.contains(addr));
         let replica = source.current_replica(has_failed).await?;
         self.replica.clone_from(&replica);
         let addr = replica.clone().unwrap_or_else(|| primary.clone());
@@ -150,14 +150,8 @@ impl Feed {
             let Err(mut error) = reader.run(valkey).await;
             // The next attempt uses another server.
             if let Some(replica) = replica {
-                let notes = &reader.transfer.notes;
-                notes.failed_replicas.borrow_mut().insert(replica);
-                if notes
-                    .copy_refusals
-                    .borrow_mut()
-                    .remove(&reader.transfer.request.source)
-                    .is_some()
-                {
+                reader.transfer.attempts(|it| it.failed_replicas.insert(replica));
+                if reader.transfer.attempts(|it| it.refusal.take()).is_some() {
                     error = failed(error.to_string());
                 }
             }

@@ -19,8 +19,8 @@ use super::source::ServerVersion;
 use super::{check_reply, leftovers};
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
-use crate::memory;
 use crate::server::{Questions, ServerConn, ServerError};
+use crate::{functions, memory};
 
 /// The period of the checks. It also keeps the connection from being idle.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
@@ -96,6 +96,17 @@ impl CopyTarget {
             self.transfer.note_moved(keys, bytes);
         }
         Ok(replies)
+    }
+
+    /// Gives it the current libraries of the source. Neither the snapshot nor the changes are used for them.
+    pub(super) async fn copy_functions(
+        &mut self,
+        source: &mut ServerConn,
+    ) -> Result<(), ServerError> {
+        let earlier = self.transfer.attempts(|it| take(&mut it.libraries));
+        let libraries = functions::copy(source, &mut self.conn, &self.transfer, earlier).await?;
+        self.transfer.attempts(|it| it.libraries = libraries);
+        Ok(())
     }
 
     /// Fails if it may have lost keys of the copy.

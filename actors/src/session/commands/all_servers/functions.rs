@@ -7,10 +7,14 @@
 use bytes::Bytes;
 use routing::BackendAddr;
 
-use super::{Failure, Merged, PASSES_MAX, all_written, encoded, follow_failover, is_error, list};
+use super::{
+    Failure, Merged, PASSES_MAX, all_written, encoded, follow_failover, has_changed, is_error, list,
+};
 use crate::message::client_error::RequestFailure;
 use crate::servers::{Conversation, ServerList, Servers};
 use crate::session::commands::{Call, OnDisconnect};
+
+const SLOTS_CHANGE: &str = "TRYAGAIN slots keep changing their servers, and only some servers have executed the command: repeat it";
 
 pub(super) fn load(call: &mut Call<'_>) {
     let code = call.args.get(call.args.len() - 1).unwrap_or_default();
@@ -45,11 +49,14 @@ fn change(call: &mut Call<'_>, others: Bytes, is_harmless: fn(&[u8]) -> bool) {
             let list = list(&servers).await?;
             merged =
                 send_change(&servers, &list, [&request, &others], is_harmless, &mut decided).await;
-            if !follow_failover(&servers, &list, &merged).await {
-                break;
+            // A server that gets slots meanwhile has the libraries that its source had before this change.
+            let is_outdated = decided.is_some()
+                && has_changed(&servers, &list).await.map_err(|_| Failure::Text(SLOTS_CHANGE))?;
+            if !is_outdated && !follow_failover(&servers, &list, &merged).await {
+                return merged;
             }
         }
-        merged
+        merged.and(Err(Failure::Text(SLOTS_CHANGE)))
     });
 }
 
@@ -61,6 +68,7 @@ async fn send_change(
     is_harmless: fn(&[u8]) -> bool,
     decided: &mut Option<(BackendAddr, Vec<u8>)>,
 ) -> Merged {
+    let is_repeated = decided.is_some();
     let (first, reply) = match (&mut *decided, list.primaries.first()) {
         (Some(earlier), _) => earlier,
         (None, Some(first)) => {
@@ -70,7 +78,7 @@ async fn send_change(
         (None, None) => return Err(Failure::Proxy(RequestFailure::SlotOffline)),
     };
     let mut followers = list.all();
-    followers.retain(|addr| addr != first);
+    followers.retain(|addr| is_repeated || addr != first);
     let replies = servers.ask_all(&followers, others).await;
     match replies.into_iter().find(|reply| is_error(reply) && !is_harmless(reply)) {
         Some(error) => Err(Failure::Partial(error)),
