@@ -100,6 +100,7 @@ impl Migrations {
         self.is_paused.set(is_paused);
         for running in self.running.borrow().values() {
             running.is_paused.set(is_paused);
+            running.notes.resume_copies();
             running.retried.notify_waiters();
         }
     }

@@ -270,6 +270,7 @@ impl Moves {
             return Err(MoverError::Ended(id));
         }
         run.record.borrow_mut().control(control);
+        run.notes.resume_copies();
         info!(self.deps.log, "an operator controls a move"; "move" => id, "control" => %control);
         run.changed.notify_waiters();
         Ok(())

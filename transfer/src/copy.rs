@@ -16,7 +16,7 @@
 //! | `feed.rs`      | reads the snapshot and the changes at full speed                 |
 //! | `values.rs`    | converts values to requests; `records.rs` has their stored form  |
 //! | `spool.rs`     | holds what the targets have not taken yet                        |
-//! | `changes.rs`   | the keys and the effects of a change                             |
+//! | `changes.rs`   | the keys and the effects of a change; `forms.rs` simplifies it   |
 //! | `replay.rs`    | writes to the targets, and finds keys that may be wrong there    |
 //! | `expiry.rs`    | the keys that may expire on a target                             |
 //! | `target.rs`    | a target, and whether it still has the whole copy                |
@@ -33,6 +33,7 @@ mod changes;
 pub(crate) mod choice;
 mod expiry;
 mod feed;
+mod forms;
 mod growth;
 pub(crate) mod leftovers;
 mod records;
@@ -44,6 +45,7 @@ mod target;
 mod values;
 mod verify;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
@@ -62,7 +64,9 @@ use crate::key_transfer::KeyTransfer;
 use crate::server::{ServerConn, ServerError};
 use changes::Changes;
 pub(crate) use changes::command_table;
+use expiry::Expiring;
 use feed::Feed;
+use forms::FormContext;
 use records::CopyRecord;
 use replay::Replay;
 use source::CopySource;
@@ -117,6 +121,8 @@ pub struct SlotCopy {
     changes: Changes,
     replay: Replay,
     samples: Samples,
+    /// How often large keys were read again.
+    large_reads: BTreeMap<KeyId, u32>,
     phase: CopyPhase,
     hold_delays: Backoff,
     has_held: bool,
@@ -148,7 +154,8 @@ impl SlotCopy {
             feed: Feed::new(Rc::clone(&route), directory),
             unapplied: Bytes::new(),
             changes: Changes::default(),
-            replay: Replay::new(targets, route),
+            replay: Replay::new(targets, route, first.attempts(|it| it.withheld_shapes.clone())),
+            large_reads: BTreeMap::new(),
             samples: Samples::default(),
             phase: CopyPhase::Starting,
             hold_delays: Backoff::new(HOLD_DELAY_MIN, HOLD_DELAY_MAX),
@@ -164,6 +171,10 @@ impl SlotCopy {
     /// # Errors
     /// A server has failed, or a key cannot be copied.
     pub async fn catch_up(&mut self) -> Result<(), TransferError> {
+        self.prepare_hold().await.map_err(|error| self.source.transfer.count_failure(error))
+    }
+
+    async fn prepare_hold(&mut self) -> Result<(), TransferError> {
         if self.phase == CopyPhase::Starting {
             self.report();
             self.feed.start(&self.source).await?;
@@ -217,6 +228,10 @@ impl SlotCopy {
         &mut self,
         unlock: impl Future<Output = ()>,
     ) -> Result<bool, TransferError> {
+        self.hold(unlock).await.map_err(|error| self.source.transfer.count_failure(error))
+    }
+
+    async fn hold(&mut self, unlock: impl Future<Output = ()>) -> Result<bool, TransferError> {
         self.phase = CopyPhase::Holding;
         self.report();
         let ticks = Rc::clone(&self.feed.ticks);
@@ -309,9 +324,7 @@ impl SlotCopy {
                     None
                 }
                 CopyRecord::Change { database, request } => {
-                    let now = self.feed.ticks.time_of_changes(&self.source);
-                    let changes = self.changes.read(database, request, &mut self.source).await?;
-                    changes.into_iter().for_each(|change| self.replay.change(change, now));
+                    self.apply_change(database, request).await?;
                     None
                 }
                 CopyRecord::Tick(number) => {
@@ -328,6 +341,18 @@ impl SlotCopy {
                 self.flush().await?;
             }
         }
+    }
+
+    async fn apply_change(&mut self, database: u32, request: &[u8]) -> Result<(), TransferError> {
+        let now = self.feed.ticks.time_of_changes(&self.source);
+        let versions = self.replay.targets.iter().map(|target| target.version.redis);
+        let context = FormContext {
+            version: versions.min().unwrap_or_default(),
+            has_field_deadlines: &|key| self.replay.expiring.contains(Expiring::Fields, key),
+        };
+        let changes = self.changes.read(database, request, &mut self.source, &context).await?;
+        changes.into_iter().for_each(|change| self.replay.change(change, now));
+        Ok(())
     }
 
     /// Sends the collected requests. Then waits for the rate limits, and for the end of a pause.

@@ -42,3 +42,8 @@ pub(crate) fn key_text(key: &[u8]) -> String {
 pub(crate) fn failed(text: String) -> TransferError {
     TransferError::Failed { text }
 }
+
+/// The error for a copy that would probably fail in the same way again.
+pub(crate) fn unfit(text: String) -> TransferError {
+    TransferError::Unfit { text }
+}

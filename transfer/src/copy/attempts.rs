@@ -1,10 +1,20 @@
 //! What the attempts to copy the slots of a source have found out.
+//!
+//! Each attempt forks a server. So one that fails because of the data or the traffic changes the way of the next one, or
+//! counts: after the same reason twice, none begins until an operator resumes the migration (INVARIANT M-8). Outages of
+//! servers and connections do not count.
+//!
+//! Bounds: [`SHAPES_MAX`] shapes of keys. The number of reasons is that of the error messages.
 
 use std::collections::BTreeSet;
 
 use routing::BackendAddr;
 
+use crate::error::{TransferError, unfit};
 use crate::key_transfer::KeyTransfer;
+use crate::memory::{Obstacle, TransferNotes};
+
+const SHAPES_MAX: usize = 4;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -15,11 +25,55 @@ pub(crate) struct CopyAttempts {
     pub(super) failed_replicas: BTreeSet<BackendAddr>,
     /// The function libraries that the source has had during this attempt.
     pub(super) libraries: BTreeSet<String>,
+    /// A copy from a replica has differed from the source.
+    pub(super) needs_primary: bool,
+    /// The shapes of keys that have expired on a target, and have spoiled a large key. They get their deadlines in the hold.
+    pub(super) withheld_shapes: BTreeSet<u64>,
+    /// The errors that count, without their keys and numbers.
+    reasons: BTreeSet<String>,
+    /// The error that has occurred twice.
+    stop: Option<(String, Option<Obstacle>)>,
+}
+
+impl CopyAttempts {
+    /// Whether that changes the way of the next attempt.
+    pub(super) fn withhold(&mut self, shape: u64) -> bool {
+        self.withheld_shapes.len() < SHAPES_MAX && self.withheld_shapes.insert(shape)
+    }
+}
+
+impl TransferNotes {
+    /// Allows another attempt for copies that have stopped.
+    pub fn resume_copies(&self) {
+        self.copies.borrow_mut().values_mut().for_each(|attempts| attempts.stop = None);
+    }
 }
 
 impl KeyTransfer {
     /// Reads or changes the notes about the source.
     pub(super) fn attempts<T>(&self, access: impl FnOnce(&mut CopyAttempts) -> T) -> T {
         access(self.notes.copies.borrow_mut().entry(self.request.source.clone()).or_default())
+    }
+
+    /// Notes the error with which an attempt has ended. Returns the error for the operator.
+    pub(super) fn count_failure(&self, error: TransferError) -> TransferError {
+        let TransferError::Unfit { text } = &error else { return error };
+        let unquoted = text.split('`').step_by(2).flat_map(str::chars);
+        let reason = unquoted.filter(|letter| !letter.is_ascii_digit()).collect();
+        if self.attempts(|it| it.reasons.insert(reason)) {
+            return error;
+        }
+        let text = format!(
+            "{text}. The copy has failed twice in this way, and is stopped: correct the cause, then run `keyway admin slots resume`"
+        );
+        self.attempts(|it| it.stop = Some((text.clone(), self.notes.obstacle.borrow().clone())));
+        unfit(text)
+    }
+
+    /// Fails while no attempt may begin.
+    pub(super) fn check_not_stopped(&self) -> Result<(), TransferError> {
+        let Some((text, obstacle)) = self.attempts(|it| it.stop.clone()) else { return Ok(()) };
+        self.notes.obstacle.replace(obstacle);
+        Err(unfit(text))
     }
 }

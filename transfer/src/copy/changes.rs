@@ -13,10 +13,11 @@ use command::{Args, Command, CommandTable};
 use resp::request::{Framed, RequestFramer, RequestLimits, Span};
 use resp::value::Value;
 
+use super::forms::{FormContext, rewrite};
 use super::growth::Growth;
 use super::source::CopySource;
 use super::{KeyId, Route};
-use crate::error::{TransferError, failed, key_text};
+use crate::error::{TransferError, failed, key_text, unfit};
 
 const DESCRIBED_MAX: usize = 1024;
 
@@ -72,6 +73,12 @@ pub(super) enum Effect {
     /// Its result depends on its keys, and it sets no deadline.
     #[default]
     Edits,
+    /// It may remove the last element of its key.
+    Shrinks,
+    /// It moves an element from its first list to its second one.
+    Passes,
+    /// It replaces its written key with a result from the others.
+    Stores,
     /// It deletes its key.
     Deletes,
     /// Its result does not depend on its key.
@@ -92,17 +99,12 @@ pub(super) enum Effect {
     Unknown,
 }
 
-impl Effect {
-    /// Whether its result is the same for every earlier value of its key.
-    pub(super) fn is_independent(&self) -> bool {
-        matches!(self, Self::Deletes | Self::Overwrites(_))
-    }
-}
-
 /// A replicated request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Change<'a> {
     pub(super) database: u32,
+    /// The name of its command.
+    pub(super) command: Cow<'static, str>,
     pub(super) request: Cow<'a, [u8]>,
     /// Its keys, and whether it writes each.
     pub(super) keys: Vec<(KeyId, bool)>,
@@ -110,6 +112,27 @@ pub(super) struct Change<'a> {
     /// The fields of a hash on which its result depends.
     pub(super) fields: Vec<Vec<u8>>,
     pub(super) growth: Growth,
+}
+
+impl Change<'_> {
+    /// Whether its result is the same for every earlier value of the key with this index.
+    pub(super) fn replaces(&self, index: usize) -> bool {
+        match self.effect {
+            Effect::Deletes | Effect::Overwrites(_) => true,
+            Effect::Stores => self.keys.get(index).is_some_and(|(_, is_written)| *is_written),
+            Effect::Duplicates => index == 1 && self.command != "move",
+            _ => false,
+        }
+    }
+
+    /// Whether the key with this index may be missing afterwards.
+    pub(super) fn may_remove(&self, index: usize) -> bool {
+        match self.effect {
+            Effect::Shrinks | Effect::Passes | Effect::Duplicates => index == 0,
+            Effect::Stores => self.replaces(index),
+            _ => false,
+        }
+    }
 }
 
 /// See the module.
@@ -127,6 +150,7 @@ impl Changes {
         database: u32,
         request: &'a [u8],
         source: &mut CopySource,
+        context: &FormContext<'_>,
     ) -> Result<Vec<Change<'a>>, TransferError> {
         if !matches!(framer().next(request, &mut self.spans), Ok(Framed::Request { .. })) {
             return Err(failed("the spool of the copy is damaged".to_owned()));
@@ -142,19 +166,21 @@ impl Changes {
                 format!("{addr} replicates scripts instead of their effects: run `{remedy}` on it");
             return Err(source.transfer.cannot_copy(reason));
         }
-        let mut changes = described_by_table(database, request, &args);
+        let mut changes = described_by_table(database, request, &args, context);
         if changes.is_none() {
             let keys = ask_keys(&args, &mut self.described, source).await?;
             let keys = keys.into_iter().map(|key| ((database, key), true)).collect();
             let (request, effect) = (request.into(), Effect::MayExpire(None));
             let (fields, growth) = (Vec::new(), Growth::UNKNOWN);
-            changes = Some(vec![Change { database, request, keys, effect, fields, growth }]);
+            let command = key_text(args.get(0).unwrap_or_default()).into();
+            changes =
+                Some(vec![Change { database, command, request, keys, effect, fields, growth }]);
         }
         changes.filter(|changes| changes.iter().all(|change| !change.keys.is_empty())).ok_or_else(
             || {
                 let command = key_text(args.get(0).unwrap_or_default()).to_uppercase();
-                failed(format!(
-                    "{} has executed `{command}`, so the copy starts again",
+                unfit(format!(
+                    "{} has executed `{command}`, which a copy cannot follow: avoid it during the move",
                     source.conn.addr()
                 ))
             },
@@ -166,29 +192,27 @@ fn described_by_table<'a>(
     database: u32,
     request: &'a [u8],
     args: &Args<'_>,
+    context: &FormContext<'_>,
 ) -> Option<Vec<Change<'a>>> {
-    let (command, used) = TABLE.as_ref()?.replicated(args)?;
-    let single = |words: &[&[u8]], effect| {
+    let change = described(database, args)?;
+    let Some(requests) = rewrite(&change.command, args, context) else {
+        return Some(vec![Change { request: request.into(), ..change }]);
+    };
+    let mut spans = Vec::new();
+    let changes = requests.iter().map(|words| {
         let mut request = Vec::new();
         resp::encode::request(&mut request, words);
-        let keys = Vec::from_iter(words.get(1).map(|key| ((database, key.to_vec()), true)));
-        Change { database, request: request.into(), keys, effect, ..Change::default() }
-    };
+        framer().next(&request, &mut spans).ok()?;
+        let change = described(database, &Args::new(&request, &spans))?;
+        Some(Change { request: request.into(), ..change })
+    });
+    changes.collect()
+}
+
+/// A change without its request.
+fn described(database: u32, args: &Args<'_>) -> Option<Change<'static>> {
+    let (command, used) = command_table()?.replicated(args)?;
     let argument = |index| args.get(index).unwrap_or_default();
-    let indexes = used.iter().map(|key| key.index);
-    match command.name() {
-        "del" | "unlink" => {
-            return Some(
-                indexes.map(|at| single(&[argument(0), argument(at)], Effect::Deletes)).collect(),
-            );
-        }
-        "mset" | "msetnx" => {
-            let set =
-                |at| single(&[b"SET", argument(at), argument(at + 1)], Effect::Overwrites(None));
-            return Some(indexes.map(set).collect());
-        }
-        _ => {}
-    }
     let key = |index, database| (database, argument(index).to_vec());
     let mut keys: Vec<_> =
         used.iter().map(|one| (key(one.index, database), one.is_written)).collect();
@@ -204,7 +228,8 @@ fn described_by_table<'a>(
     let (effect, fields) = (effect(command, args), fields(command.name(), args));
     let growth =
         Growth::of(command.name(), || number(args, 2), used.iter().any(|key| !key.is_written));
-    Some(vec![Change { database, request: request.into(), keys, effect, fields, growth }])
+    let (command, request) = (command.name().into(), Cow::default());
+    Some(Change { database, command, request, keys, effect, fields, growth })
 }
 
 fn effect(command: &Command, args: &Args<'_>) -> Effect {
@@ -228,12 +253,17 @@ fn effect(command: &Command, args: &Args<'_>) -> Effect {
         unit @ ("expire" | "pexpire" | "expireat" | "pexpireat") => {
             expiry(unit, 2).map_or(Effect::MayExpire(None), Effect::Expires)
         }
-        "rename" | "renamenx" | "move" | "copy" => Effect::Duplicates,
+        "del" | "unlink" => Effect::Deletes,
+        "lpop" | "rpop" | "lrem" | "ltrim" | "srem" | "hdel" => Effect::Shrinks,
+        name if name.starts_with("zrem") || name.starts_with("zpop") => Effect::Shrinks,
+        "lmove" | "rpoplpush" => Effect::Passes,
+        "rename" | "move" | "copy" => Effect::Duplicates,
         "xclaim" if option(args, 6, &["lastid"]).is_some() => Effect::Delivers(argument(2)),
         _ if args.is_word(0, "xgroup") && args.is_word(1, "setid") => Effect::Counts(argument(3)),
         "sort" if option(args, 2, &["by", "get"]).is_some() => Effect::Unknown,
         // The payload may have fields with deadlines, and a relative deadline would be late.
         "restore" | "restore-asking" => Effect::Unknown,
+        name if name.ends_with("store") || name == "bitop" || name == "sort" => Effect::Stores,
         name if command.is_newer() && name.starts_with('h') => Effect::MayExpireFields,
         name if command.is_newer() || name == "getex" => Effect::MayExpire(None),
         _ => Effect::Edits,
@@ -244,7 +274,6 @@ fn effect(command: &Command, args: &Args<'_>) -> Effect {
 fn fields(name: &str, args: &Args<'_>) -> Vec<Vec<u8>> {
     let (first, step, count) = match name {
         "hincrby" | "hincrbyfloat" => (2, 1, 1),
-        "hsetex" if option(args, 2, &["keepttl", "fxx"]).is_none() => return Vec::new(),
         "hsetex" | "hgetex" | "hpersist" | "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" => {
             let Some(at) = option(args, 2, &["fields"]) else { return Vec::new() };
             let count = number(args, at + 1).and_then(|count| usize::try_from(count).ok());
@@ -256,11 +285,11 @@ fn fields(name: &str, args: &Args<'_>) -> Vec<Vec<u8>> {
 }
 
 /// The index of the first of some options, from an index on.
-fn option(args: &Args<'_>, from: usize, names: &[&str]) -> Option<usize> {
+pub(super) fn option(args: &Args<'_>, from: usize, names: &[&str]) -> Option<usize> {
     (from..args.len()).find(|index| names.iter().any(|name| args.is_word(*index, name)))
 }
 
-fn number(args: &Args<'_>, index: usize) -> Option<u64> {
+pub(super) fn number(args: &Args<'_>, index: usize) -> Option<u64> {
     std::str::from_utf8(args.get(index)?).ok()?.parse().ok()
 }
 
@@ -309,7 +338,9 @@ mod tests {
             &text.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
         );
         framer().next(&request, &mut spans).unwrap();
-        let changes = described_by_table(0, &request, &Args::new(&request, &spans)).unwrap();
+        let context = FormContext { version: (7, 0), has_field_deadlines: &|_| true };
+        let changes =
+            described_by_table(0, &request, &Args::new(&request, &spans), &context).unwrap();
         let line = |change: &Change<'_>| {
             let keys = change.keys.iter().map(|((database, key), is_written)| match is_written {
                 true => format!("{database}:{}", key_text(key)),
@@ -327,21 +358,22 @@ mod tests {
             ("UNLINK a b", "0:a Deletes, 0:b Deletes"),
             ("MSET a 1 b 2", "0:a Overwrites(None), 0:b Overwrites(None)"),
             ("SET a ex PXAT 5", "0:a Overwrites(Some(At(5)))"),
-            ("SET a 1 NX EX 5", "0:a MayExpire(Some(After(5000)))"),
+            ("SET a 1 NX EX 5", "0:a Overwrites(Some(After(5000)))"),
             ("SET a 1 KEEPTTL", "0:a Edits"),
             ("PSETEX a 7 1", "0:a Overwrites(Some(After(7)))"),
             ("EXPIREAT a 7", "0:a Expires(At(7000))"),
             ("PEXPIREAT a 7 GT", "0:a Expires(At(7))"),
             ("MOVE a 3", "0:a 3:a Duplicates"),
             ("COPY a b DB 3 REPLACE", "(a) 3:b Duplicates"),
-            ("ZUNIONSTORE a 2 b c", "0:a (b) (c) Edits"),
+            ("ZUNIONSTORE a 2 b c", "0:a (b) (c) Stores"),
+            ("LMOVE a b LEFT LEFT", "0:a 0:b Passes"),
             ("SORT a BY w* STORE b", "(a) 0:b Unknown"),
             ("XGROUP SETID a g 1-1", "0:a Counts([103])"),
             ("XCLAIM a g c 0 1-1 FORCE JUSTID LASTID 1-1", "0:a Delivers([103])"),
             ("HINCRBY a f 1", "0:a Edits f"),
             ("HPEXPIREAT a 5 FIELDS 2 f g", "0:a MayExpireFields f g"),
             ("HSETEX a KEEPTTL FIELDS 2 f 1 g 2", "0:a MayExpireFields f g"),
-            ("HSETEX a PXAT 5 FIELDS 1 f 1", "0:a MayExpireFields"),
+            ("HSETEX a PXAT 5 FIELDS 1 f 1", "0:a Edits, 0:a MayExpireFields f"),
             ("FLUSHALL", "Edits"),
         ] {
             assert_eq!(describe(request), expected, "{request}");

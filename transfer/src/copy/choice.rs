@@ -75,6 +75,7 @@ impl KeyTransfer {
     /// # Errors
     /// A server does not answer, the keys do not fit into the target, or it has stray keys.
     pub async fn prepare_copy(&self) -> Result<(), TransferError> {
+        self.check_not_stopped()?;
         let (mut source, mut target) = self.connect_both().await?;
         check_databases(&mut source, &mut target, 0).await?;
         stray::is_clean(self, &self.request.slots).await?;

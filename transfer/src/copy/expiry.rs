@@ -2,6 +2,7 @@
 //!
 //! Bounds: [`FILTER_BITS`] and [`DELETED_MAX`] for the keys that may expire, whatever their number; [`SUSPECT_BYTES_MAX`].
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -17,7 +18,7 @@ const DELETED_MAX: usize = 1 << 18;
 const SUSPECT_BYTES_MAX: usize = 64 << 20;
 
 /// What a suspect needs beyond its name.
-const SUSPECT_OVERHEAD_BYTES: usize = 100;
+const SUSPECT_OVERHEAD_BYTES: usize = 140;
 
 fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
@@ -36,8 +37,10 @@ pub(super) enum Expiring {
 #[derive(Default)]
 pub(super) struct ExpiringKeys {
     words: Vec<u64>,
-    /// The hashes of some keys that the source has deleted and not written since.
+    /// The hashes of some keys that the source is known to lack.
     deleted: Vec<u64>,
+    /// Otherwise the target may not even know deadlines of fields.
+    has_fields: bool,
 }
 
 impl ExpiringKeys {
@@ -54,6 +57,7 @@ impl ExpiringKeys {
             self.words = vec![0; usize::try_from(FILTER_BITS / 64).unwrap_or(0)];
             self.deleted = vec![0; DELETED_MAX];
         }
+        self.has_fields |= what == Expiring::Fields;
         // A hash disappears with its last field.
         let key = (what == Expiring::Fields).then(|| Self::bits(Expiring::Key, name));
         for (index, bit) in Self::bits(what, name).chain(key.into_iter().flatten()) {
@@ -66,24 +70,29 @@ impl ExpiringKeys {
     /// False if the key has certainly never had such a deadline.
     pub(super) fn contains(&self, what: Expiring, name: &[u8]) -> bool {
         !self.words.is_empty()
+            && (self.has_fields || what == Expiring::Key)
             && Self::bits(what, name)
                 .all(|(index, bit)| self.words.get(index).is_some_and(|word| word & bit != 0))
     }
 
-    /// Notes whether a change deletes a key. Returns true if its last change is known to have done so: then it is correct
-    /// that the target does not have it.
-    pub(super) fn note_write(&mut self, key: &KeyId, deletes: bool) -> bool {
-        if self.deleted.is_empty() {
-            return false;
+    /// Notes whether a key is known to be missing on the source after a change.
+    pub(super) fn note_write(&mut self, key: &KeyId, is_missing: bool) {
+        if let Some((index, hash)) = self.place_of(key)
+            && let Some(place) = self.deleted.get_mut(index)
+            && (is_missing || *place == hash)
+        {
+            *place = if is_missing { hash } else { 0 };
         }
-        let hash = hash(key) | 1;
-        let index = usize::try_from(hash >> 32).unwrap_or(0) % DELETED_MAX;
-        let Some(place) = self.deleted.get_mut(index) else { return false };
-        let was_deleted = *place == hash;
-        if deletes || was_deleted {
-            *place = if deletes { hash } else { 0 };
-        }
-        was_deleted
+    }
+
+    /// Whether it is known to be correct that the target lacks a key.
+    pub(super) fn is_missing(&self, key: &KeyId) -> bool {
+        self.place_of(key).is_some_and(|(index, hash)| self.deleted.get(index) == Some(&hash))
+    }
+
+    fn place_of(&self, key: &KeyId) -> Option<(usize, u64)> {
+        let hash = (!self.deleted.is_empty()).then(|| hash(key) | 1)?;
+        Some((usize::try_from(hash >> 32).ok()? % DELETED_MAX, hash))
     }
 }
 
@@ -109,10 +118,19 @@ pub(super) type SuspectParts = BTreeSet<ValuePart>;
 /// A key, or one of its parts.
 pub(super) type Suspect = (KeyId, Option<ValuePart>);
 
+/// Why a whole key is a suspect.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Suspicion {
+    /// The first command that may have had another result on the target.
+    pub(super) command: Cow<'static, str>,
+    /// The shape of the key that may have expired there.
+    pub(super) expired: Option<u64>,
+}
+
 /// The keys that have to be copied again.
 #[derive(Default)]
 pub(super) struct Suspects {
-    keys: BTreeMap<KeyId, SuspectParts>,
+    keys: BTreeMap<KeyId, (SuspectParts, Suspicion)>,
     bytes: usize,
 }
 
@@ -126,18 +144,22 @@ impl Suspects {
     }
 
     pub(super) fn get(&self, key: &KeyId) -> Option<&SuspectParts> {
-        self.keys.get(key)
+        self.keys.get(key).map(|(parts, _)| parts)
+    }
+
+    pub(super) fn suspicion(&self, key: &KeyId) -> Option<&Suspicion> {
+        self.keys.get(key).map(|(_, suspicion)| suspicion)
     }
 
     /// The last one in their order.
     pub(super) fn last(&self) -> Option<Suspect> {
-        self.keys.last_key_value().map(|(key, parts)| (key.clone(), parts.last().cloned()))
+        self.keys.last_key_value().map(|(key, (parts, _))| (key.clone(), parts.last().cloned()))
     }
 
     /// Those that follow one in their order, or all.
     pub(super) fn after(&self, cursor: Option<&Suspect>) -> impl Iterator<Item = Suspect> {
         let keys = self.keys.range((cursor.map_or(Unbounded, |(key, _)| Included(key)), Unbounded));
-        keys.flat_map(move |(key, parts)| {
+        keys.flat_map(move |(key, (parts, _))| {
             let passed = cursor.filter(|(passed, _)| passed == key).map(|(_, part)| part.as_ref());
             let whole = (parts.is_empty() && passed.is_none()).then_some(None);
             let parts = parts.range((passed.flatten().map_or(Unbounded, Excluded), Unbounded));
@@ -145,31 +167,35 @@ impl Suspects {
         })
     }
 
-    pub(super) fn add_key(&mut self, key: KeyId) {
+    pub(super) fn add_key(&mut self, key: KeyId, suspicion: Suspicion) {
+        if self.get(&key).is_some_and(SuspectParts::is_empty) {
+            return;
+        }
         self.remove(&key);
         self.bytes += size(&key.1);
-        self.keys.insert(key, SuspectParts::new());
+        self.keys.insert(key, (SuspectParts::new(), suspicion));
     }
 
     pub(super) fn add_part(&mut self, key: &KeyId, part: ValuePart) {
-        match self.keys.get(key) {
+        match self.get(key) {
             Some(parts) if parts.is_empty() || parts.contains(&part) => return,
             Some(_) => {}
             None => self.bytes += size(&key.1),
         }
         self.bytes += part.size();
-        self.keys.entry(key.clone()).or_default().insert(part);
+        self.keys.entry(key.clone()).or_default().0.insert(part);
     }
 
     pub(super) fn remove(&mut self, key: &KeyId) {
-        if let Some(parts) = self.keys.remove(key) {
+        if let Some((parts, _)) = self.keys.remove(key) {
             self.bytes -= size(&key.1) + parts.iter().map(ValuePart::size).sum::<usize>();
         }
     }
 
     /// False if the part is no suspect of its own.
     pub(super) fn remove_part(&mut self, key: &KeyId, part: &ValuePart) -> bool {
-        let Some(parts) = self.keys.get_mut(key).filter(|parts| parts.contains(part)) else {
+        let Some((parts, _)) = self.keys.get_mut(key).filter(|(parts, _)| parts.contains(part))
+        else {
             return false;
         };
         parts.remove(part);
@@ -204,10 +230,13 @@ mod tests {
     fn a_deletion_only_counts_until_the_next_write() {
         let (mut keys, key) = (ExpiringKeys::default(), (0, b"k".to_vec()));
         keys.insert(Expiring::Key, b"k");
-        assert_eq!(
-            [true, false, false].map(|deletes| keys.note_write(&key, deletes)),
-            [false, true, false]
-        );
+        for is_missing in [false, true, false] {
+            keys.note_write(&key, is_missing);
+            assert_eq!(
+                (keys.is_missing(&key), keys.is_missing(&(1, key.1.clone()))),
+                (is_missing, false)
+            );
+        }
     }
 
     fn field(name: &str) -> ValuePart {
@@ -218,7 +247,7 @@ mod tests {
     fn a_suspect_key_includes_its_parts() {
         let (mut suspects, key) = (Suspects::default(), (0, b"k".to_vec()));
         suspects.add_part(&key, field("f"));
-        suspects.add_key(key.clone());
+        suspects.add_key(key.clone(), Suspicion::default());
         suspects.add_part(&key, field("g"));
         suspects.remove_part(&key, &field("g"));
         assert_eq!(suspects.get(&key), Some(&SuspectParts::new()));
@@ -237,7 +266,7 @@ mod tests {
         for (key, part) in all.clone() {
             match part {
                 Some(part) => suspects.add_part(&key, part),
-                None => suspects.add_key(key),
+                None => suspects.add_key(key, Suspicion::default()),
             }
         }
         let next = |cursor: &Suspect| suspects.after(Some(cursor)).next();

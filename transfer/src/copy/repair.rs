@@ -8,7 +8,8 @@
 //! A key without a change between the markers had the value that was read at the second one. A server executes a small
 //! pipeline without a break, so this also holds for keys that are written all the time.
 //!
-//! Bounds: [`READS_MAX`] suspects and about [`BYTES_MAX`] at once. A key has at most [`KEY_BYTES_MAX`].
+//! Bounds: [`READS_MAX`] suspects and about [`BYTES_MAX`] at once. A key has at most [`KEY_BYTES_MAX`], and one above
+//! [`BYTES_MAX`] is read [`LARGE_READS_MAX`] times. Then the attempt ends.
 
 use std::rc::Rc;
 
@@ -16,12 +17,12 @@ use rdb::KeyHeader;
 use resp::value::Value;
 
 use super::changes::{Change, Effect};
-use super::expiry::{Suspect, ValuePart};
+use super::expiry::{Suspect, Suspicion, ValuePart};
 use super::records::CopyRecord;
 use super::source::{CopySource, Series, time_of};
 use super::values::{ValueWriter, refusal};
 use super::{Goal, KeyId, SlotCopy, check_reply};
-use crate::error::{TransferError, failed, key_text};
+use crate::error::{TransferError, failed, key_text, unfit};
 use crate::scan::sizes;
 use crate::server::Questions;
 
@@ -30,6 +31,8 @@ const BYTES_MAX: u64 = 1 << 20;
 
 /// Reading a larger key would block the source for too long.
 const KEY_BYTES_MAX: u64 = 16 << 20;
+
+const LARGE_READS_MAX: u32 = 16;
 
 impl SlotCopy {
     /// Tries once to copy each suspect again.
@@ -86,18 +89,43 @@ impl SlotCopy {
         let (sizes, mut bytes, mut count) = (sizes(&mut self.source.conn, &names).await?, 0, 0);
         for ((key, part), size) in suspects.iter().zip(sizes) {
             let size = size.filter(|_| part.is_none()).unwrap_or(0);
-            if size > KEY_BYTES_MAX {
-                return Err(failed(format!(
-                    "a change of the key `{}` cannot be repeated on the target, and the key is too large to read it again, \
-                     so the copy starts again",
-                    key_text(&key.1)
-                )));
+            if bytes >= BYTES_MAX {
+                break;
             }
-            count += usize::from(bytes < BYTES_MAX);
+            if size > BYTES_MAX {
+                let reads = self.large_reads.entry(key.clone()).or_default();
+                *reads += 1;
+                if size > KEY_BYTES_MAX || *reads > LARGE_READS_MAX {
+                    return Err(self.too_large(key));
+                }
+            }
+            count += 1;
             bytes += size;
         }
         suspects.truncate(count);
         Ok(suspects)
+    }
+
+    /// The error for a suspect that cannot be read again (INVARIANT M-8).
+    fn too_large(&self, key: &KeyId) -> TransferError {
+        let Suspicion { command, expired } =
+            self.replay.suspects.suspicion(key).cloned().unwrap_or_default();
+        let text = format!(
+            "`{}` on the key `{}` of database {} cannot be repeated on the target, and the key is too large to read it again",
+            command.to_uppercase(),
+            key_text(&key.1),
+            key.0
+        );
+        match expired {
+            Some(shape) if self.source.transfer.attempts(|it| it.withhold(shape)) => {
+                failed(format!(
+                    "{text}. A key has expired too early there, which the next attempt prevents"
+                ))
+            }
+            _ => unfit(format!(
+                "{text}: avoid this command during the move, choose a target that has it, or move all its keys together"
+            )),
+        }
     }
 
     /// Writes what [`ask`] has read.
@@ -118,7 +146,9 @@ impl SlotCopy {
             return Ok(());
         }
         if value.as_error().is_some_and(|error| error.starts_with("WRONGTYPE")) {
-            self.replay.suspects.add_key(key.clone());
+            self.replay
+                .suspects
+                .add_key(key.clone(), Suspicion { command: "hget".into(), expired: None });
             return Ok(());
         }
         replies.iter().try_for_each(|reply| check_reply(conn, "DUMP", Some(reply)).map(drop))?;
@@ -145,6 +175,7 @@ impl SlotCopy {
         };
         let deadline = deadline(expiry).map(|time| time.saturating_add(now));
         self.replay.suspects.remove(key);
+        self.replay.expiring.note_write(key, value.is_null());
         self.replay.write_request(key, &[b"DEL", name]);
         let Some(payload) = value.as_bytes() else { return Ok(()) };
         let mut writer = ValueWriter::new(Rc::clone(&self.replay.route));
@@ -190,6 +221,7 @@ impl SlotCopy {
                 let (keys, effect) = (vec![(key.clone(), true)], Effect::Edits);
                 let change = Change {
                     database: key.0,
+                    command: "xgroup|setid".into(),
                     request: request.into(),
                     keys,
                     effect,

@@ -1,32 +1,31 @@
 //! Writes values and changes to the targets, and finds the keys that may be wrong there (INVARIANT M-5).
 //!
-//! A key becomes a *suspect* if a change of it:
-//!
-//! * is refused by the target, which may be another version;
-//! * has keys on another server, keys that it does not name, or a suspect among its keys;
-//! * may have found a key or a field missing, because the target has expired it. `PTTL` before the change shows that.
-//!
-//! A part of a key can be a suspect by itself: such a field, or the count of a consumer group.
-//!
+//! `replay/exactness.rs` decides which keys are *suspects*.
 //! A suspect is correct again when it is overwritten, or copied again (`repair.rs`). Large keys cannot be copied again. They
-//! have [`PLACEHOLDER`] as their deadline until the hold, so that changes which remove or move a deadline still work.
+//! have [`PLACEHOLDER`] as their deadline until the hold, so that changes which remove or move a deadline still work. So do
+//! keys like those whose expiry has ended an earlier attempt.
 //!
 //! Bounds: [`REQUESTS_MAX`] and [`BYTES_MAX`] for a pipeline, [`WITHHELD_MAX`] deadlines, [`RECENT_MAX`] names.
 
-use std::collections::{BTreeMap, VecDeque};
+mod exactness;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
 use resp::value::Value;
+use routing::placement::shape_of;
 use tokio::time::Instant;
 
 use super::changes::{Change, Effect, Expiry};
 use super::choice::is_temporary;
-use super::expiry::{Expiring, ExpiringKeys, Suspects, ValuePart};
+use super::expiry::{Expiring, ExpiringKeys, Suspects};
 use super::records::ValuePiece;
 use super::target::CopyTarget;
 use super::{KeyId, Route, check_reply};
 use crate::error::{TransferError, key_text};
+use exactness::AwaitedChange;
 
 const REQUESTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 128 << 10;
@@ -49,18 +48,7 @@ enum Awaited {
     Select,
     /// A request that writes a value.
     Piece(KeyId),
-    Change(AwaitedChange),
-}
-
-/// The replies for a change: PTTL for some keys, HPTTL if it has fields, and its requests.
-#[derive(Default)]
-struct AwaitedChange {
-    keys: Vec<(KeyId, bool)>,
-    checks: usize,
-    fields: Vec<Vec<u8>>,
-    /// 0: it is not replayed.
-    requests: usize,
-    effect: Effect,
+    Change(Box<AwaitedChange>),
 }
 
 /// See the module.
@@ -73,15 +61,31 @@ pub(super) struct Replay {
     pub(super) suspects: Suspects,
     /// Large keys with their real deadlines.
     withheld: BTreeMap<KeyId, Option<u64>>,
+    /// The shapes of further such keys.
+    withheld_shapes: BTreeSet<u64>,
     /// Keys, and whether a change has written each since it was added.
     pub(super) watched: BTreeMap<KeyId, bool>,
     pub(super) recent: VecDeque<KeyId>,
 }
 
 impl Replay {
-    pub(super) fn new(targets: Vec<CopyTarget>, route: Route) -> Self {
+    pub(super) fn new(
+        targets: Vec<CopyTarget>,
+        route: Route,
+        withheld_shapes: BTreeSet<u64>,
+    ) -> Self {
         let (awaited, expiring, suspects, withheld, watched, recent) = Default::default();
-        Self { targets, route, awaited, expiring, suspects, withheld, watched, recent }
+        Self {
+            targets,
+            route,
+            awaited,
+            expiring,
+            suspects,
+            withheld,
+            withheld_shapes,
+            watched,
+            recent,
+        }
     }
 
     pub(super) fn has_suspects(&self) -> bool {
@@ -153,24 +157,24 @@ impl Replay {
 
     fn deadline_on_target(&mut self, key: &KeyId, deadline: u64) -> String {
         self.expiring.insert(Expiring::Key, &key.1);
+        if self.has_withheld_shape(key) && self.withheld.len() < WITHHELD_MAX {
+            self.withheld.entry(key.clone()).or_default();
+        }
         let withheld = self.withheld.get_mut(key).map(|withheld| withheld.replace(deadline));
         withheld.map_or(deadline, |_| PLACEHOLDER).to_string()
     }
 
+    fn has_withheld_shape(&self, key: &KeyId) -> bool {
+        !self.withheld_shapes.is_empty() && self.withheld_shapes.contains(&shape_of(&key.1))
+    }
+
     /// Adds a change that the source has executed at this time, or shortly before.
     pub(super) fn change(&mut self, change: Change<'_>, time: u64) {
-        let Change { database, request, keys, effect, mut fields, growth } = change;
+        let Change { database, command, request, keys, effect, fields, growth } = change;
         let Some((first, _)) = keys.first().cloned() else { return };
-        let checked = self.note_effect(&keys, &effect);
         let target = |key: &KeyId| (self.route)(key.0, &key.1).map(|(index, _)| index);
         let is_apart = keys.iter().any(|(key, _)| target(key) != target(&first));
-        if is_apart || effect == Effect::Unknown || target(&first).is_none() {
-            let awaited = AwaitedChange { keys, ..AwaitedChange::default() };
-            return self.awaited.push((0, Awaited::Change(awaited)));
-        }
-        if !self.expiring.contains(Expiring::Fields, &first.1) {
-            fields.clear();
-        }
+        let is_replayed = !is_apart && effect != Effect::Unknown && target(&first).is_some();
         // A time to live would begin late, and a large key must not expire.
         let deadline = match effect {
             Effect::Expires(Expiry::At(deadline)) => Some(deadline),
@@ -179,47 +183,37 @@ impl Replay {
             | Effect::MayExpire(Some(Expiry::After(ttl))) => Some(time.saturating_add(ttl)),
             _ => None,
         };
+        let request = (!matches!(effect, Effect::Expires(_))).then_some(request);
+        let change =
+            Change { database, command, request: Cow::default(), keys, effect, fields, growth };
+        let mut awaited = Box::new(AwaitedChange::new(change, &self.expiring));
+        self.note_effect(&awaited.change);
+        if !is_replayed {
+            return self.awaited.push((0, Awaited::Change(awaited)));
+        }
         let deadline = deadline.map(|deadline| self.deadline_on_target(&first, deadline));
         let Some((index, target)) = self.target_of(database, &first.1) else { return };
         target.growth += growth;
-        let requests = &mut target.requests;
-        let checked: Vec<_> =
-            checked.iter().filter(|key| key.0 == database && !effect.is_independent()).collect();
-        checked.iter().for_each(|key| requests.push(&[b"PTTL", &key.1]));
-        if !fields.is_empty() {
-            let count = fields.len().to_string();
-            let head = [b"HPTTL".as_slice(), &first.1, b"FIELDS", count.as_bytes()].into_iter();
-            requests.push(&head.chain(fields.iter().map(Vec::as_slice)).collect::<Vec<_>>());
-        }
-        let before = requests.count();
-        if !matches!(effect, Effect::Expires(_)) {
-            requests.push_encoded(&request);
-        }
-        if let Some(deadline) = deadline {
-            requests.push(&[b"PEXPIREAT", &first.1, deadline.as_bytes()]);
-        }
-        let (checks, requests) = (checked.len(), requests.count() - before);
-        let awaited = AwaitedChange { keys, checks, fields, requests, effect };
+        awaited.ask(&mut target.requests, |requests| {
+            request.inspect(|request| requests.push_encoded(request));
+            deadline.inspect(|time| requests.push(&[b"PEXPIREAT", &first.1, time.as_bytes()]));
+        });
         self.awaited.push((index, Awaited::Change(awaited)));
     }
 
-    /// Notes what a change does to deadlines. Returns its keys that may have expired on the target before it.
-    fn note_effect(&mut self, keys: &[(KeyId, bool)], effect: &Effect) -> Vec<KeyId> {
-        let mut checked = Vec::new();
-        for (key, is_written) in keys {
-            let is_new = *is_written && self.expiring.note_write(key, *effect == Effect::Deletes);
-            if !is_new && self.expiring.contains(Expiring::Key, &key.1) {
-                checked.push(key.clone());
-            }
+    /// Notes what a change does to deadlines.
+    fn note_effect(&mut self, Change { keys, effect, .. }: &Change<'_>) {
+        for (key, _) in keys {
             match effect {
                 Effect::Overwrites(Some(_)) | Effect::MayExpire(_) => {
                     self.expiring.insert(Expiring::Key, &key.1);
                 }
                 Effect::MayExpireFields => self.expiring.insert(Expiring::Fields, &key.1),
+                Effect::Deletes if self.has_withheld_shape(key) => drop(self.withheld.remove(key)),
                 _ => {}
             }
         }
-        if let (Effect::Duplicates, [(old, is_moved), (new, _)]) = (effect, keys) {
+        if let (Effect::Duplicates, [(old, is_moved), (new, _)]) = (effect, keys.as_slice()) {
             for what in [Expiring::Key, Expiring::Fields] {
                 if self.expiring.contains(what, &old.1) {
                     self.expiring.insert(what, &new.1);
@@ -229,7 +223,6 @@ impl Replay {
                 if *is_moved { self.withheld.remove(old) } else { self.withheld.get(old).copied() };
             self.withheld.extend(withheld.map(|deadline| (new.clone(), deadline)));
         }
-        checked
     }
 
     /// Sends the collected requests, and examines their replies.
@@ -251,9 +244,7 @@ impl Replay {
                 }
                 Awaited::Piece(key) => check_piece(target, &key, replies.next().as_ref())?,
                 Awaited::Change(change) => {
-                    let count =
-                        change.checks + usize::from(!change.fields.is_empty()) + change.requests;
-                    let replies: Vec<Value> = replies.take(count).collect();
+                    let replies: Vec<Value> = replies.take(change.replies).collect();
                     if let Some(error) =
                         replies.iter().filter_map(Value::as_error).find(|error| is_temporary(error))
                     {
@@ -262,7 +253,7 @@ impl Replay {
                             .refused(&[b"a change of the source"], error)
                             .into());
                     }
-                    self.examine(change, &replies, elapsed_ms);
+                    self.examine(&change, &replies, elapsed_ms);
                 }
             }
         }
@@ -275,53 +266,6 @@ impl Replay {
                     .cannot_copy("too many keys expire while the copy lags".to_owned()))
             }
             _ => Ok(()),
-        }
-    }
-
-    fn examine(&mut self, change: AwaitedChange, replies: &[Value], elapsed_ms: i64) {
-        // -1: it has no deadline. -2: it is missing.
-        let may_have_expired =
-            |ttl: &Value| ttl.as_integer().is_none_or(|ttl| ttl != -1 && ttl <= elapsed_ms);
-        let AwaitedChange { keys, checks, fields, requests, effect } = change;
-        let is_independent = effect.is_independent();
-        let is_suspect = |(key, _): &(KeyId, bool)| {
-            self.suspects.get(key).is_some_and(|parts| parts.is_empty() || keys.len() > 1)
-        };
-        let is_exact = requests > 0
-            && replies.iter().all(|reply| reply.as_error().is_none())
-            && !replies.iter().take(checks).any(may_have_expired)
-            && (is_independent || !keys.iter().any(is_suspect));
-        let field_ttls = replies.get(checks).and_then(Value::as_array).unwrap_or_default();
-        for (key, _) in keys.into_iter().filter(|(_, is_written)| *is_written) {
-            if (self.route)(key.0, &key.1).is_none() {
-                continue;
-            }
-            if let Some(is_written) = self.watched.get_mut(&key) {
-                *is_written = true;
-            }
-            if !is_exact {
-                self.suspects.add_key(key);
-                continue;
-            }
-            match &effect {
-                _ if is_independent => self.suspects.remove(&key),
-                Effect::Delivers(group) => {
-                    self.suspects.add_part(&key, ValuePart::Group(group.clone()));
-                }
-                Effect::Counts(group) => {
-                    self.suspects.remove_part(&key, &ValuePart::Group(group.clone()));
-                }
-                _ => {}
-            }
-            for (index, field) in fields.iter().enumerate() {
-                if field_ttls.get(index).is_none_or(may_have_expired) {
-                    self.suspects.add_part(&key, ValuePart::Field(field.clone()));
-                }
-            }
-            if self.recent.len() >= RECENT_MAX {
-                self.recent.pop_front();
-            }
-            self.recent.push_back(key);
         }
     }
 

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use super::values::Converted;
-use crate::error::{TransferError, failed};
+use crate::error::{TransferError, unfit};
 
 const MEMORY_BYTES_MAX: u64 = 32 << 20;
 
@@ -167,7 +167,7 @@ impl Spool {
     }
 
     fn failure(&self, error: &io::Error) -> TransferError {
-        failed(format!(
+        unfit(format!(
             "the spool of the copy in {}: {error}. It needs a writable directory with free space: provide that, move fewer slots \
              at once, or do not pause or limit the copy",
             self.directory.display()

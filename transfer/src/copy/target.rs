@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::growth::Growth;
 use super::source::ServerVersion;
 use super::{check_reply, leftovers};
-use crate::error::{TransferError, failed};
+use crate::error::{TransferError, failed, unfit};
 use crate::key_transfer::KeyTransfer;
 use crate::server::{Questions, ServerConn, ServerError};
 use crate::{functions, memory};
@@ -138,9 +138,9 @@ impl CopyTarget {
         }
         if (evictions, flushes) != before {
             let text = format!(
-                "{addr} has flushed a database or reset its statistics, so the copy starts again"
+                "{addr} has flushed a database or reset its statistics, so it may have lost keys of the copy"
             );
-            return Err(failed(text));
+            return Err(unfit(text));
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use resp::encode;
 
 use super::Route;
 use super::records::{CopyRecord, ValueEnd, ValuePiece};
-use crate::error::{TransferError, failed, key_text};
+use crate::error::{TransferError, key_text, unfit};
 use crate::key_transfer::KeyTransfer;
 
 const ELEMENTS_MAX: usize = 1000;
@@ -193,7 +193,7 @@ pub(super) fn refusal(transfer: &KeyTransfer, error: &RdbError) -> TransferError
             transfer.cannot_copy(format!("Keyway cannot read the snapshot of {source}: {error}"))
         }
         RdbError::Incomplete | RdbError::Invalid(_) => {
-            failed(format!("cannot read the snapshot of {source}: {error}"))
+            unfit(format!("cannot read the snapshot of {source}: {error}"))
         }
     }
 }
