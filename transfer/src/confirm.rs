@@ -12,7 +12,8 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
-use net::client::info_field;
+use net::client::{check_replica, info_field};
+use net::probe::listed_replicas;
 use routing::BackendAddr;
 use slog::warn;
 use tokio::time::{Instant, sleep, timeout};
@@ -135,6 +136,49 @@ impl Replicas {
     }
 }
 
+/// The replicas of a target that serve reads. Each needs the copy before the switch, or it would deny that old keys exist.
+#[derive(Default)]
+pub(crate) struct ReadReplicas {
+    /// The INFO of the target when it had caught up.
+    goal: String,
+}
+
+impl ReadReplicas {
+    /// Why the switch has to wait for one of them.
+    pub(crate) async fn awaited(
+        &mut self,
+        primary: &mut ServerConn,
+        transfer: &KeyTransfer,
+    ) -> Result<Option<String>, ServerError> {
+        let info = primary.info("replication").await?;
+        if self.goal.is_empty()
+            || info_field(&self.goal, "master_replid") != info_field(&info, "master_replid")
+        {
+            self.goal.clone_from(&info);
+        }
+        let named = transfer.observer.read_replicas();
+        let listed =
+            listed_replicas(&info).filter_map(|replica| replica.addr.parse::<BackendAddr>().ok());
+        let listed = listed.map(|addr| addr.with_tls(primary.addr().is_tls()));
+        for addr in named.clone().unwrap_or_else(|| listed.collect()) {
+            let asked = async { transfer.connect(&addr).await?.info("replication").await };
+            let state = match timeout(REPLICA_TIMEOUT, asked).await {
+                Ok(Ok(own)) if check_replica(&own).is_ok() => progress_of(&own, &self.goal),
+                // Proxies do not read from it before its next synchronization.
+                Ok(_) => State::Excluded,
+                Err(_) => State::Missing,
+            };
+            // An address in INFO need not be reachable from here.
+            if state == State::Behind || (state == State::Missing && named.is_some()) {
+                return Ok(Some(format!(
+                    "it waits until the replica {addr} has the copy, because clients may read from it: repair or remove it"
+                )));
+            }
+        }
+        Ok(None)
+    }
+}
+
 impl KeyTransfer {
     /// Waits until one of [`source_replicas`](crate::TransferObserver::source_replicas) has deleted the keys that have moved.
     /// False if the transfer must stop before.
@@ -151,12 +195,20 @@ impl KeyTransfer {
 
 /// The state of a replica, from its INFO and an earlier one of the primary.
 fn state_of(replica: &str, primary: &str) -> State {
+    let field = |name| info_field(replica, name);
+    match field("slave_priority") == Some("0") || field("role") != Some("slave") {
+        true => State::Excluded,
+        false => progress_of(replica, primary),
+    }
+}
+
+/// The same, whether it can take over or not.
+fn progress_of(replica: &str, primary: &str) -> State {
     let offset = |info, name| info_field(info, name).and_then(|text| text.parse::<u64>().ok());
     let field = |name| info_field(replica, name);
-    let history = info_field(primary, "master_replid");
-    if field("slave_priority") == Some("0") || field("role") != Some("slave") {
-        State::Excluded
-    } else if field("master_link_status") != Some("up") || field("master_replid") != history {
+    if field("master_link_status") != Some("up")
+        || field("master_replid") != info_field(primary, "master_replid")
+    {
         State::Missing
     } else if offset(replica, "slave_repl_offset") < offset(primary, "master_repl_offset") {
         State::Behind

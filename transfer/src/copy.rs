@@ -21,7 +21,8 @@
 //! | `expiry.rs`    | the keys that may expire on a target                             |
 //! | `target.rs`    | a target, and whether it still has the whole copy                |
 //! | `repair.rs`    | copies keys again                                                |
-//! | `verify.rs`    | compares keys on both servers                                    |
+//! | `proof.rs`     | compares the names of all keys on both servers                   |
+//! | `verify.rs`    | compares values on both servers                                  |
 //! | `leftovers.rs` | deletes the keys of slots on a server that does not serve them   |
 //!
 //! To cancel a copy, drop it. After an error it cannot continue. In both cases the targets have leftovers.
@@ -36,6 +37,7 @@ mod feed;
 mod forms;
 mod growth;
 pub(crate) mod leftovers;
+mod proof;
 mod records;
 mod repair;
 mod replay;
@@ -71,7 +73,6 @@ use records::CopyRecord;
 use replay::Replay;
 use source::CopySource;
 use target::CopyTarget;
-use verify::Samples;
 
 /// The longest time for which slots are locked, from the moment at which all proxies have locked them.
 const HOLD_MAX: Duration = Duration::from_secs(1);
@@ -120,7 +121,8 @@ pub struct SlotCopy {
     unapplied: Bytes,
     changes: Changes,
     replay: Replay,
-    samples: Samples,
+    /// Afterwards, a hold needs a new proof.
+    proven_until: Option<Instant>,
     /// How often large keys were read again.
     large_reads: BTreeMap<KeyId, u32>,
     phase: CopyPhase,
@@ -156,7 +158,7 @@ impl SlotCopy {
             changes: Changes::default(),
             replay: Replay::new(targets, route, first.attempts(|it| it.withheld_shapes.clone())),
             large_reads: BTreeMap::new(),
-            samples: Samples::default(),
+            proven_until: None,
             phase: CopyPhase::Starting,
             hold_delays: Backoff::new(HOLD_DELAY_MIN, HOLD_DELAY_MAX),
             has_held: false,
@@ -186,18 +188,31 @@ impl SlotCopy {
         self.has_held = true;
         loop {
             self.follow().await?;
-            if !self.samples.are_compared {
-                self.compare_copied_keys().await?;
-                continue;
-            }
-            let reason = self.replay.unconfirmed().await?;
-            let is_ready = reason.is_none() && Instant::now() >= not_before;
+            let reason = self.awaited_replica().await?;
             self.waits(reason.as_deref());
-            if is_ready {
-                return Ok(());
+            if reason.is_some() {
+                // Large keys are not what delays the switch.
+                self.large_reads.clear();
             }
-            sleep(IDLE_PAUSE).await;
+            if reason.is_some() || Instant::now() < not_before {
+                sleep(IDLE_PAUSE).await;
+            } else if self.proven_until.is_some_and(|end| Instant::now() < end) {
+                return Ok(());
+            } else {
+                Box::pin(self.prove()).await?;
+            }
         }
+    }
+
+    /// Why a replica of a target is not ready for a hold.
+    async fn awaited_replica(&mut self) -> Result<Option<String>, TransferError> {
+        let mut reason = self.replay.unconfirmed().await?;
+        for target in &mut self.replay.targets {
+            if reason.is_none() {
+                reason = target.readers.awaited(&mut target.conn, &target.transfer).await?;
+            }
+        }
+        Ok(reason)
     }
 
     /// Applies changes until few are left.
@@ -319,7 +334,6 @@ impl SlotCopy {
             let reached = match record {
                 CopyRecord::Value(piece) => {
                     self.phase = CopyPhase::Copying;
-                    self.samples.note_copied(&piece, &self.source.transfer);
                     self.replay.write(&piece, true);
                     None
                 }

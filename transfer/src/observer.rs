@@ -25,6 +25,11 @@ pub trait TransferObserver {
         None
     }
 
+    /// The replicas of the target from which proxies read. `None`: the driver does not know them.
+    fn read_replicas(&self) -> Option<Vec<BackendAddr>> {
+        None
+    }
+
     /// The replicas of the source, if one of them may take over by itself.
     fn source_replicas(&self) -> Option<Rc<Replicas>> {
         None

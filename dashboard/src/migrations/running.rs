@@ -243,6 +243,18 @@ impl TransferObserver for Running {
         replicas_of(&self.control, self.progress.borrow().target, self.is_copy())
     }
 
+    fn read_replicas(&self) -> Option<Vec<BackendAddr>> {
+        self.control.read(|product| {
+            let replicas = product.group(self.progress.borrow().target)?.servers.iter().skip(1);
+            Some(
+                replicas
+                    .filter(|one| one.replica_group)
+                    .filter_map(|one| one.addr.parse().ok())
+                    .collect(),
+            )
+        })
+    }
+
     fn source_replicas(&self) -> Option<Rc<Replicas>> {
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::UnconfirmedDeletions) {

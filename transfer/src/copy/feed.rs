@@ -131,8 +131,9 @@ impl Feed {
     pub(super) async fn start(&mut self, source: &CopySource) -> Result<(), TransferError> {
         let (transfer, markers) = (source.transfer.clone(), source.markers.clone());
         let primary = &transfer.request.source;
-        let has_failed =
-            |addr: &BackendAddr| transfer.attempts(|it| it.failed_replicas.contains(addr));
+        let has_failed = |addr: &BackendAddr| {
+            transfer.attempts(|it| it.needs_primary || it.failed_replicas.contains(addr))
+        };
         let replica = source.current_replica(has_failed).await?;
         self.replica.clone_from(&replica);
         let addr = replica.clone().unwrap_or_else(|| primary.clone());

@@ -190,7 +190,7 @@ impl CopySource {
         let addrs = online.filter_map(|replica| replica.addr.parse::<BackendAddr>().ok());
         let addrs = addrs.map(|addr| addr.with_tls(self.conn.addr().is_tls()));
         for addr in addrs.filter(|addr| !is_excluded(addr)) {
-            let asked = async { self.transfer.connect(&addr).await?.info("replication").await };
+            let asked = async { self.transfer.connect(&addr).await?.info("default").await };
             if matches!(timeout(REPLICA_TIMEOUT, asked).await, Ok(Ok(own)) if is_current(&own, &info))
             {
                 return Ok(Some(addr));
@@ -208,6 +208,7 @@ fn is_current(replica: &str, primary: &str) -> bool {
         number(info_field(primary, "master_repl_offset")).zip(number(field("slave_repl_offset")));
     field("master_replid").is_some_and(|id| Some(id) == info_field(primary, "master_replid"))
         && field("master_link_status") == Some("up")
+        && field("evicted_keys").is_none_or(|keys| keys == "0")
         && field("slave_read_only") == Some("1")
         && offsets
             .is_some_and(|(primary, own)| primary.saturating_sub(own) <= REPLICA_LAG_BYTES_MAX)
@@ -220,11 +221,15 @@ mod tests {
     #[test]
     fn only_a_read_only_replica_with_the_same_data_is_current() {
         let primary = "master_replid:a\r\nmaster_repl_offset:2000000\r\n";
-        let replica = "master_link_status:up\r\nslave_read_only:1\r\nslave_repl_offset:1999000\r\nmaster_replid:a\r\n";
+        let replica = "evicted_keys:0\r\nmaster_link_status:up\r\nslave_read_only:1\r\nslave_repl_offset:1999000\r\nmaster_replid:a\r\n";
         assert!(is_current(replica, primary));
-        for (old, new) in
-            [("up", "down"), ("only:1", "only:0"), ("1999000", "1000"), ("id:a", "id:b")]
-        {
+        for (old, new) in [
+            ("up", "down"),
+            ("only:1", "only:0"),
+            ("1999000", "1000"),
+            ("id:a", "id:b"),
+            ("keys:0", "keys:7"),
+        ] {
             assert!(!is_current(&replica.replace(old, new), primary), "{new}");
         }
     }

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::growth::Growth;
 use super::source::ServerVersion;
 use super::{check_reply, leftovers};
+use crate::confirm::ReadReplicas;
 use crate::error::{TransferError, failed, unfit};
 use crate::key_transfer::KeyTransfer;
 use crate::server::{Questions, ServerConn, ServerError};
@@ -42,6 +43,7 @@ pub(super) struct CopyTarget {
     pub(super) copied: (u64, u64),
     /// What the changes among them need.
     pub(super) growth: Growth,
+    pub(super) readers: ReadReplicas,
     memory: ServerMemory,
     /// Its evictions and its flushes before the copy.
     counts: Option<(u64, u64)>,
@@ -58,6 +60,7 @@ impl CopyTarget {
             requests: Questions::new("copy"),
             copied: (0, 0),
             growth: Growth::default(),
+            readers: ReadReplicas::default(),
             memory: ServerMemory::default(),
             counts: None,
             checked_at: Instant::now(),

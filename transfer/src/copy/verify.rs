@@ -4,10 +4,10 @@
 //! watch ─► read the source ─► marker ─► apply up to it ─► read the target ─► compare those without a change
 //! ```
 //!
-//! A sample of the snapshot, or every key, is compared before the hold. The keys that were written last are compared during
+//! `proof.rs` chooses the keys before the hold. The keys that were written last are compared during
 //! the hold, when no change is in flight. Of a large key, only the number of its elements is compared.
 //!
-//! Bounds: [`SAMPLE_BYTES_MAX`] for the names of the sample; [`KEYS_MAX`] keys and about [`BYTES_MAX`] at once.
+//! Bounds: [`KEYS_MAX`] keys and about [`BYTES_MAX`] at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -17,38 +17,17 @@ use tokio::time::Instant;
 
 use super::choice::CLOCK_DIFFERENCE_MAX;
 use super::expiry::Expiring;
-use super::records::ValuePiece;
 use super::{KeyId, SlotCopy};
-use crate::compare::{BYTES_MAX, fingerprints, is_in_sample};
-use crate::error::{TransferError, failed, key_text};
-use crate::key_transfer::KeyTransfer;
+use crate::compare::{BYTES_MAX, fingerprints};
+use crate::error::{TransferError, failed, key_text, unfit};
 use crate::observer::ComparedKey;
-use crate::scan::{Scan, lengths, sizes};
+use crate::scan::{lengths, sizes};
 use crate::server::{Questions, ServerConn, ServerError};
 
-const SAMPLE_BYTES_MAX: usize = 512 << 10;
 const KEYS_MAX: usize = 256;
 
-/// The keys of the snapshot that are compared.
-#[derive(Default)]
-pub(super) struct Samples {
-    keys: BTreeSet<KeyId>,
-    bytes: usize,
-    pub(super) are_compared: bool,
-}
-
-impl Samples {
-    pub(super) fn note_copied(&mut self, piece: &ValuePiece<'_>, transfer: &KeyTransfer) {
-        if piece.end.is_some()
-            && self.bytes < SAMPLE_BYTES_MAX
-            && transfer.request.options.verify == Comparison::Sample
-            && is_in_sample(piece.key)
-        {
-            self.bytes += piece.key.len() + size_of::<KeyId>();
-            self.keys.insert((piece.database, piece.key.to_vec()));
-        }
-    }
-}
+/// The limit for the keys whose contents are compared when that has to be quick.
+pub(super) const SMALL_BYTES_MAX: u64 = BYTES_MAX / 64;
 
 /// Keys of one database and one target.
 struct ComparedKeys {
@@ -73,46 +52,17 @@ impl ComparedKeys {
 }
 
 impl SlotCopy {
-    /// Compares the keys that the options demand.
-    pub(super) async fn compare_copied_keys(&mut self) -> Result<(), TransferError> {
-        self.samples.are_compared = true;
-        let comparison = self.source.transfer.request.options.verify;
-        if comparison == Comparison::Sample {
-            let mut keys = take(&mut self.samples.keys);
-            keys.extend(self.replay.large_keys().cloned());
-            return self.compare(keys, BYTES_MAX, true).await;
-        }
-        let mut databases = Vec::new();
-        if comparison == Comparison::All {
-            databases = self.source.conn.databases().await?;
-        }
-        for database in databases {
-            let mut scan = Scan::new(&self.source.transfer.context.placement);
-            while !scan.is_over() {
-                self.source.conn.select(database).await?;
-                let keys = scan.next_keys(&mut self.source.conn).await?;
-                self.compare(
-                    keys.into_iter().map(|key| (database, key)).collect(),
-                    BYTES_MAX,
-                    true,
-                )
-                .await?;
-            }
-        }
-        Ok(())
-    }
-
     /// Compares the keys that were written last. Clients wait meanwhile, so fewer bytes are read.
     pub(super) async fn compare_recent_keys(&mut self) -> Result<(), TransferError> {
         if self.source.transfer.request.options.verify == Comparison::None {
             return Ok(());
         }
         let keys = take(&mut self.replay.recent).into_iter().collect();
-        self.compare(keys, BYTES_MAX / 64, false).await
+        self.compare(keys, SMALL_BYTES_MAX, false).await
     }
 
     /// Keys above `bytes_max` are large. `is_counted`: the observer also learns of equal keys.
-    async fn compare(
+    pub(super) async fn compare(
         &mut self,
         keys: BTreeSet<KeyId>,
         bytes_max: u64,
@@ -187,14 +137,24 @@ impl SlotCopy {
                 let result =
                     if found.is_none() { ComparedKey::Missing } else { ComparedKey::Changed };
                 target.transfer.note_compared(database, name, result);
-                return Err(failed(format!(
-                    "the key `{}` of database {database} on {} differs from that of the source, so the copy starts again. \
-                     Another program may write to the target",
-                    key_text(name),
-                    target.conn.addr()
-                )));
+                let (name, addr) = (key_text(name), target.conn.addr());
+                let text = format!(
+                    "the key `{name}` of database {database} on {addr} differs from that of the source"
+                );
+                return Err(self.difference(&text));
             }
         }
         Ok(())
+    }
+
+    /// The error for a difference (INVARIANT M-8).
+    fn difference(&self, text: &str) -> TransferError {
+        let Some(replica) = &self.feed.replica else {
+            return unfit(format!("{text}: check whether another program writes to the target"));
+        };
+        self.source.transfer.attempts(|it| it.needs_primary = true);
+        failed(format!(
+            "{text}. The replica {replica}, which gave the snapshot, may have other data: the next attempt reads the source itself"
+        ))
     }
 }
