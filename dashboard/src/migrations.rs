@@ -8,6 +8,7 @@
 //! | `requests.rs`   | checks a request for migrations                         |
 //! | `steps.rs`      | the steps of a batch; `checks.rs` checks its servers    |
 //! | `copy.rs`       | copies pending slots; `leftovers.rs` cleans up          |
+//! | `kept_keys.rs`  | leftovers that may be the last copy                     |
 //! | `running.rs`    | the progress of a batch                                 |
 //! | `turns.rs`      | changes the direction of a batch                        |
 //! | `stray_keys.rs` | deletes keys that a target has already                  |
@@ -22,6 +23,7 @@ mod copy;
 mod drain;
 mod grace;
 mod history;
+mod kept_keys;
 mod leftovers;
 mod problems;
 pub(crate) mod requests;
@@ -41,7 +43,7 @@ use admin_api::moves::MoveOptions;
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 use tokio::time::{sleep, timeout};
-use transfer::RunIds;
+use transfer::{RunIds, SwitchMark};
 
 use crate::control::Control;
 use crate::control::graces::Graces;
@@ -78,6 +80,9 @@ pub(crate) struct Migrations {
     leftover_errors: RefCell<BTreeMap<u16, String>>,
     /// Of the servers that have taken part in copies.
     run_ids: RefCell<RunIds>,
+    /// Of the copies whose source is not cleaned yet, by source and target.
+    switches: RefCell<BTreeMap<(u16, u16), SwitchMark>>,
+    kept_keys: RefCell<Vec<kept_keys::KeptKeys>>,
 }
 
 /// What every leader needs.
@@ -92,6 +97,10 @@ struct Stored {
     largest_keys: Vec<((u16, u16), u64)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     run_ids: RunIds,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    switches: Vec<((u16, u16), SwitchMark)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    kept_keys: Vec<kept_keys::KeptKeys>,
 }
 
 impl Migrations {
@@ -113,6 +122,8 @@ impl Migrations {
             migrations.set_rates(stored.keys_per_second, stored.bytes_per_second);
             migrations.drains.replace(stored.drains);
             migrations.run_ids.replace(stored.run_ids);
+            migrations.switches.replace(stored.switches.into_iter().collect());
+            migrations.kept_keys.replace(stored.kept_keys);
             migrations.largest_keys.replace(stored.largest_keys.into_iter().collect());
         }
         migrations
@@ -128,6 +139,8 @@ impl Migrations {
             drains: self.drains.borrow().clone(),
             largest_keys: self.largest_keys.borrow().clone().into_iter().collect(),
             run_ids: self.run_ids.borrow().clone(),
+            switches: self.switches.borrow().clone().into_iter().collect(),
+            kept_keys: self.kept_keys.borrow().clone(),
         };
         serde_json::to_vec(&stored).unwrap_or_default()
     }

@@ -142,7 +142,10 @@ pub(crate) async fn hold(work: &Work, state: &mut CopyState) -> Result<MoveEvent
         }
     };
     match settled {
-        Ok(true) => return Ok(MoveEvent::AllAgreed),
+        Ok(true) => {
+            with_batch(work, |batch| batch.switch = copy.switch_marks().next().cloned());
+            return Ok(MoveEvent::AllAgreed);
+        }
         Ok(false) => {}
         Err(error) => {
             *state = CopyState::Ended;
@@ -192,8 +195,14 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
     let deleted = async {
         let mut leftovers = Leftovers::connect(transfer).await.map_err(text)?;
         let run_ids = with_batch(work, |batch| batch.run_ids.clone()).unwrap_or_default();
-        if let Some(reason) = leftovers.reason_to_keep(&run_ids).await.map_err(text)? {
+        let switch = with_batch(work, |batch| batch.switch.clone()).flatten().filter(|_| !is_copy);
+        if let Some(reason) =
+            leftovers.reason_to_keep(&run_ids, switch.as_ref()).await.map_err(text)?
+        {
             note_stray_keys(work, &server, &work.slots, &reason);
+            with_batch(work, |batch| {
+                batch.kept_keys = work.run.warning.borrow().clone().filter(|_| !is_copy);
+            });
             return Ok(());
         }
         // INVARIANT M-3. ORDER: a newer move ends the connections that exist when it begins.

@@ -91,6 +91,12 @@ pub(crate) struct Batch {
     /// The processes of its servers when the copy began.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) run_ids: transfer::RunIds,
+    /// Where its last switch is in the history of the target.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) switch: Option<transfer::SwitchMark>,
+    /// The warning if the source has kept its keys after the switch, because the target may have lost them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kept_keys: Option<String>,
     /// The state of its copy. Not saved.
     #[serde(skip)]
     pub(crate) copy: Option<CopyReport>,
@@ -184,6 +190,8 @@ impl Batch {
             is_copy,
             copied: (0, 0),
             run_ids: BTreeMap::new(),
+            switch: None,
+            kept_keys: None,
             copy: None,
             forward_method,
             keeps_target,
@@ -314,6 +322,9 @@ impl MoveRecord {
             () if has_ended && self.is_cancelled => "cancelled",
             // A newer move has migrated slots to another server.
             () if has_ended && has(MovePhase::Dropped) => "incomplete",
+            () if has_ended && self.batches.iter().any(|batch| batch.kept_keys.is_some()) => {
+                "incomplete"
+            }
             () if has_ended => "done",
             // Checked first, because a cancelled move may be paused while it rolls back.
             () if self.is_paused => "paused",

@@ -53,7 +53,11 @@ fn move_report(moves: &Moves, run: &Run, now: Instant) -> MoveReport {
             .iter()
             .find_map(|batch| batch.waits_for.clone())
             .or_else(|| queued_after(moves, run, &record)),
-        warning: run.warning.borrow().clone(),
+        warning: record
+            .batches
+            .iter()
+            .find_map(|batch| batch.kept_keys.clone())
+            .or(run.warning.borrow().clone()),
     }
 }
 

@@ -69,6 +69,7 @@ pub(crate) use changes::command_table;
 use expiry::Expiring;
 use feed::Feed;
 use forms::FormContext;
+use leftovers::owner::SwitchMark;
 use records::CopyRecord;
 use replay::Replay;
 use source::CopySource;
@@ -165,6 +166,11 @@ impl SlotCopy {
             silent_holds: 0,
             source,
         })
+    }
+
+    /// The mark of each target, for the deletion on the source. It is complete when [`Self::settle`] has returned true.
+    pub fn switch_marks(&self) -> impl Iterator<Item = &SwitchMark> {
+        self.replay.targets.iter().map(|target| &target.switch)
     }
 
     /// Copies the snapshot, and follows the changes until a hold would be short. Waits while the observer says that it must
@@ -298,7 +304,8 @@ impl SlotCopy {
         self.replay.write_withheld_deadlines().await?;
         for target in &mut self.replay.targets {
             target.copy_functions(&mut self.source.conn).await?;
-            target.check().await?;
+            let info = target.check().await?;
+            target.switch.complete(&info);
         }
         self.source.check_role().await?;
         while self.replay.unconfirmed().await?.is_some() {

@@ -73,7 +73,8 @@ pub use checks::{
 };
 pub use confirm::Replicas;
 pub use copy::SlotCopy;
-pub use copy::leftovers::{Leftovers, RunIds};
+pub use copy::leftovers::Leftovers;
+pub use copy::leftovers::owner::{RunIds, SwitchMark};
 pub use error::TransferError;
 pub use key_transfer::{KeyTransfer, fence};
 pub use look::count_keys;

@@ -17,6 +17,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::product::copies::{can_begin, pending_batches, switched, with_copy};
 use crate::product::{Batch, Product};
+use crate::store::Document;
 
 /// The slots of a copy that have the same target.
 struct CopyPart {
@@ -59,7 +60,7 @@ impl Migrations {
             self.add_parts(control, batches, &mut parts).await;
         }
         running.set_error(None);
-        let copied = switch(control, &parts).await;
+        let copied = switch(self, control, &parts).await;
         running.set_error(copied.as_ref().err().map(ToString::to_string));
         self.end_copy(control, &parts, matches!(copied, Ok(true))).await;
         let Err(error) = copied else { return Ok(Copied::Ended) };
@@ -159,7 +160,11 @@ impl Migrations {
 }
 
 /// Copies the slots and switches them. False if the product has changed meanwhile.
-async fn switch(control: &Control, parts: &[CopyPart]) -> Result<bool, DashboardError> {
+async fn switch(
+    migrations: &Migrations,
+    control: &Control,
+    parts: &[CopyPart],
+) -> Result<bool, DashboardError> {
     let transfers: Vec<KeyTransfer> = parts.iter().map(|part| part.transfer.clone()).collect();
     let slots: Vec<u16> = parts.iter().flat_map(|part| part.batch.slots.clone()).collect();
     let changes = |change: fn(&Product, &Batch) -> _| {
@@ -173,6 +178,13 @@ async fn switch(control: &Control, parts: &[CopyPart]) -> Result<bool, Dashboard
     };
     set_hold_error(None);
     let mut copy = SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
+    let note_switches = |copy: &SlotCopy| {
+        for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
+            migrations.note_switch(control, (batch.source, batch.target), mark);
+        }
+    };
+    note_switches(&copy);
+    control.store_document(Document::Migrations, migrations.encode()).await?;
     // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
     if changes(with_copy).await?.is_empty() {
         return Ok(false);
@@ -203,6 +215,10 @@ async fn switch(control: &Control, parts: &[CopyPart]) -> Result<bool, Dashboard
             control.release(&slots).await;
         }
         info!(control.log, "slots were held for a switch"; "ms" => begun.elapsed().as_millis());
+        if matches!(switched, Ok(true)) {
+            note_switches(&copy);
+            control.save_document(Document::Migrations, migrations.encode()).await;
+        }
         return switched;
     }
 }

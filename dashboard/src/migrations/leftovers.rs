@@ -8,8 +8,9 @@ use admin_api::moves::MoveOptions;
 use routing::{BackendAddr, SlotId};
 use slog::warn;
 use tokio::time::sleep;
-use transfer::{KeyTransfer, Leftovers, Replicas, TransferObserver, TransferRequest};
+use transfer::{KeyTransfer, Leftovers, Replicas, SwitchMark, TransferObserver, TransferRequest};
 
+use super::kept_keys::KeptKeys;
 use super::running::replicas_of;
 use super::{Migrations, RETRY_DELAY, of_server, slot_set};
 use crate::control::Control;
@@ -42,6 +43,7 @@ impl Migrations {
     /// Deletes leftovers until it is aborted.
     pub(super) async fn clean_up(self: Rc<Self>, control: Rc<Control>) {
         loop {
+            self.update_kept_keys(&control).await;
             let groups = control.read(groups_with_leftovers);
             self.leftover_errors.borrow_mut().retain(|group, _| groups.contains(group));
             for group in groups {
@@ -73,6 +75,49 @@ impl Migrations {
         }
         if self.run_ids.replace(run_ids.clone()) != run_ids {
             control.save_document(Document::Migrations, self.encode()).await;
+        }
+        Ok(())
+    }
+
+    /// Remembers the mark of a copy. If its source has leftovers from a switch to another process, that mark stays.
+    pub(super) fn note_switch(
+        &self,
+        control: &Control,
+        (source, target): (u16, u16),
+        mark: &SwitchMark,
+    ) {
+        let has_leftovers = |group, owner| {
+            control.read(|product| leftovers_in(product, group).contains_key(&owner))
+        };
+        let mut switches = self.switches.borrow_mut();
+        if !has_leftovers(target, source) {
+            switches.remove(&(target, source));
+        }
+        if !has_leftovers(source, target)
+            || switches.get(&(source, target)).is_none_or(|old| old.has_process_of(mark))
+        {
+            switches.insert((source, target), mark.clone());
+        }
+    }
+
+    /// Reports leftovers that become stray keys.
+    async fn keep(
+        &self,
+        control: &Control,
+        kept: KeptKeys,
+        has_switched: bool,
+    ) -> Result<(), DashboardError> {
+        let KeptKeys { group, slots, reason } = &kept;
+        let text = format!(
+            "keep the keys of slots {} in group {group} as stray keys: {reason}",
+            slots_text(slots)
+        );
+        control.note(OWN_NAME, text, None).await;
+        // An unfinished copy stops its migration, which is a problem already.
+        if has_switched {
+            self.kept_keys.borrow_mut().retain(|old| (old.group, &old.slots) != (*group, slots));
+            self.kept_keys.borrow_mut().push(kept);
+            control.store_document(Document::Migrations, self.encode()).await?;
         }
         Ok(())
     }
@@ -130,13 +175,15 @@ impl Migrations {
                 return Err(of_server("the slots have just changed their group"));
             }
             let run_ids = self.run_ids.borrow().clone();
-            match leftovers.reason_to_keep(&run_ids).await.map_err(of_server)? {
+            let switch = self.switches.borrow().get(&(group, owner)).cloned();
+            match leftovers.reason_to_keep(&run_ids, switch.as_ref()).await.map_err(of_server)? {
                 Some(reason) => {
-                    let text = format!(
-                        "keep the keys of slots {} in group {group} as stray keys: {reason}",
-                        slots_text(slots)
-                    );
-                    control.note(OWN_NAME, text, None).await;
+                    self.keep(
+                        control,
+                        KeptKeys { group, slots: slots.to_vec(), reason },
+                        switch.is_some(),
+                    )
+                    .await?;
                 }
                 None => leftovers.delete(&slot_set(slots)).await.map_err(of_server)?,
             }
@@ -151,6 +198,10 @@ impl Migrations {
                 false => Err(Refusal::new("the primary was replaced during the deletion")),
             }
         };
-        control.change(deleted).await.map(drop)
+        control.change(deleted).await?;
+        if self.switches.borrow_mut().remove(&(group, owner)).is_some() {
+            control.save_document(Document::Migrations, self.encode()).await;
+        }
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@ use coordinator::codis3::ActionState;
 use transfer::{Obstacle, ObstacleKind};
 
 use super::drain::{Drain, slots_where};
+use super::kept_keys::KeptKeys;
 use super::running::Running;
 use super::{Migrations, slot_set};
 use crate::control::Control;
@@ -25,6 +26,7 @@ impl Migrations {
             let text = format!("group {group} has keys of slots that it does not serve, and cannot delete them: {}", plain(error));
             Problem::new("leftovers", text).warning().of_group(*group)
         }));
+        problems.extend(self.kept_keys.borrow().iter().map(KeptKeys::problem));
         let open = control
             .read(|product| slots_where(product, |slot| slot.action.state != ActionState::Nothing));
         if self.is_paused() && !open.is_empty() {

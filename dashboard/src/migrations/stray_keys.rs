@@ -34,6 +34,9 @@ impl Migrations {
         let mut found: Vec<Rc<Running>> = self.running.borrow().values().cloned().collect();
         found.retain(|one| one.progress.borrow().slots.iter().all(is_waiting));
         if found.is_empty() {
+            if self.delete_kept_keys(control, slots, consent).await? {
+                return Ok(());
+            }
             let text = "no migration waits with only these slots; `keyway admin status` shows the slots of each one";
             return Err(Refusal::new(text).into());
         }

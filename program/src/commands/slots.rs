@@ -28,8 +28,8 @@ pub(super) const FAILED_POLLS_MAX: u32 = 240;
 /// Without a terminal, every tenth poll prints a line.
 const POLLS_PER_LINE: u32 = 10;
 
-/// The exit status of a move that skipped large keys, or whose target evicted keys.
-const STATUS_INCOMPLETE: u8 = 3;
+/// The exit status of a move that has left keys on its source, or whose target evicted keys.
+pub(super) const STATUS_INCOMPLETE: u8 = 3;
 
 /// The exit status of a move that was cancelled, or adopted by another proxy.
 pub(super) const STATUS_CANCELLED: u8 = 4;

@@ -5,7 +5,8 @@
 //! writes has its slots in its name, and first closes all others with one of these slots. Afterwards its driver checks that
 //! it is still responsible.
 
-use std::collections::BTreeMap;
+pub(crate) mod owner;
+
 use std::time::Duration;
 
 use admin_api::SlotSet;
@@ -18,18 +19,14 @@ use super::source::ServerVersion;
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
 use crate::prepare::check_roles;
-use crate::request::TransferRequest;
 use crate::scan::Scan;
-use crate::server::{Questions, ServerConn, ServerError};
+use crate::server::{ServerConn, ServerError};
 
 /// The beginning of the name of a connection that writes a copy or deletes leftovers.
 const NAME_PREFIX: &str = "keyway-copy:";
 
 /// How long a deletion waits for a replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How many keys of each database are looked up on a server that has restarted.
-const SAMPLE_KEYS: usize = 100;
 
 /// The most scans of an old server.
 const PASSES_MAX: usize = 8;
@@ -62,31 +59,12 @@ pub(super) async fn connect(
     fence(&mut conn, transfer, slots).await.map(|()| conn)
 }
 
-/// The `run_id` of servers when a copy began, by their address.
-pub type RunIds = BTreeMap<String, String>;
-
-impl KeyTransfer {
-    /// The current processes of both servers, for [`Leftovers::reason_to_keep`].
-    ///
-    /// # Errors
-    /// A server does not answer.
-    pub async fn run_ids(&self) -> Result<RunIds, TransferError> {
-        let mut ids = RunIds::new();
-        for mut conn in <[ServerConn; 2]>::from(self.connect_both().await?) {
-            ids.insert(conn.addr().to_string(), run_id(&mut conn).await?);
-        }
-        Ok(ids)
-    }
-}
-
-async fn run_id(conn: &mut ServerConn) -> Result<String, ServerError> {
-    Ok(info_field(&conn.info("server").await?, "run_id").unwrap_or_default().to_owned())
-}
-
 /// The deletion of the keys of slots on the *source* of a transfer. Its target must serve the slots (INVARIANT M-3).
 pub struct Leftovers {
     transfer: KeyTransfer,
     conn: ServerConn,
+    /// To the server that serves the slots. It is never replaced, so it ends with that process.
+    owner: ServerConn,
 }
 
 impl Leftovers {
@@ -96,53 +74,15 @@ impl Leftovers {
     /// The servers are not two running primaries. Without the target, the leftovers may be the only copy of the keys.
     pub async fn connect(transfer: KeyTransfer) -> Result<Self, TransferError> {
         let mut conn = connect(&transfer, &transfer.request.source).await?;
-        check_roles(&mut conn, &mut transfer.connect(&transfer.request.target).await?).await?;
-        Ok(Self { transfer, conn })
-    }
-
-    /// Why the keys must not be deleted: the target has restarted since the copy began, and lacks most of a sample of them.
-    ///
-    /// # Errors
-    /// A server does not answer or refuses a request.
-    pub async fn reason_to_keep(
-        &mut self,
-        before: &RunIds,
-    ) -> Result<Option<String>, TransferError> {
-        let TransferRequest { target, slots, .. } = &self.transfer.request;
-        let mut owner = self.transfer.connect(target).await?;
-        let now = run_id(&mut owner).await?;
-        if before.get(target.as_str()).is_none_or(|id| *id == now) {
-            return Ok(None);
-        }
-        let (mut sampled, mut found) = (0, 0);
-        for database in self.conn.databases().await? {
-            self.conn.select(database).await?;
-            let (mut scan, mut questions) =
-                (Scan::new(&self.transfer.context.placement), Questions::new("EXISTS"));
-            let sampled_max = sampled + SAMPLE_KEYS;
-            while !scan.is_over() && sampled < sampled_max {
-                for key in scan.next_of(&mut self.conn, slots).await? {
-                    questions.push(&[b"EXISTS", &key]);
-                    sampled += 1;
-                }
-            }
-            if sampled + SAMPLE_KEYS > sampled_max {
-                owner.select(database).await?;
-                let replies = owner.ask_all(&questions).await?;
-                found += replies.iter().filter(|reply| reply.as_integer() == Some(1)).count();
-            }
-        }
-        Ok((2 * found < sampled).then(|| {
-            format!(
-                "{target} has restarted and lacks most of these keys, so they may be the last copy"
-            )
-        }))
+        let mut owner = transfer.connect(&transfer.request.target).await?;
+        check_roles(&mut conn, &mut owner).await?;
+        Ok(Self { transfer, conn, owner })
     }
 
     /// Deletes the keys of some of the slots. Returns when a replica of the source that may take over has deleted them, too.
     ///
     /// # Errors
-    /// The source does not answer or refuses a request, or another driver has ended the deletion.
+    /// A server does not answer or refuses a request, or another driver has ended the deletion.
     pub async fn delete(mut self, slots: &SlotSet) -> Result<(), TransferError> {
         // Before Redis 5, SCAN can miss keys if the table shrinks.
         let is_exact = ServerVersion::of(&mut self.conn).await?.redis >= (5, 0);
@@ -165,13 +105,17 @@ impl Leftovers {
     }
 
     /// Scans all databases once. Returns the number of deleted keys.
-    async fn delete_found(&mut self, slots: &SlotSet) -> Result<usize, ServerError> {
+    async fn delete_found(&mut self, slots: &SlotSet) -> Result<usize, TransferError> {
         let mut deleted = 0;
         for database in self.conn.databases().await? {
             self.conn.select(database).await?;
             let mut scan = Scan::new(&self.transfer.context.placement);
             while !scan.is_over() {
                 let keys = scan.next_of(&mut self.conn, slots).await?;
+                // INVARIANT M-7.
+                if info_field(&self.owner.info("replication").await?, "role") != Some("master") {
+                    return Err(failed(format!("{} has become a replica", self.owner.addr())));
+                }
                 self.conn.delete(&keys).await?;
                 deleted += keys.len();
             }

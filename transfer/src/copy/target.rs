@@ -15,6 +15,7 @@ use resp::value::Value;
 use tokio::time::Instant;
 
 use super::growth::Growth;
+use super::leftovers::owner::SwitchMark;
 use super::source::ServerVersion;
 use super::{check_reply, leftovers};
 use crate::confirm::ReadReplicas;
@@ -43,6 +44,7 @@ pub(super) struct CopyTarget {
     pub(super) copied: (u64, u64),
     /// What the changes among them need.
     pub(super) growth: Growth,
+    pub(super) switch: SwitchMark,
     pub(super) readers: ReadReplicas,
     memory: ServerMemory,
     /// Its evictions and its flushes before the copy.
@@ -56,6 +58,7 @@ impl CopyTarget {
         let mut target = Self {
             transfer: transfer.clone(),
             version: ServerVersion::of(&mut conn).await?,
+            switch: SwitchMark::of_process(&conn.info("server").await?),
             conn,
             requests: Questions::new("copy"),
             copied: (0, 0),
@@ -65,7 +68,7 @@ impl CopyTarget {
             counts: None,
             checked_at: Instant::now(),
         };
-        target.check().await.map(|()| target)
+        target.check().await.map(|_| target)
     }
 
     /// Whether its memory must be checked before it gets further requests.
@@ -112,8 +115,8 @@ impl CopyTarget {
         Ok(())
     }
 
-    /// Fails if it may have lost keys of the copy.
-    pub(super) async fn check(&mut self) -> Result<(), TransferError> {
+    /// Fails if it may have lost keys of the copy. Returns its INFO.
+    pub(super) async fn check(&mut self) -> Result<String, TransferError> {
         let mut questions = Questions::new("INFO");
         for section in ["memory", "stats", "replication", "commandstats"] {
             questions.push(&[b"INFO", section.as_bytes()]);
@@ -145,7 +148,7 @@ impl CopyTarget {
             );
             return Err(unfit(text));
         }
-        Ok(())
+        Ok(info)
     }
 
     /// Why a replica that takes over from it might lack writes of the copy (INVARIANT M-2).

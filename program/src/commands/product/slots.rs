@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{Client, progress};
 use crate::admin::product;
 use crate::cli::{MoveArgs, SlotsCommand};
-use crate::commands::slots::{STATUS_CANCELLED, options, print, show};
+use crate::commands::slots::{STATUS_CANCELLED, STATUS_INCOMPLETE, options, print, show, warn};
 use crate::output::{self, Failure};
 
 /// Runs a command that a dashboard can execute.
@@ -71,7 +71,7 @@ async fn start(
         dashboard.migration_order(&Order::Migrate { slots, allow }, args.yes).await?;
     }
     if args.wait {
-        state = if wait(&dashboard, &args.slots, id).await? { "done" } else { "cancelled" };
+        state = wait(&dashboard, &args.slots, id, &report).await?;
     }
     let (addr, slots) = (dashboard.addr, &args.slots);
     print(&match is_json {
@@ -82,7 +82,11 @@ async fn start(
             format!("{addr}: migrate slots {slots} to group {id}: {state}{hint}")
         }
     })?;
-    if state == "cancelled" { Err(Failure::Status(STATUS_CANCELLED)) } else { Ok(()) }
+    match state {
+        "cancelled" => Err(Failure::Status(STATUS_CANCELLED)),
+        "incomplete" => Err(Failure::Status(STATUS_INCOMPLETE)),
+        _ => Ok(()),
+    }
 }
 
 /// Refuses the options that a dashboard would ignore.
@@ -131,8 +135,13 @@ async fn add_target(dashboard: &Client<'_>, report: &ProductReport, args: &MoveA
     Ok(())
 }
 
-/// Waits until none of the slots migrates. Returns whether the group has all of them.
-async fn wait(dashboard: &Client<'_>, slots: &SlotSet, id: u16) -> Result<bool> {
+/// Waits until none of the slots migrates. Returns the state of the move.
+async fn wait(
+    dashboard: &Client<'_>,
+    slots: &SlotSet,
+    id: u16,
+    before: &ProductReport,
+) -> Result<&'static str> {
     let step = |report: &ProductReport| {
         let own = report.groups.iter().find(|group| group.id == id).map(|group| &group.slots);
         let arrived =
@@ -140,7 +149,14 @@ async fn wait(dashboard: &Client<'_>, slots: &SlotSet, id: u16) -> Result<bool> 
         let moving = report.moving_slots();
         Ok(match slots.iter().any(|slot| moving.contains(slot)) {
             true => progress::Step::Running(format!("{arrived} of {} slots", slots.len())),
-            false => progress::Step::Ended(arrived == slots.len()),
+            false if arrived < slots.len() => progress::Step::Ended("cancelled"),
+            false => {
+                let new = report.details.iter().filter(|problem| !before.details.contains(problem));
+                let left =
+                    new.filter(|problem| matches!(&*problem.kind, "leftovers" | "kept_keys"));
+                let count = left.inspect(|problem| warn(&problem.text)).count();
+                progress::Step::Ended(if count > 0 { "incomplete" } else { "done" })
+            }
         })
     };
     progress::follow(dashboard, step).await
