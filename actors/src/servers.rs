@@ -21,6 +21,7 @@
 mod answers;
 mod apart;
 pub(crate) mod busy_servers;
+pub mod connection_name;
 mod conversation;
 mod dedicated;
 pub mod expected_primaries;

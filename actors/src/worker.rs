@@ -50,6 +50,7 @@ use crate::redirects::Redirects;
 use crate::replication::connected::Replicas;
 use crate::scripts::ScriptStore;
 use crate::servers::busy_servers::BusyServers;
+use crate::servers::connection_name::ConnectionName;
 use crate::servers::expected_primaries::ExpectedPrimaries;
 use crate::servers::request_keys::RequestKeys;
 use crate::session::blocked_clients::BlockedClients;
@@ -189,6 +190,8 @@ pub struct Shared {
     pub lease: Lease,
     /// The processes that may be used as primaries.
     pub expected_primaries: ExpectedPrimaries,
+    /// The name of the connections to servers.
+    pub connection_name: ConnectionName,
     /// The placement rules.
     pub placement: SharedPlacement,
     /// The servers that currently migrate keys for requests.
@@ -281,6 +284,7 @@ impl Shared {
             handshakes_failed: AtomicU64::new(0),
             lease: Lease::endless(started),
             expected_primaries: ExpectedPrimaries::default(),
+            connection_name: ConnectionName::default(),
             placement: SharedPlacement::default(),
             move_turns: MoveTurns::default(),
             redis_version: OnceLock::new(),

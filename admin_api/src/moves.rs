@@ -22,6 +22,11 @@ pub const SCRIPTS_RISK: &str = "While keys move one by one, a script only finds 
 pub const KEY_LOSS_ADVICE: &str =
     "`--stray keep` keeps the keys. To delete them anyway, confirm with `--yes`";
 
+/// The end of the refusal of a move because other programs use its source. A client that has the consent of its user repeats
+/// the request with `allow_other_clients`.
+pub const OTHER_CLIENTS_ADVICE: &str =
+    "Name every proxy with `--proxy`. To move the slots anyway, confirm with `--yes`";
+
 /// The method that moves keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -153,6 +158,9 @@ pub struct MoveOptions {
     /// With [`StrayKeys::Delete`], also delete keys that the source does not have with the same value.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_key_loss: bool,
+    /// Start even if other programs use the source. Only in requests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_other_clients: bool,
 }
 
 impl Default for MoveOptions {
@@ -173,6 +181,7 @@ impl Default for MoveOptions {
             allow_eviction: false,
             allow_scripts: false,
             allow_key_loss: false,
+            allow_other_clients: false,
         }
     }
 }

@@ -3,7 +3,7 @@
 use routing::placement::{PlacementRule, RuleEdit, RuleSet, UsedKeys};
 use serde::{Deserialize, Serialize};
 
-use crate::readiness::UnreadyCommand;
+use crate::readiness::{OtherClient, UnreadyCommand};
 
 /// The path of a proxy's [`PlacementReport`], and of the request that sets its rules.
 pub const PLACEMENT_PATH: &str = "placement/{xauth}";
@@ -50,6 +50,8 @@ pub struct PlacementAdvice {
     pub needs_split: bool,
     /// Examples of requests for which no rule was found.
     pub unsolved: Vec<String>,
+    /// The programs that use the servers without these proxies.
+    pub other_clients: Vec<OtherClient>,
     /// What could not be examined.
     pub warnings: Vec<String>,
 }

@@ -1,5 +1,7 @@
 //! `/keyway/readiness`: the commands that work only because one server has all slots, and scripts.
 
+use std::fmt;
+
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +31,56 @@ pub struct ReadinessReport {
     /// Its placement rules.
     #[serde(skip_serializing_if = "RuleSet::is_empty")]
     pub placement: RuleSet,
+    /// The name of its connections to servers. Empty from earlier versions.
+    pub connection_name: String,
+    /// The servers on which it may also have connections without this name.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unnamed_on: Vec<String>,
+}
+
+/// The beginning of [`connection_name`].
+pub const PROXY_NAME_PREFIX: &str = "keyway-proxy:";
+
+/// The name of the connections of a proxy, from its model. The token distinguishes proxies with the same address.
+#[must_use]
+pub fn connection_name(admin_addr: &str, token: &str) -> String {
+    format!("{PROXY_NAME_PREFIX}{token:.8}@{admin_addr}")
+        .replace(|letter: char| !letter.is_ascii_graphic(), "_")
+}
+
+/// A program that uses the keys of a server, and would not learn that their slots have moved.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OtherClient {
+    /// The server.
+    pub server: String,
+    /// The admin address of a proxy, or the host of an application.
+    pub addr: String,
+    /// It is a proxy of Keyway.
+    pub is_proxy: bool,
+    /// The name of its connections or of its library, if it has one.
+    pub name: String,
+    /// One of its commands; empty for a proxy.
+    pub command: String,
+    /// It may be one of the proxies that take part, which does not name its connections.
+    pub is_uncertain: bool,
+}
+
+impl fmt::Display for OtherClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { server, addr, name, command, .. } = self;
+        if self.is_proxy {
+            return write!(f, "the proxy {addr} uses {server}, and does not take part");
+        }
+        let client =
+            if name.is_empty() { "a client".to_owned() } else { format!("the client {name}") };
+        write!(f, "{client} on {addr} sends {command} directly to {server}")?;
+        if self.is_uncertain {
+            f.write_str(", unless it is a proxy that does not name its connections")
+        } else {
+            Ok(())
+        }
+    }
 }
 
 impl ReadinessReport {

@@ -4,12 +4,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::SlotSet;
-use admin_api::moves::{MoveOptions, MoveRequest};
+use admin_api::moves::{MoveOptions, MoveRequest, OTHER_CLIENTS_ADVICE};
 use admin_api::readiness::ReadinessReport;
 use routing::{BackendAddr, Direction, SlotId};
 use transfer::{
-    KeyTransfer, TransferError, TransferRequest, check_clients, check_migrate, check_request,
-    check_servers, check_stray_keys, one_way_reason,
+    KeyTransfer, OtherClients, TransferError, TransferRequest, check_clients, check_migrate,
+    check_request, check_servers, check_stray_keys, one_way_reason,
 };
 
 use crate::copying::{PARTLY_MOVED, fallback_warning};
@@ -89,9 +89,8 @@ pub(crate) async fn accept(
         planned.push(Planned { transfer, unmoved, is_free: found.is_none() });
     }
     let batches = batches(&sources, &planned, request.options.slots_at_once);
-    let warning =
-        check_transfers(planned, &reports).await.map_err(|error| unfit(error.to_string()))?;
-    request.options.allow_scripts = false;
+    let warning = check_all(moves, planned, &request.options, &reports).await.map_err(unfit)?;
+    (request.options.allow_scripts, request.options.allow_other_clients) = (false, false);
     let group_there = tables.iter().flatten().find_map(|form| {
         let is_there = form.backend_addr == target.as_str();
         u32::try_from(form.backend_addr_group_id).ok().filter(|group| is_there && *group > 0)
@@ -136,6 +135,27 @@ async fn choose_method(
     transfer.with_chosen_method().await
 }
 
+/// Checks the servers of a move, and their other clients. Returns a warning for the operator.
+async fn check_all(
+    moves: &Moves,
+    planned: Vec<Planned>,
+    options: &MoveOptions,
+    reports: &[ReadinessReport],
+) -> Result<Option<String>, String> {
+    let new = planned.iter().filter(|one| !one.unmoved.is_empty() && !options.allow_other_clients);
+    let sources = Vec::from_iter(new.map(|one| one.transfer.request().source.clone()));
+    let warning = check_transfers(planned, reports).await.map_err(|error| error.to_string())?;
+    let others = OtherClients::find(sources, reports, &context(moves, "check")).await;
+    match others.risk() {
+        Some(risk) => Err(format!("{risk}. {OTHER_CLIENTS_ADVICE}")),
+        None => Ok(joined(warning, others.warning())),
+    }
+}
+
+fn joined(first: Option<String>, second: Option<String>) -> Option<String> {
+    first.into_iter().chain(second).reduce(|first, second| format!("{first}; {second}"))
+}
+
 /// Checks the servers of a move. Returns a warning for the operator.
 async fn check_transfers(
     mut planned: Vec<Planned>,
@@ -163,7 +183,7 @@ async fn check_transfers(
         format!("keys cannot move back, and a cancel finishes the open batch on the target. For the way back: {reason}")
     });
     let fallback = transfers.iter().find_map(KeyTransfer::copy_refusal).map(fallback_warning);
-    Ok(fallback.into_iter().chain(warning).reduce(|first, second| format!("{first}; {second}")))
+    Ok(joined(fallback, warning))
 }
 
 /// What the clients of all proxies use. Fails for a proxy whose version cannot take part.

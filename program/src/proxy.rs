@@ -119,7 +119,7 @@ pub(crate) async fn serve(
     crate::refused_commands::warn_about(&shared.commands, &log);
     warn_about_open_access(&shared.settings, admin_addr, is_managed, &log);
     let identity = Identity::of(&config, client_addr, admin_addr).await?;
-    let model = identity.model.clone();
+    let model = name_connections(&shared, &identity);
     let admin = AdminParts { socket: listeners.admin.into_std()?, identity, log_level };
     let online = if is_managed { Online::Later } else { Online::AfterMoves };
     let mut launch = Launch::new(start, online, dashboard.is_some());
@@ -154,6 +154,14 @@ pub(crate) async fn serve(
     let replacement = Replacement::of(host, replaceable, &shared, &proxy);
     let end = run_to_end(proxy, registrar, replacement, &mut signals, &progress, &shared, &log);
     Box::pin(end).await
+}
+
+/// Names the connections to servers after the model of the proxy, and returns that.
+fn name_connections(shared: &Shared, Identity { model, .. }: &Identity) -> admin_api::Model {
+    shared
+        .connection_name
+        .set(admin_api::readiness::connection_name(&model.admin_addr, &model.token));
+    model.clone()
 }
 
 /// Waits until the proxy has to stop or is replaced, and stops it.

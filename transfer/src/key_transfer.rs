@@ -11,7 +11,7 @@ use crate::memory::TransferNotes;
 use crate::observer::{self, ComparedKey, TransferObserver};
 use crate::rate_limiter::TransferLimits;
 use crate::request::{TransferContext, TransferRequest};
-use crate::server::{ServerConn, ServerError};
+use crate::server::{CONNECT_TIMEOUT, ServerConn, ServerError};
 use crate::stray::StrayAdvice;
 
 /// Time limit for a PING to the target, before the source sends keys to it.
@@ -125,7 +125,10 @@ impl KeyTransfer {
 
     pub(crate) async fn connect(&self, addr: &BackendAddr) -> Result<ServerConn, ServerError> {
         let credentials = (self.context.credentials_of)(addr);
-        ServerConn::connect(addr, &credentials, None).await
+        let mut conn = ServerConn::connect(addr, &credentials, None).await?;
+        // It reads keys, so another move would take it for an application. Not every user may set a name.
+        conn.ask(&[b"CLIENT", b"SETNAME", b"keyway-transfer"], CONNECT_TIMEOUT).await?;
+        Ok(conn)
     }
 
     /// Connections to the source and to the target.

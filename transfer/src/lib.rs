@@ -14,6 +14,7 @@
 //! | `copy.rs`            | copies slots: a snapshot, and the changes since                      |
 //! | `steps.rs`           | the steps when keys move one by one                                  |
 //! | `checks.rs`          | refuses transfers and rollbacks that would lose keys                 |
+//! | `other_clients.rs`   | programs that use a source without its proxies; `monitor.rs`         |
 //! | `prepare.rs`         | checks the roles of both servers, and finds the method               |
 //! | `trial.rs`           | moves a trial key                                                    |
 //! | `memory.rs`          | whether the keys fit into the target; evictions                      |
@@ -51,7 +52,9 @@ mod key_transfer;
 mod look;
 mod memory;
 mod migrate_command;
+mod monitor;
 mod observer;
+mod other_clients;
 mod placement;
 mod prepare;
 mod rate_limiter;
@@ -80,6 +83,7 @@ pub use key_transfer::{KeyTransfer, fence};
 pub use look::count_keys;
 pub use memory::{Obstacle, ObstacleKind, TransferNotes};
 pub use observer::{ComparedKey, TransferObserver};
+pub use other_clients::OtherClients;
 pub use placement::{SlotPrimaries, advise, change_rules, misplaced_write};
 pub use prepare::{Method, check_servers};
 pub use rate_limiter::TransferLimits;

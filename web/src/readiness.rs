@@ -24,6 +24,8 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
         databases,
         supports_copy: true,
         placement: admin.shared.placement.rules(),
+        connection_name: admin.shared.connection_name.get().to_owned(),
+        unnamed_on: admin.shared.connection_name.unnamed_on(),
     }))
 }
 

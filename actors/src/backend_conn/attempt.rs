@@ -35,18 +35,8 @@ impl BackendConnActor {
         let tracking = self.tracking.as_ref().map(|tracking| tracking.options());
         let is_cluster = self.worker.servers.is_cluster;
         actix_rt::spawn(async move {
-            let (settings, expected) = (&shared.settings, &shared.expected_primaries);
-            let credentials = settings.credentials_of(&target.addr);
-            let deadline = settings.config.backend_connect_timeout;
-            let keepalive = settings.config.backend_keepalive_period;
-            let connected = connect::connect(
-                &target,
-                credentials,
-                keepalive,
-                tracking.as_ref(),
-                is_cluster,
-                expected,
-            );
+            let deadline = shared.settings.config.backend_connect_timeout;
+            let connected = connect::connect(&target, &shared, tracking.as_ref(), is_cluster);
             let result = within(deadline, connected).await;
             #[expect(clippy::disallowed_methods, reason = "BOUND: one attempt at a time")]
             me.do_send(ConnectFinished(result));

@@ -1,4 +1,4 @@
-//! Connects to a backend: TCP, AUTH, HELLO for RESP3, SELECT, and a PING that proves that it serves
+//! Connects to a backend: TCP, AUTH, a name, HELLO for RESP3, SELECT, and a PING that proves that it serves
 //! requests.
 //!
 //! The server may answer the PING with an error that describes its state, such as `MISCONF`. Such a
@@ -9,18 +9,16 @@
 //! A task beside the actor connects, within one deadline. Host names are resolved at each attempt, so
 //! a backend that moved to another address is found again.
 
-use std::time::Duration;
-
 use command::Protocol;
 use net::Connector;
 use net::client::check_replica;
-use net::{ClientError, Credentials, RedisClient, Socket};
+use net::{ClientError, RedisClient, Socket};
 use resp::value::Value;
 
 use super::tracking::{Messages, track};
 use super::{BackendRole, Target};
-use crate::servers::expected_primaries::ExpectedPrimaries;
 use crate::tracking::TrackingOptions;
+use crate::worker::Shared;
 
 /// The limit for a reply of the handshake, which is a status or an error.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
@@ -74,14 +72,13 @@ pub(super) fn refuses_reads(reply: &[u8]) -> bool {
 /// refuses RESP3.
 pub(crate) async fn open(
     target: &Target,
-    credentials: &Credentials,
-    keepalive: Duration,
+    shared: &Shared,
 ) -> Result<(RedisClient, bool), ClientError> {
-    let mut client = Connector::new(&target.addr)
-        .with_credentials(credentials)
-        .with_keepalive(keepalive)
-        .connect(REPLY_BYTES_MAX)
-        .await?;
+    let connector = Connector::new(&target.addr)
+        .with_credentials(shared.settings.credentials_of(&target.addr))
+        .with_keepalive(shared.settings.config.backend_keepalive_period);
+    let mut client =
+        shared.connection_name.open(&target.addr, || connector.connect(REPLY_BYTES_MAX)).await?;
     // Redis 5 and the servers of Codis do not know HELLO.
     let is_converting = target.mode.protocol == Protocol::Resp3
         && client.request(&[b"HELLO", b"3"]).await?.as_error().is_some();
@@ -95,14 +92,12 @@ pub(crate) async fn open(
 /// Opens a connection for requests. The caller sets the time limit.
 pub(super) async fn connect(
     target: &Target,
-    credentials: &Credentials,
-    keepalive: Duration,
+    shared: &Shared,
     tracking: Option<&TrackingOptions>,
     is_cluster: bool,
-    expected: &ExpectedPrimaries,
 ) -> Result<Connected, ClientError> {
-    let (mut client, is_converting) = open(target, credentials, keepalive).await?;
-    expected.check(&target.addr, &mut client).await?;
+    let (mut client, is_converting) = open(target, shared).await?;
+    shared.expected_primaries.check(&target.addr, &mut client).await?;
     if target.role == BackendRole::Replica {
         match client.info("replication").await {
             // Not every user may execute INFO.
@@ -115,7 +110,7 @@ pub(super) async fn connect(
         }
     }
     let messages = match tracking {
-        Some(options) => track(&mut client, target, credentials, keepalive, options).await?,
+        Some(options) => track(&mut client, target, shared, options).await?,
         None => None,
     };
     let is_stale = match client.request(&[b"PING"]).await? {

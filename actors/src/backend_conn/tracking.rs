@@ -6,12 +6,11 @@
 //! Bounds: a message has at most `session_output_bytes_max` bytes. A larger one invalidates all keys.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use actix::prelude::*;
 use bytes::{Bytes, BytesMut};
 use command::Protocol;
-use net::{ClientError, Credentials, RedisClient};
+use net::{ClientError, RedisClient};
 use tokio::task::AbortHandle;
 
 use super::connect::open;
@@ -19,7 +18,7 @@ use super::loss::Loss;
 use super::{BackendConnActor, ConnMode, Target};
 use crate::message::reply::Piece;
 use crate::tracking::{Selection, TrackingClient, TrackingOptions};
-use crate::worker::Worker;
+use crate::worker::{Shared, Worker};
 
 /// See the module.
 pub(super) struct Tracking {
@@ -74,15 +73,14 @@ impl Tracking {
 pub(super) async fn track(
     client: &mut RedisClient,
     target: &Target,
-    credentials: &Credentials,
-    keepalive: Duration,
+    shared: &Shared,
     options: &TrackingOptions,
 ) -> Result<Option<Messages>, ClientError> {
     let mut messages = None;
     if target.mode.protocol == Protocol::Resp2 {
         let mode = ConnMode { protocol: Protocol::Resp3, ..ConnMode::own(0) };
         let target = Target { mode, ..target.clone() };
-        let (mut second, _) = open(&target, credentials, keepalive).await?;
+        let (mut second, _) = open(&target, shared).await?;
         let id = second.execute(&[b"CLIENT", b"ID"]).await?.as_integer();
         messages = id.map(|id| Messages { client: second, id });
     }

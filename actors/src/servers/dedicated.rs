@@ -342,12 +342,10 @@ pub(super) async fn open_conn(
     limit: Duration,
 ) -> Result<OpenConn, RequestFailure> {
     let config = &worker.settings.config;
-    let credentials = worker.settings.credentials_of(addr);
     let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode };
     let opened = Instant::now();
     let opening = async {
-        let mut opened =
-            connect::open(&target, credentials, config.backend_keepalive_period).await?;
+        let mut opened = connect::open(&target, &worker.shared).await?;
         worker.shared.expected_primaries.check(addr, &mut opened.0).await?;
         Ok(opened)
     };

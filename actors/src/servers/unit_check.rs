@@ -20,11 +20,10 @@ pub(crate) fn accepts_units(worker: &Rc<Worker>, slot: SlotId) -> bool {
 
 async fn check(worker: Rc<Worker>, server: BackendId) {
     let Some(addr) = worker.stats.backends.addr_of(server) else { return };
-    let (settings, config) = (&worker.settings, &worker.settings.config);
-    let credentials = settings.credentials_of(&addr);
+    let config = &worker.settings.config;
     let target = Target { addr, role: BackendRole::Primary, mode: ConnMode::own(0) };
     let checked = within(config.backend_connect_timeout, async {
-        let opened = connect::open(&target, credentials, config.backend_keepalive_period).await?;
+        let opened = connect::open(&target, &worker.shared).await?;
         run_transaction(opened.0).await
     });
     if checked.await.is_ok() {

@@ -164,8 +164,7 @@ async fn run(subscribers: Rc<Subscribers>, addr: BackendAddr, link: Rc<Link>) {
 pub(super) async fn open(worker: &Worker, addr: &BackendAddr) -> Result<RedisClient, ClientError> {
     let config = &worker.settings.config;
     let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode: ConnMode::own(0) };
-    let credentials = worker.settings.credentials_of(addr);
-    let opened = connect::open(&target, credentials, config.backend_keepalive_period);
+    let opened = connect::open(&target, &worker.shared);
     let (client, _) = within(config.backend_connect_timeout, opened).await?;
     Ok(client.with_reply_limit(config.session_output_bytes_max))
 }

@@ -10,15 +10,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::moves::MoveOptions;
-use admin_api::readiness::ReadinessReport;
+use admin_api::readiness::{ReadinessReport, connection_name};
 use coordinator::codis3::Slot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
-use transfer::{KeyTransfer, TransferError, TransferRequest, check_clients, check_request};
+use transfer::{
+    KeyTransfer, OtherClients, TransferError, TransferRequest, check_clients, check_request,
+};
 
 use super::grace::Checked;
 use crate::control::Control;
 use crate::error::DashboardError;
+use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
 use crate::migrations::arrivals::{context, primary_of};
 use crate::orders::order::Allowed;
@@ -83,10 +86,31 @@ pub(crate) async fn check(
     {
         return Err(Refusal::new(text).into());
     }
-    check_clients(&transfers, &reports)
-        .await
-        .map(|()| allow)
-        .map_err(|error| Refusal::new(error.to_string()).into())
+    check_clients(&transfers, &reports).await.map_err(|error| Refusal::new(error.to_string()))?;
+    guard::check(consent, risk_of_other_clients(control, &transfers, reports).await).map(|()| allow)
+}
+
+/// The risk of programs that use the sources without the proxies of the product. What is uncertain becomes an event.
+async fn risk_of_other_clients(
+    control: &Control,
+    transfers: &[KeyTransfer],
+    mut reports: Vec<ReadinessReport>,
+) -> Option<String> {
+    let proxies = control.read(|product| Vec::from_iter(product.proxies().into_iter().cloned()));
+    // A proxy without a report may have connections with its name, or without any.
+    reports.resize_with(proxies.len().max(reports.len()), ReadinessReport::default);
+    reports.extend(proxies.iter().map(|proxy| ReadinessReport {
+        connection_name: connection_name(&proxy.admin_addr, &proxy.token),
+        ..ReadinessReport::default()
+    }));
+    let sources = transfers.iter().map(|one| one.request().source.clone());
+    let others = OtherClients::find(sources, &reports, &context(control, 0, 0)).await;
+    if let Some(warning) = others.warning()
+        && control.events().iter().all(|event| event.action != warning)
+    {
+        control.note(OWN_NAME, warning, None).await;
+    }
+    others.risk()
 }
 
 /// Chooses the methods of transfers. Without those whose servers do not answer: their batches choose later.

@@ -295,7 +295,7 @@ fn forbidden_commands_get_the_original_error_text() {
         check(&proxy, &table);
         check(&proxy, &[("SET a 1", OK), ("GET a", "$1\r\n1\r\n")]);
         // Sent by the test and by the proxy itself.
-        let expected = ["config|resetstat", "get", "info", "ping", "set"];
+        let expected = ["client|setname", "config|resetstat", "get", "info", "ping", "set"];
         let others: Vec<String> = executed(&server)
             .into_iter()
             .filter(|name| !expected.contains(&name.as_str()))

@@ -39,6 +39,8 @@ fn serve(mut connection: TcpStream, answer: &[u8], then: Then) {
         let request = String::from_utf8_lossy(chunk.get(..len).unwrap_or_default()).into_owned();
         let reply: &[u8] = if request.contains("PING") {
             b"+PONG\r\n"
+        } else if request.contains("SETNAME") {
+            b"+OK\r\n"
         } else if request.contains("INFO") {
             b"$34\r\nredis_version:7.0.0\r\nrole:master\r\n\r\n"
         } else {

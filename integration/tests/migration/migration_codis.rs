@@ -45,7 +45,7 @@ impl Scene {
             let name = request.first()?.as_str();
             match name {
                 "COMMAND" => Some(HAS_ALL.to_owned()),
-                "PING" | "INFO" | "SELECT" => None,
+                "PING" | "INFO" | "SELECT" | "CLIENT" => None,
                 _ => Some(script(name, request)),
             }
         });

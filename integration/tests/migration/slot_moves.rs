@@ -164,6 +164,7 @@ fn big_keys_are_reported_and_can_be_skipped() {
     let mut client = source.client();
     client.command(&["SET", "big", &"x".repeat(3 << 20)]);
     client.command(&["SET", "huge", &"x".repeat(9 << 20)]);
+    drop(client);
     let count = keys(&source);
     let proxy = KeptProxy::start(options(), &source);
     let to = target.addr().to_string();
@@ -253,7 +254,7 @@ fn migrations_cannot_overlap() {
     let first = KeptProxy::start(options(), &source);
     let second = KeptProxy::start(options(), &source);
     let mut admin = first.admin("");
-    let how = || json!({"keys_per_second": 100});
+    let how = || json!({"keys_per_second": 100, "allow_other_clients": true});
     let id = order(&mut admin, &to(&target, "0-99", &[], how()));
     let again = to(&target, "99-100", &[], how()).to_string();
     let said = admin.post_body("/api/proxy/slots/move/{x}", again.as_bytes()).cause();

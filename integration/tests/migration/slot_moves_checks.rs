@@ -127,6 +127,7 @@ fn a_target_with_fewer_databases_is_rejected() {
     client.command(&["SET", "key", "five"]);
     check_unfit(&source, &target, &["has keys in database 5", "raise its `databases`"]);
     client.command(&["FLUSHALL"]);
+    drop(client);
     let options = KeywayProxy::options().config("backend_number_databases = 4");
     move_all(&KeptProxy::start(options, &source), &target, &[]);
 }

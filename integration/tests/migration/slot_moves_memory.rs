@@ -122,6 +122,7 @@ fn a_key_that_the_target_can_never_accept_is_named() {
     }
     check_unfit(&source, &target, &["can never accept the key `large`", "`proto-max-bulk-len`"]);
     client.command(&["DEL", "large"]);
+    drop(client);
     move_all(&KeptProxy::start(KeywayProxy::options(), &source), &target, &[]);
 }
 

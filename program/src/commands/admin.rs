@@ -103,11 +103,13 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         match &args.command {
             AdminCommand::Backends if args.json => backends_of::<Value>(&body)?.to_string(),
             AdminCommand::Slots { .. } if args.json => placement::slot_file(&proxy, body).await?,
-            _ if args.json => body,
             AdminCommand::Readiness => {
-                let offer = placement::offer(&proxy, Vec::new(), output::has_colours()).await;
-                shown(&args.command, &body, None, &addr, &[])? + &offer
+                let own =
+                    if args.json { body } else { shown(&args.command, &body, None, &addr, &[])? };
+                placement::readiness_of_proxy(&proxy, super::slots::others(args), own, args.json)
+                    .await?
             }
+            _ if args.json => body,
             AdminCommand::Slots { .. } => {
                 let down = backends_down(&proxy).await;
                 shown(&args.command, &body, None, &addr, &down)?
@@ -189,10 +191,11 @@ fn check_proxies(args: &AdminArgs) -> Result<()> {
                 SlotsCommand::Move(_) | SlotsCommand::Adopt | SlotsCommand::Forget { .. }
             )
         } | AdminCommand::Placement { .. }
+            | AdminCommand::Readiness
     );
     if args.proxy.len() > 1 && !accepts_several {
         bail!(
-            "several proxies given: only `slots move`, `slots adopt`, `slots forget` and `placement` accept more \
+            "several proxies given: only `slots move`, `slots adopt`, `slots forget`, `readiness` and `placement` accept more \
              than one"
         );
     }

@@ -1,7 +1,7 @@
 //! `keyway admin placement` and `readiness`, for proxies with or without a dashboard.
 
 use admin_api::placement::{PLACEMENT_PATH, PlacementAdvice, PlacementReport, PlacementRequest};
-use admin_api::readiness::{READINESS_PATH, ReadinessReport};
+use admin_api::readiness::{OtherClient, READINESS_PATH, ReadinessReport};
 use admin_api::slots::SAVED_FORMAT;
 use anyhow::{Context as _, Result};
 use dashboard::Order;
@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::product;
 use super::slots::{print, warn};
 use crate::admin::client::Proxy;
+use crate::admin::text::printable;
 use crate::admin::{placement, tables};
 use crate::cli::PlacementCommand;
 use crate::output::has_colours;
@@ -113,15 +114,54 @@ pub(super) async fn readiness(dashboard: product::Client<'_>, is_json: bool) -> 
     advice.warnings.iter().for_each(|text| warn(text));
     let table = (!advice.commands.is_empty())
         .then(|| tables::readiness_table(&advice.commands, has_colours()) + "\n");
-    print(&(table.unwrap_or_default() + &placement::advice(&advice, false, has_colours())))
+    print(
+        &(table.unwrap_or_default()
+            + &placement::advice(&advice, false, has_colours())
+            + &other_clients(&advice.other_clients)),
+    )
 }
 
-/// The rules that the commands of some proxies need; empty if there are none, or if the proxies cannot have rules.
-pub(super) async fn offer(proxy: &Proxy, others: Vec<String>, has_colours: bool) -> String {
-    let Ok(advice) = Owner::Proxy(proxy, others).advice().await else { return String::new() };
+/// Completes the `own` report of a proxy for `readiness`. The connections of `others` are expected on its servers.
+pub(super) async fn readiness_of_proxy(
+    proxy: &Proxy,
+    others: Vec<String>,
+    own: String,
+    is_json: bool,
+) -> Result<String> {
+    let advice = Owner::Proxy(proxy, others).advice().await;
+    let mut clients = advice.as_ref().ok().map(|advice| advice.other_clients.clone());
+    if let Some(clients) = &mut clients
+        && super::slots::dashboard_of(proxy).await.is_some()
+    {
+        // Only the dashboard knows which proxies take part.
+        clients.retain(|client| !client.is_proxy);
+    }
+    if is_json {
+        let mut report: serde_json::Map<String, Value> = read(&own)?;
+        report.insert("other_clients".to_owned(), json!(clients));
+        return Ok(serde_json::to_string_pretty(&report)?);
+    }
+    Ok(own
+        + &offer(&advice.unwrap_or_default(), has_colours())
+        + &other_clients(&clients.unwrap_or_default()))
+}
+
+fn other_clients(clients: &[OtherClient]) -> String {
+    if clients.is_empty() {
+        return String::new();
+    }
+    let lines = Vec::from_iter(clients.iter().map(|client| printable(&client.to_string())));
+    format!(
+        "\nthese programs would miss keys and lose writes after a move:\n- {}\n",
+        lines.join("\n- ")
+    )
+}
+
+/// The rules that the commands of some proxies need; empty if there are none.
+pub(super) fn offer(advice: &PlacementAdvice, has_colours: bool) -> String {
     advice.warnings.iter().for_each(|text| warn(text));
     if advice.rules.is_empty() && !advice.needs_split {
         return String::new();
     }
-    format!("\n{}", placement::advice(&advice, false, has_colours))
+    format!("\n{}", placement::advice(advice, false, has_colours))
 }

@@ -6,7 +6,8 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use admin_api::moves::{
-    KEY_LOSS_ADVICE, MoveOptions, MoveReport, MoveRequest, MoverReport, SCRIPTS_ADVICE,
+    KEY_LOSS_ADVICE, MoveOptions, MoveReport, MoveRequest, MoverReport, OTHER_CLIENTS_ADVICE,
+    SCRIPTS_ADVICE,
 };
 use admin_api::readiness::{READINESS_PATH, ReadinessReport};
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -153,7 +154,8 @@ async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> R
     if args.yes {
         return Ok(());
     }
-    show(&super::placement::offer(proxy, others.to_vec(), io::stderr().is_terminal()).await);
+    let advice = super::placement::Owner::Proxy(proxy, others.to_vec()).advice().await;
+    show(&super::placement::offer(&advice.unwrap_or_default(), io::stderr().is_terminal()));
     bail!(
         "these commands will fail, because their keys will be on several servers: add placement rules \
          (docs/clients/frameworks.md), or add --yes to move the slots anyway"
@@ -167,6 +169,7 @@ async fn start(proxy: &Proxy, args: &AdminArgs, move_args: &MoveArgs) -> Result<
         let mut request = request(move_args, others.clone());
         request.options.allow_scripts = accepted.scripts;
         request.options.allow_key_loss = accepted.key_loss;
+        request.options.allow_other_clients = accepted.other_clients;
         let body = serde_json::to_vec(&request).context("write the body")?;
         proxy.post("slots/move/{xauth}", body, &others).await
     };
@@ -190,6 +193,7 @@ async fn start(proxy: &Proxy, args: &AdminArgs, move_args: &MoveArgs) -> Result<
 pub(super) struct Accepted {
     pub(super) scripts: bool,
     key_loss: bool,
+    other_clients: bool,
 }
 
 /// Sends a request for a migration. If it is refused because of a risk that the user has confirmed, shows the reason and
@@ -205,8 +209,11 @@ pub(super) async fn confirming(
             result => return result,
         };
         let text = format!("{error:#}");
-        let risks =
-            [(SCRIPTS_ADVICE, &mut accepted.scripts), (KEY_LOSS_ADVICE, &mut accepted.key_loss)];
+        let risks = [
+            (SCRIPTS_ADVICE, &mut accepted.scripts),
+            (KEY_LOSS_ADVICE, &mut accepted.key_loss),
+            (OTHER_CLIENTS_ADVICE, &mut accepted.other_clients),
+        ];
         let mut new = risks.into_iter().filter(|(_, is_accepted)| !**is_accepted);
         let found = new.find_map(|(advice, flag)| Some((text.split_once(advice)?.0, flag)));
         let Some((reason, is_accepted)) = found else { return Err(error) };
@@ -254,6 +261,7 @@ pub(super) fn options(args: &MoveArgs) -> MoveOptions {
         allow_eviction: args.allow_eviction,
         allow_scripts: false,
         allow_key_loss: false,
+        allow_other_clients: false,
     }
 }
 

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use super::SlotPrimaries;
 use super::traffic::{SeenRequest, watch};
 use crate::error::key_text;
+use crate::other_clients::OtherClients;
 use crate::request::TransferContext;
 use crate::scan::{Scan, extrapolate};
 use crate::server::{ServerConn, ServerError};
@@ -41,8 +42,12 @@ pub async fn advise(
 ) -> PlacementAdvice {
     let commands = joined_commands(proxies.iter().flat_map(|(_, it)| it.commands.clone()));
     let splits = proxies.iter().all(|(report, _)| report.splits_transactions);
+    let reports = Vec::from_iter(proxies.iter().map(|(_, report)| report.clone()));
+    let OtherClients { found: other_clients, errors: warnings } =
+        OtherClients::find(primaries.servers(), &reports, context).await;
     let mut uses: Vec<UsedKeys> = proxies.into_iter().flat_map(|(report, _)| report.uses).collect();
-    let mut advice = PlacementAdvice { commands, ..PlacementAdvice::default() };
+    let mut advice =
+        PlacementAdvice { commands, other_clients, warnings, ..PlacementAdvice::default() };
     if uses.is_empty() && !advice.commands.iter().any(|one| one.is_script) {
         return advice;
     }

@@ -1,22 +1,17 @@
 //! Watches a server with MONITOR for a moment. Only there, the keys that scripts really use can be seen.
 //!
-//! Bounds: [`WATCH_TIME`], [`LINES_MAX`] and [`BYTES_MAX`]. So on a busy server, MONITOR runs for milliseconds.
+//! Bounds: [`WATCH_TIME`], and those of `monitor.rs`.
 
 use std::time::Duration;
 
-use command::{Args, CommandTable};
-use net::client::within;
-use net::{ClientError, Connector};
-use resp::request::{Framed, RequestFramer, RequestLimits};
+use command::CommandTable;
+use net::ClientError;
 use routing::BackendAddr;
-use tokio::time::{Instant, timeout_at};
 
+use crate::monitor::{self, MonitorLine};
 use crate::request::TransferContext;
 
 const WATCH_TIME: Duration = Duration::from_secs(2);
-const LINES_MAX: usize = 5000;
-const BYTES_MAX: usize = 4 << 20;
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request with keys, or a script.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -35,22 +30,8 @@ pub(super) async fn watch(
     context: &TransferContext,
 ) -> Result<Vec<SeenRequest>, ClientError> {
     let Some(table) = crate::copy::command_table() else { return Ok(Vec::new()) };
-    let credentials = (context.credentials_of)(server);
-    let connected = async {
-        let mut conn =
-            Connector::new(server).with_credentials(&credentials).connect(BYTES_MAX).await?;
-        conn.execute(&[b"MONITOR"]).await.map(|_| conn)
-    };
-    let mut conn = within(CONNECT_TIMEOUT, connected).await?;
-    let (deadline, mut bytes, mut reader) = (Instant::now() + WATCH_TIME, 0, LineReader::default());
-    for _ in 0..LINES_MAX {
-        let Ok(Ok(line)) = timeout_at(deadline, conn.read_encoded()).await else { break };
-        reader.read(table, &line);
-        bytes += line.len();
-        if bytes > BYTES_MAX {
-            break;
-        }
-    }
+    let (conn, mut reader) = (monitor::begin(server, context).await?, LineReader::default());
+    monitor::read(conn, WATCH_TIME, |line| _ = reader.read(table, line)).await;
     Ok(reader.seen)
 }
 
@@ -62,21 +43,10 @@ struct LineReader {
 }
 
 impl LineReader {
-    /// Reads a line such as `+1339518083.107412 [0 lua] "get" "k"`. The quotes are those of inline requests.
-    fn read(&mut self, table: &CommandTable, line: &[u8]) -> Option<()> {
-        let mut words = line.splitn(4, |byte| *byte == b' ').skip(1);
-        let database = std::str::from_utf8(words.next()?.get(1..)?).ok()?.parse().ok()?;
-        let is_of_script = words.next()? == b"lua]";
+    fn read(&mut self, table: &CommandTable, line: &MonitorLine<'_>) -> Option<()> {
+        let (database, is_of_script) = (line.database, line.client == "lua");
         self.is_in_script &= is_of_script;
-        let limits = RequestLimits { inline_bytes_max: BYTES_MAX, ..RequestLimits::default() };
-        let mut spans = Vec::new();
-        let Ok(Framed::Inline { encoded, .. }) =
-            RequestFramer::new(limits).next(words.next()?, &mut spans)
-        else {
-            return None;
-        };
-        let args = Args::new(&encoded, &spans);
-        let (command, keys) = (table.plan(&args).command?, table.request_keys(&args));
+        let (command, keys) = (table.plan(&line.args).command?, table.request_keys(&line.args));
         let keys = keys.into_iter().map(<[u8]>::to_vec);
         if is_of_script {
             let script = self.seen.last_mut().filter(|_| self.is_in_script)?;
@@ -107,7 +77,7 @@ mod tests {
             r#"[x lua] "#,
             "",
         ] {
-            reader.read(&table, format!("+1.2 {line}\r\n").as_bytes());
+            monitor::parse(format!("+1.2 {line}\r\n").as_bytes(), |line| reader.read(&table, line));
         }
         let script_keys = vec![(2, b"a".to_vec(), false), (3, b"b c".to_vec(), true)];
         let (command, keys) = ("eval".to_owned(), vec![b"q\x06".to_vec()]);

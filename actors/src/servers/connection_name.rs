@@ -1,0 +1,65 @@
+//! The name of the connections to servers. By it, a move distinguishes the proxies that take part from other clients of its source.
+//!
+//! A server may refuse the name, and another kind of proxy may close the connection. It is then used without one.
+//!
+//! Bounds: one entry for each server that has refused the name.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+
+use net::{ClientError, RedisClient};
+use routing::BackendAddr;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct ConnectionName {
+    name: OnceLock<String>,
+    /// The servers with connections that lack it, and whether each would refuse it again.
+    unnamed: Mutex<BTreeMap<BackendAddr, bool>>,
+}
+
+impl ConnectionName {
+    /// Sets the name, before the first connection.
+    pub fn set(&self, name: String) {
+        self.name.get_or_init(|| name);
+    }
+
+    /// The name.
+    #[must_use]
+    pub fn get(&self) -> &str {
+        self.name.get().map_or("", String::as_str)
+    }
+
+    /// The servers on which a connection has not got it.
+    #[must_use]
+    pub fn unnamed_on(&self) -> Vec<String> {
+        self.unnamed().keys().map(ToString::to_string).collect()
+    }
+
+    fn unnamed(&self) -> MutexGuard<'_, BTreeMap<BackendAddr, bool>> {
+        self.unnamed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens a connection, and names it if the server allows that.
+    pub(crate) async fn open(
+        &self,
+        addr: &BackendAddr,
+        connect: impl AsyncFn() -> Result<RedisClient, ClientError>,
+    ) -> Result<RedisClient, ClientError> {
+        let mut client = connect().await?;
+        if self.get().is_empty() || self.unnamed().get(addr) == Some(&true) {
+            return Ok(client);
+        }
+        let is_lasting = match client.execute(&[b"CLIENT", b"SETNAME", self.get().as_bytes()]).await
+        {
+            Ok(_) => return Ok(client),
+            Err(ClientError::Refused { reply, .. }) => {
+                reply.starts_with("NOPERM") || reply.starts_with("ERR unknown")
+            }
+            Err(_) => false,
+        };
+        // The server may have closed this one. If it refuses all clients, the caller needs its reason.
+        drop(client);
+        connect().await.inspect(|_| _ = self.unnamed().insert(addr.clone(), is_lasting))
+    }
+}

@@ -1,0 +1,267 @@
+//! Finds the programs that use the keys of a server without the proxies of a move. Their writes would be lost after it.
+//!
+//! `CLIENT LIST` has the last command of each connection. MONITOR adds those of short connections.
+//!
+//! | connection                                              | counts                        |
+//! |---------------------------------------------------------|-------------------------------|
+//! | a proxy of Keyway                                       | unless it takes part          |
+//! | a replica, a Sentinel, an exporter, a driver of Keyway  | never                         |
+//! | any other                                               | if it reads or writes values  |
+//!
+//! Bounds: [`WATCH_TIME`] and those of `monitor.rs`; [`SEARCH_TIMEOUT`]; [`CLIENTS_MAX`] results for a server.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use admin_api::readiness::{OtherClient, PROXY_NAME_PREFIX, ReadinessReport};
+use routing::BackendAddr;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::copy::command_table;
+use crate::monitor::{self, MonitorLine};
+use crate::request::TransferContext;
+use crate::server::{ServerConn, ServerError};
+
+const WATCH_TIME: Duration = Duration::from_millis(200);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+const CLIENTS_MAX: usize = 100;
+
+/// The clients that a refusal names.
+const NAMED_MAX: usize = 5;
+
+/// Commands with which tools inspect keys, and servers migrate them.
+const HARMLESS: &str = "dbsize dump exists hlen keys llen memory object pttl randomkey restore restore-asking scan scard \
+    strlen ttl type xinfo xlen zcard";
+
+/// The other clients of some servers.
+#[derive(Debug, Default)]
+pub struct OtherClients {
+    /// What was found.
+    pub found: Vec<OtherClient>,
+    /// Why servers could not be examined.
+    pub errors: Vec<String>,
+}
+
+impl OtherClients {
+    /// Examines servers at the same time. `proxies` take part.
+    pub async fn find(
+        servers: impl IntoIterator<Item = BackendAddr>,
+        proxies: &[ReadinessReport],
+        context: &TransferContext,
+    ) -> Self {
+        let mut searches = JoinSet::new();
+        for server in BTreeSet::from_iter(servers) {
+            let context = context.clone();
+            searches.spawn_local(async move {
+                (timeout(SEARCH_TIMEOUT, connections(&server, &context)).await, server)
+            });
+        }
+        let mut all = Self::default();
+        for (result, server) in searches.join_all().await {
+            match result {
+                Ok(Ok(connections)) => {
+                    all.found.extend(others(server.as_str(), connections, proxies));
+                }
+                Ok(Err(error)) => {
+                    all.errors.push(format!("the other clients of a server are unknown: {error}"));
+                }
+                Err(_) => all
+                    .errors
+                    .push(format!("the other clients of {server} are unknown: it does not answer")),
+            }
+        }
+        all.found.sort_unstable();
+        all
+    }
+
+    /// What an operator has to confirm before a move.
+    #[must_use]
+    pub fn risk(&self) -> Option<String> {
+        self.text(false)
+    }
+
+    /// What an operator should know.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        self.text(true).or_else(|| self.errors.first().cloned())
+    }
+
+    fn text(&self, is_uncertain: bool) -> Option<String> {
+        let mut all = self.found.iter().filter(|one| one.is_uncertain == is_uncertain);
+        let named =
+            Vec::from_iter(all.by_ref().take(NAMED_MAX).map(ToString::to_string)).join("; ");
+        let more = all.next().map_or("", |_| "; `keyway admin readiness` lists more");
+        (!named.is_empty()).then(|| {
+            format!(
+                "{named}{more}. After the move, such a program misses keys, and its writes are lost: let all applications \
+                 use proxies that take part"
+            )
+        })
+    }
+}
+
+/// What is known of a connection.
+#[derive(Default)]
+struct SeenConn {
+    name: String,
+    library: String,
+    /// A command that uses values.
+    command: Option<String>,
+    is_server: bool,
+}
+
+/// By their address.
+#[derive(Default)]
+struct SeenConns(BTreeMap<String, SeenConn>);
+
+impl SeenConns {
+    fn read_list(&mut self, list: &str, has_commands: bool) {
+        for line in list.lines() {
+            let field =
+                |key| line.split(' ').find_map(|field| field.strip_prefix(key)).unwrap_or_default();
+            // All clients of a Unix socket have the same address.
+            let addr = if field("flags=").contains('U') {
+                format!("localhost:{}", field("id="))
+            } else {
+                field("addr=").to_owned()
+            };
+            let conn = self.0.entry(addr).or_default();
+            (conn.name, conn.library) = (field("name=").to_owned(), field("lib-name=").to_owned());
+            conn.is_server = field("flags=").contains(['S', 'M', 'O']);
+            if has_commands {
+                conn.note_command(field("cmd="));
+            }
+        }
+    }
+
+    fn read_line(&mut self, MonitorLine { client, args, .. }: &MonitorLine<'_>) {
+        let word = |index| String::from_utf8_lossy(args.get(index).unwrap_or_default());
+        if *client != "lua" {
+            let addr = if client.starts_with("unix:") { "localhost:0" } else { client };
+            let conn = self.0.entry(addr.to_owned()).or_default();
+            if args.is_word(0, "client") && args.is_word(1, "setname") {
+                conn.name = word(2).into_owned();
+            }
+            conn.note_command(&word(0).to_lowercase());
+        }
+    }
+}
+
+impl SeenConn {
+    fn note_command(&mut self, name: &str) {
+        let uses_values = match command_table().and_then(|table| table.lookup_full(name.as_bytes()))
+        {
+            Some(command) => {
+                command.is_write()
+                    || command.is_readonly()
+                    || command.runs_script()
+                    || name == "exec"
+            }
+            // A command of a module.
+            None => name.contains('.'),
+        };
+        if uses_values
+            && !HARMLESS.split(' ').any(|harmless| name.split('|').next() == Some(harmless))
+        {
+            self.command = Some(name.to_uppercase());
+        }
+    }
+}
+
+async fn connections(
+    server: &BackendAddr,
+    context: &TransferContext,
+) -> Result<SeenConns, ServerError> {
+    let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
+    let mut list = async || {
+        let reply = conn.expect(&[b"CLIENT", b"LIST"]).await?;
+        Ok::<_, ServerError>(
+            String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned(),
+        )
+    };
+    // ORDER: each connection that MONITOR shows is in the first list, or gets its name later. Not every user may monitor.
+    let (monitor, mut seen) = (monitor::begin(server, context).await, SeenConns::default());
+    seen.read_list(&list().await?, false);
+    if let Ok(monitor) = monitor {
+        monitor::read(monitor, WATCH_TIME, |line| seen.read_line(line)).await;
+    }
+    seen.read_list(&list().await?, true);
+    Ok(seen)
+}
+
+fn others(
+    server: &str,
+    seen: SeenConns,
+    proxies: &[ReadinessReport],
+) -> impl Iterator<Item = OtherClient> + use<> {
+    let has_unnamed = proxies
+        .iter()
+        .any(|it| it.connection_name.is_empty() || it.unnamed_on.iter().any(|on| on == server));
+    let token_of =
+        |name: &'_ str| Some(name.strip_prefix(PROXY_NAME_PREFIX)?.split_once('@')?.0.to_owned());
+    let expected =
+        Vec::from_iter(proxies.iter().filter_map(|proxy| token_of(&proxy.connection_name)));
+    let mut found = BTreeMap::new();
+    for (addr, SeenConn { name, library, command, is_server }) in seen.0 {
+        let mut client = OtherClient { server: server.to_owned(), ..OtherClient::default() };
+        let is_tool = name.starts_with("keyway-")
+            || name.starts_with("sentinel-")
+            || name.ends_with("exporter");
+        if token_of(&name).is_some_and(|token| !expected.contains(&token)) {
+            (client.addr, client.is_proxy) =
+                (format!("{:.100}", name.split_once('@').unwrap_or_default().1), true);
+        } else if let Some(command) = command.filter(|_| !is_server && !is_tool) {
+            client.addr = addr.rsplit_once(':').unwrap_or_default().0.to_owned();
+            client.name = format!("{:.100}", if name.is_empty() { library } else { name });
+            (client.command, client.is_uncertain) =
+                (command, has_unnamed && client.name.is_empty());
+        } else {
+            continue;
+        }
+        found.insert((client.is_uncertain, client.addr.clone(), client.name.clone()), client);
+    }
+    found.into_values().take(CLIENTS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIST: &str = "addr=own:1 name=keyway-proxy:aa@own:9 flags=N cmd=set
+        addr=left:1 name=keyway-proxy:bb@left:9 flags=N cmd=ping
+        addr=replica:1 name= flags=S cmd=replconf
+        addr=sentinel:1 name=sentinel-1a-cmd flags=N cmd=exec
+        addr=metrics:1 name=redis_exporter flags=N cmd=get
+        addr=metrics:2 name= flags=N cmd=memory|usage
+        addr=server:1 name= flags=N cmd=restore
+        addr=driver:1 name=keyway-transfer flags=N cmd=hgetall
+        addr=app:1 name= flags=b cmd=blpop lib-name=redis-py
+        addr=app:2 name= flags=b cmd=blpop lib-name=redis-py
+        addr=plain:1 name= flags=N cmd=incr";
+
+    fn found(names: &[&str]) -> Vec<String> {
+        let mut seen = SeenConns::default();
+        seen.read_list(LIST, true);
+        let report = |name: &&str| ReadinessReport {
+            connection_name: (*name).to_owned(),
+            ..ReadinessReport::default()
+        };
+        others("s:1", seen, &Vec::from_iter(names.iter().map(report)))
+            .map(|one| one.to_string())
+            .collect()
+    }
+
+    #[test]
+    fn applications_and_other_proxies_count() {
+        let mut expected = [
+            "the client redis-py on app sends BLPOP directly to s:1",
+            "the proxy left:9 uses s:1, and does not take part",
+            "a client on plain sends INCR directly to s:1",
+        ]
+        .map(str::to_owned);
+        assert_eq!(found(&["keyway-proxy:aa@own:9"]), expected);
+        expected[2] += ", unless it is a proxy that does not name its connections";
+        assert_eq!(found(&["keyway-proxy:aa@own:9", ""]), expected);
+    }
+}
