@@ -68,7 +68,8 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         (None, None) => Config::default().admin_addr,
     };
     if let Some(dashboard) = manager(args, config.as_ref(), &addr).await? {
-        return run_on_dashboard(args, &dashboard).await;
+        return run_on_dashboard(args, &dashboard, authenticate(&addr, args, config.as_ref()))
+            .await;
     }
     if args.dashboard.is_some() && args.proxy.is_empty() {
         let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
@@ -122,9 +123,20 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
 }
 
 /// Runs a command that a proxy could run, too.
-async fn run_on_dashboard(args: &AdminArgs, addr: &BackendAddr) -> Result<(), Failure> {
+async fn run_on_dashboard(
+    args: &AdminArgs,
+    addr: &BackendAddr,
+    proxy: impl Future<Output = Result<Proxy>>,
+) -> Result<(), Failure> {
     let dashboard = product::Client::new(addr, args.login.as_deref());
     match &args.command {
+        AdminCommand::Slots { command: Some(SlotsCommand::Status { .. }) } if args.json => {
+            let is_asked =
+                args.dashboard.is_none() || !args.proxy.is_empty() || args.config.is_some();
+            let proxy = if is_asked { proxy.await.ok() } else { None };
+            Ok(super::slots::print_with_product(proxy.as_ref(), &dashboard.product().await?)
+                .await?)
+        }
         AdminCommand::Slots { command } => {
             product::slots::run(dashboard, command.as_ref(), args.json).await
         }

@@ -9,6 +9,7 @@ use admin_api::moves::{
     KEY_LOSS_ADVICE, MoveOptions, MoveReport, MoveRequest, MoverReport, OTHER_CLIENTS_ADVICE,
     SCRIPTS_ADVICE,
 };
+use admin_api::product::ProductReport;
 use admin_api::readiness::{READINESS_PATH, ReadinessReport};
 use anyhow::{Context as _, Result, anyhow, bail};
 use serde::Deserialize;
@@ -92,6 +93,23 @@ fn parse(body: &str) -> Result<Vec<MoveReport>> {
 /// The dashboard of Keyway that assigns the slots of a proxy. A codis-proxy has no such report.
 pub(super) async fn dashboard_of(proxy: &Proxy) -> Option<String> {
     serde_json::from_str::<MoverReport>(&proxy.get(MOVES).await.ok()?).ok()?.dashboard
+}
+
+/// Prints the fields of a product together with those of the moves of its proxy. Scripts for earlier releases read either.
+pub(super) async fn print_with_product(
+    proxy: Option<&Proxy>,
+    product: &ProductReport,
+) -> Result<()> {
+    let mut fields = match proxy {
+        Some(proxy) => {
+            serde_json::from_str(&proxy.get(MOVES).await?).context("read the report about moves")?
+        }
+        None => serde_json::Map::new(),
+    };
+    if let serde_json::Value::Object(product) = serde_json::to_value(product)? {
+        fields.extend(product);
+    }
+    print(&serde_json::to_string(&fields)?)
 }
 
 async fn find(proxy: &Proxy, id: u64) -> Result<MoveReport> {
