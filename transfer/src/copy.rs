@@ -369,7 +369,9 @@ impl SlotCopy {
         let versions = self.replay.targets.iter().map(|target| target.version.redis);
         let context = FormContext {
             version: versions.min().unwrap_or_default(),
-            has_field_deadlines: &|key| self.replay.expiring.contains(Expiring::Fields, key),
+            has_field_deadlines: &|key| {
+                self.replay.expiring.contains(Expiring::Fields, &(database, key.to_vec()))
+            },
         };
         let changes = self.changes.read(database, request, &mut self.source, &context).await?;
         changes.into_iter().for_each(|change| self.replay.change(change, now));

@@ -254,7 +254,9 @@ fn effect(command: &Command, args: &Args<'_>) -> Effect {
             expiry(unit, 2).map_or(Effect::MayExpire(None), Effect::Expires)
         }
         "del" | "unlink" => Effect::Deletes,
-        "lpop" | "rpop" | "lrem" | "ltrim" | "srem" | "hdel" => Effect::Shrinks,
+        "lpop" | "rpop" | "lrem" | "ltrim" | "srem" | "hdel" | "vrem" | "ardel" | "ardelrange" => {
+            Effect::Shrinks
+        }
         name if name.starts_with("zrem") || name.starts_with("zpop") => Effect::Shrinks,
         "lmove" | "rpoplpush" => Effect::Passes,
         "rename" | "move" | "copy" => Effect::Duplicates,

@@ -44,23 +44,23 @@ pub(super) struct ExpiringKeys {
 }
 
 impl ExpiringKeys {
-    fn bits(what: Expiring, name: &[u8]) -> impl Iterator<Item = (usize, u64)> {
-        let hash = hash((what, name));
+    fn bits(what: Expiring, key: &KeyId) -> impl Iterator<Item = (usize, u64)> {
+        let hash = hash((what, key));
         (0..FILTER_HASHES).map(move |round| {
             let bit = hash.wrapping_add(round * (hash >> 32)) % FILTER_BITS;
             (usize::try_from(bit / 64).unwrap_or(0), 1 << (bit % 64))
         })
     }
 
-    pub(super) fn insert(&mut self, what: Expiring, name: &[u8]) {
+    pub(super) fn insert(&mut self, what: Expiring, key: &KeyId) {
         if self.words.is_empty() {
             self.words = vec![0; usize::try_from(FILTER_BITS / 64).unwrap_or(0)];
             self.deleted = vec![0; DELETED_MAX];
         }
         self.has_fields |= what == Expiring::Fields;
         // A hash disappears with its last field.
-        let key = (what == Expiring::Fields).then(|| Self::bits(Expiring::Key, name));
-        for (index, bit) in Self::bits(what, name).chain(key.into_iter().flatten()) {
+        let whole = (what == Expiring::Fields).then(|| Self::bits(Expiring::Key, key));
+        for (index, bit) in Self::bits(what, key).chain(whole.into_iter().flatten()) {
             if let Some(word) = self.words.get_mut(index) {
                 *word |= bit;
             }
@@ -68,10 +68,10 @@ impl ExpiringKeys {
     }
 
     /// False if the key has certainly never had such a deadline.
-    pub(super) fn contains(&self, what: Expiring, name: &[u8]) -> bool {
+    pub(super) fn contains(&self, what: Expiring, key: &KeyId) -> bool {
         !self.words.is_empty()
             && (self.has_fields || what == Expiring::Key)
-            && Self::bits(what, name)
+            && Self::bits(what, key)
                 .all(|(index, bit)| self.words.get(index).is_some_and(|word| word & bit != 0))
     }
 
@@ -218,18 +218,23 @@ mod tests {
     #[test]
     fn the_filter_has_all_its_keys_and_few_others() {
         let mut keys = ExpiringKeys::default();
-        (0..1000_u32).for_each(|number| keys.insert(Expiring::Key, &number.to_le_bytes()));
-        let found = |number: &u32| keys.contains(Expiring::Key, &number.to_le_bytes());
+        (0..1000_u32)
+            .for_each(|number| keys.insert(Expiring::Key, &(0, number.to_le_bytes().to_vec())));
+        let found =
+            |number: &u32| keys.contains(Expiring::Key, &(0, number.to_le_bytes().to_vec()));
         assert_eq!(Vec::from_iter((0..2000).filter(found)), Vec::from_iter(0..1000));
-        keys.insert(Expiring::Fields, b"hash");
-        assert!(keys.contains(Expiring::Key, b"hash") && keys.contains(Expiring::Fields, b"hash"));
-        assert!(!keys.contains(Expiring::Fields, &0_u32.to_le_bytes()));
+        keys.insert(Expiring::Fields, &(0, b"hash".to_vec()));
+        assert!(
+            keys.contains(Expiring::Key, &(0, b"hash".to_vec()))
+                && keys.contains(Expiring::Fields, &(0, b"hash".to_vec()))
+        );
+        assert!(!keys.contains(Expiring::Fields, &(0, 0_u32.to_le_bytes().to_vec())));
     }
 
     #[test]
     fn a_deletion_only_counts_until_the_next_write() {
         let (mut keys, key) = (ExpiringKeys::default(), (0, b"k".to_vec()));
-        keys.insert(Expiring::Key, b"k");
+        keys.insert(Expiring::Key, &(0, b"k".to_vec()));
         for is_missing in [false, true, false] {
             keys.note_write(&key, is_missing);
             assert_eq!(

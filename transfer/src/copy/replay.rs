@@ -143,7 +143,7 @@ impl Replay {
             self.withheld.insert(key(), None);
         }
         if end.has_field_deadlines {
-            self.expiring.insert(Expiring::Fields, piece.key);
+            self.expiring.insert(Expiring::Fields, &key());
         }
         if let Some(deadline) = end.deadline {
             self.write_deadline(&key(), deadline);
@@ -156,7 +156,7 @@ impl Replay {
     }
 
     fn deadline_on_target(&mut self, key: &KeyId, deadline: u64) -> String {
-        self.expiring.insert(Expiring::Key, &key.1);
+        self.expiring.insert(Expiring::Key, key);
         if self.has_withheld_shape(key) && self.withheld.len() < WITHHELD_MAX {
             self.withheld.entry(key.clone()).or_default();
         }
@@ -206,17 +206,17 @@ impl Replay {
         for (key, _) in keys {
             match effect {
                 Effect::Overwrites(Some(_)) | Effect::MayExpire(_) => {
-                    self.expiring.insert(Expiring::Key, &key.1);
+                    self.expiring.insert(Expiring::Key, key);
                 }
-                Effect::MayExpireFields => self.expiring.insert(Expiring::Fields, &key.1),
+                Effect::MayExpireFields => self.expiring.insert(Expiring::Fields, key),
                 Effect::Deletes if self.has_withheld_shape(key) => drop(self.withheld.remove(key)),
                 _ => {}
             }
         }
         if let (Effect::Duplicates, [(old, is_moved), (new, _)]) = (effect, keys.as_slice()) {
             for what in [Expiring::Key, Expiring::Fields] {
-                if self.expiring.contains(what, &old.1) {
-                    self.expiring.insert(what, &new.1);
+                if self.expiring.contains(what, old) {
+                    self.expiring.insert(what, new);
                 }
             }
             let withheld =

@@ -125,7 +125,7 @@ impl SlotCopy {
             let key = (database, name.clone());
             let ttl = ttl.as_integer().and_then(|ttl| u128::try_from(ttl).ok());
             let may_have_expired = ttl.is_some_and(|ttl| ttl <= uncertain_ms)
-                || self.replay.expiring.contains(Expiring::Fields, name);
+                || self.replay.expiring.contains(Expiring::Fields, &key);
             if watched.get(&key) != Some(&false) || self.replay.suspects.get(&key).is_some() {
                 continue;
             }

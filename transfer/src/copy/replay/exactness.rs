@@ -17,7 +17,7 @@ use routing::placement::shape_of;
 use super::{RECENT_MAX, Replay};
 use crate::copy::KeyId;
 use crate::copy::changes::{Change, Effect};
-use crate::copy::expiry::{Expiring, ExpiringKeys, Suspicion, ValuePart};
+use crate::copy::expiry::{Expiring, ExpiringKeys, SuspectParts, Suspicion, ValuePart};
 use crate::server::Questions;
 
 /// A change and its replies: PTTL for some keys, HPTTL if it has fields, its own ones, and EXISTS.
@@ -35,16 +35,16 @@ impl AwaitedChange {
     /// `expiring` does not have the deadlines of this change yet.
     pub(super) fn new(mut change: Change<'static>, expiring: &ExpiringKeys) -> Self {
         let (mut checked, mut emptied) = (Vec::new(), None);
-        for (index, ((database, name), _)) in change.keys.iter().enumerate() {
-            if *database == change.database && expiring.contains(Expiring::Key, name) {
+        for (index, (key, _)) in change.keys.iter().enumerate() {
+            if key.0 == change.database && expiring.contains(Expiring::Key, key) {
                 checked.extend((!change.replaces(index)).then_some(index));
                 // The target may have expired the other fields of a hash.
-                if change.may_remove(index) && !expiring.contains(Expiring::Fields, name) {
+                if change.may_remove(index) && !expiring.contains(Expiring::Fields, key) {
                     emptied = Some(index);
                 }
             }
         }
-        let has_deadlines = |(key, _): &(KeyId, bool)| expiring.contains(Expiring::Fields, &key.1);
+        let has_deadlines = |(key, _): &(KeyId, bool)| expiring.contains(Expiring::Fields, key);
         if change.effect != Effect::MayExpireFields
             && !change.keys.first().is_some_and(has_deadlines)
         {
@@ -85,6 +85,9 @@ impl Replay {
             true => Some((0, None)),
             false => self.first_doubt(awaited, replies, elapsed_ms),
         };
+        let old = change.keys.first().filter(|_| change.effect == Effect::Duplicates);
+        let inherited =
+            old.and_then(|(key, _)| self.suspects.get(key)).cloned().unwrap_or_default();
         let field_ttls = replies.get(awaited.checked.len()).filter(|_| !is_refused);
         let field_ttls = field_ttls.and_then(Value::as_array).unwrap_or_default();
         for (index, (key, is_written)) in change.keys.iter().enumerate() {
@@ -114,6 +117,7 @@ impl Replay {
                 }
                 _ => {}
             }
+            inherited.iter().for_each(|part| self.suspects.add_part(key, part.clone()));
             for (index, field) in change.fields.iter().enumerate() {
                 if field_ttls.get(index).is_none_or(|ttl| may_have_expired(ttl, elapsed_ms)) {
                     self.suspects.add_part(key, ValuePart::Field(field.clone()));
@@ -138,8 +142,7 @@ impl Replay {
         let mut inputs =
             change.keys.iter().enumerate().filter(|(index, _)| !change.replaces(*index));
         inputs.find_map(|(index, (key, _))| {
-            if self.suspects.get(key).is_some_and(|parts| parts.is_empty() || change.keys.len() > 1)
-            {
+            if self.suspects.get(key).is_some_and(SuspectParts::is_empty) {
                 return Some((index, self.suspects.suspicion(key)?.expired));
             }
             let (_, ttl) = ttls.next_if(|(at, _)| **at == index)?;
