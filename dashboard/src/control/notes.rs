@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
 
 use coordinator::codis3::Proxy;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,20 @@ pub(crate) struct DepartedProxies {
     pub(crate) proxies: RefCell<Vec<Proxy>>,
     /// Held while they are stored.
     pub(crate) saving: Mutex<()>,
+    /// By token.
+    memberships: RefCell<BTreeMap<String, Weak<Mutex<()>>>>,
+}
+
+impl DepartedProxies {
+    /// Held while a proxy is started or removed. One that stops may return at once. If it were started before its removal is
+    /// stored, it would serve clients without ever getting another update.
+    pub(crate) fn membership(&self, token: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.memberships.borrow_mut();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(token).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(token.to_owned(), Arc::downgrade(&lock));
+        lock
+    }
 }
 
 /// The proxies that wait for a confirmation, by address, with the risk.

@@ -207,7 +207,11 @@ pub(crate) async fn bring_online(control: &Control, proxy: &Proxy) -> Result<(),
     control.enroll(proxy, true).await.map_err(failed)?;
     crate::proxies::expectations::send_first(control, proxy).await;
     codis_proxies::check_joining(control, proxy).await.map_err(|refusal| refusal.to_string())?;
+    let membership = control.departed.membership(&proxy.token).lock_owned().await;
+    control.check_current().map_err(|error| error.to_string())?;
+    known_proxy(control, &proxy.token).map_err(|refusal| refusal.to_string())?;
     control.proxies.start(proxy).await.map_err(failed)?;
+    drop(membership);
     let sentinels = control.read(|product| product.sentinels().clone());
     control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
 }
@@ -229,6 +233,7 @@ pub(crate) async fn remove_proxy(
     is_forced: bool,
 ) -> Result<(), DashboardError> {
     let proxy = known_proxy(control, token)?;
+    let _membership = control.departed.membership(token).lock_owned().await;
     if let Err(error) = control.proxies.shut_down(&proxy).await {
         if !is_forced {
             return Err(DashboardError::Proxies(format!(

@@ -235,3 +235,23 @@ fn a_proxy_signs_off_after_its_last_request_and_blocks_no_failover() {
     });
     assert_eq!(staying.client().text(&["GET", "last"]), "$1\r\n1\r\n");
 }
+
+#[test]
+fn a_proxy_that_returns_during_its_removal_is_a_member_when_it_serves() {
+    let (dir, server, machine) = (TempDir::new().unwrap(), RedisServer::start(), Machine::new());
+    let dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.add_servers(&[server.addr()]);
+    let gate = integration::Gate::before(([127, 0, 0, 1], machine.ports.1).into());
+    let options = machine.options().config(&format!("host_admin = '{}'", gate.addr()));
+    let mut old = proxy_with(&dashboard, options.clone());
+    let order = json!({"order": "remove_proxy", "token": dashboard.product().unwrap()["proxies"][0]["token"], "is_forced": true});
+    gate.hold_replies("/shutdown/");
+
+    let _new = std::thread::scope(|scope| {
+        scope.spawn(|| dashboard.expect(&order));
+        old.wait_exit(DEADLINE);
+        proxy_with(&dashboard, options)
+    });
+
+    assert_eq!(proxy_count(&dashboard), 1);
+}

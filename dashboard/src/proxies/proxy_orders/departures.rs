@@ -83,6 +83,11 @@ pub(super) async fn remove(
     stats: &Stats,
 ) -> Result<(), DashboardError> {
     let token = &proxy.token;
+    let _membership = control.departed.membership(token).lock_owned().await;
+    // INVARIANT G-3: a new process may have been started since the report.
+    if control.answering(vec![proxy.clone()], PERIOD).await.iter().any(|(_, now)| !has_ended(now)) {
+        return Ok(());
+    }
     let returns = stats.registration.as_ref().is_some_and(|it| it.has_dashboard_argument);
     if !returns && !stats.draining {
         update(control, |departed| {
