@@ -65,7 +65,7 @@ impl Server {
         let network = self.network();
         let last =
             network.takeovers.borrow().iter().rfind(|one| one.old == Some(self.index)).cloned();
-        let Some(Takeover { new, at, .. }) = last.filter(|one| one.is_used) else { return };
+        let Some(Takeover { new, at, is_used, .. }) = last else { return };
         let successor = &network.servers[new];
         if successor
             .state
@@ -76,7 +76,8 @@ impl Server {
             .is_some()
         {
             self.state.borrow_mut().replication.replaces = Some(new);
-            self.note_takeover(Some(new), at);
+            // A successor that no proxy has used has no writes to lose, but may be promoted once more.
+            self.note_takeover(Some(new), if is_used { at } else { self.world.position() });
         }
     }
 
