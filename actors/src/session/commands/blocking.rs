@@ -111,7 +111,8 @@ impl Blocking {
             }
             let is_final = answer.is_by_client || !self.request.has_time();
             if self.is_refused(&answer.reply).await? {
-                if is_final {
+                // Otherwise no server may have looked at the keys yet.
+                if answer.is_by_client || (is_final && self.is_in_failover) {
                     return Ok(Some(self.null()));
                 }
                 continue;

@@ -150,3 +150,17 @@ fn a_pop_that_runs_after_its_client_has_closed_its_side_is_delivered() {
     server.thaw();
     assert_eq!(client.read_to_close(), b"*2\r\n$1\r\nl\r\n$3\r\njob\r\n");
 }
+
+#[test]
+fn a_refused_pop_is_no_empty_list_even_if_its_time_has_ended() {
+    let mut server = RedisServer::start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let mut client = proxy.client();
+    client.text(&["RPUSH", "queue", "job"]);
+    server.client().text(&["REPLICAOF", "127.0.0.1", &integration::ports::free_port().to_string()]);
+    server.freeze();
+    client.send(integration::raw_client::encode(&["BLPOP", "queue", "0.01"]));
+    integration::wait::let_pass(std::time::Duration::from_millis(200));
+    server.thaw();
+    assert!(client.read_reply().starts_with(b"-READONLY"));
+}
