@@ -91,6 +91,10 @@ const LONG_ROUND: Duration = Duration::from_secs(2);
 const TOO_FAST: &str = "the source changes faster than the target accepts the changes, so the slots cannot switch: move \
     fewer slots at once, or wait for less load";
 
+/// After so many rounds or holds without success, the status has this reason, too.
+const SLOW_ROUNDS_MAX: u32 = 50;
+const SLOW_HOLDS_MAX: u32 = 3;
+
 /// The pause of a copy that waits.
 const IDLE_PAUSE: Duration = Duration::from_millis(50);
 
@@ -129,6 +133,7 @@ pub struct SlotCopy {
     phase: CopyPhase,
     hold_delays: Backoff,
     has_held: bool,
+    failed_holds: u32,
     silent_holds: u32,
 }
 
@@ -163,6 +168,7 @@ impl SlotCopy {
             phase: CopyPhase::Starting,
             hold_delays: Backoff::new(HOLD_DELAY_MIN, HOLD_DELAY_MAX),
             has_held: false,
+            failed_holds: 0,
             silent_holds: 0,
             source,
         })
@@ -223,7 +229,7 @@ impl SlotCopy {
 
     /// Applies changes until few are left.
     async fn follow(&mut self) -> Result<(), TransferError> {
-        let (mut steady, mut growing, mut last) = (0, 0, Duration::MAX);
+        let (mut steady, mut growing, mut rounds, mut last) = (0, 0, 0, Duration::MAX);
         loop {
             let begun = Instant::now();
             self.advance().await?;
@@ -234,8 +240,8 @@ impl SlotCopy {
                 return Ok(());
             }
             growing = if round > LONG_ROUND && round >= last { growing + 1 } else { 0 };
-            last = round;
-            self.waits((growing > 1).then_some(TOO_FAST));
+            (rounds, last) = (rounds + 1, round);
+            self.waits((growing > 1 || rounds > SLOW_ROUNDS_MAX).then_some(TOO_FAST));
         }
     }
 
@@ -272,6 +278,7 @@ impl SlotCopy {
             };
             is_silent
         };
+        self.failed_holds += 1;
         self.silent_holds = if is_silent { self.silent_holds + 1 } else { 0 };
         self.check_replica().map(|()| false)
     }
@@ -327,6 +334,7 @@ impl SlotCopy {
 
     /// Afterwards the targets have executed everything before the goal, and nothing after it.
     async fn apply_until(&mut self, goal: Goal) -> Result<(), TransferError> {
+        let earlier_ticks = self.feed.ticks.last_sent.get();
         loop {
             if self.unapplied.is_empty() {
                 self.flush().await?;
@@ -347,6 +355,12 @@ impl SlotCopy {
                 CopyRecord::Change { database, request } => {
                     self.apply_change(database, request).await?;
                     None
+                }
+                CopyRecord::Tick(number) if number > earlier_ticks => {
+                    let source = self.source.conn.addr();
+                    return Err(failed(format!(
+                        "{source} has not replicated a marker: it may have loaded its data again"
+                    )));
                 }
                 CopyRecord::Tick(number) => {
                     self.feed.ticks.pass(number);
@@ -404,6 +418,7 @@ impl SlotCopy {
     }
 
     fn waits(&self, reason: Option<&str>) {
+        let reason = reason.or((self.failed_holds >= SLOW_HOLDS_MAX).then_some(TOO_FAST));
         self.replay
             .targets
             .iter()

@@ -66,6 +66,8 @@ pub(super) struct Ticks {
     has_arrived: Cell<bool>,
     /// The number of the last marker that has arrived, whether it is applied or not.
     pub(super) last_marker: Cell<u64>,
+    /// The number of the last tick that was sent.
+    pub(super) last_sent: Cell<u64>,
 }
 
 impl Ticks {
@@ -98,6 +100,7 @@ impl Ticks {
             if let Ok(mut conn) = conn
                 && self.sent.borrow().len() < TICKS_MAX
             {
+                self.last_sent.set(number);
                 self.sent.borrow_mut().push_back((number, Instant::now(), None));
                 if markers.publish(&mut conn, Series::Tick, number).await.is_ok() {
                     kept = Some(conn);
