@@ -314,7 +314,7 @@ impl SlotCopy {
             let info = target.check().await?;
             target.switch.complete(&info);
         }
-        self.source.check_role().await?;
+        self.source.check().await?;
         while self.replay.unconfirmed().await?.is_some() {
             if Instant::now() >= deadline {
                 return Ok(false);

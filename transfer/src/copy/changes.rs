@@ -254,7 +254,7 @@ fn effect(command: &Command, args: &Args<'_>) -> Effect {
             expiry(unit, 2).map_or(Effect::MayExpire(None), Effect::Expires)
         }
         "del" | "unlink" => Effect::Deletes,
-        "lpop" | "rpop" | "lrem" | "ltrim" | "srem" | "hdel" | "vrem" | "ardel" | "ardelrange" => {
+        "lpop" | "rpop" | "lrem" | "ltrim" | "srem" | "hdel" | "ardel" | "ardelrange" => {
             Effect::Shrinks
         }
         name if name.starts_with("zrem") || name.starts_with("zpop") => Effect::Shrinks,
@@ -265,7 +265,12 @@ fn effect(command: &Command, args: &Args<'_>) -> Effect {
         "sort" if option(args, 2, &["by", "get"]).is_some() => Effect::Unknown,
         // The payload may have fields with deadlines, and a relative deadline would be late.
         "restore" | "restore-asking" => Effect::Unknown,
-        name if name.ends_with("store") || name == "bitop" || name == "sort" => Effect::Stores,
+        name if name.ends_with("store")
+            || name.starts_with("georadius")
+            || matches!(name, "bitop" | "sort") =>
+        {
+            Effect::Stores
+        }
         name if command.is_newer() && name.starts_with('h') => Effect::MayExpireFields,
         name if command.is_newer() || name == "getex" => Effect::MayExpire(None),
         _ => Effect::Edits,

@@ -70,6 +70,12 @@ pub(super) fn time_of(reply: &Value) -> Option<u64> {
     number(0)?.checked_mul(1000)?.checked_add(number(1)? / 1000)
 }
 
+/// The statistics of VADD. Redis 8 does not replicate one that changes an existing element, so replicas and copies lack it.
+async fn vector_writes(conn: &mut ServerConn) -> Result<Option<String>, ServerError> {
+    Ok(info_field(&conn.info("commandstats").await?.to_lowercase(), "cmdstat_vadd")
+        .map(str::to_owned))
+}
+
 /// The two series of markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Series {
@@ -124,6 +130,8 @@ pub(super) struct CopySource {
     pub(super) version: ServerVersion,
     pub(super) markers: Markers,
     last_marker: u64,
+    /// Its [`vector_writes`] when the copy began.
+    vector_writes: Option<String>,
     /// Its clock at an instant.
     clock: (u64, Instant),
 }
@@ -142,7 +150,16 @@ impl CopySource {
         }
         let asked = Instant::now();
         let clock = (server_time(&mut conn).await?, asked);
-        Ok(Self { transfer: transfer.clone(), conn, version, markers, last_marker: 0, clock })
+        let vector_writes = vector_writes(&mut conn).await?;
+        Ok(Self {
+            transfer: transfer.clone(),
+            conn,
+            version,
+            markers,
+            last_marker: 0,
+            vector_writes,
+            clock,
+        })
     }
 
     /// Connects again if necessary. A server closes idle connections after its `timeout`.
@@ -172,8 +189,15 @@ impl CopySource {
         self.clock.0.saturating_add(u64::try_from(later).unwrap_or(u64::MAX))
     }
 
-    /// Fails if it has become a replica: a marker would not follow the changes of its primary.
-    pub(super) async fn check_role(&mut self) -> Result<(), TransferError> {
+    /// Fails if changes may be missing before its last marker: it has not replicated them, or has become a replica.
+    pub(super) async fn check(&mut self) -> Result<(), TransferError> {
+        if vector_writes(&mut self.conn).await? != self.vector_writes {
+            let reason = format!(
+                "clients send `VADD` to {}, which does not replicate all its effects",
+                self.conn.addr()
+            );
+            return Err(self.transfer.cannot_copy(reason));
+        }
         match info_field(&self.conn.info("replication").await?, "role") {
             Some("master") => Ok(()),
             _ => Err(failed(format!("the source {} has become a replica", self.conn.addr()))),
@@ -189,7 +213,7 @@ impl CopySource {
         let online = listed_replicas(&info).filter(|replica| replica.is_online);
         let addrs = online.filter_map(|replica| replica.addr.parse::<BackendAddr>().ok());
         let addrs = addrs.map(|addr| addr.with_tls(self.conn.addr().is_tls()));
-        for addr in addrs.filter(|addr| !is_excluded(addr)) {
+        for addr in addrs.filter(|addr| self.vector_writes.is_none() && !is_excluded(addr)) {
             let asked = async { self.transfer.connect(&addr).await?.info("default").await };
             if matches!(timeout(REPLICA_TIMEOUT, asked).await, Ok(Ok(own)) if is_current(&own, &info))
             {
