@@ -232,3 +232,91 @@ fn a_consent_to_a_copy_is_none_to_moving_keys_one_by_one() {
     });
     assert_eq!(keys(&scene.servers[1]), 0);
 }
+
+#[test]
+fn kept_keys_are_a_problem_until_an_operator_deletes_them() {
+    let mut scene = Scene::start(2);
+    scene.switch_without_cleaning();
+    scene.servers[1].restart();
+    let has_problem = |product: &Value| {
+        product["problems"].to_string().contains("group 1 keeps old keys of slots 0-1023")
+    };
+    scene.dashboard.wait_product("the keys are kept", DEADLINE, |product| {
+        product.to_string().contains("but no slots")
+    });
+    assert_eq!(scene.servers[0].client().text(&["ACL", "SETUSER", "default", "+@all"]), "+OK\r\n");
+    scene.dashboard.kill();
+    scene.dashboard = KeywayDashboard::on_port(scene.dir.path(), scene.dashboard.addr().port());
+    scene.dashboard.wait_product("the next leader has the problem", DEADLINE, has_problem);
+
+    let order = json!({"order": "delete_stray_keys", "slots": Vec::from_iter(0..1024)});
+    assert!(scene.dashboard.order(&order).unwrap_err().contains("the last copy"));
+    assert_eq!(keys(&scene.servers[0]), KEYS as u64 + 1);
+    scene.dashboard.confirm(&order).unwrap();
+    scene.dashboard.wait_product("they are deleted", DEADLINE, |product| {
+        !has_problem(product) && keys(&scene.servers[0]) == 0
+    });
+}
+
+#[test]
+fn a_clean_up_continues_with_a_promoted_replica_of_the_target() {
+    let mut scene = Scene::start(2);
+    let replica = scene.add_replica(2);
+    scene.dashboard.wait_product("it follows", DEADLINE, |product| {
+        product["groups"][1]["servers"][1]["lag"] == 0
+    });
+    scene.switch_without_cleaning();
+    scene.promote(2, replica);
+    scene.count_until(|_| true);
+    assert_eq!(scene.servers[0].client().text(&["ACL", "SETUSER", "default", "+@all"]), "+OK\r\n");
+    scene.dashboard.wait_product("the source is clean", DEADLINE, |_| keys(&scene.servers[0]) == 0);
+}
+
+#[test]
+fn slots_only_switch_when_all_replicas_for_reads_have_them() {
+    let mut scene = Scene::start(2);
+    let [_, late] = [(); 2].map(|()| scene.add_replica(2));
+    scene.dashboard.wait_product("both follow", DEADLINE, |product| {
+        (1..3).all(|at| product["groups"][1]["servers"][at]["lag"] == 0)
+    });
+    scene.dashboard.expect(&json!({"order": "set_replica_reads", "is_enabled": true}));
+    scene.servers[late].freeze();
+    scene.begin_copy();
+    scene.limit(0);
+    scene.count_until(|product| {
+        product["problems"].to_string().contains("because clients may read from it")
+    });
+    scene.servers[late].thaw();
+    scene.finish(&[0, 1024]);
+}
+
+#[test]
+fn an_application_that_bypasses_the_proxies_needs_a_confirmation() {
+    let scene = Scene::start(2);
+    let mut application = scene.servers[0].client();
+    application.text(&["GET", "key:0"]);
+    let clients = &scene.dashboard.expect(&json!({"order": "suggest_placement"}))["other_clients"];
+    assert_eq!((&clients[0]["command"], &clients[1]), (&json!("GET"), &Value::Null));
+    let order = json!({"order": "rebalance", "is_confirmed": true});
+    assert!(scene.dashboard.order(&order).unwrap_err().contains("sends GET directly"));
+    scene.dashboard.confirm(&order).unwrap();
+}
+
+#[test]
+fn the_status_of_slots_has_the_fields_of_the_proxy_and_of_the_product() {
+    let scene = Scene::start(2);
+    let output = integration::moves::run_slots(
+        &[scene.proxy.admin_addr().to_string()],
+        &["status", "--json"],
+    );
+    let status: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for report in [
+        scene.proxy.admin().get("/api/proxy/slots/moves/{x}").json(),
+        scene.dashboard.product().unwrap(),
+    ] {
+        assert_eq!(
+            report.as_object().unwrap().keys().find(|field| status.get(field).is_none()),
+            None
+        );
+    }
+}

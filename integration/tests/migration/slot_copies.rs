@@ -385,7 +385,8 @@ fn changes_with_keys_on_both_sides_are_copied_again() {
         &mut direct,
         ["SADD stays a b", "SADD {m}set c", "RPUSH list 1 2 3", "SET {m}leaves 1", "SET arrives 7"],
     );
-    let id = scene.order(&target, &slot, json!({"keys_per_second": 10}));
+    let id =
+        scene.order(&target, &slot, json!({"keys_per_second": 10, "allow_other_clients": true}));
     scene.work_until(id, has_copied, || ());
     scene.control(id, "pause");
     run(

@@ -103,7 +103,8 @@ fn the_source_is_only_cleaned_if_a_restarted_target_has_the_keys() {
     for is_saved in [false, true] {
         let mut paused = Paused::start_with(KeywayProxy::options());
         run(&mut paused.source.client(), ["ACL SETUSER default -unlink -del"]);
-        paused.resume_until_error("NOPERM");
+        paused.scene.control(paused.id, "resume");
+        paused.scene.wait_error(paused.id, "NOPERM", || ());
         if is_saved {
             run(&mut paused.target.client(), ["SAVE"]);
         }
@@ -111,7 +112,11 @@ fn the_source_is_only_cleaned_if_a_restarted_target_has_the_keys() {
         paused.scene.wait_error(paused.id, "cannot be reached", || ());
         run(&mut paused.source.client(), ["ACL SETUSER default +@all"]);
         paused.target.restart();
-        let report = wait_state(&mut paused.scene.admin(), paused.id, "done");
+        let report = wait_state(
+            &mut paused.scene.admin(),
+            paused.id,
+            if is_saved { "done" } else { "incomplete" },
+        );
         assert_eq!(keys(&paused.source), if is_saved { 0 } else { KEYS as u64 + 1 });
         assert_eq!(report["warning"].to_string().contains("the last copy"), !is_saved, "{report}");
     }
