@@ -20,6 +20,10 @@ test *args:
 it *args:
     ./test integration -- --ignore-default-filter -E 'package(keyway-integration)' {{args}}
 
+# Run one seed of the system test.
+system seed:
+    KEYWAY_SYSTEM_SEED={{seed}} ./test system -- --no-capture
+
 # Let each framework work while the product grows from one server to three.
 frameworks:
     ./test slow -- frameworks::

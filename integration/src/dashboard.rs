@@ -107,7 +107,12 @@ impl KeywayDashboard {
         Self::launch(command, &[])
     }
 
-    fn launch(mut command: Command, arguments: &[&str]) -> Self {
+    /// Starts a dashboard with a [`command`] and further arguments.
+    ///
+    /// # Panics
+    /// When it does not start.
+    #[must_use]
+    pub fn launch(mut command: Command, arguments: &[&str]) -> Self {
         command.args(["dashboard", "--log-format", "json"]);
         if command.get_envs().all(|(name, _)| name != METHOD_VARIABLE) {
             command.envs(crate::method::chosen().map(|method| (METHOD_VARIABLE, method)));
@@ -133,9 +138,21 @@ impl KeywayDashboard {
 
     /// For a test that takes the coordinator or the session from a leader, which logs an error if it is writing then.
     #[must_use]
-    pub fn may_resign(mut self) -> Self {
-        self.expected.errors.push("this dashboard resigns as the leader".to_owned());
+    pub fn may_resign(self) -> Self {
+        self.expect_error("this dashboard resigns as the leader")
+    }
+
+    /// Names an error that the test causes on purpose.
+    #[must_use]
+    pub fn expect_error(mut self, text: &str) -> Self {
+        self.expected.errors.push(text.to_owned());
         self
+    }
+
+    /// Its process id.
+    #[must_use]
+    pub fn process_id(&self) -> u32 {
+        self.process.id()
     }
 
     /// The address of its HTTP server.

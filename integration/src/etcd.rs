@@ -41,6 +41,8 @@ pub struct EtcdNode {
 #[derive(Debug)]
 pub struct Etcd {
     ports: [u16; 2],
+    /// The ports on which all members talk to each other.
+    peers: Vec<u16>,
     dir: TempDir,
     process: Process,
     /// The password of the user `root`, if it exists.
@@ -64,12 +66,29 @@ impl Etcd {
     /// As [`Self::start`].
     #[must_use]
     pub fn start_with(tls: Option<&(u16, PemFiles)>) -> Self {
-        let ports = [free_port(), free_port()];
-        let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
-        let process = launch(dir.path(), ports, tls);
-        let mut server = Self { ports, process, dir, password: None, tls: tls.cloned() };
+        let peer = free_port();
+        let mut server = Self::member(peer, &[peer], tls);
         server.wait_ready();
         server
+    }
+
+    /// Starts three members of one cluster.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn cluster() -> [Self; 3] {
+        let peers = [(); 3].map(|()| free_port());
+        let mut members = peers.map(|peer| Self::member(peer, &peers, None));
+        members.iter_mut().for_each(Self::wait_ready);
+        members
+    }
+
+    fn member(peer: u16, peers: &[u16], tls: Option<&(u16, PemFiles)>) -> Self {
+        let ports = [free_port(), peer];
+        let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
+        let process = launch(dir.path(), ports, peers, tls);
+        Self { ports, peers: peers.to_vec(), process, dir, password: None, tls: tls.cloned() }
     }
 
     /// Returns the address for clients.
@@ -149,7 +168,7 @@ impl Etcd {
     /// When it does not start.
     pub fn restart(&mut self) {
         self.process.kill();
-        self.process = launch(self.dir.path(), self.ports, self.tls.as_ref());
+        self.process = launch(self.dir.path(), self.ports, &self.peers, self.tls.as_ref());
         self.wait_ready();
     }
 
@@ -204,10 +223,18 @@ fn post(addr: SocketAddr, path: &str, headers: &[&str], body: &Value) -> Value {
 }
 
 /// Starts the server process in a directory.
-fn launch(dir: &Path, [client, peer]: [u16; 2], tls: Option<&(u16, PemFiles)>) -> Process {
+fn launch(
+    dir: &Path,
+    [client, peer]: [u16; 2],
+    peers: &[u16],
+    tls: Option<&(u16, PemFiles)>,
+) -> Process {
     let log = File::create(dir.join("server.log"));
     let log = log.unwrap_or_else(|error| panic!("make a log: {error}"));
     let log_too = log.try_clone().unwrap_or_else(|error| panic!("share a log: {error}"));
+    let name = peer.to_string();
+    let members =
+        Vec::from_iter(peers.iter().map(|port| format!("{port}=http://127.0.0.1:{port}")));
     let (mut client, peer) =
         (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
     let mut command = Command::new("etcd");
@@ -221,7 +248,7 @@ fn launch(dir: &Path, [client, peer]: [u16; 2], tls: Option<&(u16, PemFiles)>) -
         .arg(dir.join("data"))
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-        .args(["--initial-cluster", &format!("default={peer}")])
+        .args(["--name", &name, "--initial-cluster", &members.join(",")])
         // The minimum duration of a lease is 1.5 times the election timeout.
         .args(["--heartbeat-interval", "50", "--election-timeout", "500"])
         .stdout(log)

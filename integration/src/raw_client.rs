@@ -237,9 +237,15 @@ impl RawClient {
     /// # Panics
     /// When the connection is closed.
     pub fn close_write(&mut self) {
-        self.stream
-            .shutdown(Shutdown::Write)
-            .unwrap_or_else(|error| panic!("close the sending half: {error}"));
+        self.try_close_write().unwrap_or_else(|error| panic!("close the sending half: {error}"));
+    }
+
+    /// The same, or returns the error.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn try_close_write(&mut self) -> io::Result<()> {
+        self.stream.shutdown(Shutdown::Write)
     }
 
     fn read_some(&mut self, deadline: &Deadline) -> io::Result<usize> {

@@ -245,6 +245,12 @@ impl RedisServer {
         self.options = self.options.clone().option(name, value);
     }
 
+    /// The directory of its data.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
     /// Deletes the snapshot, if there is one. A replica stores one when it synchronizes.
     ///
     /// # Panics

@@ -71,6 +71,7 @@ pub struct Workload {
     pub endpoints: Vec<ProxyEndpoint>,
     keys: Keys,
     databases: u16,
+    requests_fast: u64,
     seed: u64,
     clock: Deadline,
     connections: AtomicU32,
@@ -108,6 +109,7 @@ impl Workload {
             endpoints,
             keys: Keys::new(tags),
             databases: DATABASES,
+            requests_fast: REQUESTS_FAST,
             seed,
             clock: Deadline::after(Duration::from_secs(3600)),
             connections: AtomicU32::new(0),
@@ -122,6 +124,20 @@ impl Workload {
     #[must_use]
     pub fn in_one_database(mut self) -> Self {
         self.databases = 1;
+        self
+    }
+
+    /// The same with pauses from the start, for a test that has other clients, too.
+    #[must_use]
+    pub fn paced(mut self) -> Self {
+        self.requests_fast = 0;
+        self
+    }
+
+    /// The same with or without scripts.
+    #[must_use]
+    pub fn with_scripts(mut self, has_scripts: bool) -> Self {
+        self.keys.has_scripts = has_scripts;
         self
     }
 
@@ -234,8 +250,10 @@ impl Workload {
         let client = wait_until(&what, DEADLINE, || {
             let try_connect = || {
                 let mut client = RawClient::try_connect(endpoint.addr())?.with_deadline(DEADLINE);
-                client.try_command(&["SELECT", &database.to_string()])?;
-                Ok::<_, std::io::Error>(client)
+                match client.try_command(&["SELECT", &database.to_string()])? {
+                    reply if reply == b"+OK\r\n" => Ok(client),
+                    reply => Err(std::io::Error::other(reply.escape_ascii().to_string())),
+                }
             };
             try_connect().map_err(|error| error.to_string())
         });
@@ -260,7 +278,7 @@ impl Workload {
         if report.errors.len() > errors || report.errors.values().sum::<u64>() > before {
             self.pause(REFUSED_PAUSE);
         }
-        if self.requests() > REQUESTS_FAST {
+        if self.requests() > self.requests_fast {
             self.pause(LATER_PAUSE);
         }
         connection

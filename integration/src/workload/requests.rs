@@ -48,13 +48,18 @@ pub struct Request {
 #[derive(Debug)]
 pub struct Keys {
     tags: Vec<String>,
+    pub(super) has_scripts: bool,
     /// The last written value, because all values are unique.
     values: AtomicU64,
 }
 
 impl Keys {
     pub(super) fn new(tags: &[&str]) -> Self {
-        Self { tags: tags.iter().map(|tag| (*tag).to_owned()).collect(), values: AtomicU64::new(0) }
+        Self {
+            tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
+            has_scripts: true,
+            values: AtomicU64::new(0),
+        }
     }
 
     /// Creates a random request.
@@ -83,7 +88,7 @@ impl Keys {
             10 => one(&[b"GETSET", &register.name, text], &register, Operation::Swap(number)),
             11 => one(&[b"INCR", &register.name], &register, Operation::Count),
             12 => one(&[b"DEL", &register.name], &register, Operation::Delete),
-            13 => self.script(&tag, database, random),
+            13 if self.has_scripts => self.script(&tag, database, random),
             _ => self.many(database, random),
         }
     }

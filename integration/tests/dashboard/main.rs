@@ -2,7 +2,6 @@
 
 mod access;
 mod balance;
-mod chaos;
 mod codis_api;
 mod codis_product;
 mod command_line;

@@ -1,0 +1,214 @@
+//! Clients whose results are judged by their properties.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use integration::history::{History, Operation};
+use integration::raw_client::encode;
+use integration::value::Value;
+use integration::wait::{let_pass, poll};
+use integration::workload::{ProxyEndpoint, Workload};
+use integration::{DEADLINE, Deadline, wait_until};
+
+use super::{Client, Failure, failure_of, texts, words};
+use crate::round::{OLD_DATABASE, may_lose_old_keys, old_keys};
+
+/// Several clients of all proxies use the same keys. Their history must be possible on one server.
+pub(super) fn share_keys(client: &mut Client<'_>) {
+    let rows = &client.round.rows;
+    let tags = [(); 4].map(|()| client.random.below(1 << 40).to_string());
+    let endpoints = client.entrances.iter().map(|it| ProxyEndpoint::new(it.plain)).collect();
+    let workload =
+        Workload::new(endpoints, &tags.each_ref().map(String::as_str), client.round.seed);
+    let workload = workload.paced().with_scripts(rows.has("compression=off"));
+    let (report, ()) = workload.run_while(4, || while client.continues() {});
+    report.errors.iter().for_each(|(text, count)| client.note_error(text, *count));
+    // Replicas answer with old values, until they have caught up.
+    let has_old_values = rows.has("reads=replicas");
+    let checked = poll(if has_old_values { DEADLINE / 10 } else { Duration::ZERO }, || {
+        let (last, mut wrong) = (workload.read_all(), Vec::new());
+        for (key, events) in report.history.keys() {
+            let mut history = History::default();
+            let events = events.iter().filter(|it| {
+                !has_old_values || !matches!(it.operation, Operation::Get | Operation::List)
+            });
+            let last =
+                last.keys().filter(|(other, _)| *other == key).flat_map(|(_, events)| events);
+            events.chain(last).for_each(|event| history.record(key, event.clone()));
+            wrong.extend(history.check().err().map(|text| (key, text)));
+        }
+        if wrong.is_empty() { Ok(()) } else { Err(wrong) }
+    });
+    for (key, text) in checked.err().unwrap_or_default() {
+        client.note_difference(&key.name.escape_ascii().to_string(), &text);
+    }
+}
+
+/// Each job of a queue arrives once and in order. Only a lost connection or a dead server takes one with it.
+pub(super) fn use_queue(client: &mut Client<'_>, is_half_closing: bool) {
+    let queue = client.new_prefix();
+    let (mut pushed, mut received, mut losses_max) = (BTreeSet::new(), Vec::new(), 0);
+    let pop = format!("BLPOP {queue} 0.05");
+    let mut job = 0_u32;
+    while client.continues() {
+        job += 1;
+        if job % 40 < 19 {
+            pushed.extend(client.send_lines(&format!("RPUSH {queue} {job}")).map(|_| job));
+            continue;
+        }
+        match if is_half_closing { send_and_close(client, &pop) } else { client.send_lines(&pop) } {
+            Ok(reply) => received.extend(reply.get(1).cloned()),
+            Err(Failure::Disconnected) => losses_max += 1,
+            Err(Failure::Unknown) if client.round.rows.has("primary:kill|primary:wipe") => {
+                losses_max += 1;
+            }
+            Err(_) => {}
+        }
+    }
+    received.extend(texts(&client.read(&[words(&format!("LRANGE {queue} 0 -1"))])[0]));
+    // A push with an unknown outcome may have been executed at any time.
+    let received = Vec::from_iter(
+        received.iter().map(|job| job.parse().unwrap()).filter(|job| pushed.contains(job)),
+    );
+    if let Some(pair) = received.windows(2).find(|pair| pair[0] >= pair[1]) {
+        client.note_difference(&queue, &format!("jobs have arrived in the order {pair:?}"));
+    } else if received.len() + losses_max < pushed.len() {
+        client.note_difference(
+            &queue,
+            &format!("jobs are lost: {:?}", &pushed - &BTreeSet::from_iter(received)),
+        );
+    }
+}
+
+/// Closes the sending side after a request, like a pipe into netcat. A blocking command may be withdrawn without a reply.
+fn send_and_close(client: &mut Client<'_>, line: &str) -> Result<Vec<String>, Failure> {
+    let mut conn = client.connect(false).map_err(|_| Failure::NotExecuted)?;
+    conn.try_send(encode(&words(line))).map_err(|_| Failure::NotExecuted)?;
+    let_pass(Duration::from_micros(client.random.below(1000)));
+    match conn
+        .try_close_write()
+        .and_then(|()| conn.try_read_reply())
+        .map(|reply| Value::read(&reply))
+    {
+        Ok(reply) => failure_of(&reply).map_or(Ok(texts(&reply)), |(failure, _)| Err(failure)),
+        Err(_) if client.round.has_fault() => Err(Failure::Disconnected),
+        Err(_) => Err(Failure::NotExecuted),
+    }
+}
+
+/// A counter lives as long as its short deadline is extended, and no longer.
+pub(super) fn extend_deadline(client: &mut Client<'_>) {
+    const LIFE_MS: u128 = 300;
+    const ROUNDING_MS: u128 = 5;
+    let (mut key, clock, mut last) = (client.new_prefix(), Deadline::after(Duration::MAX), None);
+    while client.continues() {
+        let_pass(Duration::from_millis(if client.random.below(50) == 0 { 400 } else { 20 }));
+        let sent = clock.elapsed().as_millis();
+        let Ok(reply) =
+            client.send_lines(&format!("MULTI;INCR {key};PEXPIRE {key} {LIFE_MS};EXEC"))
+        else {
+            (key, last) = (client.new_prefix(), None);
+            continue;
+        };
+        let (count, answered) = (reply[0].parse::<u64>().unwrap(), clock.elapsed().as_millis());
+        if let Some((old, old_sent, old_answered)) = last.replace((count, sent, answered)) {
+            let has_lived = count == old + 1 && sent <= old_answered + LIFE_MS + ROUNDING_MS;
+            let has_expired = count == 1 && answered + ROUNDING_MS >= old_sent + LIFE_MS;
+            if !has_lived && !has_expired {
+                client.note_difference(
+                    &key,
+                    &format!("{count} follows {old} after {} ms", sent - old_sent),
+                );
+            }
+        }
+    }
+}
+
+/// Replaces one library and deletes another one, once. Every server has to run the current code from then on.
+pub(super) fn change_functions(client: &mut Client<'_>) {
+    let load = |name: &str, version: u64| {
+        let code = format!(
+            "#!lua name={name}\nredis.register_function('{name}', function() return {version} end)"
+        );
+        [words("FUNCTION LOAD REPLACE"), vec![code.into()]].concat()
+    };
+    let version = client.random.below(1 << 30);
+    client.send(&[load("kept", version), load("deleted", version)]).unwrap();
+    let mut expected = [version.to_string(), version.to_string()];
+    let mut change_at = Some(Duration::from_millis(500 + client.random.below(2000)));
+    let mut last_calls = 0..20;
+    while client.continues() || last_calls.next().is_some() {
+        if change_at.is_some_and(|time| client.clock.unwrap().elapsed() >= time) {
+            // After a failure, only some servers may have the library. So each attempt loads it first.
+            let change = [
+                load("kept", version + 1),
+                load("deleted", version),
+                words("FUNCTION DELETE deleted"),
+            ];
+            if client.send(&change).is_err() {
+                continue;
+            }
+            (change_at, expected) = (None, [(version + 1).to_string(), "-ERR".to_owned()]);
+        }
+        let key = client.new_prefix();
+        for (name, expected) in ["kept", "deleted"].iter().zip(&expected) {
+            if let Ok(reply) = client.send_lines(&format!("FCALL {name} 1 {key}"))
+                && reply[0] != *expected
+            {
+                client.note_difference(
+                    &key,
+                    &format!("the function `{name}` returns {reply:?} instead of {expected}"),
+                );
+            }
+        }
+    }
+}
+
+/// Writes a whole pipeline before it reads, as many libraries do.
+pub(super) fn send_pipelines(client: &mut Client<'_>, length: usize) {
+    let value = "v".repeat(1000);
+    let send = |client: &mut Client<'_>| {
+        let key = client.new_prefix();
+        let pair =
+            [words(&format!("GETSET {key}value {value}")), words(&format!("INCR {key}count"))];
+        let replies = client.send(&Vec::from_iter(pair.iter().cycle().take(length).cloned()))?;
+        let expected = (1..).flat_map(|count| {
+            [Value::Bulk((count > 1).then(|| value.clone().into())), Value::Number(count)]
+        });
+        if let Some(at) =
+            replies.iter().zip(expected).position(|(reply, expected)| *reply != expected)
+        {
+            client.note_difference(
+                &key,
+                &format!("reply {at} of a pipeline is {:?}", texts(&replies[at])),
+            );
+        }
+        Ok::<_, Failure>(())
+    };
+    assert_eq!(send(client), Ok(()), "Y-1: a pipeline of {length} requests before the first event");
+    while client.continues() {
+        // The round judges its errors.
+        let _ = send(client);
+        let_pass(Duration::from_millis(length as u64 / 2).min(Duration::from_secs(5)));
+    }
+}
+
+/// A replica of a proxy gets each old key once.
+pub(super) fn follow_proxy(client: &mut Client<'_>) {
+    let (rows, proxy) = (&client.round.rows, client.entrances[0].plain);
+    let options = crate::site::version(rows, 0).option("replica-priority", "0");
+    let replica = options.option("replicaof", &format!("127.0.0.1 {}", proxy.port())).start();
+    while client.continues() {}
+    if !may_lose_old_keys(rows) {
+        let expected = format!("keys={},", old_keys(rows).len());
+        wait_until("Y-1: a replica of a proxy has the old keys", DEADLINE, || {
+            let (link, keys) = (
+                replica.info("replication", "master_link_status"),
+                replica.info("keyspace", &format!("db{OLD_DATABASE}")),
+            );
+            let is_complete = link.as_deref() == Some("up")
+                && keys.as_ref().is_some_and(|it| it.starts_with(&expected));
+            if is_complete { Ok(()) } else { Err((link, keys)) }
+        });
+    }
+}

@@ -1,0 +1,279 @@
+//! Planned operations and faults. The name of a fault has a colon.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use integration::ports::free_port;
+use integration::random::Random;
+use integration::raw_client::encode;
+use integration::value::Value;
+use integration::{DEADLINE, Deadline, KeywayDashboard, RawClient, wait_until};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
+use crate::clients::ask;
+use crate::operator::QUARTER;
+use crate::plan::Round;
+use crate::round::OLD_DATABASE;
+use crate::site::{Coordinator, Site, Victim};
+
+/// The name of each event, its weight, and what begins it.
+pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
+    ("move", 30, |it| it.move_slots()),
+    ("promotion", 6, |it| it.promote()),
+    ("hot-restart", 4, |it| it.replace_proxy()),
+    ("primary:kill", 6, |it| it.kill(it.primary(), false)),
+    ("primary:wipe", 8, |it| it.kill(it.primary(), true)),
+    ("primary:freeze", 5, |it| it.freeze(it.primary())),
+    ("replica:kill", 1, |it| it.kill(Victim::Server(it.replica), false)),
+    ("replica:wipe", 1, |it| it.kill(Victim::Server(it.replica), true)),
+    ("replica:freeze", 1, |it| it.freeze(Victim::Server(it.replica))),
+    ("proxy:kill", 2, |it| it.kill(Victim::Proxy(it.proxy), false)),
+    ("proxy:wipe", 1, |it| it.kill(Victim::Proxy(it.proxy), true)),
+    ("proxy:freeze", 2, |it| it.freeze(Victim::Proxy(it.proxy))),
+    ("proxy:disk", 3, |it| it.fill_disk(it.site.proxies[it.proxy].process_id())),
+    ("dashboard:kill", 4, |it| it.kill(Victim::Dashboard(it.leader), false)),
+    ("dashboard:wipe", 1, |it| it.kill(Victim::Dashboard(it.leader), true)),
+    ("dashboard:freeze", 2, |it| it.freeze(Victim::Dashboard(it.leader))),
+    ("dashboard:disk", 3, |it| it.fill_disk(it.site.dashboards[it.leader].process_id())),
+    ("member:kill", 4, |it| it.kill(Victim::Member(it.member), false)),
+    ("member:freeze", 3, |it| it.freeze(Victim::Member(it.member))),
+    ("refusal:misconf", 1, |it| it.fail_to_save()),
+    ("refusal:oom", 1, |it| {
+        it.refuse(
+            "CONFIG SET maxmemory-policy noeviction maxmemory 1",
+            "CONFIG SET maxmemory 128mb",
+        );
+    }),
+    ("refusal:noreplicas", 1, |it| {
+        it.refuse("CONFIG SET min-replicas-to-write 9", "CONFIG SET min-replicas-to-write 0");
+    }),
+    ("refusal:pause", 1, |it| it.refuse("CLIENT PAUSE 100000 WRITE", "CLIENT UNPAUSE")),
+    ("refusal:busy", 1, |it| {
+        it.refuse("CONFIG SET lua-time-limit 100;EVAL while(1)do_end 0", "SCRIPT KILL");
+    }),
+    ("refusal:loading", 1, |it| {
+        let slowly = "CONFIG SET key-load-delay 5000 loading-process-events-interval-bytes 1024";
+        it.refuse(&format!("{slowly};DEBUG RELOAD"), "CONFIG SET key-load-delay 0");
+    }),
+    ("refusal:readonly", 1, |it| it.demote("yes")),
+    ("refusal:masterdown", 1, |it| it.demote("no")),
+];
+
+type Begin = fn(&mut Scene<'_>);
+type Repair = Box<dyn FnOnce(&mut Site)>;
+
+/// Calls a method that the fixtures of all processes have.
+macro_rules! on_process {
+    ($site:expr, $victim:expr, $method:ident) => {
+        match ($victim, &mut $site.coordinator) {
+            (Victim::Server(at), _) => $site.servers[at].$method(),
+            (Victim::Proxy(at), _) => $site.proxies[at].$method(),
+            (Victim::Dashboard(at), _) => $site.dashboards[at].$method(),
+            (Victim::Member(at), Coordinator::Etcd(all)) => all[at].$method(),
+            (Victim::Member(at), Coordinator::ZooKeeper(all)) => all.members()[at].$method(),
+            (Victim::Member(_), Coordinator::None) => panic!("the site has no coordinator"),
+        }
+    };
+}
+
+/// A site, and what the events of a round hit.
+pub(crate) struct Scene<'a> {
+    pub(crate) site: &'a mut Site,
+    pub(crate) round: &'a Round,
+    /// The group of each slot before the round.
+    pub(crate) owners: Vec<usize>,
+    /// The slots of the move, and their new group.
+    pub(crate) moved: (Range<usize>, usize),
+    /// The group of the primary and the replica.
+    pub(crate) group: usize,
+    primaries: Vec<usize>,
+    replica: usize,
+    proxy: usize,
+    leader: usize,
+    member: usize,
+    repairs: Vec<Repair>,
+}
+
+impl<'a> Scene<'a> {
+    pub(crate) fn new(site: &'a mut Site, round: &'a Round) -> Self {
+        let mut random = Random::new(round.seed);
+        let mut below = |end: usize| usize::try_from(random.below(end.max(1) as u64)).unwrap();
+        let (owners, primaries, size) = (site.owners(), site.primaries(), site.group_size());
+        let first = below(3);
+        let slots = first * QUARTER..(first + 2 + below(3 - first)) * QUARTER;
+        let source = owners[slots.start];
+        let target = (source + 1 + below(primaries.len() - 1)) % primaries.len();
+        let group = if round.rows.has("move hits=target") { target } else { source };
+        Self {
+            replica: group * size + (primaries[group] + 1 + below(size - 1)) % size,
+            proxy: below(site.proxies.len()),
+            leader: site.dashboards.iter().position(KeywayDashboard::is_leader).unwrap_or(0),
+            member: below(3),
+            moved: (slots, target),
+            repairs: Vec::new(),
+            site,
+            round,
+            owners,
+            group,
+            primaries,
+        }
+    }
+
+    pub(crate) fn begin(&mut self, event: &str) {
+        EVENTS.iter().find(|row| row.0 == event).unwrap().2(self);
+        self.site.note(&format!("{event} has begun; down: {:?}", self.site.down));
+    }
+
+    /// Ends all faults.
+    pub(crate) fn repair(&mut self) {
+        while let Some(repair) = self.repairs.pop() {
+            repair(self.site);
+        }
+        self.site.down.clear();
+        self.site.note("no fault is left");
+    }
+
+    fn primary(&self) -> Victim {
+        Victim::Server(self.primaries[self.group])
+    }
+
+    /// Runs a command. False if a fault explains its refusal.
+    fn order(&self, line: &str) -> bool {
+        let result = self.site.admin(line);
+        let is_clean = result.as_ref().is_ok_and(|text| !text.contains("its writes are lost"));
+        assert!(is_clean || !self.repairs.is_empty(), "Y-3: `{line}`: {result:?}");
+        result.is_ok()
+    }
+
+    /// Returns at the moment of the move at which the next event begins.
+    fn move_slots(&mut self) {
+        let (Range { start, end }, target) = self.moved;
+        let watched = if self.round.rows.has("at=copy") { target } else { self.owners[start] };
+        let watch = self.round.rows.has("events=2 at=copy|at=clean-up").then(|| {
+            let mut client = self.site.servers[self.primaries[watched]].client();
+            ask(&mut client, &format!("SELECT {OLD_DATABASE}"));
+            (ask(&mut client, "DBSIZE"), client)
+        });
+        let to = self.site.servers[self.primaries[target]].addr();
+        if self.order(&format!("slots move --slots {start}-{} --to {to} --yes", end - 1))
+            && let Some((before, mut client)) = watch
+        {
+            let end = Deadline::after(DEADLINE);
+            while ask(&mut client, "DBSIZE") == before {
+                assert!(end.remaining().is_some(), "Y-3: the move makes no progress");
+                integration::wait::let_pass(Duration::from_millis(1));
+            }
+        }
+    }
+
+    fn promote(&mut self) {
+        if self.order(&format!("promote {}", self.site.servers[self.replica].addr())) {
+            std::mem::swap(&mut self.primaries[self.group], &mut self.replica);
+        }
+    }
+
+    fn replace_proxy(&mut self) {
+        let new = self.site.proxy(self.proxy).argument("--replace").start();
+        let status = std::mem::replace(&mut self.site.proxies[self.proxy], new).wait_exit(DEADLINE);
+        assert!(status.success(), "Y-3: the old process has ended with {status}");
+    }
+
+    fn freeze(&mut self, victim: Victim) {
+        on_process!(self.site, victim, freeze);
+        self.site.down.insert(victim);
+        self.repairs.push(Box::new(move |site| on_process!(site, victim, thaw)));
+    }
+
+    fn kill(&mut self, victim: Victim, loses_files: bool) {
+        on_process!(self.site, victim, kill);
+        self.site.down.insert(victim);
+        self.repairs.push(Box::new(move |site| {
+            if loses_files {
+                let dir = if let Victim::Server(at) = victim {
+                    site.servers[at].dir().to_owned()
+                } else {
+                    site.dir_of(victim)
+                };
+                std::fs::remove_dir_all(&dir).and_then(|()| std::fs::create_dir(&dir)).unwrap();
+            }
+            match (victim, &mut site.coordinator) {
+                (Victim::Server(at), _) => site.servers[at].restart(),
+                (Victim::Proxy(at), _) => site.proxies[at] = site.proxy(at).start(),
+                (Victim::Dashboard(at), _) => {
+                    site.dashboards[at] = site.dashboard(at, site.dashboards[at].addr().port());
+                }
+                (Victim::Member(at), Coordinator::Etcd(all)) => all[at].restart(),
+                (Victim::Member(at), Coordinator::ZooKeeper(all)) => all.restart(at),
+                (Victim::Member(_), Coordinator::None) => {}
+            }
+        }));
+    }
+
+    /// Lets every write to a file fail. Unlike a small file system, this needs no privileges.
+    fn fill_disk(&mut self, process: u32) {
+        let pid = Pid::from_raw(process.try_into().unwrap());
+        let before =
+            prlimit(pid, Resource::Fsize, Rlimit { current: Some(0), maximum: None }).unwrap();
+        self.repairs.push(Box::new(move |_| _ = prlimit(pid, Resource::Fsize, before).unwrap()));
+    }
+
+    /// Sends requests to the primary, and others for the repair. `_` is a space within a word.
+    fn refuse(&mut self, requests: &str, repair: &'static str) {
+        let at = self.primaries[self.group];
+        let mut client = self.site.servers[at].client();
+        ask(&mut client, "CLIENT SETNAME keyway-test");
+        let requests = Vec::from_iter(requests.split(';').map(|line| {
+            encode(&Vec::from_iter(line.split(' ').map(|word| word.replace('_', " "))))
+        }));
+        // The last one may block.
+        client.send(requests.concat());
+        self.repairs.push(Box::new(move |site| {
+            for line in repair.split(';') {
+                let words = Vec::from_iter(line.split(' '));
+                wait_until(line, DEADLINE, || {
+                    match site.servers[at].client().try_command(&words) {
+                        Ok(reply) if reply[0] != b'-' => Ok(()),
+                        other => Err(other.map(|reply| Value::read(&reply))),
+                    }
+                });
+            }
+            check_accepted(&mut client, requests.len());
+        }));
+    }
+
+    /// Makes the primary the replica of a server that does not exist. A dashboard has to repair that.
+    fn demote(&mut self, serves_reads: &str) {
+        let repair = match self.site.dashboards.is_empty() {
+            true => "CONFIG SET replica-serve-stale-data yes;REPLICAOF NO ONE",
+            false => "CONFIG SET replica-serve-stale-data yes",
+        };
+        self.refuse(
+            &format!(
+                "CONFIG SET replica-serve-stale-data {serves_reads};REPLICAOF 127.0.0.1 {}",
+                free_port()
+            ),
+            repair,
+        );
+    }
+
+    /// A directory takes the place of the snapshot.
+    fn fail_to_save(&mut self) {
+        let server = &self.site.servers[self.primaries[self.group]];
+        let path = server.dir().join("dump.rdb");
+        server.delete_snapshot();
+        std::fs::create_dir(&path).unwrap();
+        self.refuse("CONFIG SET save 9999_1;BGSAVE SCHEDULE", "CONFIG SET save ");
+        self.repairs.push(Box::new(move |_| std::fs::remove_dir(path).unwrap()));
+    }
+}
+
+/// Fails if a server has not understood the requests for a fault. A change of its role closes the connection.
+fn check_accepted(client: &mut RawClient, requests: usize) {
+    for reply in (0..requests).map_while(|_| client.try_read_reply().ok()) {
+        let text = String::from_utf8_lossy(&reply);
+        assert!(
+            !text.starts_with('-') || text.contains("killed") || text.contains("in progress"),
+            "{text}"
+        );
+    }
+}

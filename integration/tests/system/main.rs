@@ -1,0 +1,143 @@
+//! The system test: the built program with real servers and coordinators, in combinations that nobody chose.
+//!
+//! ```text
+//! seed ─► site ─► for each round: clients + events ─► end the faults ─► follow the remedies ─► judge
+//! ```
+//!
+//! | file          | content                                                     | a feature adds       |
+//! |---------------|-------------------------------------------------------------|----------------------|
+//! | `plan.rs`     | what a seed draws                                           | an option of sites   |
+//! | `site.rs`     | the processes                                               | its settings         |
+//! | `clients.rs`  | the clients, which judge their own replies                  | a client             |
+//! | `commands.rs` | the generators of write commands                            | a command            |
+//! | `events.rs`   | planned operations and faults                               | an event             |
+//! | `operator.rs` | `status`, and its remedies                                  |                      |
+//! | `round.rs`    | one round, and the rules that it has to meet                |                      |
+//! | `forms.rs`    | a copy replays each of these commands, between all versions |                      |
+//!
+//! docs/internals/testing.md has the rules and the variables.
+
+#![cfg(test)]
+
+mod clients;
+mod commands;
+mod events;
+mod forms;
+mod operator;
+mod plan;
+mod round;
+mod site;
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use integration::Deadline;
+use integration::log::note_fault;
+use integration::random::chaos_seed;
+
+use plan::Plan;
+use site::Site;
+
+/// The seeds among which a long run chooses. They contain all pairs that can be drawn.
+const CANDIDATES: u64 = 3000;
+
+/// The sites that run at the same time. They mostly wait for time limits.
+const SITES_AT_ONCE: usize = 3;
+
+fn run(plan: &Plan) {
+    eprintln!("{plan}");
+    note_fault();
+    let mut site = Site::start(plan);
+    for (number, round) in plan.rounds.iter().enumerate() {
+        if round::run(&mut site, round, number).is_break() {
+            break;
+        }
+    }
+}
+
+/// Runs the first round of the first seed that has these rows. So a test keeps its subject when the tables grow.
+fn run_first_with(rows: &str) {
+    let shortened = |mut plan: Plan| {
+        plan.rounds.truncate(1);
+        plan
+    };
+    let mut plans = (0..100_000).map(Plan::draw).map(shortened);
+    run(&plans.find(|plan| plan.has(rows)).expect("these rows can be drawn together"));
+}
+
+#[test]
+fn proxies_move_their_own_slots() {
+    run_first_with("store=own servers=mixed events=1 move client:commands");
+}
+
+#[test]
+fn a_dashboard_moves_slots_and_promotes_a_replica() {
+    run_first_with("store=directory replicas=1 move promotion");
+}
+
+#[test]
+fn a_primary_restarts_without_its_data() {
+    run_first_with("store=etcd replicas=1 failover=on events=1 primary:wipe");
+}
+
+fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
+    let text = std::env::var(name).ok()?;
+    Some(text.parse().unwrap_or_else(|_| panic!("{name} has the wrong value `{text}`")))
+}
+
+/// Always takes the seed with the most pairs of a site option and an event that have not run yet.
+#[test]
+fn drawn_seeds_pass() {
+    if let Some(seed) = variable("KEYWAY_SYSTEM_SEED") {
+        return run(&Plan::draw(seed));
+    }
+    let end = Deadline::after(Duration::from_mins(variable("KEYWAY_SYSTEM_MINUTES").unwrap_or(10)));
+    let (first, rows) =
+        (chaos_seed(), variable::<String>("KEYWAY_SYSTEM_WITH").unwrap_or_default());
+    let plans = (first..first + CANDIDATES).map(Plan::draw).filter(|plan| plan.has(&rows));
+    let plans = Vec::from_iter(plans.map(|plan| (plan.pairs(), plan)));
+    let all = BTreeSet::from_iter(plans.iter().flat_map(|(pairs, _)| pairs.clone()));
+    let (open, results) = (Mutex::new((plans, all.clone())), Mutex::new(Vec::new()));
+    let next = || {
+        let (plans, missed) = &mut *open.lock().unwrap();
+        let best = (0..plans.len()).max_by_key(|at| plans[*at].0.intersection(missed).count())?;
+        let (pairs, plan) = plans.swap_remove(best);
+        missed.retain(|pair| !pairs.contains(pair));
+        Some(plan)
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..variable("KEYWAY_SYSTEM_SITES").unwrap_or(SITES_AT_ONCE) {
+            scope.spawn(|| {
+                while let Some(plan) = end.remaining().and_then(|_| next()) {
+                    let has_passed = run_apart(plan.seed);
+                    results.lock().unwrap().push((plan.seed, has_passed));
+                }
+            });
+        }
+    });
+    let (results, (_, missed)) = (results.into_inner().unwrap(), open.into_inner().unwrap());
+    eprintln!(
+        "{} seeds have missed {} of {} pairs: {missed:?}",
+        results.len(),
+        missed.len(),
+        all.len()
+    );
+    let failed =
+        Vec::from_iter(results.iter().filter(|(_, has_passed)| !has_passed).map(|(seed, _)| seed));
+    assert!(!results.is_empty() && failed.is_empty(), "repeat with `just system SEED`: {failed:?}");
+}
+
+/// Runs a seed in a process of its own, which keeps its output together and frees its ports. True if it passes.
+fn run_apart(seed: u64) -> bool {
+    let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+    command
+        .args(["--exact", "drawn_seeds_pass", "--nocapture"])
+        .env("KEYWAY_SYSTEM_SEED", seed.to_string());
+    let output = command.output().unwrap();
+    match output.status.success() {
+        true => eprintln!("seed {seed} has passed"),
+        false => eprintln!("seed {seed} has FAILED\n{}", String::from_utf8_lossy(&output.stderr)),
+    }
+    output.status.success()
+}

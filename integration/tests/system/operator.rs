@@ -1,0 +1,180 @@
+//! What an operator sees and does: `keyway admin`, the problems of `status`, and their remedies.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use integration::proxy::program;
+use integration::raw_client::encode;
+use integration::wait::let_pass;
+use integration::{DEADLINE, Deadline, KeywayDashboard, RawClient, wait_until};
+use serde_json::Value;
+
+use crate::site::{Site, Victim};
+
+/// How long a problem may solve itself before its remedy is used.
+const PATIENCE: Duration = Duration::from_secs(12);
+
+/// The pause between two looks at the site.
+pub(crate) const LOOK_PERIOD: Duration = Duration::from_millis(200);
+
+/// Problems that only report a loss.
+const REPORTS: [&str; 2] = ["lost_data", "kept_keys"];
+
+/// Moves take whole quarters of the slots.
+pub(crate) const QUARTER: usize = routing::SLOTS / 4;
+
+impl Site {
+    fn live_dashboard(&self) -> Option<&KeywayDashboard> {
+        (0..self.dashboards.len())
+            .find(|at| !self.down.contains(&Victim::Dashboard(*at)))
+            .map(|at| &self.dashboards[at])
+    }
+
+    /// Runs `keyway admin`. Returns all its output, as an error if it fails.
+    pub(crate) fn admin(&self, line: &str) -> Result<String, String> {
+        let mut command = std::process::Command::new(program());
+        command.env_clear().env("KEYWAY_PRODUCT_AUTH", self.password()).arg("admin");
+        match self.live_dashboard() {
+            Some(dashboard) => command.arg(format!("--dashboard={}", dashboard.addr())),
+            None if self.dashboards.is_empty() && !self.down.contains(&Victim::Proxy(0)) => {
+                let count = if line.starts_with("slots move") { self.proxies.len() } else { 1 };
+                command.args(
+                    self.proxies[..count]
+                        .iter()
+                        .map(|proxy| format!("--proxy={}", proxy.admin_addr())),
+                )
+            }
+            None => return Err("nobody could execute it".to_owned()),
+        };
+        let output = command.args(line.split(' ')).output().unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        self.note(&format!("keyway admin {line}: {}", text.trim()));
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    /// The current product.
+    pub(crate) fn status(&self) -> Result<Value, String> {
+        let product = self.live_dashboard().ok_or("no dashboard runs")?.product()?;
+        if product["outdated_for"].is_null() {
+            Ok(product)
+        } else {
+            Err("the state is outdated".to_owned())
+        }
+    }
+
+    /// The group of each slot, counted from 0.
+    pub(crate) fn owners(&self) -> Vec<usize> {
+        let slots =
+            integration::AdminClient::connect(self.proxies[0].admin_addr(), self.password())
+                .slots();
+        let group = |slot: &Value| {
+            self.server_at(slot["backend_addr"].as_str().unwrap()) / self.group_size()
+        };
+        slots.as_array().unwrap().iter().map(group).collect()
+    }
+
+    /// Writes to all groups through each proxy that runs.
+    pub(crate) fn probe(&self) -> Result<(), String> {
+        let names = (0..100).map(|number| format!("probe:{number}"));
+        let keys = BTreeMap::from_iter(
+            names.map(|key| (routing::slot_of(key.as_bytes()).index() / QUARTER, key)),
+        );
+        let requests = Vec::from_iter(keys.values().map(|key| encode(&["SET", key, "1"])));
+        for at in (0..self.proxies.len()).filter(|at| !self.down.contains(&Victim::Proxy(*at))) {
+            let replies = || {
+                let mut client = RawClient::try_connect(self.proxies[at].addr())?
+                    .with_deadline(Duration::from_secs(2));
+                client.try_send(requests.concat())?;
+                requests.iter().map(|_| client.try_read_reply()).collect::<Result<Vec<_>, _>>()
+            };
+            let replies = replies().map_err(|error| format!("proxy {at}: {error}"))?;
+            if let Some(reply) = replies.iter().find(|reply| *reply != b"+OK\r\n") {
+                return Err(format!("proxy {at}: {}", reply.escape_ascii()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until clients are served and all moves have ended. Uses the remedy of a problem that stays.
+    pub(crate) fn recover(&self) {
+        let mut seen = BTreeMap::new();
+        wait_until("Y-4: the site recovers, by itself or by its remedies", 2 * DEADLINE, || {
+            let_pass(LOOK_PERIOD);
+            if self.dashboards.is_empty() {
+                self.check_moves()
+            } else {
+                self.check_product(&mut seen)
+            }?;
+            self.probe()
+        });
+        self.wait_for_replicas();
+    }
+
+    fn check_moves(&self) -> Result<(), String> {
+        let mut admin =
+            integration::AdminClient::connect(self.proxies[0].admin_addr(), self.password());
+        let report = admin.get("/api/proxy/slots/moves/{x}").json();
+        let Some(open) = report["moves"]
+            .as_array()
+            .ok_or("no report")?
+            .iter()
+            .find(|it| it["ended_at"].is_null())
+        else {
+            return Ok(());
+        };
+        // The source has lost its data, and the target has a part of it.
+        if open["error"].to_string().contains("--stray") {
+            self.admin("slots cancel")?;
+        }
+        Err(format!("a move runs: {}", open["batches"]))
+    }
+
+    fn check_product(&self, seen: &mut BTreeMap<String, Deadline>) -> Result<(), String> {
+        let product = self.status()?;
+        let is_open = |it: &&Value| {
+            it["kind"] == "leftovers"
+                || (it["is_warning"] == false && !REPORTS.iter().any(|kind| it["kind"] == *kind))
+        };
+        let problems =
+            Vec::from_iter(product["details"].as_array().unwrap().iter().filter(is_open));
+        seen.retain(|command, _| problems.iter().any(|it| it["remedy"]["command"] == **command));
+        for problem in &problems {
+            let Some(command) = problem["remedy"]["command"].as_str() else { continue };
+            // What was removed would not take part in the next round.
+            let patience = if command.contains("remove") { DEADLINE } else { PATIENCE };
+            if seen
+                .entry(command.to_owned())
+                .or_insert(Deadline::after(patience))
+                .remaining()
+                .is_none()
+            {
+                let result = self.dashboards[0].confirm(&problem["remedy"]["order"]);
+                self.note(&format!("{}: {command}: {result:?}", problem["text"]));
+                seen.clear();
+                break;
+            }
+        }
+        let online = product["proxies"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|it| it["is_online"] == true)
+            .count();
+        let mut servers = product["groups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .flat_map(|it| &it["servers"].as_array().unwrap()[1..]);
+        match () {
+            () if !problems.is_empty() => {
+                Err(format!("{} {}", product["problems"], product["warnings"]))
+            }
+            () if product["moving"] != "" || product["migrations"][0].is_object() => {
+                Err(product["migrations"].to_string())
+            }
+            () if online < self.proxies.len() => Err(product["proxies"].to_string()),
+            () if servers.any(|it| it["lag"].is_null()) => Err(product["groups"].to_string()),
+            () => Ok(()),
+        }
+    }
+}

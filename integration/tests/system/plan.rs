@@ -1,0 +1,217 @@
+//! What a seed draws: the options of a site, and rounds of clients and events. It fixes the plan, not the timing.
+//!
+//! Everything that is drawn is a *row* with a name. A *pattern* is a list of words that must all match. A word matches the
+//! rows that begin with it, or with one of its parts between `|`.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use integration::random::Random;
+
+use crate::clients::CLIENTS;
+use crate::events::EVENTS;
+
+/// A site has one row of each line. A repeated row is more likely.
+const SITE: &[&str] = &[
+    "servers=redis7 servers=redis8 servers=valkey servers=mixed",
+    "groups=2 groups=3",
+    "replicas=0 replicas=1 replicas=2",
+    "persistence=none persistence=snapshot persistence=aof",
+    "memory=unlimited memory=limited memory=cache memory=evicting-replicas",
+    "keys=few keys=many",
+    "store=own store=directory store=etcd store=zookeeper",
+    "proxies=1 proxies=2 proxies=3",
+    "dashboards=0 dashboards=1 dashboards=2 dashboards=3",
+    "failover=advise failover=on failover=on",
+    "reads=primary reads=primary reads=replicas",
+    "tls=off tls=off tls=on",
+    "users=off users=off users=on",
+    "rules=off rules=off rules=on",
+    "compression=off compression=off compression=off compression=on",
+];
+
+/// The same for a round. `at` is the moment of a move at which the next event begins, and `hits` the side that it hits.
+const ROUND: &[&str] = &[
+    "events=1 events=2 events=2",
+    "length=1s length=1s length=15s length=35s",
+    "at=start at=copy at=clean-up",
+    "hits=source hits=target",
+    "databases=0 databases=1 databases=both",
+];
+
+/// Patterns that make no sense, or that the manual excludes.
+const IMPOSSIBLE: &[&str] = &[
+    "store=own dashboards=1|dashboards=2|dashboards=3|failover=on|reads=replicas",
+    "store=own promotion|dashboard:|proxy:wipe",
+    "store=own move hot-restart",
+    "store=directory|store=etcd|store=zookeeper dashboards=0",
+    "store=directory dashboards=2|dashboards=3",
+    "store=own|store=directory member:",
+    "store=etcd|store=zookeeper dashboard:disk|dashboard:wipe",
+    "replicas=0 promotion|replica:|reads=replicas|memory=evicting",
+    "memory=evicting reads=replicas",
+    "compression=on client:functions",
+    "client:replica servers=mixed|users=on",
+];
+
+/// Patterns with faults of the product that are not fixed yet. Only `KEYWAY_SYSTEM_ROWS=all` draws them. A fix removes its line.
+const OPEN_FAULTS: &[&str] = &[
+    // Dashboards keep asking a member of etcd that has failed.
+    "store=etcd member:",
+    // Only a leader that can write protects replicas from a primary that returns with less data.
+    "dashboard:|member: primary:kill|primary:wipe replicas=1|replicas=2",
+    // A proxy that starts uses a primary that is known to be empty.
+    "proxy:kill|proxy:wipe primary:kill|primary:wipe replicas=1|replicas=2",
+    // A full disk of a proxy stops failovers.
+    "proxy:disk primary: failover=on",
+    // The remedies ignore which server has the keys.
+    "replica: primary:kill|primary:wipe",
+    // A primary that answers but refuses is no problem in `status`.
+    "refusal: length=15s|length=35s dashboards=1|dashboards=2|dashboards=3",
+    // A replica that has evicted keys can become the primary.
+    "memory=evicting dashboards=1|dashboards=2|dashboards=3",
+    // A pipeline hangs if its client only reads after the last request.
+    "client:long-pipeline",
+];
+
+/// The rows of a site, or of a site and a round.
+#[derive(Clone, Default)]
+pub(crate) struct Rows(Vec<&'static str>);
+
+impl Rows {
+    pub(crate) fn has(&self, pattern: &str) -> bool {
+        let has_row = |start: &str| self.0.iter().any(|row| row.starts_with(start));
+        pattern.split(' ').all(|word| word.split('|').any(has_row))
+    }
+
+    /// The number in the row that begins with this name.
+    pub(crate) fn number(&self, name: &str) -> usize {
+        self.0
+            .iter()
+            .find_map(|row| row.strip_prefix(name)?.trim_end_matches('s').parse().ok())
+            .unwrap()
+    }
+
+    /// Adds a row, unless it is excluded.
+    fn add(&mut self, row: &'static str) -> bool {
+        self.0.push(row);
+        let has_all = std::env::var("KEYWAY_SYSTEM_ROWS").is_ok_and(|rows| rows == "all");
+        let patterns = IMPOSSIBLE.iter().chain(OPEN_FAULTS.iter().filter(|_| !has_all));
+        let is_excluded =
+            patterns.filter(|pattern| pattern.contains(&row[..3])).any(|pattern| self.has(pattern));
+        self.0.pop_if(|_| is_excluded).is_none()
+    }
+
+    fn add_one_of(&mut self, rows: &[&'static str], random: &mut Random) -> Option<&'static str> {
+        (0..100).map(|_| *random.pick(rows)).find(|row| self.add(row))
+    }
+
+    /// Adds a row of each line.
+    fn with(&self, table: &[&'static str], random: &mut Random) -> Self {
+        let draw = |_| {
+            let mut rows = self.clone();
+            for line in table {
+                rows.add_one_of(&Vec::from_iter(line.split(' ')), random)?;
+            }
+            Some(rows)
+        };
+        (0..100).find_map(draw).expect("each line has a possible row")
+    }
+}
+
+pub(crate) struct Round {
+    pub(crate) rows: Rows,
+    /// In the order in which they begin.
+    pub(crate) events: Vec<&'static str>,
+    /// For the victims, the slots and the requests.
+    pub(crate) seed: u64,
+}
+
+impl Round {
+    fn draw(site: &Rows, random: &mut Random) -> Self {
+        let (mut rows, mut events) = (site.with(ROUND, random), Vec::<&str>::new());
+        // A process has one fault at a time.
+        let subject =
+            |name: &str| name.split(':').next().map(|it| it.replace("refusal", "primary"));
+        for _ in 0..rows.number("events=") {
+            let others = EVENTS.iter().filter(|(name, ..)| {
+                events.first().is_none_or(|first| subject(first) != subject(name))
+            });
+            let names = Vec::from_iter(others.flat_map(|(name, weight, _)| vec![*name; *weight]));
+            events.extend(rows.add_one_of(&names, random));
+        }
+        // A hot restart needs working processes. The move comes first unless it begins at the same time.
+        events
+            .sort_by_key(|name| (*name != "move" || rows.has("at=start"), *name != "hot-restart"));
+        for (name, percent, _) in CLIENTS {
+            if random.below(100) < *percent {
+                rows.add(name);
+            }
+        }
+        if !rows.has("client:") {
+            rows.add(CLIENTS[0].0);
+        }
+        Self { rows, events, seed: random.below(u64::MAX) }
+    }
+
+    /// Whether something fails on purpose.
+    pub(crate) fn has_fault(&self) -> bool {
+        self.events.iter().any(|name| name.contains(':'))
+    }
+}
+
+pub(crate) struct Plan {
+    pub(crate) seed: u64,
+    pub(crate) site: Rows,
+    pub(crate) rounds: Vec<Round>,
+}
+
+impl Plan {
+    pub(crate) fn draw(seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        let site = Rows::default().with(SITE, &mut random);
+        let rounds = (0..3).map(|_| Round::draw(&site, &mut random)).collect();
+        Self { seed, site, rounds }
+    }
+
+    /// Whether one of its rounds matches.
+    pub(crate) fn has(&self, pattern: &str) -> bool {
+        self.rounds.iter().any(|round| round.rows.has(pattern))
+    }
+
+    /// Each option of the site with each event, up to the round after which the site may be used up.
+    pub(crate) fn pairs(&self) -> BTreeSet<(&'static str, &'static str)> {
+        let count = self
+            .rounds
+            .iter()
+            .take_while(|round| !crate::round::may_lose_old_keys(&round.rows))
+            .count();
+        let events = self.rounds.iter().take(count + 1).flat_map(|round| &round.events);
+        events.flat_map(|event| self.site.0.iter().map(|option| (*option, *event))).collect()
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "seed {}: {}", self.seed, self.site.0.join(" "))?;
+        for (number, round) in self.rounds.iter().enumerate() {
+            write!(f, "\n  round {number}: {}", round.rows.0[SITE.len()..].join(" "))?;
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn patterns_only_name_rows_that_exist() {
+    let options = SITE.iter().chain(ROUND).flat_map(|line| line.split(' '));
+    let all = Rows(
+        options
+            .chain(EVENTS.iter().map(|row| row.0))
+            .chain(CLIENTS.iter().map(|row| row.0))
+            .collect(),
+    );
+    for start in IMPOSSIBLE.iter().chain(OPEN_FAULTS).flat_map(|pattern| pattern.split([' ', '|']))
+    {
+        assert!(all.has(start), "{start}");
+    }
+}

@@ -1,0 +1,283 @@
+//! The processes of a site. The last group has no slots at first.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use integration::ports::free_port;
+use integration::proxy::{ProxyOptions, command};
+use integration::redis_server::RedisOptions;
+use integration::{
+    Authority, DEADLINE, Deadline, Ensemble, Etcd, KeywayDashboard, KeywayProxy, PemFiles,
+    RedisServer, wait_until,
+};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::clients::{Entrance, ask};
+use crate::plan::{Plan, Rows};
+
+const USERS: &str =
+    "user default on nopass ~* &* +@all\nuser app on >app ~own:* &* +@all -@admin\n";
+
+/// Gives the keys of a client one slot.
+const RULES: &str = "own:{*}:*";
+
+pub(crate) enum Coordinator {
+    None,
+    Etcd(Box<[Etcd; 3]>),
+    ZooKeeper(Ensemble),
+}
+
+/// A process of a site, with its index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Victim {
+    Server(usize),
+    Proxy(usize),
+    Dashboard(usize),
+    Member(usize),
+}
+
+pub(crate) struct Site {
+    pub(crate) rows: Rows,
+    pub(crate) proxies: Vec<KeywayProxy>,
+    pub(crate) dashboards: Vec<KeywayDashboard>,
+    pub(crate) coordinator: Coordinator,
+    /// Group by group.
+    pub(crate) servers: Vec<RedisServer>,
+    /// The plain server with which replies and contents are compared.
+    pub(crate) reference: RedisServer,
+    /// The processes that do not answer at the moment.
+    pub(crate) down: BTreeSet<Victim>,
+    /// For clients, the admin API and TLS.
+    proxy_ports: Vec<[u16; 3]>,
+    tls: Option<(PemFiles, Authority)>,
+    clock: Deadline,
+    dir: TempDir,
+}
+
+/// The program of a group.
+pub(crate) fn version(rows: &Rows, group: usize) -> RedisOptions {
+    let named =
+        ["servers=redis7", "servers=redis8", "servers=valkey"].iter().position(|row| rows.has(row));
+    [RedisOptions::redis7, RedisOptions::redis8, RedisOptions::valkey][named.unwrap_or(group % 3)](
+        RedisServer::options(),
+    )
+}
+
+impl Site {
+    pub(crate) fn start(plan: &Plan) -> Self {
+        let rows = &plan.site;
+        let mut site = Self {
+            rows: rows.clone(),
+            proxies: Vec::new(),
+            dashboards: Vec::new(),
+            coordinator: match () {
+                () if rows.has("store=etcd") => Coordinator::Etcd(Etcd::cluster().into()),
+                () if rows.has("store=zookeeper") => Coordinator::ZooKeeper(Ensemble::start()),
+                () => Coordinator::None,
+            },
+            servers: Vec::new(),
+            reference: version(rows, 0).start(),
+            down: BTreeSet::new(),
+            proxy_ports: (0..rows.number("proxies="))
+                .map(|_| [(); 3].map(|()| free_port()))
+                .collect(),
+            tls: rows.has("tls=on").then(Authority::make).map(|it| (it.issue("site"), it)),
+            clock: Deadline::after(Duration::MAX),
+            dir: TempDir::new().unwrap(),
+        };
+        site.start_servers(usize::try_from(plan.seed % 3).unwrap());
+        site.dashboards =
+            (0..rows.number("dashboards=")).map(|at| site.dashboard(at, free_port())).collect();
+        if !site.dashboards.is_empty() {
+            site.create_product();
+        }
+        site.proxies = (0..site.proxy_ports.len()).map(|at| site.proxy(at).start()).collect();
+        site.recover();
+        crate::round::write_old_keys(&site);
+        site
+    }
+
+    pub(crate) fn note(&self, text: &str) {
+        eprintln!("{:6.1} s  {text}", self.clock.elapsed().as_secs_f64());
+    }
+
+    pub(crate) fn group_size(&self) -> usize {
+        1 + self.rows.number("replicas=")
+    }
+
+    pub(crate) fn password(&self) -> &'static str {
+        if self.rows.has("users=on") { "of-servers" } else { "" }
+    }
+
+    /// The directory for the state of a process.
+    pub(crate) fn dir_of(&self, process: Victim) -> PathBuf {
+        let dir = self.dir.path().join(format!("{process:?}"));
+        fs::create_dir_all(&dir).unwrap();
+        dir
+    }
+
+    fn start_servers(&mut self, first_version: usize) {
+        let size = self.group_size();
+        for index in 0..self.rows.number("groups=") * size {
+            // A dashboard stores the role in this file.
+            let file = self.dir_of(Victim::Server(index)).join("redis.conf");
+            let role = self
+                .servers
+                .get(index - index % size)
+                .map(|it| format!("replicaof 127.0.0.1 {}\n", it.addr().port()));
+            fs::write(&file, role.unwrap_or_default()).unwrap();
+            let mut options = version(&self.rows, first_version + index / size).file(&file);
+            for (row, name, value) in [
+                ("", "enable-debug-command", "local"),
+                ("persistence=aof", "appendonly", "yes"),
+                ("memory=limited|memory=cache", "maxmemory", "128mb"),
+                ("memory=cache", "maxmemory-policy", "allkeys-lru"),
+                ("users=on", "masterauth", self.password()),
+            ] {
+                options = if self.rows.has(row) { options.option(name, value) } else { options };
+            }
+            if self.rows.has("users=on") {
+                options = options.password(self.password());
+            }
+            if let Some((files, _)) = &self.tls {
+                options = options.tls(files);
+            }
+            self.servers.push(options.start());
+        }
+        self.wait_for_replicas();
+        // The default, which a dashboard needs to protect replicas. Otherwise it would only make copies slow.
+        let delay = if self.rows.has("replicas=0|store=own") { "1" } else { "5" };
+        for (index, server) in self.servers.iter_mut().enumerate() {
+            server.configure("repl-diskless-sync-delay", delay);
+            if self.rows.has("memory=evicting") && index % size > 0 {
+                ask(
+                    &mut server.client(),
+                    "CONFIG SET replica-ignore-maxmemory no maxmemory-policy allkeys-lru maxmemory 2mb",
+                );
+            }
+        }
+    }
+
+    /// The first primaries of the groups that get slots, and that of the last one.
+    fn first_primaries(&self) -> [Vec<String>; 2] {
+        let mut addrs = Vec::from_iter(
+            self.servers.iter().step_by(self.group_size()).map(|it| it.addr().to_string()),
+        );
+        let last = addrs.split_off(addrs.len() - 1);
+        [addrs, last]
+    }
+
+    fn create_product(&self) {
+        wait_until("a dashboard leads", DEADLINE, || self.status());
+        for addrs in self.first_primaries() {
+            self.dashboards[0].expect(&json!({"order": "add_servers", "addrs": addrs}));
+        }
+        if self.rows.has("reads=replicas") {
+            self.admin("group replica-reads on").unwrap();
+        }
+    }
+
+    /// The settings that proxies and dashboards share.
+    fn settings(&self) -> String {
+        let tls = self
+            .tls
+            .as_ref()
+            .map(|(files, _)| files.settings("backend_tls") + "backend_tls = true\n");
+        format!("product_auth = '{}'\n{}", self.password(), tls.unwrap_or_default())
+    }
+
+    fn rules(&self) -> String {
+        if self.rows.has("rules=on") { format!("placement = ['{RULES}']\n") } else { String::new() }
+    }
+
+    pub(crate) fn dashboard(&self, index: usize, port: u16) -> KeywayDashboard {
+        let store = match &self.coordinator {
+            Coordinator::None => None,
+            Coordinator::Etcd(all) => {
+                Some(format!("--etcd={}", all.each_ref().map(|it| it.addr().to_string()).join(",")))
+            }
+            Coordinator::ZooKeeper(all) => Some(format!("--zookeeper={}", all.addrs())),
+        };
+        let (dir, addr) = (self.dir_of(Victim::Dashboard(index)), format!("127.0.0.1:{port}"));
+        let failover = if self.rows.has("failover=on") { "failover = 'on'" } else { "" };
+        fs::write(dir.join("dashboard.toml"), self.settings() + &self.rules() + failover).unwrap();
+        let arguments =
+            ["--config", "dashboard.toml", "--listen", &addr].into_iter().chain(store.as_deref());
+        KeywayDashboard::launch(command(&dir), &Vec::from_iter(arguments))
+            .may_resign()
+            .expect_error("a promotion is incomplete")
+    }
+
+    pub(crate) fn proxy(&self, index: usize) -> ProxyOptions {
+        let ([clients, admin, tls], dir) =
+            (self.proxy_ports[index], self.dir_of(Victim::Proxy(index)));
+        let mut options = KeywayProxy::options()
+            .ports(clients, admin)
+            .state_dir(&dir.join("state"))
+            .config(&self.settings());
+        if let Some((files, _)) = &self.tls {
+            options = options.tls(tls, files);
+        }
+        if self.rows.has("users=on") {
+            let file = dir.join("users.acl");
+            if !file.exists() {
+                fs::write(&file, USERS).unwrap();
+            }
+            options = options.config(&format!("acl_file = '{}'", file.display()));
+        }
+        if self.rows.has("compression=on") {
+            options = options.config("compression = 'zstd'");
+        }
+        options = options.config("operator_commands = true").expect_error("slots cannot be saved");
+        match self.dashboards.iter().cycle().nth(index) {
+            Some(dashboard) => options.argument(&format!("--dashboard={}", dashboard.addr())),
+            None => self.first_primaries()[0]
+                .iter()
+                .fold(options.config(&self.rules()), |all, addr| all.argument(addr)),
+        }
+    }
+
+    /// How applications reach each proxy.
+    pub(crate) fn entrances(&self) -> Vec<Entrance> {
+        let addr = |port| ([127, 0, 0, 1], port).into();
+        let entrance = |&[clients, _, tls]: &[u16; 3]| Entrance {
+            plain: addr(clients),
+            tls: self.tls.as_ref().map(|(files, _)| (addr(tls), files.clone())),
+        };
+        self.proxy_ports.iter().map(entrance).collect()
+    }
+
+    /// The index of the server with this address.
+    pub(crate) fn server_at(&self, addr: &str) -> usize {
+        self.servers
+            .iter()
+            .position(|server| addr.ends_with(&server.addr().to_string()))
+            .expect(addr)
+    }
+
+    /// The index of the primary of each group, while all roles are right.
+    pub(crate) fn primaries(&self) -> Vec<usize> {
+        let is_primary =
+            |at: &usize| self.servers[*at].info("replication", "role").unwrap() == "master";
+        let primaries = Vec::from_iter((0..self.servers.len()).filter(is_primary));
+        assert_eq!(primaries.len(), self.rows.number("groups="), "Y-4: each group has one primary");
+        primaries
+    }
+
+    pub(crate) fn wait_for_replicas(&self) {
+        let replicas = self.group_size() - 1;
+        for primary in self.primaries().into_iter().filter(|_| replicas > 0) {
+            wait_until("the replicas have all writes", DEADLINE, || {
+                let mut client = self.servers[primary].client();
+                client.try_command(&["PUBLISH", "test", ""])?;
+                match client.try_command(&["WAIT", &replicas.to_string(), "1000"])? {
+                    reply if reply[0] == b':' && usize::from(reply[1] - b'0') >= replicas => Ok(()),
+                    reply => Err(std::io::Error::other(reply.escape_ascii().to_string())),
+                }
+            });
+        }
+    }
+}
