@@ -111,7 +111,8 @@ pub(crate) enum AdminCommand {
     /// List the commands that would fail with several servers, and scripts
     ///
     /// The former work only because one server has all slots. Scripts can lose keys that they do not declare.
-    /// Also suggests placement rules. With --dashboard, it covers all proxies.
+    /// Also suggests placement rules, and lists the programs that use the servers without the named proxies.
+    /// With --dashboard, it covers all proxies.
     Readiness,
     /// Show, change or suggest the rules that keep keys on one server
     ///
@@ -245,7 +246,8 @@ pub(crate) struct MoveArgs {
     #[arg(long)]
     pub(crate) allow_eviction: bool,
     /// Start even if clients use commands that will fail because their keys are on several servers, or
-    /// scripts, which can lose keys that they do not declare; see `keyway admin readiness`. With
+    /// scripts, which can lose keys that they do not declare, or if other programs use the source; see
+    /// `keyway admin readiness`. With
     /// `--stray delete`: also delete keys that the source does not have
     #[arg(long)]
     pub(crate) yes: bool,
