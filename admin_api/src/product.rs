@@ -305,3 +305,9 @@ pub struct FailoverReport {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub slots_at_risk: String,
 }
+
+/// The beginning of the action of an event that warns about an accepted migration.
+pub const WARNING_PREFIX: &str = "warning: ";
+
+/// The same warning is not added again within so many seconds.
+pub const WARNING_SECONDS: u64 = 30;

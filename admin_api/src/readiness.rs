@@ -60,9 +60,9 @@ pub struct OtherClient {
     pub is_proxy: bool,
     /// The name of its connections or of its library, if it has one.
     pub name: String,
-    /// One of its commands; empty for a proxy.
+    /// One of its commands; empty for a proxy, and for a client that only sends PING.
     pub command: String,
-    /// It may be one of the proxies that take part, which does not name its connections.
+    /// It may use no keys, or be one of the proxies that take part, which does not name its connections.
     pub is_uncertain: bool,
 }
 
@@ -74,6 +74,12 @@ impl fmt::Display for OtherClient {
         }
         let client =
             if name.is_empty() { "a client".to_owned() } else { format!("the client {name}") };
+        if command.is_empty() {
+            return write!(
+                f,
+                "{client} on {addr} keeps an idle connection to {server}, and may be an application or an older proxy"
+            );
+        }
         write!(f, "{client} on {addr} sends {command} directly to {server}")?;
         if self.is_uncertain {
             f.write_str(", unless it is a proxy that does not name its connections")

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use net::client::info_field;
 use resp::value::Value;
 use slog::{Logger, info, warn};
 
@@ -25,7 +26,10 @@ pub(crate) async fn copy(
 ) -> Result<BTreeSet<String>, ServerError> {
     let log = &transfer.context.log;
     for _ in 0..PASSES_MAX {
-        let Some(wanted) = libraries(source, log).await? else { break };
+        let Some(wanted) = libraries(source, log).await? else {
+            check_counts(source, target).await?;
+            break;
+        };
         let present = libraries(target, log).await?.unwrap_or_default();
         earlier.extend(wanted.iter().map(|(name, _)| name.clone()));
         let is_deleted =
@@ -48,6 +52,24 @@ pub(crate) async fn copy(
         }
     }
     Ok(earlier)
+}
+
+/// For a source that does not list its libraries: fails if the target has fewer.
+async fn check_counts(source: &mut ServerConn, target: &mut ServerConn) -> Result<(), ServerError> {
+    let count = |info: String| {
+        info_field(&info, "number_of_libraries")
+            .and_then(|text| text.parse::<u64>().ok())
+            .unwrap_or(0)
+    };
+    let wanted = count(source.info("memory").await?);
+    if wanted == 0 || wanted <= count(target.info("memory").await?) {
+        return Ok(());
+    }
+    Err(ServerError::Unfit(format!(
+        "{} has function libraries that {} lacks, and refuses `FUNCTION LIST`: permit FUNCTION, or copy them yourself",
+        source.addr(),
+        target.addr()
+    )))
 }
 
 /// The names and the code of all libraries. None if the server is older than Redis 7, or does not permit `FUNCTION`.

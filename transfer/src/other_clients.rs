@@ -7,6 +7,7 @@
 //! | a proxy of Keyway                                       | unless it takes part          |
 //! | a replica, a Sentinel, an exporter, a driver of Keyway  | never                         |
 //! | any other                                               | if it reads or writes values  |
+//! | one that is only kept alive with PING                   | as uncertain                  |
 //!
 //! Bounds: [`WATCH_TIME`] and those of `monitor.rs`; [`SEARCH_TIMEOUT`]; [`CLIENTS_MAX`] results for a server.
 
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_api::readiness::{OtherClient, PROXY_NAME_PREFIX, ReadinessReport};
+use net::ClientError;
 use routing::BackendAddr;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -26,6 +28,9 @@ use crate::server::{ServerConn, ServerError};
 const WATCH_TIME: Duration = Duration::from_millis(200);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 const CLIENTS_MAX: usize = 100;
+
+/// Younger connections with PING are health checks.
+const KEPT_SECONDS_MIN: u64 = 3;
 
 /// The clients that a refusal names.
 const NAMED_MAX: usize = 5;
@@ -60,7 +65,10 @@ impl OtherClients {
         let mut all = Self::default();
         for (result, server) in searches.join_all().await {
             match result {
-                Ok(Ok(connections)) => {
+                Ok(Ok((connections, refusal))) => {
+                    all.errors.extend(refusal.map(|error| {
+                        format!("the short connections to {server} are unknown: {error}")
+                    }));
                     all.found.extend(others(server.as_str(), connections, proxies));
                 }
                 Ok(Err(error)) => {
@@ -84,7 +92,10 @@ impl OtherClients {
     /// What an operator should know.
     #[must_use]
     pub fn warning(&self) -> Option<String> {
-        self.text(true).or_else(|| self.errors.first().cloned())
+        self.text(true)
+            .into_iter()
+            .chain(self.errors.first().cloned())
+            .reduce(|first, second| format!("{first}; {second}"))
     }
 
     fn text(&self, is_uncertain: bool) -> Option<String> {
@@ -108,6 +119,8 @@ struct SeenConn {
     library: String,
     /// A command that uses values.
     command: Option<String>,
+    /// It is kept open, and PING has replaced its last real command.
+    is_kept_alive: bool,
     is_server: bool,
 }
 
@@ -131,6 +144,8 @@ impl SeenConns {
             conn.is_server = field("flags=").contains(['S', 'M', 'O']);
             if has_commands {
                 conn.note_command(field("cmd="));
+                conn.is_kept_alive = field("cmd=") == "ping"
+                    && field("age=").parse().is_ok_and(|age: u64| age >= KEPT_SECONDS_MIN);
             }
         }
     }
@@ -169,10 +184,11 @@ impl SeenConn {
     }
 }
 
+/// Also returns why the server could not be monitored.
 async fn connections(
     server: &BackendAddr,
     context: &TransferContext,
-) -> Result<SeenConns, ServerError> {
+) -> Result<(SeenConns, Option<ClientError>), ServerError> {
     let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
     let mut list = async || {
         let reply = conn.expect(&[b"CLIENT", b"LIST"]).await?;
@@ -180,14 +196,16 @@ async fn connections(
             String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned(),
         )
     };
-    // ORDER: each connection that MONITOR shows is in the first list, or gets its name later. Not every user may monitor.
+    // ORDER: each connection that MONITOR shows is in the first list, or gets its name later.
     let (monitor, mut seen) = (monitor::begin(server, context).await, SeenConns::default());
     seen.read_list(&list().await?, false);
-    if let Ok(monitor) = monitor {
-        monitor::read(monitor, WATCH_TIME, |line| seen.read_line(line)).await;
+    let mut refusal = None;
+    match monitor {
+        Ok(monitor) => monitor::read(monitor, WATCH_TIME, |line| seen.read_line(line)).await,
+        Err(error) => refusal = Some(error),
     }
     seen.read_list(&list().await?, true);
-    Ok(seen)
+    Ok((seen, refusal))
 }
 
 fn others(
@@ -203,7 +221,7 @@ fn others(
     let expected =
         Vec::from_iter(proxies.iter().filter_map(|proxy| token_of(&proxy.connection_name)));
     let mut found = BTreeMap::new();
-    for (addr, SeenConn { name, library, command, is_server }) in seen.0 {
+    for (addr, SeenConn { name, library, command, is_kept_alive, is_server }) in seen.0 {
         let mut client = OtherClient { server: server.to_owned(), ..OtherClient::default() };
         let is_tool = name.starts_with("keyway-")
             || name.starts_with("sentinel-")
@@ -211,15 +229,23 @@ fn others(
         if token_of(&name).is_some_and(|token| !expected.contains(&token)) {
             (client.addr, client.is_proxy) =
                 (format!("{:.100}", name.split_once('@').unwrap_or_default().1), true);
-        } else if let Some(command) = command.filter(|_| !is_server && !is_tool) {
+        } else if (command.is_some() || is_kept_alive) && !is_server && !is_tool {
             client.addr = addr.rsplit_once(':').unwrap_or_default().0.to_owned();
             client.name = format!("{:.100}", if name.is_empty() { library } else { name });
-            (client.command, client.is_uncertain) =
-                (command, has_unnamed && client.name.is_empty());
+            client.is_uncertain = command.is_none() || (has_unnamed && client.name.is_empty());
+            client.command = command.unwrap_or_default();
         } else {
             continue;
         }
-        found.insert((client.is_uncertain, client.addr.clone(), client.name.clone()), client);
+        found.insert(
+            (
+                client.is_uncertain,
+                client.addr.clone(),
+                client.name.clone(),
+                client.command.is_empty(),
+            ),
+            client,
+        );
     }
     found.into_values().take(CLIENTS_MAX)
 }
@@ -238,6 +264,8 @@ mod tests {
         addr=driver:1 name=keyway-transfer flags=N cmd=hgetall
         addr=app:1 name= flags=b cmd=blpop lib-name=redis-py
         addr=app:2 name= flags=b cmd=blpop lib-name=redis-py
+        addr=check:1 name= age=0 flags=N cmd=ping
+        addr=pool:1 name= age=60 flags=N cmd=ping
         addr=plain:1 name= flags=N cmd=incr";
 
     fn found(names: &[&str]) -> Vec<String> {
@@ -258,6 +286,7 @@ mod tests {
             "the client redis-py on app sends BLPOP directly to s:1",
             "the proxy left:9 uses s:1, and does not take part",
             "a client on plain sends INCR directly to s:1",
+"a client on pool keeps an idle connection to s:1, and may be an application or an older proxy",
         ]
         .map(str::to_owned);
         assert_eq!(found(&["keyway-proxy:aa@own:9"]), expected);

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::moves::MoveOptions;
+use admin_api::product::{WARNING_PREFIX, WARNING_SECONDS};
 use admin_api::readiness::{ReadinessReport, connection_name};
 use coordinator::codis3::Slot;
 use tokio::task::JoinSet;
@@ -21,7 +22,7 @@ use transfer::{
 use super::grace::Checked;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
+use crate::events::{OWN_NAME, now};
 use crate::guard::{self, Consent};
 use crate::migrations::arrivals::{context, primary_of};
 use crate::orders::order::Allowed;
@@ -105,8 +106,11 @@ async fn risk_of_other_clients(
     }));
     let sources = transfers.iter().map(|one| one.request().source.clone());
     let others = OtherClients::find(sources, &reports, &context(control, 0, 0)).await;
-    if let Some(warning) = others.warning()
-        && control.events().iter().all(|event| event.action != warning)
+    if let Some(warning) = others.warning().map(|text| format!("{WARNING_PREFIX}{text}"))
+        && control
+            .events()
+            .iter()
+            .all(|event| event.action != warning || event.time + WARNING_SECONDS <= now())
     {
         control.note(OWN_NAME, warning, None).await;
     }

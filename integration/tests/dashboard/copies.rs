@@ -320,3 +320,23 @@ fn the_status_of_slots_has_the_fields_of_the_proxy_and_of_the_product() {
         );
     }
 }
+
+#[test]
+fn the_command_warns_if_other_clients_cannot_be_seen() {
+    let scene = Scene::start(2);
+    assert_eq!(
+        scene.servers[0].client().text(&["ACL", "SETUSER", "default", "-monitor"]),
+        "+OK\r\n"
+    );
+    let line = format!(
+        "admin --dashboard {} slots move --slots 0-9 --to {} --wait",
+        scene.dashboard.addr(),
+        scene.servers[1].addr()
+    );
+    let output =
+        integration::proxy::command(scene.dir.path()).args(line.split(' ')).output().unwrap();
+    assert!(
+        output.status.success() && output.stderr.starts_with(b"warning: the short connections to"),
+        "{output:?}"
+    );
+}

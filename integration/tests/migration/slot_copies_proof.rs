@@ -170,3 +170,23 @@ fn a_change_of_a_vector_set_that_is_not_replicated_arrives() {
     wait_state(&mut scene.admin(), id, "done");
     assert_eq!(run(&mut scene.client(), ["VGETATTR vectors element"]), "$1\r\n2\r\n");
 }
+
+#[test]
+fn slots_do_not_leave_libraries_behind_that_cannot_be_read() {
+    let (source, target) = (RedisServer::start(), RedisServer::start());
+    let load = [
+        "FUNCTION",
+        "LOAD",
+        "#!lua name=one\nredis.register_function('one', function() return 1 end)",
+    ];
+    source.client().command(&load);
+    run(&mut source.client(), ["ACL SETUSER default -function"]);
+    let scene = Copying::start_with(
+        integration::KeywayProxy::options().allow_log("cannot list functions"),
+        &source,
+    );
+    let id = scene.order(&target, "0-1023", json!({}));
+    scene.wait_error(id, "permit FUNCTION, or copy them yourself", || ());
+    target.client().command(&load);
+    wait_state(&mut scene.admin(), id, "done");
+}

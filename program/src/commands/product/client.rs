@@ -8,12 +8,12 @@ use admin_api::client::{ApiError, successful};
 use admin_api::http::url_of;
 use admin_api::http::{HttpClient, Method, Response, send};
 use admin_api::moves::{SCRIPTS_ADVICE, SCRIPTS_RISK};
-use admin_api::product::ProductReport;
+use admin_api::product::{ProductReport, WARNING_PREFIX, WARNING_SECONDS};
 use anyhow::{Context as _, Result, anyhow};
 use dashboard::Order;
 use routing::BackendAddr;
 
-use crate::commands::slots::{Accepted, confirming};
+use crate::commands::slots::{Accepted, confirming, warn};
 
 /// The status of requests without a valid user.
 const STATUS_UNAUTHORIZED: u16 = 401;
@@ -80,7 +80,23 @@ impl<'a> Client<'a> {
                 }
             })
         };
-        confirming(is_confirmed, send).await
+        let response = confirming(is_confirmed, send).await?;
+        if order.clone().allowed_mut().is_some() {
+            self.show_warning().await;
+        }
+        Ok(response)
+    }
+
+    /// Shows the warning about the migration that was just accepted. It runs even if the events cannot be read.
+    async fn show_warning(&self) {
+        let events = self.product().await.map(|product| product.events).unwrap_or_default();
+        let Some(newest) = events.first() else { return };
+        let mut recent = events
+            .iter()
+            .take_while(|event| newest.time.saturating_sub(event.time) <= WARNING_SECONDS);
+        recent
+            .find_map(|event| event.action.strip_prefix(WARNING_PREFIX))
+            .inspect(|text| warn(text));
     }
 
     pub(super) async fn request(
