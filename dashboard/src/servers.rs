@@ -337,6 +337,10 @@ impl Servers {
                 Err(ClientError::Io(_) | ClientError::Closed) if is_kept => {}
                 Err(error) => return Err(error),
                 Ok(result) => {
+                    if !is_kept {
+                        // Otherwise a move takes it for an idle application. The next use notices a failure.
+                        let _ = client.request(&[b"CLIENT", b"SETNAME", b"keyway-dashboard"]).await;
+                    }
                     self.contact(addr, |contact| {
                         contact.idle.truncate(IDLE_MAX - 1);
                         contact.idle.push(client);
