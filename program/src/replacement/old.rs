@@ -6,17 +6,17 @@ use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener as StdUnixListener
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Addr;
+use actix::{Addr, MailboxError};
 use actors::listener::ListenerActor;
 use actors::supervisor::handed_client::{HandedClient, HandedSubscriber};
-use actors::topology::{Freeze, Thaw, TopologyActor};
+use actors::topology::{Freeze, QuerySlots, Thaw, TopologyActor};
 use actors::worker::Shared;
 use anyhow::{Context as _, bail};
 use config::Config;
 use discovery::lease::{LeaseTerms, ProxyLease};
 use discovery::sentinel::{QuerySentinels, SentinelActor};
 use mover::{MoverActor, ResumeMoves, SuspendMoves};
-use routing::KeySpace;
+use routing::{KeySpace, SlotTable};
 use serde::de::DeserializeOwned;
 use slog::{Logger, info, warn};
 use tokio::net::UnixListener;
@@ -37,6 +37,10 @@ pub(super) const PREPARE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long an update of slots may delay the replacement.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// How long locked slots may delay it, and how often they are checked.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCK_CHECK_PERIOD: Duration = Duration::from_millis(50);
 
 /// How long the new process may take to serve clients without a warning.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -203,7 +207,7 @@ impl Replaceable {
             link.send(&Answer::Refused(error.to_string()), b"", &[]).await?;
             return Ok(false);
         }
-        let table = timeout(FREEZE_TIMEOUT, self.topology.send(Freeze)).await;
+        let table = timeout(FREEZE_TIMEOUT, self.freeze()).await;
         let table = table.context("slots are still being updated: try again")??;
         if table.locks().iter().any(routing::SlotLock::is_open) {
             let text = "a slot migration has locked slots: try again in a few seconds";
@@ -247,6 +251,26 @@ impl Replaceable {
             Some(Received { message: Request::Serving, .. }) => Ok(true),
             Some(_) => bail!("unexpected message"),
             None => bail!("the new process has ended"),
+        }
+    }
+
+    /// Ends the updates of slots, if possible while no dashboard has locked any. Clients that wait for such slots could
+    /// not be handed over, and the update that unlocks them would end this process.
+    async fn freeze(&self) -> Result<SlotTable, MailboxError> {
+        let deadline = Instant::now() + LOCK_TIMEOUT;
+        let must_wait = |table: &SlotTable| {
+            Instant::now() < deadline
+                && table.assignments().any(|(_, slot)| slot.is_locked && !slot.has_lease)
+        };
+        loop {
+            while must_wait(&self.topology.send(QuerySlots).await?) {
+                sleep(LOCK_CHECK_PERIOD).await;
+            }
+            let table = self.topology.send(Freeze).await?;
+            if !must_wait(&table) {
+                return Ok(table);
+            }
+            self.topology.send(Thaw).await?;
         }
     }
 

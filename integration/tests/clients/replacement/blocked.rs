@@ -104,3 +104,31 @@ fn a_pop_that_a_hung_server_may_still_execute_is_reported() {
     assert!(old.wait_exit(DEADLINE).success());
     assert!(old.log().text().contains(ERROR));
 }
+
+#[test]
+fn a_client_that_waits_for_a_locked_slot_stays_connected() {
+    let (servers, home) = ([RedisServer::start()], TempDir::new().expect("a folder"));
+    let options = patient_options(&servers, &home);
+    let mut old = options.clone().start();
+    let (mut client, admin) = (old.client(), old.admin_addr());
+    let fill = |is_locked: bool| {
+        let (id, addr) = (routing::slot_of(b"key").number(), servers[0].addr().to_string());
+        integration::AdminClient::try_fill(
+            admin,
+            &serde_json::json!([{"id": id, "backend_addr": addr, "locked": is_locked}]),
+        )
+    };
+    fill(true).unwrap();
+    client.send(encode(&["INCR", "key"]));
+
+    let _new = std::thread::scope(|scope| {
+        let new = scope.spawn(|| replace(&options));
+        old.wait_logged("a new process prepares to replace this one");
+        integration::wait::let_pass(std::time::Duration::from_secs(1));
+        integration::wait_until("the slot is unlocked", DEADLINE, || fill(false));
+        new.join().unwrap()
+    });
+
+    assert!(old.wait_exit(DEADLINE).success());
+    assert_eq!([client.read_reply(), client.command(&["INCR", "key"])], [b":1\r\n", b":2\r\n"]);
+}
