@@ -17,8 +17,8 @@ const PATIENCE: Duration = Duration::from_secs(12);
 /// The pause between two looks at the site.
 pub(crate) const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
-/// Problems that only report a loss.
-const REPORTS: [&str; 2] = ["lost_data", "kept_keys"];
+/// Problems that only report a loss, or the keys that were kept because of it. The round judges whether that is right.
+const REPORTS: [&str; 3] = ["lost_data", "kept_keys", "keys_without_slots"];
 
 /// Moves take whole quarters of the slots.
 pub(crate) const QUARTER: usize = routing::SLOTS / 4;
@@ -105,7 +105,8 @@ impl Site {
             } else {
                 self.check_product(&mut seen)
             }?;
-            self.probe()
+            self.probe()?;
+            self.proxies.iter().try_for_each(check_connections)
         });
         self.wait_for_replicas();
     }
@@ -177,4 +178,16 @@ impl Site {
             () => Ok(()),
         }
     }
+}
+
+/// Each connection of a proxy has its own delay before it connects again.
+fn check_connections(proxy: &integration::KeywayProxy) -> Result<(), String> {
+    let live = integration::AdminClient::anonymous(proxy.admin_addr()).get("/keyway/live").json();
+    let is_open = |backend: &&Value| backend["state"] == "down" || backend["state"] == "connecting";
+    live["backends"]
+        .as_array()
+        .ok_or("no backends")?
+        .iter()
+        .find(is_open)
+        .map_or(Ok(()), |it| Err(it.to_string()))
 }
