@@ -177,7 +177,9 @@ impl RedisServer {
     /// When the server does not answer.
     #[must_use]
     pub fn client(&self) -> RawClient {
+        // A change of its role closes all connections, also during their AUTH.
         connect(self.port, &self.options)
+            .or_else(|_| connect(self.port, &self.options))
             .unwrap_or_else(|error| panic!("connect to redis-server on {}: {error}", self.port))
     }
 
