@@ -50,9 +50,16 @@ impl ConnectionName {
         if self.get().is_empty() || self.unnamed().get(addr) == Some(&true) {
             return Ok(client);
         }
-        let is_lasting = match client.execute(&[b"CLIENT", b"SETNAME", self.get().as_bytes()]).await
-        {
+        let name = self.get().as_bytes();
+        let is_lasting = match client.execute(&[b"CLIENT", b"SETNAME", name]).await {
             Ok(_) => return Ok(client),
+            // A server accepts HELLO while a script blocks it.
+            Err(ClientError::Refused { reply, .. }) if reply.starts_with("BUSY ") => {
+                if client.execute(&[b"HELLO", b"2", b"SETNAME", name]).await.is_ok() {
+                    return Ok(client);
+                }
+                false
+            }
             Err(ClientError::Refused { reply, .. }) => {
                 reply.starts_with("NOPERM") || reply.starts_with("ERR unknown")
             }

@@ -113,6 +113,11 @@ fn a_busy_script_is_reported_and_does_not_mark_the_server_as_down() {
             }
         });
     }
+    // Without the name, a move would take these connections for those of an application.
+    wait_until("only the two connections of the test have no name", DEADLINE, || {
+        let list = direct.text(&["CLIENT", "LIST"]);
+        if list.matches(" name= ").count() == 2 { Ok(()) } else { Err(list) }
+    });
 }
 
 #[test]
