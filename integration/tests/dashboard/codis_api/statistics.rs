@@ -72,8 +72,16 @@ fn the_statistics_are_complete_after_a_reload_and_consistent_after_a_promotion()
         }
     });
 
-    // A parked replica.
-    assert_eq!(other.client().text(&["SLAVEOF", "127.0.0.1", "0"]), "+OK\r\n");
+    // A parked replica. The dashboard would let it follow again at once, if it had the permission.
+    let mut operator = other.client();
+    for line in [
+        "ACL SETUSER operator on >secret +@all",
+        "AUTH operator secret",
+        "ACL SETUSER default -slaveof -replicaof",
+        "SLAVEOF 127.0.0.1 0",
+    ] {
+        assert_eq!(operator.text(&line.split(' ').collect::<Vec<_>>()), "+OK\r\n", "{line}");
+    }
     let stats = wait_until("its link is down", DEADLINE, || match complete_stats(&dashboard) {
         stats if link(&stats, &other)[1] == "down" => Ok(stats),
         stats => Err(link(&stats, &other)),
