@@ -149,6 +149,13 @@ impl KeywayDashboard {
         self
     }
 
+    /// Names a warning that the test can cause.
+    #[must_use]
+    pub fn allow_log(mut self, text: &str) -> Self {
+        self.expected.warnings.push(text.to_owned());
+        self
+    }
+
     /// Its process id.
     #[must_use]
     pub fn process_id(&self) -> u32 {

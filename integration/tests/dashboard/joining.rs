@@ -130,7 +130,9 @@ fn an_added_proxy_brings_its_slots_and_replicas_and_returns_after_a_restart() {
 fn a_replaced_proxy_brings_its_slots_and_one_with_other_slots_needs_a_confirmation() {
     let [one, two, three] = [(); 3].map(|()| RedisServer::start());
     let (machine, dir) = (Machine::new(), TempDir::new().expect("make a folder"));
-    let dashboard = KeywayDashboard::in_directory(dir.path());
+    // An update that reaches the proxy during its replacement is repeated.
+    let dashboard = KeywayDashboard::in_directory(dir.path())
+        .allow_log("updating a proxy whose slots are out of date");
     let mut proxy = machine.grow(&one, &two);
     let joining = |machine: &Machine| {
         let options = machine.options();
