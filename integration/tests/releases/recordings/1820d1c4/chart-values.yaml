@@ -1,0 +1,102 @@
+# docs/operating/kubernetes.md describes the use of this chart.
+
+image:
+  # The name under which your registry has the image of the release.
+  repository: keyway
+  # Empty: the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+clusterDomain: cluster.local
+
+# The name under which the product is stored. Empty: the name of the release. Never change it.
+productName: ""
+
+# Existing servers, as one list for each group: [["primary:6379", "replica:6379"], ["other:6379"]].
+groups: []
+
+# Passwords consist of letters, digits and punctuation other than commas and quotes.
+auth:
+  # A secret with the keys below. Empty: the chart creates one with random passwords.
+  secret: ""
+  # For the admin API of the proxies, and the user `admin` of the dashboard.
+  adminKey: admin-password
+  # For Prometheus, the live page, and the user `viewer` of the dashboard.
+  viewerKey: viewer-password
+  # Empty: clients need no password.
+  clientKey: client-password
+  # Empty: the servers have no password.
+  serverKey: server-password
+  # `user:password` for ZooKeeper or etcd. Empty: none.
+  coordinatorKey: ""
+  # The content of `acl_file`: users for clients. Empty: none.
+  aclFileKey: ""
+
+tls:
+  # A secret with tls.crt, tls.key and ca.crt. The certificate is for servers and for clients.
+  secret: ""
+  # The connections that use it.
+  clients: false
+  admin: false
+  servers: false
+  coordinator: false
+
+proxy:
+  replicas: 2
+  # How long a proxy that stops still accepts clients, until its service has removed it.
+  drainSeconds: 10
+  maxUnavailable: 1
+  service: { type: ClusterIP, port: 6379, annotations: {} }
+  # Any settings of a proxy, except secrets.
+  settings: { workers: 2, proxy_max_clients: 10000 }
+  resources:
+    requests: { cpu: 250m, memory: 128Mi }
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  # Empty: other nodes are preferred for the pods of one set.
+  affinity: {}
+
+dashboard:
+  # More than one need a coordinator. Run three for failovers that depend on no single node.
+  replicas: 1
+  coordinator:
+    # `etcd` or `zookeeper`. Empty: the product is stored on a volume.
+    name: ""
+    # host:port, separated by commas.
+    addresses: ""
+  volume: { size: 1Gi, storageClass: "" }
+  # Any settings of a dashboard, except secrets. With `valkey.enabled`, `failover` is "on" by default.
+  settings: {}
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+valkey:
+  enabled: false
+  # It must have the C library of Debian 12 or later, because its hook runs `keyway`.
+  image: valkey/valkey:9
+  # Drain the last group before you lower this number.
+  groups: 2
+  # The replicas of each primary.
+  replicas: 1
+  volume: { size: 8Gi, storageClass: "" }
+  # Any settings of Valkey. Leave half of the memory of a pod for forks.
+  settings: { appendonly: "yes", repl-ping-replica-period: 1 }
+  resources:
+    requests: { cpu: 250m, memory: 512Mi }
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
+# These need the Prometheus Operator.
+monitoring:
+  serviceMonitor: false
+  # The rules cover all releases, so one release for each Prometheus is sufficient.
+  alertRules: false
+  labels: {}
