@@ -15,7 +15,7 @@ use super::running::Running;
 use super::{Migrations, of_server, slot_set};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::product::copies::{can_begin, pending_batches, switched, with_copy};
+use crate::product::copies::{can_begin, leftovers_in, pending_batches, switched, with_copy};
 use crate::product::{Batch, Product};
 use crate::store::Document;
 
@@ -98,6 +98,10 @@ impl Migrations {
 
     async fn prepare_part(&self, control: &Control, part: &CopyPart) -> Result<(), DashboardError> {
         let CopyPart { batch, running, transfer } = part;
+        // The mark of this switch would also apply to an unfinished copy in the other direction, and could keep its keys.
+        if control.read(|product| leftovers_in(product, batch.source).contains_key(&batch.target)) {
+            let _ = self.delete_leftovers(control, batch.source, Some(batch.target)).await;
+        }
         running.begin_copy(batch, estimate_keys(control, batch).await);
         check_data(control, batch).await?;
         self.handle_stray_keys(control, transfer, running).await?;
