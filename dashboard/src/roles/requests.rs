@@ -1,6 +1,9 @@
 //! The orders that change roles: `promote`, `synchronize` and `add-replica`, with their risks.
 
+use std::time::Duration;
+
 use coordinator::codis3::SyncState;
+use tokio::time::{sleep, timeout};
 
 use crate::control::Control;
 use crate::error::DashboardError;
@@ -15,6 +18,9 @@ use crate::roles::histories;
 use crate::roles::replication;
 use crate::roles::replication::Promoted;
 use crate::servers::NewRole;
+
+/// How long a planned promotion waits for the other servers to follow. A wrong role that remains is a problem in `status`.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A group after a new look at its servers.
 struct Look {
@@ -219,6 +225,7 @@ pub(crate) async fn promote(
             .zip(state_of(control, addr))
             .is_some_and(|(old, new)| !old.format.reads(new.format));
         replication::promote(control, group, addr, Cause::Planned).await?;
+        let _ = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await;
         return Ok(match is_older {
             true => OrderResult::Text(format!(
                 "{addr} is the new primary. {old} cannot load its snapshots: upgrade or replace it"
@@ -245,6 +252,21 @@ pub(crate) async fn promote(
         }
         _ => OrderResult::Done,
     })
+}
+
+/// Waits until the servers of a group have their roles. Only then can the dashboard stop without leaving two primaries.
+async fn await_followers(control: &Control, group: u16) {
+    let has_wrong_role = |compared: Comparison| {
+        compared.replicas.iter().any(|(_, verdict)| matches!(verdict, ReplicaState::Astray(_)))
+    };
+    loop {
+        histories::refresh(control, group).await;
+        let compared = histories::compare_group(control, group, &Mandate::default());
+        if !control.may_act() || !compared.is_some_and(has_wrong_role) {
+            return;
+        }
+        sleep(super::MERGE_TIME).await;
+    }
 }
 
 /// What the promotion of a server loses, besides the last writes of a dead primary.

@@ -21,6 +21,8 @@ fn a_promotion_loses_no_write() {
             workload.wait_requests(300);
             let promote = json!({"order": "promote", "group": 1, "addr": addr.to_string()});
             scene.dashboard.expect(&promote);
+            let role = scene.servers[1 - server].info("replication", "role");
+            assert_eq!(role.as_deref(), Some("slave"), "the order waits for the old primary");
             scene.dashboard.wait_product("the old primary follows", DEADLINE, |product| {
                 let servers = &product["groups"][0]["servers"];
                 servers[0]["addr"] == addr.to_string()
