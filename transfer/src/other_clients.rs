@@ -32,6 +32,9 @@ const CLIENTS_MAX: usize = 100;
 /// Younger connections with PING are health checks.
 const KEPT_SECONDS_MIN: u64 = 3;
 
+/// Shows in MONITOR when the first list of connections was made.
+const MARKER: &str = "keyway-listed";
+
 /// The clients that a refusal names.
 const NAMED_MAX: usize = 5;
 
@@ -124,9 +127,11 @@ struct SeenConn {
     is_server: bool,
 }
 
-/// By their address.
 #[derive(Default)]
-struct SeenConns(BTreeMap<String, SeenConn>);
+struct SeenConns {
+    by_addr: BTreeMap<String, SeenConn>,
+    has_marker: bool,
+}
 
 impl SeenConns {
     fn read_list(&mut self, list: &str, has_commands: bool) {
@@ -139,7 +144,7 @@ impl SeenConns {
             } else {
                 field("addr=").to_owned()
             };
-            let conn = self.0.entry(addr).or_default();
+            let conn = self.by_addr.entry(addr).or_default();
             (conn.name, conn.library) = (field("name=").to_owned(), field("lib-name=").to_owned());
             conn.is_server = field("flags=").contains(['S', 'M', 'O']);
             if has_commands {
@@ -154,11 +159,15 @@ impl SeenConns {
         let word = |index| String::from_utf8_lossy(args.get(index).unwrap_or_default());
         if *client != "lua" {
             let addr = if client.starts_with("unix:") { "localhost:0" } else { client };
-            let conn = self.0.entry(addr.to_owned()).or_default();
+            let conn = self.by_addr.entry(addr.to_owned()).or_default();
             if args.is_word(0, "client") && args.is_word(1, "setname") {
                 conn.name = word(2).into_owned();
             }
             conn.note_command(&word(0).to_lowercase());
+        }
+        // The connection of an earlier command may have closed before the list, so that its name is unknown.
+        if args.is_word(1, MARKER) && !std::mem::replace(&mut self.has_marker, true) {
+            self.by_addr.values_mut().for_each(|conn| conn.command = None);
         }
     }
 }
@@ -190,21 +199,23 @@ async fn connections(
     context: &TransferContext,
 ) -> Result<(SeenConns, Option<ClientError>), ServerError> {
     let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
-    let mut list = async || {
+    let list = async |conn: &mut ServerConn| {
         let reply = conn.expect(&[b"CLIENT", b"LIST"]).await?;
         Ok::<_, ServerError>(
             String::from_utf8_lossy(reply.as_bytes().unwrap_or_default()).into_owned(),
         )
     };
-    // ORDER: each connection that MONITOR shows is in the first list, or gets its name later.
+    // ORDER: each connection that MONITOR shows after the marker is in the first list, or gets its name later.
     let (monitor, mut seen) = (monitor::begin(server, context).await, SeenConns::default());
-    seen.read_list(&list().await?, false);
+    seen.read_list(&list(&mut conn).await?, false);
+    // If the server refuses it, the earlier commands count, too.
+    let _ = conn.expect(&[b"PING", MARKER.as_bytes()]).await;
     let mut refusal = None;
     match monitor {
         Ok(monitor) => monitor::read(monitor, WATCH_TIME, |line| seen.read_line(line)).await,
         Err(error) => refusal = Some(error),
     }
-    seen.read_list(&list().await?, true);
+    seen.read_list(&list(&mut conn).await?, true);
     Ok((seen, refusal))
 }
 
@@ -221,7 +232,7 @@ fn others(
     let expected =
         Vec::from_iter(proxies.iter().filter_map(|proxy| token_of(&proxy.connection_name)));
     let mut found = BTreeMap::new();
-    for (addr, SeenConn { name, library, command, is_kept_alive, is_server }) in seen.0 {
+    for (addr, SeenConn { name, library, command, is_kept_alive, is_server }) in seen.by_addr {
         let mut client = OtherClient { server: server.to_owned(), ..OtherClient::default() };
         let is_tool = name.starts_with("keyway-")
             || name.starts_with("sentinel-")
@@ -278,6 +289,21 @@ mod tests {
         others("s:1", seen, &Vec::from_iter(names.iter().map(report)))
             .map(|one| one.to_string())
             .collect()
+    }
+
+    #[test]
+    fn a_connection_that_closes_before_the_list_does_not_count() {
+        let mut seen = SeenConns::default();
+        for line in [
+            "closed:1] blpop q 0",
+            "own:1] ping keyway-listed",
+            "short:1] incr k",
+            "other:1] ping keyway-listed",
+        ] {
+            monitor::parse(format!("+1.0 [0 {line}\r\n").as_bytes(), |line| seen.read_line(line))
+                .unwrap();
+        }
+        assert_eq!(Vec::from_iter(others("s:1", seen, &[]).map(|one| one.addr)), ["short"]);
     }
 
     #[test]
