@@ -151,7 +151,7 @@ fn sample_of_old_keys(site: &Site, without: Option<usize>) -> BTreeSet<String> {
 }
 
 /// Lets the faults last. Meanwhile `status` has to show failures, and a replica has to take over if it can.
-fn watch(Scene { site, round, .. }: &Scene<'_>, is_first_failover: bool) {
+fn watch(Scene { site, round, group, .. }: &Scene<'_>, is_first_failover: bool) {
     let rows = &round.rows;
     let lacks_proxy = rows.has("proxy:kill|proxy:wipe|proxy:freeze store=directory|proxies=1");
     let must_fail_over = is_first_failover
@@ -165,13 +165,15 @@ fn watch(Scene { site, round, .. }: &Scene<'_>, is_first_failover: bool) {
     } else {
         Duration::from_secs(seconds as u64)
     });
+    // A move may have taken the last slots of the group. Then there is nothing to take over.
+    let is_settled = |product: serde_json::Value| {
+        product["failovers"][0].is_object()
+            || (product["groups"][group]["slots"] == "" && product["moving"] == "")
+    };
     let mut unnoticed = Deadline::after(UNNOTICED_MAX);
     while end.remaining().is_some() {
         match site.probe() {
-            Ok(())
-                if must_fail_over
-                    && site.status().is_ok_and(|it| it["failovers"][0].is_object()) =>
-            {
+            Ok(()) if must_fail_over && site.status().is_ok_and(is_settled) => {
                 return;
             }
             Err(error) if site.status().is_ok_and(|it| it["problems"][0].is_null()) => {
