@@ -225,10 +225,13 @@ pub(crate) async fn promote(
             .zip(state_of(control, addr))
             .is_some_and(|(old, new)| !old.format.reads(new.format));
         replication::promote(control, group, addr, Cause::Planned).await?;
-        let _ = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await;
+        let is_late = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await.is_err();
         return Ok(match is_older {
             true => OrderResult::Text(format!(
                 "{addr} is the new primary. {old} cannot load its snapshots: upgrade or replace it"
+            )),
+            false if is_late => OrderResult::Text(format!(
+                "{addr} is the new primary. Not all other servers are known to follow it yet: see `status`"
             )),
             false => OrderResult::Done,
         });
