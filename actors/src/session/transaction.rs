@@ -180,6 +180,13 @@ impl Transaction {
         }
     }
 
+    /// The same because the server of a slot is busy. EXEC then gets the answer of this server.
+    pub(super) fn abort_for(&mut self, slot: Option<SlotId>) {
+        if let Some(queue) = &mut self.0 {
+            (queue.has_error, queue.slots) = (true, Vec::from_iter(slot));
+        }
+    }
+
     /// Ends the transaction and returns its requests.
     pub(super) fn take(&mut self) -> Option<Box<Queue>> {
         self.0.take()

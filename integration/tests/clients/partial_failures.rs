@@ -169,3 +169,19 @@ fn a_missing_database_does_not_mark_the_server_as_down() {
     assert_eq!(client.text(&["SELECT", "3"]), "+OK\r\n");
     assert_eq!(client.text(&["GET", "key"]), "$-1\r\n");
 }
+
+#[test]
+fn exec_names_the_script_that_has_refused_the_first_request() {
+    let server = RedisServer::options().option("lua-time-limit", "50").start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let (mut script, mut client) = (proxy.client(), proxy.client());
+    script.send(encode(&["EVAL", "while true do end", "1", "key"]));
+    wait_until("the proxy has noticed the script", DEADLINE, || match client.text(&["PING"]) {
+        seen if seen.starts_with("-BUSY ") => Ok(()),
+        seen => Err(seen),
+    });
+    let (mut direct, requests): (_, &[&[&str]]) =
+        (server.client(), &[&["MULTI"], &["INCR", "n"], &["EXEC"]]);
+    assert_eq!(pipeline(&mut client, requests), pipeline(&mut direct, requests));
+    assert_eq!(direct.text(&["SCRIPT", "KILL"]), "+OK\r\n");
+}

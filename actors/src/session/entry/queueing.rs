@@ -97,7 +97,7 @@ fn queue(
         && let Some(refusal) = refusal_of_slot(&session.worker, slot.as_ref())
     {
         // Without the proxy, the client would get the same answer instead of QUEUED.
-        session.client.transaction.abort();
+        session.client.transaction.abort_for(slot);
         reject_queued(session, planned);
         return session.reply(ticket, |reply| reply.error(&refusal));
     }
