@@ -158,6 +158,7 @@ impl Migrations {
         if let Some((source, target)) = primary.clone().zip(primary_of(control, owner)) {
             self.check_servers(control, &[group, owner]).await?;
             histories::check_primary(control, owner).await?;
+            histories::check_primary(control, group).await?;
             let (options, keeps_target) = (MoveOptions::default(), false);
             let request =
                 TransferRequest { source, target, slots: slot_set(slots), options, keeps_target };
@@ -189,6 +190,8 @@ impl Migrations {
             }
             // Otherwise its last known number of keys would be reported as keys without slots.
             control.servers.refresh(vec![transfer.request().source.to_string()]).await;
+            // If it has just restarted without its data, the replica that replaces it still has the keys.
+            histories::check_primary(control, group).await?;
         }
         let deleted = |product: &Product| {
             // A replica that is being promoted may have stopped following before the deletion.

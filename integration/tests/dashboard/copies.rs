@@ -340,3 +340,23 @@ fn the_command_warns_if_other_clients_cannot_be_seen() {
         "{output:?}"
     );
 }
+
+#[test]
+fn a_clean_up_waits_while_the_source_has_restarted_without_its_keys() {
+    let mut scene = Scene::start(2);
+    let replica = scene.add_replica(1);
+    scene.dashboard.wait_product("it follows", DEADLINE, |product| {
+        product["groups"][0]["servers"][1]["lag"] == 0
+    });
+    scene.switch_without_cleaning();
+    scene.servers[0].configure("repl-diskless-sync-delay", "60");
+    scene.servers[0].delete_snapshot();
+    scene.servers[0].restart();
+    scene.count_until(|product| {
+        product["warnings"].to_string().contains("may not have the data of group 1")
+    });
+    scene.promote(1, replica);
+    scene
+        .dashboard
+        .wait_product("the source is clean", DEADLINE, |_| keys(&scene.servers[replica]) == 0);
+}
