@@ -255,10 +255,7 @@ fn http_clients_that_never_read_use_little_memory() {
 /// Without a limit, passwords could be guessed.
 #[test]
 fn password_guesses_are_limited_and_do_not_flood_the_log() {
-    let proxy = KeywayProxy::options()
-        .config("product_auth = \"right\"")
-        .allow_log("some were not logged")
-        .start();
+    let proxy = KeywayProxy::options().config("product_auth = \"right\"").start();
     let connect = |password| AdminClient::connect(proxy.admin_addr(), password);
     let mut dashboard = connect("right");
     dashboard.get("/api/proxy/xping/{x}").expect_ok();
