@@ -337,9 +337,8 @@ impl Servers {
                 Err(ClientError::Io(_) | ClientError::Closed) if is_kept => {}
                 Err(error) => return Err(error),
                 Ok(result) => {
-                    if !is_kept {
-                        // Otherwise a move takes it for an idle application. The next use notices a failure.
-                        let _ = client.request(&[b"CLIENT", b"SETNAME", b"keyway-dashboard"]).await;
+                    if !is_kept && !name(&mut client).await {
+                        return Ok(result);
                     }
                     self.contact(addr, |contact| {
                         contact.idle.truncate(IDLE_MAX - 1);
@@ -359,6 +358,13 @@ impl Servers {
         let addr: BackendAddr = addr.parse().map_err(|error| invalid_addr(&error))?;
         Connector::new(&addr).with_credentials(&self.credentials).connect(REPLY_BYTES_MAX).await
     }
+}
+
+/// Names a connection, because a move would take it for that of an idle application. False if it must not be kept: a script
+/// blocks the server, which would accept the name later.
+async fn name(client: &mut RedisClient) -> bool {
+    let answer = client.request(&[b"CLIENT", b"SETNAME", b"keyway-dashboard"]).await;
+    answer.is_ok_and(|answer| !answer.as_error().is_some_and(|error| error.starts_with("BUSY ")))
 }
 
 /// The settings that the dashboard needs, as far as the server permits CONFIG.

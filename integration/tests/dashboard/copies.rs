@@ -360,3 +360,20 @@ fn a_clean_up_waits_while_the_source_has_restarted_without_its_keys() {
         .dashboard
         .wait_product("the source is clean", DEADLINE, |_| keys(&scene.servers[replica]) == 0);
 }
+
+#[test]
+fn the_connections_of_a_dashboard_have_their_name_after_a_busy_script() {
+    note_fault();
+    let scene = Scene::start(2);
+    let (mut script, mut direct) = (scene.servers[0].client(), scene.servers[0].client());
+    assert_eq!(direct.text(&["CONFIG", "SET", "lua-time-limit", "1000"]), "+OK\r\n");
+    script.send("EVAL 'while true do end' 0\r\n");
+    scene.dashboard.wait_product("the script is noticed", DEADLINE, |product| {
+        product["problems"].to_string().contains("BUSY")
+    });
+    assert_eq!(direct.text(&["SCRIPT", "KILL"]), "+OK\r\n");
+    wait_until("only the two connections of the test have no name", DEADLINE, || {
+        let list = direct.text(&["CLIENT", "LIST"]);
+        if list.matches(" name= ").count() == 2 { Ok(()) } else { Err(list) }
+    });
+}
