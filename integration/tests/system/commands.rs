@@ -15,8 +15,9 @@ use integration::random::Random;
 pub(crate) type Request = Vec<Vec<u8>>;
 
 /// Strings, numbers, bitmaps, lists, hashes, sets, sorted sets, places, streams with given and with generated ids,
-/// HyperLogLogs and arrays.
-pub(crate) const KINDS: &str = "snblhezgxypa";
+/// HyperLogLogs and arrays. `w` are streams for MINID: after XDEL, it can leave a node without entries, and Redis 8.8 then
+/// cannot load its own snapshot.
+pub(crate) const KINDS: &str = "snblhezgxypaw";
 
 /// Deadlines that are given as such are later, and those from a time to live earlier.
 pub(crate) const ABSOLUTE_MIN_MS: u64 = 5_000_000_000_000;
@@ -87,10 +88,11 @@ const OF_ALL: &str = "
     GEOSEARCHSTORE $g $g FROMLONLAT 2 2 (BYRADIUS 300/BYBOX 500 500) km [DESC]
     PFADD $p %m %i
     PFMERGE $p $p
-    XADD $x [NOMKSTREAM] [MAXLEN 50/MINID %old/MAXLEN ~ 9999/MAXLEN ~ 9999 LIMIT 10] %id %m %v
+    XADD $x [NOMKSTREAM] [MAXLEN 50/MAXLEN ~ 9999/MAXLEN ~ 9999 LIMIT 10] %id %m %v
     XADD $x %id %m %v
     XADD $y * %m %v
-    XTRIM $x (MAXLEN 9/MINID %old)
+    XADD $w [MINID %old] %id %m %v
+    XTRIM ($x MAXLEN 9/$w MINID %old)
     XDEL $x %old
     XSETID $x %id
     XGROUP CREATE $x (g/g/other) (0/$) [MKSTREAM]

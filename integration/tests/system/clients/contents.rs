@@ -20,7 +20,7 @@ fn reads(kind: char, generators: &[&str]) -> &'static [&'static str] {
         'h' => &["HGETALL $"],
         'e' => &["SMEMBERS $"],
         'z' | 'g' => &["ZRANGE $ 0 -1 WITHSCORES"],
-        'x' | 'y' => &["XRANGE $ - +", "XPENDING $ g - + 1000", "XINFO GROUPS $"],
+        'w' | 'x' | 'y' => &["XRANGE $ - +", "XPENDING $ g - + 1000", "XINFO GROUPS $"],
         'p' => &["PFCOUNT $"],
         'a' if has("ARSET") => &["ARGETRANGE $ 0 99"],
         _ => &["GET $"],
@@ -108,7 +108,14 @@ fn normalized(line: &str, reply: &[String]) -> Vec<String> {
 /// Requests that make a key of each type so large that a copy writes it in pieces.
 pub(crate) fn large_values(family: &Family) -> Vec<Request> {
     let elements = Vec::from_iter((1..40).map(|number| format!("large{number:09000}")));
-    let lines = ["RPUSH $l0 %", "SADD $e0 %", "ZADD $z0 99 %", "HSET $h0 % %", "XADD $x0 0-* f %"];
+    let lines = [
+        "RPUSH $l0 %",
+        "SADD $e0 %",
+        "ZADD $z0 99 %",
+        "HSET $h0 % %",
+        "XADD $x0 0-* f %",
+        "XADD $w0 0-* f %",
+    ];
     let lines =
         lines.iter().flat_map(|line| elements.iter().map(|element| line.replace('%', element)));
     lines
