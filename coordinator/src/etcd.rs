@@ -8,7 +8,7 @@
 //! | its version        | the key's version minus one                                          |
 //! | a session          | a lease with heartbeats                                              |
 //! | a session's node   | a key with that lease                                                |
-//! | sequential numbers | a counter with the key `sequence:` and the path of the parent        |
+//! | sequential numbers | a counter with the key `PARENT//sequence`, which is no valid path    |
 //! | a change           | a transaction that fails if the nodes have changed ([`commit`])      |
 //! | a watch            | a stream of events after the revision that was read                  |
 //!
@@ -49,6 +49,7 @@ use crate::session::Session;
 mod client;
 mod commit;
 mod events;
+mod members;
 mod messages;
 
 /// A session with etcd.
@@ -186,7 +187,7 @@ impl Connection {
         path: &NodePath,
     ) -> Result<(i64, Vec<Vec<KeyValue>>), CoordinatorError> {
         let success = ranges.into_iter().map(RequestOp::range).collect();
-        let answer = self.client.txn(TxnRequest { compare: Vec::new(), success }).await;
+        let answer = self.client.read(TxnRequest { compare: Vec::new(), success }).await;
         let answer = answer.map_err(|error| self.fault(&error, action, path))?;
         let revision = answer.header.map_or(0, |header| header.revision);
         let found = answer.responses.into_iter().map(|op| op.range.unwrap_or_default().kvs);

@@ -1,6 +1,6 @@
 //! A gRPC client for etcd, with only the calls that this crate uses.
 //!
-//! Calls are distributed over the reachable servers. A server without a leader refuses them. When the token of the
+//! `members.rs` chooses the server. A server without a leader refuses calls. When the token of the
 //! user has expired, the client logs in again and repeats the call: etcd has not executed it.
 //!
 //! Bounds: a response has at most 4 MB, the default of `tonic`. The caller limits the time of a call.
@@ -28,6 +28,7 @@ use tonic::transport::Endpoint;
 use tonic::transport::Identity;
 use tonic_prost::ProstCodec;
 
+use super::members::Members;
 use super::messages::AuthenticateRequest;
 use super::messages::AuthenticateResponse;
 use super::messages::LeaseGrantRequest;
@@ -43,12 +44,17 @@ use crate::Timeouts;
 /// The error of etcd for an unknown or expired token. Before version 3.5 it can have any code.
 pub(super) const INVALID_TOKEN: &str = "invalid auth token";
 
+/// etcd closes a connection that pings more often than every five seconds, or without an open stream.
+const PING_PERIOD: Duration = Duration::from_secs(6);
+
+const TXN: &str = "/etcdserverpb.KV/Txn";
+
 type Token = Option<AsciiMetadataValue>;
 
 /// See the module. Clones share the connections.
 #[derive(Clone)]
 pub(super) struct Client {
-    channel: Channel,
+    members: Arc<Members>,
     user: Option<Arc<User>>,
 }
 
@@ -84,15 +90,29 @@ impl Client {
             let login = AuthenticateRequest { name: name.into(), password: password.into() };
             Arc::new(User { login: Mutex::new(login), token: watch::Sender::default() })
         });
-        let client = Self { channel: Channel::balance_list(endpoints.into_iter()), user };
+        let members =
+            Arc::new(Members::new(endpoints.iter().map(Endpoint::connect_lazy).collect()));
+        let client = Self { members, user };
         if let Some(user) = &client.user {
             client.log_in(user, None).await?;
         }
         Ok(client)
     }
 
-    pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
-        self.call("/etcdserverpb.KV/Txn", request).await
+    /// A transaction that changes nothing.
+    pub(super) async fn read(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
+        self.call(TXN, request).await
+    }
+
+    /// A transaction that must only be executed once. The read before it has found a member that works.
+    pub(super) async fn write(&self, request: TxnRequest) -> Result<TxnResponse, Status> {
+        let channel = self.members.current()?;
+        self.with_token(|token| send(channel.clone(), TXN, request.clone(), token)).await
+    }
+
+    /// See [`Members::changes`].
+    pub(super) fn member_changes(&self) -> watch::Receiver<usize> {
+        self.members.changes()
     }
 
     pub(super) async fn grant_lease(&self, ttl: i64) -> Result<LeaseResponse, Status> {
@@ -104,9 +124,18 @@ impl Client {
     }
 
     pub(super) async fn keep_lease(&self, id: i64) -> Result<LeaseResponse, Status> {
-        let open =
-            |token| self.open("/etcdserverpb.Lease/LeaseKeepAlive", LeaseRequest { id }, token);
-        self.with_token(|token| async move { open(token).await?.next().await }).await
+        self.with_token(|token| {
+            self.members.any(move |channel| {
+                let opened = open(
+                    channel,
+                    "/etcdserverpb.Lease/LeaseKeepAlive",
+                    LeaseRequest { id },
+                    token.clone(),
+                );
+                async move { opened.await?.next().await }
+            })
+        })
+        .await
     }
 
     pub(super) async fn watch(
@@ -114,8 +143,11 @@ impl Client {
         create: WatchCreateRequest,
     ) -> Result<Responses<WatchRequest, WatchResponse>, Status> {
         let request = WatchRequest { create: Some(create) };
-        self.with_token(|token| self.open("/etcdserverpb.Watch/Watch", request.clone(), token))
-            .await
+        let channel = self.members.current()?;
+        self.with_token(|token| {
+            open(channel.clone(), "/etcdserverpb.Watch/Watch", request.clone(), token)
+        })
+        .await
     }
 
     async fn call<Q, R>(&self, path: &'static str, request: Q) -> Result<R, Status>
@@ -123,7 +155,7 @@ impl Client {
         Q: Message + Clone + 'static,
         R: Message + Default + 'static,
     {
-        self.with_token(|token| self.send(path, request.clone(), token)).await
+        self.with_token(|token| self.send_to_any(path, request.clone(), token)).await
     }
 
     /// Runs a call with the current token, and once more if that has expired.
@@ -144,48 +176,72 @@ impl Client {
     async fn log_in(&self, user: &User, expired: Token) -> Result<Token, Status> {
         let login = user.login.lock().await;
         if *user.token.borrow() == expired {
-            let AuthenticateResponse { token } =
-                self.send("/etcdserverpb.Auth/Authenticate", login.clone(), None).await?;
-            let token = token.parse().map_err(|_| Status::internal("the token is not text"))?;
-            user.token.send_replace(Some(token));
+            let answer =
+                self.send_to_any("/etcdserverpb.Auth/Authenticate", login.clone(), None).await;
+            user.token.send_replace(match answer {
+                Ok(AuthenticateResponse { token }) => {
+                    Some(token.parse().map_err(|_| Status::internal("the token is not text"))?)
+                }
+                // So credentials can be distributed before etcd requires them.
+                Err(error) if error.message().contains("authentication is not enabled") => None,
+                Err(error) => return Err(error),
+            });
         }
         Ok(user.token.borrow().clone())
     }
 
-    async fn send<Q, R>(&self, path: &'static str, message: Q, token: Token) -> Result<R, Status>
-    where
-        Q: Message + 'static,
-        R: Message + Default + 'static,
-    {
-        let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
-        Ok(self.ready().await?.unary(request(message, token), path, codec).await?.into_inner())
-    }
-
-    /// Opens a stream with one request. It stays open, because a gRPC proxy of etcd would end the responses with it.
-    async fn open<Q, R>(
+    async fn send_to_any<Q, R>(
         &self,
         path: &'static str,
         message: Q,
         token: Token,
-    ) -> Result<Responses<Q, R>, Status>
+    ) -> Result<R, Status>
     where
-        Q: Message + 'static,
+        Q: Message + Clone + 'static,
         R: Message + Default + 'static,
     {
-        let (requests, receiver) = mpsc::channel(1);
-        // The new channel has room.
-        let _ = requests.try_send(message);
-        let request = request(ReceiverStream::new(receiver), token);
-        let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
-        let responses = self.ready().await?.streaming(request, path, codec).await?.into_inner();
-        Ok(Responses { _requests: requests, responses })
+        self.members.any(move |channel| send(channel, path, message.clone(), token.clone())).await
     }
+}
 
-    async fn ready(&self) -> Result<Grpc<Channel>, Status> {
-        let mut grpc = Grpc::new(self.channel.clone());
-        grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
-        Ok(grpc)
-    }
+async fn send<Q, R>(
+    channel: Channel,
+    path: &'static str,
+    message: Q,
+    token: Token,
+) -> Result<R, Status>
+where
+    Q: Message + 'static,
+    R: Message + Default + 'static,
+{
+    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    Ok(ready(channel).await?.unary(request(message, token), path, codec).await?.into_inner())
+}
+
+/// Opens a stream with one request. It stays open, because a gRPC proxy of etcd would end the responses with it.
+async fn open<Q, R>(
+    channel: Channel,
+    path: &'static str,
+    message: Q,
+    token: Token,
+) -> Result<Responses<Q, R>, Status>
+where
+    Q: Message + 'static,
+    R: Message + Default + 'static,
+{
+    let (requests, receiver) = mpsc::channel(1);
+    // The new channel has room.
+    let _ = requests.try_send(message);
+    let request = request(ReceiverStream::new(receiver), token);
+    let (path, codec) = (PathAndQuery::from_static(path), ProstCodec::default());
+    let responses = ready(channel).await?.streaming(request, path, codec).await?.into_inner();
+    Ok(Responses { _requests: requests, responses })
+}
+
+async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut grpc = Grpc::new(channel);
+    grpc.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    Ok(grpc)
 }
 
 /// The settings for a server: `host:port`, or a URL.
@@ -204,13 +260,11 @@ fn endpoint(addr: &str, timeouts: Timeouts) -> Result<Endpoint, Status> {
         let configured = endpoint.tls_config_with_verifier(config, Arc::new(tls.clone()));
         endpoint = configured.map_err(|error| Status::from_error(error.into()))?;
     }
-    // Detects a server that hangs or a broken network within the session's timeout.
-    let alive: Duration = timeouts.session / 3;
+    // Pings end a connection over a broken network.
     Ok(endpoint
         .connect_timeout(timeouts.connect)
-        .http2_keep_alive_interval(alive)
-        .keep_alive_timeout(alive)
-        .keep_alive_while_idle(true))
+        .http2_keep_alive_interval(PING_PERIOD)
+        .keep_alive_timeout(timeouts.session / 3))
 }
 
 fn request<T>(message: T, token: Token) -> Request<T> {
@@ -223,7 +277,9 @@ fn request<T>(message: T, token: Token) -> Request<T> {
 }
 
 fn is_expired(error: &Status) -> bool {
-    error.code() == Code::Unauthenticated || error.message().contains(INVALID_TOKEN)
+    // The last two follow a change of the users, and the start of authentication.
+    let texts = [INVALID_TOKEN, "revision of auth store is old", "user name is empty"];
+    error.code() == Code::Unauthenticated || texts.iter().any(|text| error.message().contains(text))
 }
 
 /// The text of an error, with its first cause.

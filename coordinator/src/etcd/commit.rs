@@ -50,7 +50,7 @@ impl Connection {
             let mut tried = copy.tree.clone();
             let paths = tried.apply(changes, owner(self.lease).unwrap_or_default())?;
             let transaction = self.transaction(changes, &paths, &copy, &tried)?;
-            let answer = self.client.txn(transaction).await;
+            let answer = self.client.write(transaction).await;
             let answer = answer.map_err(|error| {
                 let first =
                     changes.first().map_or_else(NodePath::root, |first| first.path().clone());
@@ -72,8 +72,8 @@ impl Connection {
             Change::Delete { path, .. } => Some(path),
             _ => None,
         });
-        // One more than this transaction can delete.
-        let limit = i64::try_from(changes.len()).unwrap_or(i64::MAX - 1) + 1;
+        // One more than this transaction can delete, with a counter for each.
+        let limit = i64::try_from(changes.len() * 2 + 1).unwrap_or(i64::MAX);
         let below =
             deleted.map(|path| RangeRequest { limit, ..RangeRequest::keys_below(&path.prefix()) });
         let mut ranges: Vec<_> =
@@ -180,9 +180,9 @@ impl Connection {
     }
 }
 
-/// The key of the counter for sequential children.
+/// The key of the counter for sequential children. It is below their parent, for users that are limited to a prefix.
 fn counter(parent: &NodePath) -> String {
-    format!("sequence:{parent}")
+    format!("{}/sequence", parent.prefix())
 }
 
 fn sequential_parents(changes: &[Change]) -> BTreeSet<NodePath> {
@@ -199,7 +199,8 @@ fn touched(changes: &[Change]) -> BTreeSet<NodePath> {
     for change in changes {
         touched.insert(change.path().clone());
         if let Change::Create { path, .. } | Change::Delete { path, .. } = change {
-            touched.extend(path.parent());
+            // The root has no key, and a user may lack the permission to look for one.
+            touched.extend(path.parent().filter(|parent| *parent != NodePath::root()));
         }
     }
     touched

@@ -2,6 +2,7 @@
 //!
 //! A broken stream is opened again at the same revision, so no event is lost. If etcd has compacted
 //! that revision, the events are unknown; then the watch fires and the user reads the node again.
+//! It also fires if etcd cancels it: that read renews an expired token, or reports the error.
 
 use std::time::Duration;
 
@@ -49,17 +50,29 @@ async fn first(
 ) {
     let request =
         WatchCreateRequest { key: path.as_str().into(), range_end, start_revision: revision + 1 };
-    loop {
-        if let Ok(mut stream) = client.watch(request.clone()).await {
-            while let Ok(response) = stream.next().await {
-                if response.compact_revision > 0 || response.events.iter().any(&is_match) {
-                    return;
-                }
-                if response.canceled {
-                    break;
-                }
+    let has_fired = || async {
+        let Ok(mut stream) = client.watch(request.clone()).await else { return false };
+        while let Ok(response) = stream.next().await {
+            if response.compact_revision > 0 || response.events.iter().any(&is_match) {
+                return true;
+            }
+            if response.canceled {
+                sleep(RETRY_DELAY).await;
+                return true;
             }
         }
-        sleep(RETRY_DELAY).await;
+        false
+    };
+    loop {
+        // The stream of a member that hangs does not end.
+        let mut member = client.member_changes();
+        tokio::select! {
+            biased;
+            has_fired = has_fired() => match has_fired {
+                true => return,
+                false => sleep(RETRY_DELAY).await,
+            },
+            _ = member.changed() => {}
+        }
     }
 }

@@ -189,3 +189,39 @@ async fn etcd_accepts_only_correct_credentials() {
     assert!(matches!(error, CoordinatorError::Refused { .. }), "{error}");
     assert_eq!(anonymous.session().over().await, SessionState::Refused);
 }
+
+#[tokio::test]
+async fn etcd_serves_a_user_of_a_prefix_whose_token_ends() {
+    let world = EtcdWorld::start().await;
+    let session = EtcdSession::connect(&world.addrs(), Some("user:own"), CALM).await.unwrap();
+    let client: &dyn Coordinator = &session;
+    let (root, user) =
+        (r#"{"name": "root", "password": "s3cret"}"#, r#"{"name": "user", "password": "own"}"#);
+    // From `/codis3` to `/codis4`.
+    let range = r#"{"name": "own", "perm": {"permType": 2, "key": "L2NvZGlzMw==", "range_end": "L2NvZGlzNA=="}}"#;
+    for (route, body) in [
+        ("user/add", root),
+        ("user/grant", r#"{"user": "root", "role": "root"}"#),
+        ("user/add", user),
+        ("role/add", r#"{"name": "own"}"#),
+        ("role/grant", range),
+        ("user/grant", r#"{"user": "user", "role": "own"}"#),
+        ("enable", "{}"),
+    ] {
+        post(&world, &format!("auth/{route}"), None, body).await;
+    }
+    let parent = path("/codis3/product");
+    client.create_directory(&parent).await.unwrap();
+    let node = client
+        .create_sequential(&parent, "", "", Lifetime::Session, Permissions::File)
+        .await
+        .unwrap();
+    assert_eq!(client.list(&parent).await.unwrap().unwrap(), [node.name()]);
+    let (_, watch) = client.watch(&node).await.unwrap();
+    let login = post(&world, "auth/authenticate", None, root).await;
+    post(&world, "auth/user/changepw", login["token"].as_str(), user).await;
+    let other = EtcdSession::connect(&world.addrs(), Some("user:own"), CALM).await.unwrap();
+    <dyn Coordinator>::delete(&other, &node, None).await.unwrap();
+    soon("the watch fires", watch.changed()).await.unwrap();
+    client.delete(&parent, None).await.unwrap();
+}

@@ -15,6 +15,8 @@ use coordinator::Timeouts;
 mod crashes;
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(feature = "etcd")]
+mod members;
 mod nodes;
 mod server;
 mod sessions;
