@@ -28,8 +28,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use config::FailoverMode;
-use coordinator::CoordinatorError;
 use coordinator::codis3::{Dashboard, Paths};
+use coordinator::{Change, CoordinatorError, NodePath, Version};
 use net::Backoff;
 use slog::{Logger, info, warn};
 use tokio::sync::Notify;
@@ -117,6 +117,7 @@ struct State {
     settings: Rc<DashboardSettings>,
     place: Place,
     paths: Paths,
+    standby: Standby,
     current: RefCell<Current>,
     last_term: RefCell<Option<LastTerm>>,
     /// Notified when the role changes.
@@ -147,6 +148,7 @@ impl DashboardActor {
         let current = RefCell::new(Current::Searching(None));
         let settings = Rc::new(settings);
         Ok(Self(Rc::new(State {
+            standby: Standby::new(&paths, &settings, &log),
             settings,
             place,
             paths,
@@ -350,7 +352,7 @@ impl State {
         let proxies =
             Proxies::new(&self.settings.model.product_name, self.settings.proxy_password.clone());
         let proxies = Rc::new(proxies);
-        let standby = Standby::start(&coordinator, &self.paths, &self.settings, &proxies);
+        self.standby.follow(&coordinator);
         let mut session = coordinator.session();
         if matches!(self.place, Place::Coordinator { .. }) {
             register(&coordinator, &self.paths, &self.settings.model).await?;
@@ -360,6 +362,12 @@ impl State {
             match elect(&coordinator, &self.paths, own, proxies.http(), &self.log).await? {
                 Elected::Follower(leader, watch) => {
                     if self.is_own(&leader) {
+                        if matches!(self.place, Place::Directory(_)) {
+                            // On a full disk, the old session cannot be deleted. This write changes nothing, but has the error.
+                            let check =
+                                Change::Check { path: NodePath::root(), version: Version(0) };
+                            coordinator.multi(&[check]).await?;
+                        }
                         info!(
                             self.log,
                             "waiting until the previous session of this dashboard ends"
@@ -387,7 +395,7 @@ impl State {
                         epoch,
                         self.place.changes_max(),
                     );
-                    let led = self.lead(store, proxies, standby, coordinator.session()).await;
+                    let led = self.lead(store, proxies, coordinator.session()).await;
                     // So that another dashboard can lead at once.
                     let _ = coordinator.close().await;
                     return led.inspect(|()| backoff.reset());
@@ -413,11 +421,11 @@ impl State {
         &self,
         store: Store,
         proxies: Rc<Proxies>,
-        standby: Standby,
         mut session: coordinator::SessionEvents,
     ) -> Result<(), CoordinatorError> {
         let (settings, source) = (Rc::clone(&self.settings), self.lease_source(session.timeout()));
-        let leader = Leader::begin(settings, store, proxies, source, standby, &self.log).await?;
+        let leader =
+            Leader::begin(settings, store, proxies, source, &self.standby, &self.log).await?;
         let control = Rc::clone(&leader.control);
         self.change_to(Current::Leading(leader));
         tokio::select! {
@@ -429,6 +437,7 @@ impl State {
         }
         // INVARIANT D-5: nothing of this leader runs any more when the next one begins.
         control.end();
+        self.standby.resume(&control);
         Ok(())
     }
 }

@@ -144,9 +144,9 @@ impl Servers {
         self.recents.borrow()
     }
 
-    /// Continues with what this dashboard has seen before it became the leader.
+    /// Continues with what this dashboard has seen in its previous role.
     pub(crate) fn inherit(&self, earlier: &Self) {
-        self.recents.replace(earlier.recents.take());
+        self.recents.replace(earlier.recents().clone());
     }
 
     /// Forgets all other servers, and closes their connections.

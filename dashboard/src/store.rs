@@ -62,6 +62,26 @@ pub(crate) enum Document {
     History(u16),
 }
 
+impl Document {
+    pub(crate) fn path(self, paths: &Paths) -> Result<NodePath, CoordinatorError> {
+        let name = match self {
+            Self::Events => "events",
+            Self::Migrations => "migrations",
+            Self::Failovers => "failovers",
+            Self::Leases => "leased",
+            Self::Maintenance => "maintenance",
+            Self::Plan => "plan",
+            Self::Format => "format",
+            Self::Placement => "placement",
+            Self::Generations => "generations",
+            Self::NewerProxies => "newer",
+            Self::Departed => "departed",
+            Self::History(group) => &format!("history-{group:04}"),
+        };
+        paths.dashboard().parent().unwrap_or_else(NodePath::root).child(name)
+    }
+}
+
 /// The epoch of a leader: a node that every new leader changes.
 #[derive(Clone, Debug)]
 pub(crate) struct Epoch {
@@ -277,21 +297,7 @@ impl Store {
     }
 
     fn document(&self, name: Document) -> Result<NodePath, CoordinatorError> {
-        let name = match name {
-            Document::Events => "events",
-            Document::Migrations => "migrations",
-            Document::Failovers => "failovers",
-            Document::Leases => "leased",
-            Document::Maintenance => "maintenance",
-            Document::Plan => "plan",
-            Document::Format => "format",
-            Document::Placement => "placement",
-            Document::Generations => "generations",
-            Document::NewerProxies => "newer",
-            Document::Departed => "departed",
-            Document::History(group) => &format!("history-{group:04}"),
-        };
-        self.paths.dashboard().parent().unwrap_or_else(NodePath::root).child(name)
+        name.path(&self.paths)
     }
 
     /// Reads nodes at the same time, so that a new leader starts soon.

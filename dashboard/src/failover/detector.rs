@@ -39,9 +39,9 @@ impl Detector {
         Self { servers, proxies, suspects: RefCell::default() }
     }
 
-    /// A detector with the same suspects and other connections.
-    pub(crate) fn continue_with(&self, servers: Rc<Servers>) -> Self {
-        Self { servers, proxies: Rc::clone(&self.proxies), suspects: self.suspects.clone() }
+    /// Passes the suspects to a detector with other connections.
+    pub(crate) fn continue_with(&self, servers: Rc<Servers>, proxies: Rc<Proxies>) -> Self {
+        Self { servers, proxies, suspects: self.suspects.take().into() }
     }
 
     /// Looks for new suspects, and asks the observers about the known ones. Returns the pause until the next round.

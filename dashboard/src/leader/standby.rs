@@ -1,89 +1,121 @@
-//! Watches the primaries while another dashboard leads.
+//! Watches the primaries while this dashboard does not lead, also without a session.
 //!
 //! If a leader dies together with a primary, the next one knows since when the primary is silent. So it does not have to
 //! wait for the whole `failover_after` again. It also knows the last offsets of the primary, to report the loss.
+//! `standby/parking.rs` protects the replicas meanwhile.
 //!
-//! Bounds: those of `detector.rs`; an entry for each primary.
+//! Bounds: those of `detector.rs`; one task for each group.
+
+mod parking;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use config::FailoverMode;
 use coordinator::codis3::{Dashboard, Group, Paths, Proxy, Stored};
 use coordinator::{Coordinator, CoordinatorError, NodePath};
+use slog::Logger;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::control::Control;
 use crate::failover::detector::Detector;
 use crate::failover::observers::Observers;
+use crate::product::Lineage;
 use crate::proxies::Proxies;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
-use crate::store::read_dashboards;
+use crate::store::{Document, read_dashboards};
 
 /// How often the groups, proxies and dashboards are read.
 const MEMBERS_PERIOD: Duration = Duration::from_secs(3);
 
-/// How often the offset of a primary is read.
-const OFFSETS_PERIOD: Duration = Duration::from_secs(1);
+/// How often a primary is asked for its state.
+const STATE_PERIOD: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// See the module. It lives as long as the process.
 pub(crate) struct Standby {
     watch: Rc<Watch>,
-    tasks: JoinSet<()>,
+    tasks: RefCell<JoinSet<()>>,
 }
 
 struct Watch {
-    coordinator: Arc<dyn Coordinator>,
+    /// The last session. It ends when the election drops it.
+    coordinator: RefCell<Option<Weak<dyn Coordinator>>>,
     paths: Paths,
     settings: Rc<DashboardSettings>,
     servers: Rc<Servers>,
     detector: Detector,
     members: RefCell<Members>,
+    /// The last parking of each replica: its run id, and that of its primary.
+    parked: RefCell<BTreeMap<String, [String; 2]>>,
+    log: Logger,
 }
 
-/// What the coordinator has of the product.
-#[derive(Clone, Default)]
+/// What was last known of the product.
+#[derive(Default)]
 struct Members {
-    primaries: Vec<String>,
+    groups: BTreeMap<u16, (Group, Lineage)>,
     proxies: Vec<Proxy>,
     dashboards: Vec<Dashboard>,
 }
 
 impl Standby {
-    /// Starts to watch, if dead primaries are replaced.
-    pub(crate) fn start(
-        coordinator: &Arc<dyn Coordinator>,
-        paths: &Paths,
-        settings: &Rc<DashboardSettings>,
-        proxies: &Rc<Proxies>,
-    ) -> Self {
+    pub(crate) fn new(paths: &Paths, settings: &Rc<DashboardSettings>, log: &Logger) -> Self {
         let servers = Rc::new(Servers::new(settings.credentials.clone(), false));
+        let proxies = Proxies::new(&settings.model.product_name, settings.proxy_password.clone());
         let watch = Rc::new(Watch {
-            coordinator: Arc::clone(coordinator),
+            coordinator: RefCell::default(),
             paths: paths.clone(),
             settings: Rc::clone(settings),
-            detector: Detector::new(Rc::clone(&servers), Rc::clone(proxies)),
+            detector: Detector::new(Rc::clone(&servers), Rc::new(proxies)),
             servers,
             members: RefCell::default(),
+            parked: RefCell::default(),
+            log: log.clone(),
         });
-        let mut tasks = JoinSet::new();
-        if settings.failover.mode == FailoverMode::On {
-            tasks.spawn_local(Rc::clone(&watch).follow_members());
-            tasks.spawn_local(Rc::clone(&watch).run());
-            tasks.spawn_local(Rc::clone(&watch).follow_offsets());
-        }
-        Self { watch, tasks }
+        Self { watch, tasks: RefCell::default() }
     }
 
-    /// Ends the watch, because this dashboard leads.
-    pub(crate) fn end(mut self, servers: &Rc<Servers>) -> Detector {
-        self.tasks.abort_all();
-        servers.inherit(&self.watch.servers);
-        self.watch.detector.continue_with(Rc::clone(servers))
+    /// Reads the product with a new session.
+    pub(crate) fn follow(&self, coordinator: &Arc<dyn Coordinator>) {
+        self.watch.coordinator.replace(Some(Arc::downgrade(coordinator)));
+        self.spawn_tasks();
+    }
+
+    /// Stops the watch, because this dashboard leads.
+    pub(crate) fn pause(&self, control: &Control) -> Detector {
+        self.tasks.take();
+        control.servers.inherit(&self.watch.servers);
+        self.watch.servers.retain(&[]);
+        self.watch.detector.continue_with(Rc::clone(&control.servers), Rc::clone(&control.proxies))
+    }
+
+    /// Continues with what this dashboard has known as the leader. The store may not work any more.
+    pub(crate) fn resume(&self, control: &Control) {
+        self.watch.servers.inherit(&control.servers);
+        let known = |group: &Group| (group.id, (group.clone(), control.histories.of(group.id)));
+        let mut members = self.watch.members.borrow_mut();
+        control.read(|product| {
+            members.groups = product.groups().map(known).collect();
+            members.proxies = product.proxies().into_iter().cloned().collect();
+        });
+        self.spawn_tasks();
+    }
+
+    fn spawn_tasks(&self) {
+        let (mut tasks, mode) = (self.tasks.borrow_mut(), self.watch.settings.failover.mode);
+        if mode == FailoverMode::Off || !tasks.is_empty() {
+            return;
+        }
+        tasks.spawn_local(Rc::clone(&self.watch).follow_members());
+        tasks.spawn_local(Rc::clone(&self.watch).follow_groups());
+        if mode == FailoverMode::On {
+            tasks.spawn_local(Rc::clone(&self.watch).detect());
+        }
     }
 }
 
@@ -98,53 +130,83 @@ impl Watch {
         }
     }
 
-    async fn follow_offsets(self: Rc<Self>) {
+    async fn follow_groups(self: Rc<Self>) {
         let (mut requests, asked) = (JoinSet::new(), Rc::new(RefCell::new(BTreeSet::new())));
         loop {
-            let mut primaries = self.members.borrow().primaries.clone();
-            self.servers.retain(&primaries);
-            // A primary that hangs does not delay the others.
-            primaries.retain(|addr| asked.borrow_mut().insert(addr.clone()));
-            for addr in primaries {
-                let (servers, asked) = (Rc::clone(&self.servers), Rc::clone(&asked));
+            let mut groups = self.members.borrow().groups.clone();
+            let servers = groups.values().flat_map(|(group, _)| &group.servers);
+            let addrs = Vec::from_iter(servers.map(|server| server.addr.clone()));
+            self.servers.retain(&addrs);
+            self.parked.borrow_mut().retain(|addr, _| addrs.contains(addr));
+            // A server that hangs does not delay the other groups.
+            groups.retain(|id, _| asked.borrow_mut().insert(*id));
+            for (id, (group, lineage)) in groups {
+                let (watch, asked) = (Rc::clone(&self), Rc::clone(&asked));
                 requests.spawn_local(async move {
-                    let _ = servers.info(&addr).await;
-                    asked.borrow_mut().remove(&addr);
+                    watch.protect(group, lineage).await;
+                    asked.borrow_mut().remove(&id);
                 });
             }
-            sleep(OFFSETS_PERIOD).await;
+            sleep(STATE_PERIOD).await;
             while requests.try_join_next().is_some() {}
         }
     }
 
+    fn session(&self) -> Result<Arc<dyn Coordinator>, CoordinatorError> {
+        self.coordinator
+            .borrow()
+            .as_ref()
+            .and_then(Weak::upgrade)
+            .ok_or(CoordinatorError::SessionOver)
+    }
+
     async fn read_members(&self) -> Result<Members, CoordinatorError> {
-        let groups: Vec<Group> = self.read_all(&self.paths.groups()).await?;
-        let primaries = groups.into_iter().filter_map(|group| group.servers.into_iter().next());
+        let (session, mut groups) = (self.session()?, BTreeMap::new());
+        for group in read_all::<Group>(&*session, &self.paths.groups()).await? {
+            let lineage = self.read_lineage(group.id).await?;
+            groups.insert(group.id, (group, lineage));
+        }
         Ok(Members {
-            primaries: primaries.map(|server| server.addr).collect(),
-            proxies: self.read_all(&self.paths.proxies()).await?,
-            dashboards: read_dashboards(&*self.coordinator, &self.paths).await?,
+            groups,
+            proxies: read_all(&*session, &self.paths.proxies()).await?,
+            dashboards: read_dashboards(&*session, &self.paths).await?,
         })
     }
 
-    async fn read_all<T: Stored>(&self, directory: &NodePath) -> Result<Vec<T>, CoordinatorError> {
-        let mut all = Vec::new();
-        for name in self.coordinator.list(directory).await?.unwrap_or_default() {
-            let path = directory.child(&name)?;
-            if !crate::store::is_notice(&path)
-                && let Some(node) = self.coordinator.read(&path).await?
-            {
-                all.push(T::decode(&path, &node.data)?);
-            }
-        }
-        Ok(all)
+    async fn read_lineage(&self, group: u16) -> Result<Lineage, CoordinatorError> {
+        let node = self.session()?.read(&Document::History(group).path(&self.paths)?).await?;
+        Ok(node
+            .and_then(|node| serde_json::from_slice(&node.data).ok())
+            .unwrap_or_else(|| Lineage::unknown(group)))
     }
 
-    async fn run(self: Rc<Self>) {
+    async fn detect(self: Rc<Self>) {
         loop {
-            let Members { primaries, proxies, dashboards } = self.members.borrow().clone();
-            let observers = Observers::of(&self.settings.model, &dashboards, proxies);
+            let (primaries, observers) = {
+                let Members { groups, proxies, dashboards } = &*self.members.borrow();
+                let primaries = groups.values().filter_map(|(group, _)| group.servers.first());
+                (
+                    Vec::from_iter(primaries.map(|server| server.addr.clone())),
+                    Observers::of(&self.settings.model, dashboards, proxies.clone()),
+                )
+            };
             sleep(self.detector.round(&primaries, observers).await).await;
         }
     }
+}
+
+async fn read_all<T: Stored>(
+    session: &dyn Coordinator,
+    directory: &NodePath,
+) -> Result<Vec<T>, CoordinatorError> {
+    let mut all = Vec::new();
+    for name in session.list(directory).await?.unwrap_or_default() {
+        let path = directory.child(&name)?;
+        if !crate::store::is_notice(&path)
+            && let Some(node) = session.read(&path).await?
+        {
+            all.push(T::decode(&path, &node.data)?);
+        }
+    }
+    Ok(all)
 }

@@ -45,7 +45,7 @@ impl Leader {
         store: Store,
         proxies: Rc<Proxies>,
         lease_source: Option<LeaseSource>,
-        standby: Standby,
+        standby: &Standby,
         log: &Logger,
     ) -> Result<Rc<Self>, CoordinatorError> {
         match store.complete_plan().await? {
@@ -76,11 +76,8 @@ impl Leader {
         proxy_orders::begin(&control).await?;
         let migrations = Rc::new(Migrations::restore(&migrations, &control));
         let observer = Rc::<Observer>::default();
-        let failover = Failover::new(
-            standby.end(&control.servers),
-            Rc::clone(&observer),
-            Rc::clone(&migrations),
-        );
+        let failover =
+            Failover::new(standby.pause(&control), Rc::clone(&observer), Rc::clone(&migrations));
         let (failover, roles) = (Rc::new(failover), Rc::default());
         let leader =
             Rc::new(Self { control: Rc::clone(&control), migrations, observer, failover, roles });

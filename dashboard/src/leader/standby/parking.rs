@@ -1,0 +1,71 @@
+//! Parks the replicas of a primary that has returned with less data (INVARIANT F-13). That needs no leader and no store.
+//!
+//! `product/compare.rs` decides, from the last known lineage. That may be outdated, and the leader then lets the replica follow
+//! again. So a replica is only parked once for each process of its primary.
+//!
+//! Bounds: [`PATIENCE`] for the store, and for replicas that delay the others.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coordinator::codis3::Group;
+use slog::warn;
+use tokio::time::timeout;
+
+use super::Watch;
+use crate::events::now;
+use crate::product::{Lineage, Mandate, RoleStep, Scene, ServerState, Sight, compare};
+use crate::servers::{LastAnswer, NewRole};
+
+const PATIENCE: Duration = Duration::from_millis(500);
+
+impl Watch {
+    /// Asks the primary of a group, and its replicas if it is a new process.
+    pub(super) async fn protect(&self, group: Group, lineage: Lineage) {
+        let Some((first, replicas)) = group.servers.split_first() else { return };
+        let Ok(primary) = self.servers.state(&first.addr).await else { return };
+        if primary.run_id == lineage.run_id || replicas.is_empty() {
+            return;
+        }
+        let asked = self.servers.refresh(replicas.iter().map(|one| one.addr.clone()).collect());
+        let (_, stored) = tokio::join!(
+            timeout(PATIENCE * 2, asked),
+            timeout(PATIENCE, self.read_lineage(group.id))
+        );
+        let lineage = stored.ok().and_then(Result::ok).unwrap_or(lineage);
+        for (addr, seen) in self.exposed(&group, &lineage) {
+            let processes = [seen.run_id.clone(), primary.run_id.clone()];
+            let is_waiting = |state: &ServerState| {
+                state.run_id == seen.run_id && state.follows(&first.addr) && !state.is_linked()
+            };
+            let is_due = is_waiting(&seen) && self.parked.borrow().get(&addr) != Some(&processes);
+            if is_due && self.servers.set_role(&addr, NewRole::Parked, is_waiting).await.is_ok() {
+                warn!(self.log, "a replica was parked, because its primary has restarted";
+                    "server" => &addr, "primary" => &first.addr, "keys" => seen.keys);
+                self.parked.borrow_mut().insert(addr, processes);
+            }
+        }
+    }
+
+    /// The servers that a leader would park.
+    fn exposed(&self, group: &Group, lineage: &Lineage) -> Vec<(String, ServerState)> {
+        let last = self.servers.last();
+        let scene = Scene {
+            group,
+            sight: &|addr| last.get(addr).map_or(Sight::Unasked, LastAnswer::sight),
+            recents: &self.servers.recents(),
+            twin: &|_| None,
+            maintained: &BTreeSet::new(),
+            is_migrating: false,
+            // Without a leader, proxies soon stop checking the primary.
+            is_guarded: false,
+            mandate: &Mandate::default(),
+            now: now(),
+        };
+        let parked = |step| match step {
+            RoleStep::Park(addr) => last.get(&addr)?.state.clone().map(|state| (addr, state)),
+            _ => None,
+        };
+        compare(&scene, lineage).into_iter().flat_map(|one| one.steps).filter_map(parked).collect()
+    }
+}
