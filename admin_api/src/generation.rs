@@ -124,6 +124,8 @@ pub struct RegistrationStats {
     pub placement: RuleSet,
     /// What is wrong with them, or with the keys of scripts.
     pub placement_problem: Option<String>,
+    /// Why its slots are not saved.
+    pub disk_problem: Option<String>,
 }
 
 #[cfg(test)]

@@ -198,7 +198,8 @@ impl Start {
     /// The registration of the proxy with a dashboard, as it was saved.
     pub(crate) fn registration(&self, has_dashboard_argument: bool) -> Registration {
         let save = self.state.as_ref().map(State::save_joined);
-        let registration = Registration::new(self.first_slots, has_dashboard_argument, save);
+        let registration = Registration::new(self.first_slots, has_dashboard_argument, save)
+            .reporting(self.state.as_ref().map(State::disk_problem));
         registration.inherit(self.joined.clone());
         registration
     }

@@ -11,7 +11,10 @@
 //! A slot file has a format version, the slots, the locks and the placement rules, so all are updated atomically. `--fillslots` also
 //! reads it. A file with an older format is kept as `NAME.format-N` when it is replaced.
 
+mod background;
+
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use actors::topology::SaveSlots;
@@ -25,8 +28,9 @@ use routing::placement::RuleSet;
 use routing::slot_lock::LockState;
 use routing::{KeySpace, SlotId, SlotLock, SlotTable};
 use serde::{Deserialize, Serialize};
-use web::SaveJoined;
+use web::{DiskProblem, SaveJoined};
 
+use self::background::{BackgroundWriter, StateFile};
 use crate::slots::KEY_SPACE;
 
 /// The name of the file with the slots.
@@ -54,6 +58,9 @@ const GROWTH_BYTES_MAX: usize = 64 << 10;
 /// The locked directory of this proxy.
 pub(crate) struct State {
     dir: StateDir,
+    /// Whether a dashboard of Keyway assigns the slots. Then `writer` saves them.
+    is_managed: Arc<AtomicBool>,
+    writer: Arc<BackgroundWriter>,
 }
 
 /// The slots in a directory.
@@ -78,12 +85,19 @@ impl SavedSlots {
 impl State {
     /// Opens and locks a directory.
     pub(crate) fn open(path: &Path) -> Result<Self, StateError> {
-        Ok(Self { dir: StateDir::open(path)? })
+        StateDir::open(path).map(Self::new)
+    }
+
+    fn new(dir: StateDir) -> Self {
+        // The start reports a damaged file.
+        let is_managed =
+            read_joined(dir.path()).ok().flatten().is_some_and(|it| !it.dashboard.is_empty());
+        Self { dir, is_managed: Arc::new(is_managed.into()), writer: Arc::default() }
     }
 
     /// The directory of the proxy that this process replaces, with its lock.
     pub(crate) fn with_lock(path: &Path, lock: std::fs::File) -> Self {
-        Self { dir: StateDir::with_lock(path, lock) }
+        Self::new(StateDir::with_lock(path, lock))
     }
 
     /// A second descriptor of the lock, for a new process.
@@ -121,8 +135,33 @@ impl State {
         Ok(())
     }
 
-    /// Returns the function that saves the registration. The first time, it moves the old slots away.
+    /// Returns the function that says why slots are not saved.
+    pub(crate) fn disk_problem(&self) -> DiskProblem {
+        let (writer, dir) = (Arc::clone(&self.writer), self.path().display().to_string());
+        Arc::new(move || {
+            let cause = writer.problem()?;
+            Some(format!(
+                "its slots are not saved on the disk of {dir} ({cause}). It serves clients, but could not restore a lost store"
+            ))
+        })
+    }
+
+    /// Returns the function that saves the registration.
     pub(crate) fn save_joined(&self) -> SaveJoined {
+        let (write, writer, is_managed) =
+            (self.write_joined(), Arc::clone(&self.writer), Arc::clone(&self.is_managed));
+        Arc::new(move |joined| {
+            if joined.dashboard.is_empty() {
+                return write(joined);
+            }
+            is_managed.store(true, Ordering::Relaxed);
+            let (write, joined) = (Arc::clone(&write), joined.clone());
+            writer.save(StateFile::Generation, Box::new(move || write(&joined)))
+        })
+    }
+
+    /// The first write moves the old slots away.
+    fn write_joined(&self) -> SaveJoined {
         let (path, slots) = (self.dir.file(JOINED_FILE), self.slots_file());
         let (old_slots, saving) = (self.dir.file(OLD_SLOTS_FILE), Mutex::new(()));
         Arc::new(move |joined| {
@@ -142,6 +181,19 @@ impl State {
 
     /// Returns the function that saves a table.
     pub(crate) fn save_slots(&self) -> SaveSlots {
+        let (write, writer, is_managed) =
+            (self.write_slots(), Arc::clone(&self.writer), Arc::clone(&self.is_managed));
+        Arc::new(move |table| {
+            // Other proxies rely on a saved lock.
+            if !is_managed.load(Ordering::Relaxed) || table.locks().iter().any(SlotLock::is_open) {
+                return write(table);
+            }
+            let (write, table) = (Arc::clone(&write), table.clone());
+            writer.save(StateFile::Slots, Box::new(move || write(&table)))
+        })
+    }
+
+    fn write_slots(&self) -> SaveSlots {
         let path = self.slots_file();
         let saved = Mutex::new(0);
         Arc::new(move |table| {

@@ -92,7 +92,7 @@ pub use identity::Identity;
 pub use meter::MeterActor;
 pub use metrics::describe as describe_metrics;
 pub use push::Reports;
-pub use registration::{FirstSlots, Registration, SaveJoined};
+pub use registration::{DiskProblem, FirstSlots, Registration, SaveJoined};
 pub use samaritan::{
     RunningService, RunningServices, ServicesAdmin, ServicesServer, serve_services,
 };

@@ -29,6 +29,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// Saves that the proxy has joined a dashboard. It may block.
 pub type SaveJoined = Arc<dyn Fn(&Joined) -> io::Result<()> + Send + Sync>;
 
+/// Says why the slots are not saved. It does not block.
+pub type DiskProblem = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
 /// How a proxy was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstSlots {
@@ -45,6 +48,7 @@ pub struct Registration {
     first_slots: FirstSlots,
     has_dashboard_argument: bool,
     save: Option<SaveJoined>,
+    disk_problem: Option<DiskProblem>,
     state: Mutex<State>,
 }
 
@@ -64,7 +68,19 @@ impl Registration {
         has_dashboard_argument: bool,
         save: Option<SaveJoined>,
     ) -> Self {
-        Self { first_slots, has_dashboard_argument, save, state: Mutex::default() }
+        Self {
+            first_slots,
+            has_dashboard_argument,
+            save,
+            disk_problem: None,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Reports the problems of the disk to the dashboard.
+    #[must_use]
+    pub fn reporting(self, disk_problem: Option<DiskProblem>) -> Self {
+        Self { disk_problem, ..self }
     }
 
     /// Continues with the registration of an earlier process.
@@ -127,6 +143,7 @@ impl Registration {
             has_ended: state.has_ended,
             placement: placement.rules(),
             placement_problem: placement.problem(),
+            disk_problem: self.disk_problem.as_ref().and_then(|problem| problem()),
         })
     }
 
