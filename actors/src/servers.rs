@@ -31,6 +31,7 @@ pub(crate) mod request_keys;
 mod scripts;
 pub(crate) mod slot_owners;
 pub(crate) mod survey;
+mod unchecked_conns;
 pub(crate) mod unit_check;
 pub(crate) mod unit_support;
 

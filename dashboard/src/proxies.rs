@@ -210,9 +210,18 @@ impl Proxies {
 
     /// Sends a proxy the primaries that it may use. Errors are ignored: the request is repeated, and older proxies do not
     /// have this route.
-    pub(crate) async fn expect_primaries(&self, proxy: &Proxy, form: &PrimariesForm) {
+    pub(crate) async fn expect_primaries(
+        &self,
+        proxy: &Proxy,
+        form: &PrimariesForm,
+    ) -> Result<(), String> {
         let body = serde_json::to_vec(form).unwrap_or_default();
-        let _ = self.put(proxy, "primaries/{xauth}", body, STATS_TIMEOUT).await;
+        let answer =
+            timeout(STATS_TIMEOUT, self.client(proxy).put("primaries/{xauth}", body)).await;
+        match answer.map_err(|_| late(STATS_TIMEOUT))? {
+            Ok(_) | Err(ApiError::Status(_)) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 
     /// Stops a proxy.

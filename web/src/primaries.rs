@@ -28,7 +28,7 @@ pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Paylo
         serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
     let expectation =
         expectation_of(form).map_err(|error| Refusal::new(format!("body: {error}")))?;
-    if admin.shared.expected_primaries.set(expectation) {
+    if admin.shared.expect_primaries(expectation) {
         log_command(&request, &admin.log, "primaries");
     }
     Ok(reply::ok())

@@ -50,6 +50,18 @@ impl Handler<ConnectFinished> for BackendConnActor {
     fn handle(&mut self, finished: ConnectFinished, ctx: &mut Self::Context) {
         let target = &self.status.target;
         match finished.0 {
+            // Its process may not have been checked, and requests are waiting to be written.
+            Ok(_)
+                if self
+                    .worker
+                    .shared
+                    .redirects
+                    .demotions
+                    .of(&target.addr)
+                    .is_outdated(self.attempted) =>
+            {
+                self.connect(ctx);
+            }
             Ok(connected) => {
                 info!(self.worker.log, "backend connected"; "backend" => %target.addr,
                     "database" => target.mode.database, "worker" => self.worker.index);

@@ -36,7 +36,9 @@ impl fmt::Display for Loss {
             Self::Closed => f.write_str("closed by the backend"),
             Self::Io(error) => error.fmt(f),
             Self::Timeout => f.write_str("a reply or a write timed out"),
-            Self::Outdated => f.write_str("replaced after the server refused a write (READONLY)"),
+            Self::Outdated => {
+                f.write_str("replaced because the server may have another role or process")
+            }
             Self::Garbled(what) => write!(f, "malformed reply: {what}"),
         }
     }

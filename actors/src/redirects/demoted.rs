@@ -1,6 +1,6 @@
 //! What all workers know about primaries that have refused writes. `demotions` checks them.
 //!
-//! Bounds: one entry per server that has ever refused a write.
+//! Bounds: one entry per server that has ever refused a write, or whose connections were outdated.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,6 +40,11 @@ impl Demotions {
         }
         let servers = self.servers.lock().unwrap_or_else(PoisonError::into_inner);
         servers.get(addr).copied().unwrap_or_default()
+    }
+
+    /// Lets all workers replace their current connections to a primary.
+    pub(crate) fn outdate(&self, addr: &BackendAddr) {
+        self.change(addr, |it| it.replaced = Some(Instant::now()));
     }
 
     pub(super) fn change<T>(

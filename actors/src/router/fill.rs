@@ -82,6 +82,11 @@ impl Handler<PrepareFill> for RouterActor {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, prepare: PrepareFill, _ctx: &mut Self::Context) -> Self::Result {
+        if !self.worker.shared.lifecycle.has_started() {
+            // ORDER: connections learn that they are outdated before the first request (`unchecked_conns.rs`).
+            #[expect(clippy::disallowed_methods, reason = "BOUND: one per connection and round")]
+            self.backends.conns().for_each(|conn| conn.addr.do_send(super::Tick));
+        }
         let (token, resolved) = FenceToken::new();
         if prepare.epoch > self.table.epoch() {
             // The abort of the previous round may not have arrived yet. Its slots are routed again

@@ -37,7 +37,7 @@ pub(crate) async fn run(control: Rc<Control>) {
                 control.read(|product| product.proxies().into_iter().cloned().collect());
             for proxy in proxies {
                 let (client, form) = (Rc::clone(&control.proxies), Rc::clone(&form));
-                control.spawn(async move { client.expect_primaries(&proxy, &form).await });
+                control.spawn(async move { drop(client.expect_primaries(&proxy, &form).await) });
             }
             sent = expected;
         }
@@ -46,11 +46,12 @@ pub(crate) async fn run(control: Rc<Control>) {
 }
 
 /// Sends the expectation to a proxy that is about to start.
-pub(crate) async fn send_first(control: &Control, proxy: &Proxy) {
+pub(crate) async fn send_first(control: &Control, proxy: &Proxy) -> Result<(), String> {
     let expected = expected_primaries(control);
-    if !expected.is_empty() {
-        control.proxies.expect_primaries(proxy, &form(control, expected)).await;
+    if expected.is_empty() {
+        return Ok(());
     }
+    control.proxies.expect_primaries(proxy, &form(control, expected)).await
 }
 
 fn form(control: &Control, run_ids: BTreeMap<String, String>) -> PrimariesForm {

@@ -151,6 +151,11 @@ pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
             let text =
                 |text| Problem::new("file", format!("the proxy {}: {text}", proxy.admin_addr));
             problems.extend(stats.into_iter().flat_map(|stats| &stats.problems).map(text));
+            let unsaved =
+                stats.and_then(|stats| stats.registration.as_ref()?.disk_problem.as_ref());
+            problems.extend(unsaved.map(|text| {
+                Problem::new("proxy_disk", format!("the proxy {}: {text}", proxy.admin_addr))
+            }));
             let misplaced =
                 stats.and_then(|stats| stats.registration.as_ref()?.placement_problem.as_ref());
             problems.extend(misplaced.map(|text| {
@@ -200,12 +205,13 @@ pub(crate) async fn execute(
 /// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
 pub(crate) async fn bring_online(control: &Control, proxy: &Proxy) -> Result<(), String> {
     let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
+    // ORDER: with its slots, the proxy connects to the primaries.
+    crate::proxies::expectations::send_first(control, proxy).await.map_err(failed)?;
     control.fill_proxy(proxy).await.map_err(failed)?;
     crate::orders::placement::check_proxy(control, proxy)
         .await
         .map_err(|refusal| refusal.to_string())?;
     control.enroll(proxy, true).await.map_err(failed)?;
-    crate::proxies::expectations::send_first(control, proxy).await;
     codis_proxies::check_joining(control, proxy).await.map_err(|refusal| refusal.to_string())?;
     let membership = control.departed.membership(&proxy.token).lock_owned().await;
     control.check_current().map_err(|error| error.to_string())?;
