@@ -67,6 +67,11 @@ impl Recent {
         self.offsets.drain(..surplus);
     }
 
+    /// When it has last answered.
+    pub(crate) fn last_seen(&self) -> Option<Instant> {
+        self.offsets.back().map(|(at, _)| *at)
+    }
+
     /// The last offset.
     pub(crate) fn offset(&self) -> u64 {
         self.offsets.back().map_or(0, |(_, offset)| *offset)

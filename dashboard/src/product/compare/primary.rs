@@ -203,12 +203,17 @@ impl Comparing<'_> {
         let sent = holders().map(|(offset, _)| offset.saturating_sub(last.offset())).max();
         let expected = before.saturating_add(sent.unwrap_or_default());
         let size = loaded.unwrap_or(bytes);
+        // No leader has accepted such a process, and its writes may hide what its file lacked.
+        let has_run_between = self
+            .scene
+            .recents
+            .all(self.addr)
+            .any(|run| run.run_id != state.run_id && run.last_seen() > last.last_seen());
+        let whole = if has_run_between { FileContent::Unclear } else { FileContent::Whole };
         match expected.checked_sub(size) {
-            Some(lack) if size >= before && STREAM_SURPLUS_BYTES.contains(&lack) => {
-                FileContent::Whole
-            }
+            Some(lack) if size >= before && STREAM_SURPLUS_BYTES.contains(&lack) => whole,
             Some(_) => FileContent::Short,
-            None if loaded.is_some() || self.scene.is_guarded => FileContent::Whole,
+            None if loaded.is_some() || self.scene.is_guarded => whole,
             None => FileContent::Unclear,
         }
     }

@@ -302,3 +302,11 @@ fn a_replica_does_not_copy_another_group_while_its_primary_is_silent() {
         [park(R)]
     );
 }
+
+#[test]
+fn the_writes_of_a_process_that_no_leader_has_judged_do_not_count_for_the_next_one() {
+    let mut world = World::new();
+    world.kill().wait(1).set(P, primary("p2", "x", 0, "aof_enabled:1 aof_current_size:8000"));
+    world.wait(1).set(P, primary("p3", "y", 0, "aof_enabled:1 aof_current_size:9500"));
+    assert_eq!(world.steps(), [park(R), park(S)]);
+}
