@@ -39,6 +39,8 @@ pub(crate) struct Observer {
     last: RefCell<Observations>,
     /// Questions without an answer yet.
     asked: RefCell<BTreeSet<String>>,
+    /// The same for the checks of writes, which must not delay the next INFO.
+    checked: RefCell<BTreeSet<String>>,
     proxy_care: ProxyCare,
     /// The rounds since the last answer of any proxy, and of any server.
     rounds_without_proxies: Cell<u32>,
@@ -105,12 +107,7 @@ impl Observer {
             for addr in servers {
                 if self.asked.borrow_mut().insert(addr.clone()) {
                     let (observer, task) = (Rc::clone(&self), Rc::clone(&control));
-                    control.spawn(async move {
-                        if task.servers.info(&addr).await.is_ok() {
-                            observer.rounds_without_servers.set(0);
-                        }
-                        observer.asked.borrow_mut().remove(&addr);
-                    });
+                    control.spawn(async move { observer.ask_server(&task.servers, &addr).await });
                 }
             }
         }
@@ -122,6 +119,17 @@ impl Observer {
         let is_known = |token: &String| proxies.iter().any(|one| one.token == *token);
         last.proxies.retain(|token, _| is_known(token));
         self.proxy_care.retain(is_known);
+    }
+
+    async fn ask_server(&self, servers: &Servers, addr: &str) {
+        let answer = servers.info(addr).await;
+        self.asked.borrow_mut().remove(addr);
+        let Ok(info) = answer else { return };
+        self.rounds_without_servers.set(0);
+        if self.checked.borrow_mut().insert(addr.to_owned()) {
+            servers.check_writes(addr, &info).await;
+            self.checked.borrow_mut().remove(addr);
+        }
     }
 
     async fn ask_proxy(&self, control: &Control, proxy: &Proxy, must_compare: bool) {

@@ -6,6 +6,7 @@
 //! server.
 
 mod role;
+mod writes;
 
 use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub(crate) use self::role::NewRole;
+pub(crate) use self::writes::{WriteRefusal, high_memory_use};
 use crate::events::now;
 pub use crate::product::ServerInfo;
 use crate::product::{
@@ -106,6 +108,7 @@ struct ServerSettings {
 struct Contact {
     idle: Vec<RedisClient>,
     settings: Option<ServerSettings>,
+    write_refusal: Option<WriteRefusal>,
     /// Held while its role changes.
     changing: Arc<Mutex<()>>,
 }

@@ -11,6 +11,14 @@ groups:
           summary: "No dashboard is the leader"
           description: "Proxies keep serving, but slots cannot change and proxies cannot start. Check that a dashboard runs and reaches the coordinator."
 
+      - alert: KeywayProductProblem
+        expr: keyway_product_problems > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The product of {{ $labels.instance }} has {{ $value }} problems"
+          description: "`keyway admin --dashboard ADDR status` shows them, such as a primary that refuses writes or a full disk."
+
       - alert: KeywayPrimaryDown
         expr: keyway_product_server_up{role="primary"} == 0
         for: 15s

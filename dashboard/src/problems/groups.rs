@@ -1,5 +1,7 @@
 //! The problems of a group: the words for a [`Comparison`].
 
+mod refusals;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,7 +14,7 @@ use crate::product::slot_set;
 use crate::product::{Comparison, PARKED, PrimaryState, ReplicaState, ServerState, Sight};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;
-use crate::servers::LastAnswer;
+use crate::servers::{LastAnswer, WriteRefusal};
 
 /// For how long a loss is a problem. Afterwards, the event log and the metrics have it.
 const LOSS_SECONDS: u64 = 3600;
@@ -35,6 +37,8 @@ pub(super) struct GroupFacts<'a> {
     /// A copy has left keys in it.
     pub(super) has_leftovers: bool,
     pub(super) silent: Option<&'a SilentPrimary>,
+    /// Why its primary executes no writes.
+    pub(super) write_refusal: Option<WriteRefusal>,
     /// Why its primary is not replaced.
     pub(super) hindrance: Option<String>,
     /// Another group whose primary serves.
@@ -121,7 +125,10 @@ impl GroupFacts<'_> {
             return Some(self.with_successor(Problem::new("dead_primary", text)));
         }
         Some(match &self.compared.primary {
-            PrimaryState::Unasked | PrimaryState::Serving => return None,
+            PrimaryState::Unasked => return None,
+            PrimaryState::Serving => {
+                self.refusing_primary().or_else(|| self.nearly_full_primary())?
+            }
             PrimaryState::Silent => self.silent_primary(),
             PrimaryState::Demoted(other) => {
                 let followed = self.state(addr)?.link.as_ref().map(|link| &link.primary)?;

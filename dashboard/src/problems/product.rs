@@ -43,6 +43,7 @@ pub(crate) fn of_groups(
                 is_used: used.contains(&group.id),
                 has_leftovers: with_leftovers.contains(&group.id),
                 silent: silent.iter().find(|one| one.group == group.id),
+                write_refusal: control.servers.write_refusal(&compared.lineage.primary),
                 hindrance: failover.hindrance(group.id, compared),
                 spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),
                 is_maintained: &|addr| maintained.contains_key(addr),
