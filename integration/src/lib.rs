@@ -41,6 +41,7 @@ pub mod browser;
 pub mod certificates;
 pub mod counter;
 pub mod dashboard;
+pub mod disk;
 pub mod etcd;
 pub mod fake_server;
 pub mod gate;

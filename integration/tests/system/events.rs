@@ -8,7 +8,6 @@ use integration::random::Random;
 use integration::raw_client::encode;
 use integration::value::Value;
 use integration::{DEADLINE, Deadline, KeywayDashboard, RawClient, wait_until};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::clients::ask;
 use crate::operator::QUARTER;
@@ -209,12 +208,9 @@ impl<'a> Scene<'a> {
         }));
     }
 
-    /// Lets every write to a file fail. Unlike a small file system, this needs no privileges.
     fn fill_disk(&mut self, process: u32) {
-        let pid = Pid::from_raw(process.try_into().unwrap());
-        let before =
-            prlimit(pid, Resource::Fsize, Rlimit { current: Some(0), maximum: None }).unwrap();
-        self.repairs.push(Box::new(move |_| _ = prlimit(pid, Resource::Fsize, before).unwrap()));
+        let free = integration::disk::fill(process);
+        self.repairs.push(Box::new(|_| free()));
     }
 
     /// Sends requests to the primary, and others for the repair. `_` is a space within a word.

@@ -56,18 +56,8 @@ const IMPOSSIBLE: &[&str] = &[
 
 /// Patterns with faults of the product that are not fixed yet. Only `KEYWAY_SYSTEM_ROWS=all` draws them. A fix removes its line.
 const OPEN_FAULTS: &[&str] = &[
-    // Dashboards keep asking a member of etcd that has failed.
-    "store=etcd member:",
-    // Only a leader that can write protects replicas from a primary that returns with less data.
-    "dashboard:|member: primary:kill|primary:wipe replicas=1|replicas=2",
-    // A proxy that starts uses a primary that is known to be empty.
-    "proxy:kill|proxy:wipe primary:kill|primary:wipe replicas=1|replicas=2",
-    // A full disk of a proxy stops failovers.
-    "proxy:disk primary: failover=on",
     // The remedies ignore which server has the keys.
     "replica: primary:kill|primary:wipe",
-    // A primary that answers but refuses is no problem in `status`.
-    "refusal: length=15s|length=35s dashboards=1|dashboards=2|dashboards=3",
     // A replica that has evicted keys can become the primary.
     "memory=evicting dashboards=1|dashboards=2|dashboards=3",
     // A pipeline hangs if its client only reads after the last request.

@@ -105,10 +105,17 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
     check_old_keys(scene.site);
     // Only the lost store knew of the copy.
     if round.rows.has("move dashboard:wipe") {
-        ControlFlow::Break(())
-    } else {
-        check_leftovers(scene.site)
+        return ControlFlow::Break(());
     }
+    check_leftovers(scene.site)?;
+    if round.rows.has("dashboard:wipe") {
+        // Proxies do not know the groups without slots, so `recover` cannot bring them back.
+        let primaries =
+            scene.site.primaries().into_iter().map(|at| scene.site.servers[at].addr().to_string());
+        scene.site.admin(&format!("group ensure {}", Vec::from_iter(primaries).join(" "))).unwrap();
+        scene.site.recover();
+    }
+    ControlFlow::Continue(())
 }
 
 /// Null without a dashboard.
