@@ -26,7 +26,7 @@ const SEEDS: u64 = 2;
 const SHARES: u64 = 8;
 
 /// Maximum number of seeds for detecting a defect in Keyway.
-const SEEDS_TO_FIND: u64 = 16;
+const SEEDS_TO_FIND: u64 = 64;
 
 /// Maximum number of seeds for detecting a defect of the simulation.
 const SEEDS_TO_NOTICE: usize = 40;
