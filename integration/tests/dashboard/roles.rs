@@ -70,6 +70,7 @@ fn replica_follows_another_group(group: &mut Group<'_>) -> usize {
 }
 
 fn roles_are_swapped(group: &mut Group<'_>) -> usize {
+    integration::log::note_fault();
     assert_eq!(group.servers[1].client().text(&["REPLICAOF", "NO", "ONE"]), "+OK\r\n");
     follow(&group.servers[0], group.addrs[1]);
     0
