@@ -208,8 +208,7 @@ impl Proxies {
         self.put(proxy, "lease/{xauth}", body, LEASE_TIMEOUT).await
     }
 
-    /// Sends a proxy the primaries that it may use. Errors are ignored: the request is repeated, and older proxies do not
-    /// have this route.
+    /// Sends a proxy the primaries that it may use. Older proxies do not have this route, which is no error.
     pub(crate) async fn expect_primaries(
         &self,
         proxy: &Proxy,
@@ -219,7 +218,7 @@ impl Proxies {
         let answer =
             timeout(STATS_TIMEOUT, self.client(proxy).put("primaries/{xauth}", body)).await;
         match answer.map_err(|_| late(STATS_TIMEOUT))? {
-            Ok(_) | Err(ApiError::Status(_)) => Ok(()),
+            Ok(_) | Err(ApiError::Status(STATUS_NOT_FOUND)) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
     }
