@@ -225,3 +225,25 @@ async fn etcd_serves_a_user_of_a_prefix_whose_token_ends() {
     soon("the watch fires", watch.changed()).await.unwrap();
     client.delete(&parent, None).await.unwrap();
 }
+
+/// Earlier releases have their counter at another key.
+#[tokio::test]
+async fn etcd_keeps_the_numbered_nodes_of_an_earlier_release() {
+    let server = integration::Etcd::start();
+    for (key, data) in [
+        ("/all", ""),
+        ("sequence:/all", "2"),
+        ("/all/0000000000", "old"),
+        ("/all/0000000001", "old"),
+    ] {
+        server.put(key, data);
+    }
+    let session = EtcdSession::connect(&server.addr().to_string(), None, CALM).await.unwrap();
+    let (client, parent): (&dyn Coordinator, _) = (&session, path("/all"));
+    client
+        .create_sequential(&parent, "", "new", Lifetime::Session, Permissions::File)
+        .await
+        .unwrap();
+    assert_eq!(client.list(&parent).await.unwrap().unwrap().len(), 3);
+    assert_eq!(server.get("/all/0000000000").unwrap().data, "old");
+}
