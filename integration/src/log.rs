@@ -22,14 +22,12 @@ use serde_json::Value;
 use crate::wait::DEADLINE;
 
 /// Parts of warnings about setups that many tests have on purpose.
-const USUAL_WARNINGS: [&str; 7] = [
+const USUAL_WARNINGS: [&str; 6] = [
     "backends have different versions",
     "clients may use commands that Samaritan refuses",
     "which other machines cannot reach",
     "can read the password on the command line",
     "the dashboard has not put the proxy online yet",
-    // It follows many admin requests, if they happen to span two periods of the limit.
-    "too many admin requests, some were not logged",
     // The address of a server that does not exist.
     "\"backend\":\"127.0.0.1:1\"",
 ];

@@ -23,7 +23,7 @@ fn ask(proxy: &KeywayProxy, request: &str, host: &str, headers: &[&str]) -> Http
 #[test]
 fn dns_rebinding_is_rejected() {
     let server = RedisServer::start();
-    let proxy = online_over(&server, KeywayProxy::options());
+    let proxy = online_over(&server, KeywayProxy::options().allow_log("some were not logged"));
     let evil = format!("evil.example:{}", proxy.admin_addr().port());
     let page = [
         &*format!("Origin: http://{evil}"),
@@ -255,7 +255,10 @@ fn http_clients_that_never_read_use_little_memory() {
 /// Without a limit, passwords could be guessed.
 #[test]
 fn password_guesses_are_limited_and_do_not_flood_the_log() {
-    let proxy = KeywayProxy::options().config("product_auth = \"right\"").start();
+    let proxy = KeywayProxy::options()
+        .config("product_auth = \"right\"")
+        .allow_log("some were not logged")
+        .start();
     let connect = |password| AdminClient::connect(proxy.admin_addr(), password);
     let mut dashboard = connect("right");
     dashboard.get("/api/proxy/xping/{x}").expect_ok();

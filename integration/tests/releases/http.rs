@@ -29,6 +29,7 @@ impl Scene {
         let (servers, dir) = (Servers::start(), temporary());
         servers.fill();
         let options = KeywayProxy::options().state_dir(&dir.path().join("state"));
+        let options = options.allow_log("too many admin requests");
         // The slow log has entries on every machine.
         let proxy = options.config("slowlog_log_slower_than = 0").over([&servers.first]).start();
         let mut admin = proxy.admin();
