@@ -6,6 +6,7 @@
 //! server.
 
 mod role;
+mod settings;
 mod writes;
 
 use std::cell::{Ref, RefCell};
@@ -27,9 +28,7 @@ pub(crate) use self::role::NewRole;
 pub(crate) use self::writes::{WriteRefusal, high_memory_use};
 use crate::events::now;
 pub use crate::product::ServerInfo;
-use crate::product::{
-    ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, SYNC_DELAY_FIELD, ServerState, Sight, followed,
-};
+use crate::product::{ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed};
 use crate::proxies::Unanswered;
 
 /// The timeout for connecting together with the requests of one question.
@@ -308,7 +307,7 @@ impl Servers {
         if is_ready && known.as_ref().is_none_or(|known| known.read.elapsed() >= SETTINGS_PERIOD) {
             // The question causes an error in the statistics of the server, so a permission is only checked once.
             let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
-            settings = read_settings(client).await?;
+            settings = settings::read_settings(client).await?;
             if !is_permitted && let Err(refusal) = role::command(client).await? {
                 settings.insert(ROLE_REFUSAL_FIELD.to_owned(), refusal);
             }
@@ -368,25 +367,6 @@ impl Servers {
 async fn name(client: &mut RedisClient) -> bool {
     let answer = client.request(&[b"CLIENT", b"SETNAME", b"keyway-dashboard"]).await;
     answer.is_ok_and(|answer| !answer.as_error().is_some_and(|error| error.starts_with("BUSY ")))
-}
-
-/// The settings that the dashboard needs, as far as the server permits CONFIG.
-async fn read_settings(client: &mut RedisClient) -> Result<ServerInfo, ClientError> {
-    let Some(limit) = setting(client, "maxmemory").await? else { return Ok(ServerInfo::new()) };
-    let delay = match setting(client, "repl-diskless-sync").await?.as_deref() {
-        Some("yes") => setting(client, "repl-diskless-sync-delay").await?,
-        _ => Some("0".to_owned()),
-    };
-    let delay = delay.map(|delay| (SYNC_DELAY_FIELD.to_owned(), delay));
-    Ok(delay.into_iter().chain([("maxmemory".to_owned(), limit)]).collect())
-}
-
-/// The value of a setting. `None`: the server does not have it, or refuses CONFIG.
-async fn setting(client: &mut RedisClient, name: &str) -> Result<Option<String>, ClientError> {
-    let answer = client.request(&[b"CONFIG", b"GET", name.as_bytes()]).await?;
-    let Some([_, value]) = answer.as_array() else { return Ok(None) };
-    // Old servers return nil for an empty text.
-    Ok(Some(String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned()))
 }
 
 fn unanswered(addr: &str, error: &Unanswered) -> String {

@@ -11,6 +11,7 @@
 //! |---------------|------------------------------------------------------|
 //! | `catch_up.rs` | what has changed since the lineage was stored?       |
 //! | `primary.rs`  | is the process at the primary's address the primary? |
+//! | `files.rs`    | is its append-only file complete?                    |
 //! | `members.rs`  | does each other server follow it, and may it?        |
 //! | `choice.rs`   | which replica takes over?                            |
 //!
@@ -20,6 +21,7 @@
 
 mod catch_up;
 mod choice;
+mod files;
 mod members;
 mod primary;
 

@@ -10,7 +10,8 @@ use net::{ClientError, Credentials, RedisClient};
 use resp::value::Value;
 use tokio::time::Instant;
 
-use super::{ANSWER_TIMEOUT, Servers, setting};
+use super::settings::setting;
+use super::{ANSWER_TIMEOUT, Servers};
 use crate::product::{PARKED, ServerState};
 
 /// The name in all versions, and that since Redis 5.

@@ -1,0 +1,27 @@
+//! The settings of a server that INFO does not show.
+
+use net::{ClientError, RedisClient};
+
+use crate::product::{SYNC_DELAY_FIELD, ServerInfo};
+
+/// The settings that the dashboard needs, as far as the server permits CONFIG.
+pub(super) async fn read_settings(client: &mut RedisClient) -> Result<ServerInfo, ClientError> {
+    let Some(limit) = setting(client, "maxmemory").await? else { return Ok(ServerInfo::new()) };
+    let delay = match setting(client, "repl-diskless-sync").await?.as_deref() {
+        Some("yes") => setting(client, "repl-diskless-sync-delay").await?,
+        _ => Some("0".to_owned()),
+    };
+    let delay = delay.map(|delay| (SYNC_DELAY_FIELD.to_owned(), delay));
+    Ok(delay.into_iter().chain([("maxmemory".to_owned(), limit)]).collect())
+}
+
+/// The value of a setting. `None`: the server does not have it, or refuses CONFIG.
+pub(super) async fn setting(
+    client: &mut RedisClient,
+    name: &str,
+) -> Result<Option<String>, ClientError> {
+    let answer = client.request(&[b"CONFIG", b"GET", name.as_bytes()]).await?;
+    let Some([_, value]) = answer.as_array() else { return Ok(None) };
+    // Old servers return nil for an empty text.
+    Ok(Some(String::from_utf8_lossy(value.as_bytes().unwrap_or_default()).into_owned()))
+}
