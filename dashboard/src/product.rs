@@ -57,7 +57,7 @@ pub(crate) use compare::{
 };
 pub use import::plan_import;
 pub use lineage::RestartLoss;
-pub(crate) use lineage::{Heir, Lineage, Standing};
+pub(crate) use lineage::{Heir, Lineage, Standing, is_clearly_more};
 pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion, switch_primary};
 pub(crate) use promotion::{check_migrations, slots_at_risk, undo_promotion};
 pub use rebalance::{RebalancePlan, plan_rebalance};

@@ -12,7 +12,7 @@ use super::{Problem, Remedy};
 use crate::failover::SilentPrimary;
 use crate::orders::order::Order;
 use crate::product::slot_set;
-use crate::product::{Comparison, PrimaryState, ServerState, Sight};
+use crate::product::{Comparison, PrimaryState, ServerState, Sight, is_clearly_more};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;
 use crate::servers::{LastAnswer, WriteRefusal};
@@ -162,7 +162,13 @@ impl GroupFacts<'_> {
                     self.keys(addr),
                     self.keys(best)
                 );
-                self.with_successor(Problem::new("lost_primary", text))
+                let problem = Problem::new("lost_primary", text);
+                match !self.compared.current.contains(best)
+                    && is_clearly_more(self.keys(addr), self.keys(best))
+                {
+                    true => problem.with_remedy(synchronization(best)),
+                    false => self.with_successor(problem),
+                }
             }
         })
     }

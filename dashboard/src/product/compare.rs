@@ -109,6 +109,8 @@ pub(crate) struct Comparison {
     pub(crate) extents: BTreeMap<String, Extent>,
     /// The servers that were not behind when the primary was last seen.
     pub(crate) current: BTreeSet<String>,
+    /// The server that has most of the keys which the serving primary has lost.
+    pub(crate) rescuer: Option<String>,
     /// The replica that takes over, or why none does.
     pub(crate) candidate: Result<Candidate, String>,
     /// Why the candidate does not take over by itself.
@@ -159,6 +161,7 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
     let extents = addrs().filter_map(|addr| Some((addr.clone(), it.extent(addr)?))).collect();
     let current = addrs().filter(|addr| it.currency(addr).is_ok()).cloned().collect();
     Some(Comparison {
+        rescuer: it.rescuer(&replicas),
         lineage: it.lineage,
         primary,
         replicas,

@@ -56,12 +56,25 @@ pub(crate) struct KnownServer {
     pub(crate) run_id: String,
     /// It was behind, or did not answer, while the primary answered.
     pub(crate) is_behind: bool,
+    /// The keys of the primary after the last restart or promotion that may have lost writes of this server.
+    pub(crate) surviving_keys: Option<u64>,
+}
+
+/// Whether the first number of keys is higher than the last writes and expiries would explain.
+pub(crate) fn is_clearly_more(keys: u64, other: u64) -> bool {
+    keys.saturating_sub(other) > (other / 10).max(other.min(10))
 }
 
 impl KnownServer {
+    /// Whether a server with these keys has data that the group has lost, and its primary has not got much more since.
+    pub(crate) fn has_lost_keys(&self, keys: u64, keys_of_primary: u64) -> bool {
+        self.surviving_keys.is_some_and(|left| is_clearly_more(keys, left))
+            && keys > keys_of_primary / 2
+    }
+
     /// This process is a replica of the primary, and up to date.
     pub(crate) fn copy(state: &ServerState) -> Self {
-        Self { standing: Standing::Copy, run_id: state.run_id.clone(), is_behind: false }
+        Self { standing: Standing::Copy, run_id: state.run_id.clone(), ..Self::default() }
     }
 }
 
@@ -83,6 +96,7 @@ pub(crate) struct Heir {
     pub(crate) history: Option<String>,
     /// Where that has left an earlier one.
     pub(crate) branch: Option<Position>,
+    pub(crate) keys: u64,
     /// Whether it has the group's data.
     pub(crate) has_history: bool,
     /// The servers whose data it replaces.
@@ -225,18 +239,23 @@ impl Lineage {
         self.spans.drain(..surplus);
     }
 
-    /// The primary may lack data that the group had. So each other server may have the only copy.
-    pub(crate) fn keep_all(&mut self) {
-        let others =
-            self.servers.values_mut().filter(|server| server.standing != Standing::Released);
-        others.for_each(|server| server.standing = Standing::Kept);
+    /// The primary has so many keys, and may lack data that the group had. So each other server may have the only copy.
+    pub(crate) fn keep_all(&mut self, keys: u64) {
+        for server in self.servers.values_mut().filter(|one| one.standing != Standing::Released) {
+            let was_member = server.standing.is_covered() || server.surviving_keys.is_some();
+            server.standing = Standing::Kept;
+            server.surviving_keys = was_member.then_some(keys);
+        }
     }
 
     /// The promotion of the heir is stored: it is the primary.
     pub(crate) fn inherit(&mut self, heir: Heir) {
         let old = std::mem::replace(&mut self.primary, heir.addr);
         let run_id = std::mem::replace(&mut self.run_id, heir.run_id);
-        self.servers.insert(old, KnownServer { run_id, ..KnownServer::default() });
+        self.servers.insert(
+            old,
+            KnownServer { run_id, standing: Standing::Copy, ..KnownServer::default() },
+        );
         self.servers.remove(&self.primary);
         self.impostor = None;
         if heir.has_history {
@@ -249,7 +268,7 @@ impl Lineage {
             self.keys = 0;
         }
         // A replica that could not be compared may have writes that the heir lacks.
-        self.keep_all();
+        self.keep_all(heir.keys);
         for addr in &heir.superseded {
             self.set_standing(addr, Standing::Superseded);
         }

@@ -190,7 +190,10 @@ pub(crate) async fn check_primary(control: &Control, id: u16) -> Result<(), Dash
     let servers = control.read(|product| product.group(id).map(|group| group.servers.clone()));
     let addrs: Vec<String> = servers.into_iter().flatten().map(|server| server.addr).collect();
     let Some(addr) = addrs.first().cloned() else { return Ok(()) };
-    let state = || compare_group(control, id, &Mandate::default()).map(|one| one.primary);
+    let state = || {
+        compare_group(control, id, &Mandate::default())
+            .map(|one| if one.rescuer.is_some() { PrimaryState::Lost } else { one.primary })
+    };
     if state() != Some(PrimaryState::Serving) {
         // It may just have returned. If it has not, the caller finds that out.
         control.servers.refresh(addrs).await;

@@ -301,6 +301,7 @@ fn heir(
         run_id: state.run_id.clone(),
         history: state.history.clone(),
         branch: state.branch.clone(),
+        keys: state.keys,
         has_history: is_planned || own.is_some(),
         superseded: others.chain(replaces_primary.then_some(&lineage.primary)).cloned().collect(),
         is_forced,

@@ -12,7 +12,7 @@ use crate::orders::order::OrderResult;
 use crate::product::slot_set;
 use crate::product::{
     Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, ServerState,
-    Standing, begin_promotion, slots_at_risk,
+    Standing, begin_promotion, is_clearly_more, slots_at_risk,
 };
 use crate::roles::histories;
 use crate::roles::replication;
@@ -301,7 +301,7 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
             best.addr,
             keys_of(control, &best.addr)
         )),
-        _ => None,
+        _ => shortfall(control, look, addr, keys),
     };
     let old_keys = keys_of(control, primary);
     let has_more = extent.is_none_or(|own| {
@@ -318,4 +318,29 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
         format!("slots {} migrate from group {id}: {addr} may have outdated copies of keys that have moved, which would replace newer ones", slot_set(&slots))
     });
     [own, hidden, moved].into_iter().flatten().collect()
+}
+
+/// What a replica is known to lack, by the last answers of its primary.
+fn shortfall(control: &Control, look: &Look, addr: &str, keys: u64) -> Option<String> {
+    let (lineage, recents) = (&look.compared.lineage, control.servers.recents());
+    let last = recents.of(&lineage.primary, &lineage.run_id);
+    let lag = last
+        .zip(look.compared.extents.get(addr))
+        .filter(|(last, own)| last.is_behind(own.offset) == Some(true));
+    let is_current = look.compared.current.contains(addr);
+    // The stored number can be twice the real one.
+    let has_fewer = last
+        .map_or(!is_current && keys < lineage.keys / 2, |last| is_clearly_more(last.keys, keys));
+    let known = lineage.server(addr);
+    let age = match lag {
+        Some((last, own)) => {
+            format!("lacks the writes of at least {} seconds", last.loss(own.offset).ms / 1000)
+        }
+        None if known.is_behind && !is_current => "was behind for an unknown time".to_owned(),
+        None if has_fewer => "lacks keys".to_owned(),
+        None => return None,
+    };
+    let before =
+        last.map_or_else(|| format!("about {}", lineage.keys), |last| last.keys.to_string());
+    Some(format!("{addr} {age}: it has {keys} keys, and the primary {} had {before}", look.primary))
 }

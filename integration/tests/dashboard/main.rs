@@ -28,6 +28,7 @@ mod placement;
 mod promotions;
 mod real_servers;
 mod refusals;
+mod remedies;
 mod restarts;
 mod roles;
 mod scene;

@@ -8,20 +8,15 @@ use integration::raw_client::encode;
 use crate::scene::cases::{self, Case};
 use crate::scene::group::Group;
 
-fn send(group: &Group<'_>, line: &str) {
-    let reply = group.servers[0].client().text(&Vec::from_iter(line.split(' ')));
-    assert!(!reply.starts_with('-'), "{line}: {reply}");
-}
-
 fn is_shown(fault: &'static str, text: &'static str, repair: &'static str) -> Case {
     Case::new(text, move |group| {
-        send(group, fault);
+        group.send(0, fault);
         let mut client = group.client();
         client.send(encode(&["DEL", &group.key("absent")]));
         group.wait("it is a problem", |report| {
             report.has("refusing_primary") && report.mentions(text)
         });
-        send(group, repair);
+        group.send(0, repair);
         group.expect_recovery();
         assert_eq!(group.servers[0].client().text(&["KEYS", "keyway*"]), "*0\r\n");
     })
@@ -31,7 +26,7 @@ fn is_replaced_after_a_failed_save(group: &mut Group<'_>) {
     group.servers[0].delete_snapshot();
     std::fs::create_dir(group.servers[0].dir().join("dump.rdb")).expect("make a folder");
     group.servers[0].configure("save", "9999 1");
-    send(group, "BGSAVE SCHEDULE");
+    group.send(0, "BGSAVE SCHEDULE");
     group.wait("it is a problem", |report| report.mentions("MISCONF"));
     group.dashboard.expect(&group.wait_remedy());
     group.wait_primary(1);
@@ -39,16 +34,16 @@ fn is_replaced_after_a_failed_save(group: &mut Group<'_>) {
 }
 
 fn has_a_warning_unless_it_evicts(group: &mut Group<'_>) {
-    send(group, &format!("SETRANGE {} 20000000 x", group.key("large")));
+    group.send(0, &format!("SETRANGE {} 20000000 x", group.key("large")));
     let used: u64 = group.servers[0]
         .info("memory", "used_memory")
         .and_then(|it| it.parse().ok())
         .expect("a number");
-    send(group, &format!("CONFIG SET maxmemory {}", used + used / 20));
+    group.send(0, &format!("CONFIG SET maxmemory {}", used + used / 20));
     group.wait("there is a warning", |report| {
         report.has("nearly_full_primary") && report.problems.is_empty()
     });
-    send(group, "CONFIG SET maxmemory-policy allkeys-lru");
+    group.send(0, "CONFIG SET maxmemory-policy allkeys-lru");
     group.wait("a cache has none", |report| !report.has("nearly_full_primary"));
 }
 

@@ -56,14 +56,7 @@ impl GroupFacts<'_> {
                 };
                 ("wrong_role", text + &failure)
             }
-            ReplicaState::OnlyCopy => {
-                let text = format!(
-                    "{addr} should be a replica, but does not follow the primary: its {keys} keys may have data that {primary} \
-                     ({} keys) lacks. Save what you need, or promote it with force. A synchronization deletes its keys, and asks first",
-                    self.keys(primary)
-                );
-                ("only_copy", text)
-            }
+            ReplicaState::OnlyCopy => return Some(self.only_copy(addr)),
             ReplicaState::TooOld => (
                 "old_replica",
                 format!(
@@ -77,13 +70,28 @@ impl GroupFacts<'_> {
         Some(Problem { remedy: self.replica_remedy(addr, verdict), ..Problem::new(kind, text) })
     }
 
+    /// The remedy keeps the side that has the keys.
+    fn only_copy(&self, addr: &str) -> Problem {
+        let (advice, remedy) = match &self.compared.rescuer {
+Some(best) => (format!("A promotion of {best} brings the lost keys back, but hides the writes since, and asks first"), self.promotion(best)),
+None => ("Save what you need, or promote it with force. A synchronization deletes its keys, and asks first".to_owned(), synchronization(addr)),
+};
+        let text = format!(
+            "{addr} should be a replica, but does not follow the primary: its {} keys may have data that {} ({} keys) lacks. {advice}",
+            self.keys(addr),
+            self.addr(),
+            self.keys(self.addr())
+        );
+        Problem::new("only_copy", text).with_remedy(remedy)
+    }
+
     fn replica_remedy(&self, addr: &str, verdict: &ReplicaState) -> Option<Remedy> {
         let (group, addr) = (self.group.id, addr.to_owned());
         Some(match verdict {
             ReplicaState::Silent | ReplicaState::Disconnected if !self.has_failed_long(&addr) => {
                 return None;
             }
-            ReplicaState::Astray(_) | ReplicaState::OnlyCopy => synchronization(&addr),
+            ReplicaState::Astray(_) => synchronization(&addr),
             _ => Remedy {
                 label: format!("Remove {addr}"),
                 command: format!("group remove-server {addr}"),

@@ -128,6 +128,18 @@ impl Comparing<'_> {
         }
     }
 
+    /// See [`super::Comparison::rescuer`].
+    pub(super) fn rescuer(&self, replicas: &[(String, ReplicaState)]) -> Option<String> {
+        let keys = |addr: &str| self.state(addr).map_or(0, |state| state.keys);
+        let kept = replicas
+            .iter()
+            .filter(|(_, verdict)| *verdict == ReplicaState::OnlyCopy)
+            .map(|(addr, _)| addr);
+        kept.filter(|addr| self.lineage.server(addr).has_lost_keys(keys(addr), keys(self.addr)))
+            .max_by_key(|addr| keys(addr))
+            .cloned()
+    }
+
     /// The number of the group's servers that follow this one.
     fn followers_of(&self, addr: &str) -> usize {
         self.answering().filter(|(_, state)| state.follows(addr)).count()

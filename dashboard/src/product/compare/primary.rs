@@ -96,9 +96,9 @@ impl Comparing<'_> {
         if !is_whole {
             let is_same = state.run_id == self.lineage.run_id;
             self.note_loss(state, own.is_some() || was_lost || is_same);
-            self.lineage.keep_all();
+            self.lineage.keep_all(state.keys);
         } else if file == FileContent::Unclear {
-            self.lineage.keep_all();
+            self.lineage.keep_all(state.keys);
         } else if state.run_id != self.lineage.run_id {
             self.keep_uncompared();
         }
@@ -182,9 +182,14 @@ impl Comparing<'_> {
         self.others.iter().any(|one| match (self.scene.sight)(&one.addr) {
             Sight::Unasked => true,
             Sight::Silent(time) => {
-                let is_copy = self.lineage.server(&one.addr).standing == Standing::Copy;
-                let waited = if is_impostor { time } else { state.uptime.max(time) };
-                is_copy && !is_whole && waited < REPLICA_PATIENCE
+                let known = self.lineage.server(&one.addr);
+                let waited = match (is_impostor, known.is_behind) {
+                    (true, _) => time,
+                    (false, true) => state.uptime.max(time),
+                    // They have stopped together, and may start together.
+                    (false, false) => state.uptime,
+                };
+                known.standing == Standing::Copy && !is_whole && waited < REPLICA_PATIENCE
             }
             Sight::Answer(_) => false,
         })

@@ -121,6 +121,12 @@ impl<'a> Group<'a> {
         wait_confirmed(&self.servers[primary], self.servers.len() - 1);
     }
 
+    /// Sends a request that must succeed to a server.
+    pub(crate) fn send(&self, server: usize, line: &str) {
+        let reply = self.servers[server].client().text(&Vec::from_iter(line.split(' ')));
+        assert!(!reply.starts_with('-'), "{line}: {reply}");
+    }
+
     /// Stores a snapshot.
     pub(crate) fn save(&self, server: usize) {
         assert_eq!(self.servers[server].client().text(&["SAVE"]), "+OK\r\n");

@@ -1,0 +1,59 @@
+//! The servers of a group have different keys, and the first remedy keeps the side that has them.
+
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+
+use integration::RedisServer;
+use serde_json::json;
+
+use crate::scene::cases::{self, Case};
+use crate::scene::group::{Group, OLD_KEYS, expect_keys};
+
+fn replica_returns_after_a_loss(group: &mut Group<'_>) {
+    group.save(1);
+    group.servers.iter_mut().for_each(RedisServer::kill);
+    group.restart_empty(0);
+    group.wait("the empty primary is accepted", |report| {
+        report.has("lost_data") && group.is_served()
+    });
+    group.restart_following(1, group.addrs[0]);
+    group.wait("the remedy is a promotion", |report| report.remedy() == Some(&group.promotion(1)));
+    group.confirm(&group.promotion(1));
+    group.wait_primary(1);
+    group.expect_old_keys();
+}
+
+fn replica_is_behind(group: &mut Group<'_>) {
+    group.save(1);
+    group.servers[1].kill();
+    let keys = Vec::from_iter((0..500).map(|number| group.key(&number.to_string())));
+    group.send(0, &keys.iter().fold("MSET".to_owned(), |all, key| format!("{all} {key} {key}")));
+    group.save(0);
+    group.wait("the replica is missed for long", |report| {
+        report.remedy_for("silent_replica").is_some()
+    });
+    group.servers[0].kill();
+    group.restart_following(1, group.addrs[0]);
+    let question = group.expect_question(&group.promotion(1));
+    assert!(
+        question.contains(&format!("has {OLD_KEYS} keys"))
+            && question.contains(&format!("had {}", OLD_KEYS + 500)),
+        "{question}"
+    );
+    group.confirm(&group.promotion(1));
+    group.servers[0].restart();
+    group.wait("the remedy is a promotion", |report| report.remedy() == Some(&group.promotion(0)));
+    group.confirm(&group.promotion(0));
+    group.wait_primary(0);
+    expect_keys(group.client(), &keys);
+}
+
+#[test]
+fn the_first_remedy_keeps_the_keys() {
+    cases::run(
+        &[],
+        vec![
+            Case::new("late replica", replica_returns_after_a_loss),
+            Case::new("old replica", replica_is_behind),
+        ],
+    );
+}
