@@ -229,7 +229,12 @@ impl GroupFacts<'_> {
             .map(|(addr, _)| addr.as_str())
             .filter(|addr| self.state(addr).is_some());
         answering.max_by_key(|addr| {
-            (self.compared.extents.get(*addr).map(|extent| extent.offset), self.keys(addr))
+            let extent = self
+                .compared
+                .extents
+                .get(*addr)
+                .filter(|_| !self.compared.lineage.server(addr).lacks_keys);
+            (extent.map(|extent| extent.offset), self.keys(addr))
         })
     }
 

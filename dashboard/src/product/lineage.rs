@@ -56,6 +56,8 @@ pub(crate) struct KnownServer {
     pub(crate) run_id: String,
     /// It was behind, or did not answer, while the primary answered.
     pub(crate) is_behind: bool,
+    /// It had fewer keys than its offset says: it was flushed, or has evicted some.
+    pub(crate) lacks_keys: bool,
     /// The keys of the primary after the last restart or promotion that may have lost writes of this server.
     pub(crate) surviving_keys: Option<u64>,
 }

@@ -18,6 +18,8 @@ pub(crate) const ROLE_REFUSAL_FIELD: &str = "keyway_role_refusal";
 /// The field for the scheme in the address of a server. The servers that it names have the same one.
 pub(crate) const SCHEME_FIELD: &str = "keyway_scheme";
 
+/// The setting that keeps a replica from evicting keys by itself.
+pub(crate) const IGNORES_LIMIT_FIELD: &str = "replica-ignore-maxmemory";
 /// A replica that follows this address keeps its data and its history, because no server has the port.
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
@@ -101,6 +103,10 @@ pub(crate) struct ServerState {
     /// The keys that this process has deleted because they had expired, also while it loaded them.
     pub(crate) expired_keys: u64,
     pub(crate) is_loading: bool,
+    /// It evicts keys when it is full.
+    pub(crate) is_cache: bool,
+    /// It has evicted keys, and also does so as a replica.
+    pub(crate) evicts_as_replica: bool,
     /// `None`: it is a primary.
     pub(crate) link: Option<ReplicaLink>,
     /// The replication id. Replicas before Redis 4.0 do not report it.
@@ -154,6 +160,8 @@ impl ServerState {
                 .filter_map(number)
                 .fold(0, u64::saturating_add),
             is_loading: is("loading", "1") || is("async_loading", "1"),
+            is_cache: number("maxmemory") > Some(0) && !is("maxmemory_policy", "noeviction"),
+            evicts_as_replica: is(IGNORES_LIMIT_FIELD, "no") && number("evicted_keys") > Some(0),
             // Before Redis 4.0, the run id of a primary is its replication id.
             history: id.or_else(|| link.is_none().then(|| run_id.clone())),
             offset: old_offset.or_else(|| number("master_repl_offset")).unwrap_or_default(),

@@ -32,6 +32,7 @@ struct Look {
 impl Look {
     async fn at(control: &Control, id: u16) -> Result<Self, DashboardError> {
         let group = control.read(|product| product.existing_group(id).cloned())?;
+
         // The last timeout of a server may be older than its return.
         control
             .servers
@@ -150,6 +151,12 @@ pub(crate) async fn synchronize(
                 keys_of(control, primary)
             )
         }
+        Some(ReplicaState::Incomplete) => {
+            // With a replication id of its own, it cannot continue, and gets a snapshot.
+            let detached = control.servers.set_role(addr, NewRole::Primary, ServerState::is_linked);
+            detached.await.map_err(DashboardError::Server)?;
+            return release(control, addr).await;
+        }
         // The loop applies the guard when it and its primary answer.
         _ => {
             histories::update(control, look.id, |_| {}).await?;
@@ -220,7 +227,9 @@ pub(crate) async fn promote(
     let is_serving = *primary == PrimaryState::Serving;
     let checked = if is_serving { Cause::Planned } else { Cause::Forced };
     control.read(|product| begin_promotion(product, group, addr, checked))?;
-    if is_serving && look.verdict(addr) != Some(&ReplicaState::OnlyCopy) {
+    if is_serving
+        && !matches!(look.verdict(addr), Some(ReplicaState::OnlyCopy | ReplicaState::Incomplete))
+    {
         let is_older = state_of(control, old)
             .zip(state_of(control, addr))
             .is_some_and(|(old, new)| !old.format.reads(new.format));
@@ -329,15 +338,14 @@ fn shortfall(control: &Control, look: &Look, addr: &str, keys: u64) -> Option<St
         .filter(|(last, own)| last.is_behind(own.offset) == Some(true));
     let is_current = look.compared.current.contains(addr);
     // The stored number can be twice the real one.
-    let has_fewer = last
-        .map_or(!is_current && keys < lineage.keys / 2, |last| is_clearly_more(last.keys, keys));
+    let has_fewer = last.map_or(keys < lineage.keys / 2, |last| is_clearly_more(last.keys, keys));
     let known = lineage.server(addr);
     let age = match lag {
         Some((last, own)) => {
             format!("lacks the writes of at least {} seconds", last.loss(own.offset).ms / 1000)
         }
         None if known.is_behind && !is_current => "was behind for an unknown time".to_owned(),
-        None if has_fewer => "lacks keys".to_owned(),
+        None if (has_fewer && !is_current) || known.lacks_keys => "lacks keys".to_owned(),
         None => return None,
     };
     let before =

@@ -2,7 +2,7 @@
 
 use net::{ClientError, RedisClient};
 
-use crate::product::{SYNC_DELAY_FIELD, ServerInfo};
+use crate::product::{IGNORES_LIMIT_FIELD, SYNC_DELAY_FIELD, ServerInfo};
 
 /// The settings that the dashboard needs, as far as the server permits CONFIG.
 pub(super) async fn read_settings(client: &mut RedisClient) -> Result<ServerInfo, ClientError> {
@@ -11,8 +11,14 @@ pub(super) async fn read_settings(client: &mut RedisClient) -> Result<ServerInfo
         Some("yes") => setting(client, "repl-diskless-sync-delay").await?,
         _ => Some("0".to_owned()),
     };
-    let delay = delay.map(|delay| (SYNC_DELAY_FIELD.to_owned(), delay));
-    Ok(delay.into_iter().chain([("maxmemory".to_owned(), limit)]).collect())
+    let ignores_limit =
+        if limit == "0" { None } else { setting(client, IGNORES_LIMIT_FIELD).await? };
+    let all = [
+        (SYNC_DELAY_FIELD, delay),
+        (IGNORES_LIMIT_FIELD, ignores_limit),
+        ("maxmemory", Some(limit)),
+    ];
+    Ok(all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect())
 }
 
 /// The value of a setting. `None`: the server does not have it, or refuses CONFIG.

@@ -47,6 +47,29 @@ fn replica_is_behind(group: &mut Group<'_>) {
     expect_keys(group.client(), &keys);
 }
 
+fn replica_was_flushed(group: &mut Group<'_>) {
+    ["CONFIG SET replica-read-only no", "FLUSHALL", "CONFIG SET replica-read-only yes"]
+        .iter()
+        .for_each(|line| group.send(1, line));
+    let question = group.expect_question(&group.promotion(1));
+    assert!(
+        question.contains("has 0 keys") && question.contains(&format!("had {OLD_KEYS}")),
+        "{question}"
+    );
+    assert!(group.drill().contains("NO REPLICA WOULD TAKE OVER"));
+    group.dashboard.expect(&group.wait_remedy());
+    group.expect_recovery();
+}
+
+fn replica_evicts(group: &mut Group<'_>) {
+    group
+        .send(1, "CONFIG SET replica-ignore-maxmemory no maxmemory-policy allkeys-lru maxmemory 1");
+    group.wait("it is a problem", |report| report.has("evicting_replica"));
+    group.servers[0].kill();
+    let report = group.wait("it does not take over", |report| report.has("dead_primary"));
+    assert!(report.mentions("lacks keys of the primary"), "{report:?}");
+}
+
 #[test]
 fn the_first_remedy_keeps_the_keys() {
     cases::run(
@@ -54,6 +77,8 @@ fn the_first_remedy_keeps_the_keys() {
         vec![
             Case::new("late replica", replica_returns_after_a_loss),
             Case::new("old replica", replica_is_behind),
+            Case::new("flushed replica", replica_was_flushed),
+            Case::new("evicting replica", replica_evicts),
         ],
     );
 }

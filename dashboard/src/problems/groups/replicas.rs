@@ -56,6 +56,7 @@ impl GroupFacts<'_> {
                 };
                 ("wrong_role", text + &failure)
             }
+            ReplicaState::Incomplete => return self.incomplete(addr),
             ReplicaState::OnlyCopy => return Some(self.only_copy(addr)),
             ReplicaState::TooOld => (
                 "old_replica",
@@ -68,6 +69,21 @@ impl GroupFacts<'_> {
             }
         };
         Some(Problem { remedy: self.replica_remedy(addr, verdict), ..Problem::new(kind, text) })
+    }
+
+    fn incomplete(&self, addr: &str) -> Option<Problem> {
+        let text = format!(
+            "the replica {addr} has {} of {} keys, and cannot take over",
+            self.keys(addr),
+            self.keys(self.addr())
+        );
+        Some(match self.state(addr)?.evicts_as_replica {
+            true => Problem::new(
+                "evicting_replica",
+                text + ": it evicts keys. Set its replica-ignore-maxmemory to yes",
+            ),
+            false => Problem::new("incomplete_replica", text).with_remedy(synchronization(addr)),
+        })
     }
 
     /// The remedy keeps the side that has the keys.

@@ -113,6 +113,9 @@ impl Comparing<'_> {
                 (false, _) => "does not have the history of the primary".to_owned(),
             });
         };
+        if known.lacks_keys {
+            return Err("lacks keys of the primary".to_owned());
+        }
         if extent.has_diverged {
             return Err("has the outdated data of an earlier primary".to_owned());
         }

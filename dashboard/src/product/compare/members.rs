@@ -15,6 +15,9 @@ use crate::product::lineage::{KnownServer, Standing};
 use crate::product::recent::BEHIND_MAX;
 use crate::product::server_state::{PARKED, ServerState};
 
+/// A request needs so many bytes for each key that it creates or deletes.
+const KEY_BYTES_MIN: u64 = 7;
+
 /// The state of a server that should be a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ReplicaState {
@@ -26,6 +29,8 @@ pub(crate) enum ReplicaState {
     Following,
     /// It says so, but lacks writes that are older than [`BEHIND_MAX`].
     Behind,
+    /// It receives the writes, but lacks keys of the primary.
+    Incomplete,
     /// It receives the data of the primary, or loads its own.
     Loading,
     /// It follows the primary, but has no connection.
@@ -69,9 +74,15 @@ impl Comparing<'_> {
         let is_chained = self.others.iter().any(|one| Some(&one.addr) == followed);
         if state.replicates(self.addr, primary) && !is_chained {
             let is_behind = is_behind(state.offset) == Some(true);
-            let known = KnownServer { is_behind, ..KnownServer::copy(state) };
+            let lacks_keys =
+                lacks_keys(state, primary).unwrap_or(self.lineage.server(addr).lacks_keys);
+            let known = KnownServer { is_behind, lacks_keys, ..KnownServer::copy(state) };
             self.lineage.servers.insert(addr.clone(), known);
-            return if is_behind { ReplicaState::Behind } else { ReplicaState::Following };
+            return match (lacks_keys, is_behind) {
+                (true, _) => ReplicaState::Incomplete,
+                (false, true) => ReplicaState::Behind,
+                (false, false) => ReplicaState::Following,
+            };
         }
         let is_behind =
             self.extent(addr).is_none_or(|extent| is_behind(extent.offset) == Some(true));
@@ -163,9 +174,10 @@ impl Comparing<'_> {
             }
             // Nobody has requested its synchronization, and proxies do not read from a primary.
             _ if now == SyncState::Nothing && state.link.is_none() && !follows => now,
-            ReplicaState::OnlyCopy | ReplicaState::TooOld | ReplicaState::Twin(_) => {
-                SyncState::SyncedFailed
-            }
+            ReplicaState::Incomplete
+            | ReplicaState::OnlyCopy
+            | ReplicaState::TooOld
+            | ReplicaState::Twin(_) => SyncState::SyncedFailed,
             ReplicaState::Loading if is_requested && state.follows(self.addr) => SyncState::Syncing,
             ReplicaState::Loading | ReplicaState::Disconnected | ReplicaState::Astray(_)
                 if is_synced(server) && !has_data =>
@@ -185,5 +197,23 @@ impl Comparing<'_> {
         };
         let mark = (mark != now).then(|| RoleStep::Mark(addr.clone(), mark));
         mark.into_iter().chain(follows.then(|| RoleStep::Follow(addr.clone()))).collect()
+    }
+}
+
+/// Whether a connected replica lacks keys. `None`: the writes between the two answers may explain the difference.
+fn lacks_keys(replica: &ServerState, primary: &ServerState) -> Option<bool> {
+    if replica.evicts_as_replica && !primary.is_cache {
+        return Some(true);
+    }
+    if replica.is_loading || primary.is_loading {
+        return None;
+    }
+    // For a cache, a part of the keys is better than no failover.
+    let tolerated = primary.keys / if primary.is_cache { 2 } else { 100 };
+    match primary.keys.saturating_sub(replica.keys).saturating_sub(tolerated) {
+        0 => Some(false),
+        missing => {
+            (missing > primary.offset.abs_diff(replica.offset) / KEY_BYTES_MIN).then_some(true)
+        }
     }
 }
