@@ -278,7 +278,8 @@ impl Failover {
     /// Obstacles take time to find, so they are only there if the primary is dead, or `has_obstacles`.
     fn mandate(&self, control: &Control, group: &Group, has_obstacles: bool) -> Mandate {
         let addr = group.servers.first().map_or("", |server| &server.addr);
-        let dead_for = self.dead_for(control, addr);
+        let dead_for =
+            self.dead_for(control, addr).or_else(|| loading_for(control, group.id, addr));
         let repairs_roles = control.settings.failover.mode != FailoverMode::Off
             && sentinels::responsible(control).is_none();
         let mut mandate = Mandate { repairs_roles, dead_for, ..Mandate::default() };
@@ -336,6 +337,15 @@ impl Failover {
             )
         })
     }
+}
+
+/// For how long a restarted primary has been loading its files, if that is as long as a dead one is silent.
+fn loading_for(control: &Control, group: u16, addr: &str) -> Option<Duration> {
+    let last = control.servers.last();
+    let state = last.get(addr)?.state.as_ref().filter(|state| state.is_loading)?;
+    (state.uptime >= control.settings.failover.after
+        && state.run_id != control.histories.of(group).run_id)
+        .then_some(state.uptime)
 }
 
 /// What only prevents the failover of a primary that does not answer. Its silence may be an error.

@@ -140,10 +140,18 @@ impl GroupFacts<'_> {
                 Problem::new("wrong_role", text)
                     .with_remedy(self.promotion(other.as_deref().unwrap_or(addr)))
             }
-            PrimaryState::Undecided if self.state(addr)?.is_loading => Problem::new(
-                "restarted_primary",
-                format!("the primary {addr} loads its data{}", self.effect("are not served")),
-            ),
+            PrimaryState::Undecided if self.state(addr)?.is_loading => {
+                let text = format!(
+                    "the primary {addr} loads its data{why}{}",
+                    self.effect("are not served")
+                );
+                let best =
+                    self.compared.candidate.as_ref().ok().filter(|_| self.has_failed_long(addr));
+                Problem {
+                    remedy: best.map(|best| self.promotion(&best.addr)),
+                    ..Problem::new("restarted_primary", text)
+                }
+            }
             PrimaryState::Undecided if self.compared.lineage.run_id.is_empty() => return None,
             PrimaryState::Undecided => {
                 let text = format!(

@@ -55,7 +55,7 @@ pub(crate) enum Sight<'a> {
 pub(crate) struct Mandate {
     /// Otherwise, it only executes requested synchronizations, and keeps data safe.
     pub(crate) repairs_roles: bool,
-    /// For how long the primary has been silent, if it is dead.
+    /// For how long the primary has been silent, if it is dead, or has been loading after a restart.
     pub(crate) dead_for: Option<Duration>,
     /// Why no replica replaces a dead primary.
     pub(crate) obstacle_if_dead: Option<String>,

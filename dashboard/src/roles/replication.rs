@@ -287,8 +287,8 @@ fn heir(
     let is_recent = last.is_some()
         || state.link.as_ref().and_then(|link| link.down_for).is_some_and(|time| time < UNSEEN_MAX);
     // The same if it may have writes that only another replica has received: in its memory, or in a file of unknown age.
-    let has_unknown_file =
-        compared.primary == PrimaryState::Lost && !compared.extents.contains_key(&lineage.primary);
+    let has_unknown_file = matches!(compared.primary, PrimaryState::Lost | PrimaryState::Undecided)
+        && !compared.extents.contains_key(&lineage.primary);
     let may_have_more = last.map_or(has_unknown_file, |last| {
         own < Some(last.replicated) || (has_unknown_file && own < Some(last.offset()))
     });

@@ -312,7 +312,9 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
         )),
         _ => shortfall(control, look, addr, keys),
     };
-    let old_keys = keys_of(control, primary);
+    let old_keys = state_of(control, primary)
+        .filter(|old| !old.is_loading || compared.primary == PrimaryState::Serving)
+        .map_or(0, |old| old.keys);
     let has_more = extent.is_none_or(|own| {
         compared
             .extents

@@ -21,6 +21,7 @@ mod lost_servers;
 mod migration_checks;
 mod migrations;
 mod moving_failovers;
+mod ordinary_restarts;
 mod outages;
 mod page;
 mod page_states;
