@@ -206,7 +206,7 @@ impl<'a> Comparing<'a> {
     fn extent(&self, addr: &str) -> Option<Extent> {
         let state = self.state(addr)?;
         if state.history.is_some() {
-            return self.lineage.extent(state);
+            return self.lineage.extent(state).or_else(|| self.extent_before_restart(addr, state));
         }
         // Without a replication id: the process has followed the accepted primary, and no other one since.
         let (known, link) = (self.lineage.server(addr), state.link.as_ref()?);

@@ -58,8 +58,18 @@ pub(crate) struct KnownServer {
     pub(crate) is_behind: bool,
     /// It had fewer keys than its offset says: it was flushed, or has evicted some.
     pub(crate) lacks_keys: bool,
+    /// Set while it waits for the snapshot of a primary that has restarted from a complete append-only file.
+    pub(crate) before_restart: Option<BeforeRestart>,
     /// The keys of the primary after the last restart or promotion that may have lost writes of this server.
     pub(crate) surviving_keys: Option<u64>,
+}
+
+/// The data of a replica that was up to date when its primary restarted. The new replication id begins with it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BeforeRestart {
+    pub(crate) position: Position,
+    /// When the new process was accepted, in seconds since 1970.
+    pub(crate) time: u64,
 }
 
 /// Whether the first number of keys is higher than the last writes and expiries would explain.
@@ -247,6 +257,7 @@ impl Lineage {
             let was_member = server.standing.is_covered() || server.surviving_keys.is_some();
             server.standing = Standing::Kept;
             server.surviving_keys = was_member.then_some(keys);
+            server.before_restart = None;
         }
     }
 

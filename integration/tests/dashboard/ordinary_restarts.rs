@@ -26,7 +26,25 @@ fn loads_slowly(group: &mut Group<'_>) {
     group.expect_recovery();
 }
 
+fn crashes_again(group: &mut Group<'_>) {
+    // So the replica has not got a snapshot at the second crash.
+    group.servers[0].restart_with(|options| options.option("repl-diskless-sync-delay", "60"));
+    group.wait("it is accepted", |_| {
+        group.events().iter().any(|one| one.contains("has restarted")) && group.is_served()
+    });
+    group.servers[0].kill();
+    group.wait_primary(1);
+    group.servers[0].restart();
+    group.expect_recovery();
+}
+
 #[test]
 fn a_replica_takes_over_from_a_restarted_primary() {
-    cases::run(&[], vec![Case::new("large snapshot", loads_slowly)]);
+    cases::run(
+        &[],
+        vec![
+            Case::new("large snapshot", loads_slowly),
+            Case::new("second crash", crashes_again).option("appendonly", "yes"),
+        ],
+    );
 }

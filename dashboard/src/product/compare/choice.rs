@@ -106,6 +106,13 @@ impl Comparing<'_> {
             let is_empty = self.state(addr).is_some_and(|state| state.keys == 0);
             return Err(match (is_empty, known.standing) {
                 (true, _) => "has never had the data".to_owned(),
+                (false, Standing::Copy)
+                    if self.state(addr).is_some_and(|state| state.run_id == known.run_id)
+                        && known.is_behind =>
+                {
+                    "has not finished its synchronization, so the age of its data is unknown"
+                        .to_owned()
+                }
                 (false, Standing::Copy) => {
                     "has restarted or followed another server, so the age of its data is unknown"
                         .to_owned()

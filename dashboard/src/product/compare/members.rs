@@ -54,6 +54,10 @@ impl Comparing<'_> {
     ) -> ReplicaState {
         let addr = &server.addr;
         let serving = self.state(self.addr).filter(|_| *primary == PrimaryState::Serving);
+        if let Some(known) = self.lineage.servers.get_mut(addr).filter(|_| serving.is_some()) {
+            // Offsets do not show that it falls behind: they only count from the first connection of a replica.
+            known.before_restart.take_if(|it| self.scene.now > it.time + BEHIND_MAX.as_secs());
+        }
         let (state, primary) = match ((self.scene.sight)(addr), serving) {
             (Sight::Unasked, _) => return ReplicaState::Unasked,
             (Sight::Silent(time), _) => {

@@ -101,6 +101,9 @@ impl Comparing<'_> {
             self.lineage.keep_all(state.keys);
         } else if state.run_id != self.lineage.run_id {
             self.keep_uncompared();
+            if own.is_none() {
+                self.note_current_replicas();
+            }
         }
         self.serve(state)
     }
