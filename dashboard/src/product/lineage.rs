@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +61,10 @@ pub(crate) struct KnownServer {
     pub(crate) lacks_keys: bool,
     /// Set while it waits for the snapshot of a primary that has restarted from a complete append-only file.
     pub(crate) before_restart: Option<BeforeRestart>,
+    /// Of the accepted primary and this replica.
+    pub(crate) file_sizes: Option<FileSizes>,
+    /// What a restarted primary is known to contain.
+    pub(crate) covered_file: Option<CoveredFile>,
     /// The keys of the primary after the last restart or promotion that may have lost writes of this server.
     pub(crate) surviving_keys: Option<u64>,
 }
@@ -70,6 +75,29 @@ pub(crate) struct BeforeRestart {
     pub(crate) position: Position,
     /// When the new process was accepted, in seconds since 1970.
     pub(crate) time: u64,
+}
+
+/// The sizes of two append-only files with the same writes. Until a rewrite, both grow by the same bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileSizes {
+    pub(crate) primary: u64,
+    pub(crate) replica: u64,
+}
+
+/// The append-only files of a replica that have no write which the primary lacks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CoveredFile {
+    pub(crate) bytes: RangeInclusive<u64>,
+    /// The keys that the primary has loaded.
+    pub(crate) keys: u64,
+}
+
+impl CoveredFile {
+    pub(crate) fn is_of(&self, replica: &ServerState) -> bool {
+        replica.aof_bytes.is_some_and(|bytes| self.bytes.contains(&bytes))
+            && !replica.is_loading
+            && !is_clearly_more(replica.keys, self.keys)
+    }
 }
 
 /// Whether the first number of keys is higher than the last writes and expiries would explain.
@@ -257,7 +285,7 @@ impl Lineage {
             let was_member = server.standing.is_covered() || server.surviving_keys.is_some();
             server.standing = Standing::Kept;
             server.surviving_keys = was_member.then_some(keys);
-            server.before_restart = None;
+            (server.before_restart, server.file_sizes, server.covered_file) = (None, None, None);
         }
     }
 

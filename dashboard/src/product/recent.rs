@@ -102,22 +102,34 @@ impl Recent {
 #[derive(Clone, Debug, Default)]
 struct Source {
     run_id: String,
-    /// The size of its files, if it was seen while it loaded them at its start. 0: it has replicated a server since.
+    /// The size of its files, if it was seen before its first write. 0: it has replicated a server since.
     loaded_bytes: Option<u64>,
     history: Option<String>,
     /// The address from which this process has received the id with a snapshot.
     primary: Option<String>,
+    /// Its possible writes, and the first offset at which it had so many.
+    writes: Option<(u64, u64)>,
 }
 
 impl Source {
     fn note(&mut self, state: &ServerState) {
         if self.run_id != state.run_id {
             let (run_id, history) = (state.run_id.clone(), state.history.clone());
-            *self = Self { run_id, loaded_bytes: state.loading_bytes, history, primary: None };
+            let loaded_bytes = state
+                .loading_bytes
+                .or(state.aof_bytes.filter(|_| state.possible_writes == Some(0)));
+            *self = Self { run_id, loaded_bytes, history, ..Self::default() };
         } else if self.history != state.history {
             self.history.clone_from(&state.history);
             let link = state.link.as_ref().filter(|_| state.branch.is_none());
             self.primary = link.map(|link| link.primary.clone());
+            self.writes = None;
+        }
+        if self.writes.map(|(count, _)| count) != state.possible_writes || state.is_loading {
+            self.writes = state
+                .possible_writes
+                .filter(|_| !state.is_loading)
+                .map(|count| (count, state.offset));
         }
         if state.link.as_ref().is_some_and(|link| link.down_for.is_some()) {
             self.loaded_bytes = Some(0);
@@ -173,6 +185,14 @@ impl Recents {
     /// Whether the data of a replica is a snapshot of this address, with the writes after it.
     pub(crate) fn has_copied(&self, replica: &str, primary: &str) -> bool {
         self.sources.get(replica).is_some_and(|source| source.primary.as_deref() == Some(primary))
+    }
+
+    /// Whether a replica has received no write after this offset, but at most messages.
+    pub(crate) fn is_unchanged_since(&self, replica: &str, offset: u64) -> bool {
+        self.sources
+            .get(replica)
+            .and_then(|source| source.writes)
+            .is_some_and(|(_, since)| since <= offset)
     }
 
     /// The size of the files with which the last process at an address has started.

@@ -23,6 +23,9 @@ pub(crate) const IGNORES_LIMIT_FIELD: &str = "replica-ignore-maxmemory";
 /// A replica that follows this address keeps its data and its history, because no server has the port.
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
+/// What dashboards, proxies, replicas, monitoring and subscribers send to a server. None of it changes a key.
+const HARMLESS_COMMANDS: &str = "acl auth client command config dbsize get hello info latency ping psubscribe psync publish \
+    readonly replconf replicaof role script select slaveof slowlog spublish ssubscribe subscribe time wait";
 /// Old servers report the time since 1970 for a replica that never had a connection.
 const DOWN_SECONDS_MAX: u64 = 1_000_000_000;
 
@@ -117,6 +120,8 @@ pub(crate) struct ServerState {
     /// The first offset from which a replica can continue without a snapshot.
     pub(crate) backlog_from: Option<u64>,
     pub(crate) priority: u64,
+    /// The executed commands that may have changed keys. `None`: it does not report them.
+    pub(crate) possible_writes: Option<u64>,
     /// The size of its append-only file.
     pub(crate) aof_bytes: Option<u64>,
     /// The size of the files that it is loading.
@@ -170,7 +175,12 @@ impl ServerState {
             backlog_from: number("repl_backlog_first_byte_offset")
                 .and_then(|first| first.checked_sub(1)),
             priority: number("slave_priority").unwrap_or(100),
-            aof_bytes: number("aof_current_size").filter(|_| is("aof_enabled", "1")),
+            possible_writes: info
+                .contains_key("total_commands_processed")
+                .then(|| possible_writes(info)),
+            aof_bytes: number("aof_current_size")
+                .filter(|_| is("aof_enabled", "1"))
+                .map(|bytes| bytes.saturating_add(number("aof_buffer_length").unwrap_or(0))),
             loading_bytes: number("loading_total_bytes").filter(|_| is("loading", "1")),
             format: SnapshotFormat::of(info),
             replicas: replicas(info),
@@ -230,6 +240,15 @@ fn replicas(info: &ServerInfo) -> Vec<(String, bool)> {
         .filter_map(|line| ListedReplica::parse(line))
         .map(|one| (with_scheme(info, &one.addr), one.is_online))
         .collect()
+}
+
+fn possible_writes(info: &ServerInfo) -> u64 {
+    let calls = |(name, value): (&String, &String)| {
+        let command = name.strip_prefix("cmdstat_")?.split('|').next()?;
+        let calls = value.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
+        HARMLESS_COMMANDS.split(' ').all(|one| one != command).then_some(calls)
+    };
+    info.iter().filter_map(calls).fold(0, u64::saturating_add)
 }
 
 /// INFO has IPv6 addresses without brackets.

@@ -1,11 +1,18 @@
 //! Whether the append-only file of a restarted primary has all writes of its replicas.
+//!
+//! The file grows with the replication stream, except for messages, and with the files of the replicas. The sizes of these are
+//! stored, so they also count after a restart of all processes.
 
 use super::Comparing;
-use crate::product::lineage::{BeforeRestart, Extent};
+use crate::product::lineage::{BeforeRestart, CoveredFile, Extent, FileSizes, Standing};
+use crate::product::recent::Recent;
 use crate::product::server_state::{Position, ServerState};
 
 /// What a replication stream can have more than an append-only file at its end: a PING, the REPLCONF GETACK of a shutdown, or both.
 const STREAM_SURPLUS_BYTES: [u64; 4] = [0, 14, 37, 14 + 37];
+
+/// Sizes are stored again when a file has grown by so much, and by an eighth. So a rewritten file is smaller than the stored size.
+const GROWTH_BYTES_MIN: u64 = 8 << 20;
 
 /// What the append-only file of a new process contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +25,64 @@ pub(super) enum FileContent {
     Unclear,
 }
 
+/// The sizes to store for a connected replica.
+pub(super) fn file_sizes(
+    stored: Option<FileSizes>,
+    replica: &ServerState,
+    primary: &ServerState,
+) -> Option<FileSizes> {
+    let now = FileSizes { primary: primary.aof_bytes?, replica: replica.aof_bytes? };
+    let growth = stored.and_then(|old| {
+        now.primary.checked_sub(old.primary).zip(now.replica.checked_sub(old.replica))
+    });
+    if replica.offset != primary.offset {
+        return growth.and(stored);
+    }
+    let is_valid = growth
+        .is_some_and(|(own, other)| own == other && own < GROWTH_BYTES_MIN.max(now.replica / 8));
+    if is_valid { stored } else { Some(now) }
+}
+
 impl Comparing<'_> {
+    /// The files of a replica that a new process of the primary contains.
+    pub(super) fn covered_file(&self, addr: &str, primary: &ServerState) -> Option<CoveredFile> {
+        let known =
+            self.lineage.servers.get(addr).filter(|known| known.standing == Standing::Copy)?;
+        let is_next = primary.run_id != self.lineage.run_id
+            && self.lineage.impostor.is_none()
+            && !self.has_run_between(primary);
+        let sizes = known.file_sizes.filter(|_| is_next && primary.aof_bytes.is_some())?;
+        let growth = self
+            .scene
+            .recents
+            .loaded_bytes(self.addr)
+            .filter(|bytes| *bytes > 0)?
+            .checked_sub(sizes.primary)?;
+        Some(CoveredFile {
+            bytes: sizes.replica..=sizes.replica.saturating_add(growth),
+            keys: primary.keys.saturating_add(primary.expired_keys),
+        })
+    }
+
+    /// Whether a new process of the primary contains the file that a replica has now.
+    pub(super) fn is_in_file(
+        &self,
+        addr: &str,
+        replica: &ServerState,
+        primary: &ServerState,
+    ) -> bool {
+        self.covered_file(addr, primary).is_some_and(|file| file.is_of(replica))
+    }
+
+    /// Whether the primary had a process that no leader has accepted. Its writes may hide what its file lacked.
+    fn has_run_between(&self, state: &ServerState) -> bool {
+        let accepted = self.recent().and_then(Recent::last_seen);
+        self.scene
+            .recents
+            .all(self.addr)
+            .any(|run| run.run_id != state.run_id && run.last_seen() > accepted)
+    }
+
     /// Such a file has no replication id. The best replicas can still take over if the primary crashes again.
     pub(super) fn note_current_replicas(&mut self) {
         let offset = |state| self.lineage.extent(state).map(|extent| extent.offset);
@@ -56,32 +120,29 @@ impl Comparing<'_> {
             return FileContent::Short;
         };
         let loaded = self.scene.recents.loaded_bytes(self.addr);
+        let open = || self.answering().filter(|(addr, other)| !self.is_in_file(addr, other, state));
         let holders = || {
-            self.answering()
-                .filter_map(|(addr, other)| Some((self.extent(addr)?.offset, other.keys)))
+            open().filter_map(|(addr, other)| Some((addr, self.extent(addr)?.offset, other.keys)))
         };
         let Some(last) = self.recent() else {
             // The number of keys does not show whether their values are old.
             let keys = state.keys.saturating_add(state.expired_keys);
             let is_plausible = keys > 0
                 && loaded != Some(0)
-                && holders().all(|(_, keys)| keys == 0)
-                && self.answering().all(|(_, other)| other.keys <= keys);
+                && holders().all(|(.., keys)| keys == 0)
+                && open().all(|(_, other)| other.keys <= keys);
             return if is_plausible { FileContent::Unclear } else { FileContent::Short };
         };
         let Some(before) = last.aof_bytes.filter(|_| state.keys >= last.keys / 2) else {
             return FileContent::Short;
         };
-        let sent = holders().map(|(offset, _)| offset.saturating_sub(last.offset())).max();
+        let written = holders()
+            .filter(|(addr, ..)| !self.scene.recents.is_unchanged_since(addr, last.offset()));
+        let sent = written.map(|(_, offset, _)| offset.saturating_sub(last.offset())).max();
         let expected = before.saturating_add(sent.unwrap_or_default());
         let size = loaded.unwrap_or(bytes);
-        // No leader has accepted such a process, and its writes may hide what its file lacked.
-        let has_run_between = self
-            .scene
-            .recents
-            .all(self.addr)
-            .any(|run| run.run_id != state.run_id && run.last_seen() > last.last_seen());
-        let whole = if has_run_between { FileContent::Unclear } else { FileContent::Whole };
+        let whole =
+            if self.has_run_between(state) { FileContent::Unclear } else { FileContent::Whole };
         match expected.checked_sub(size) {
             Some(lack) if size >= before && STREAM_SURPLUS_BYTES.contains(&lack) => whole,
             Some(_) => FileContent::Short,

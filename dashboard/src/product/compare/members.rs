@@ -3,13 +3,14 @@
 //! INVARIANT D-9: a server only becomes a replica by itself if one of these holds.
 //!
 //! * It has no keys.
-//! * Its replication ids show that the primary has all its writes.
+//! * Its replication ids, or the sizes of the append-only files, show that the primary has all its writes.
 //! * It was a replica of the group, has restarted or followed another server, and the group has lost nothing since.
 //!   If the primary has restarted, too, the replica's data may be the newer one.
 //! * A promotion has superseded it, or an operator has released it.
 
 use coordinator::codis3::{GroupServer, SyncState};
 
+use super::files::file_sizes;
 use super::{Comparing, PrimaryState, RoleStep, Sight, is_synced};
 use crate::product::lineage::{KnownServer, Standing};
 use crate::product::recent::BEHIND_MAX;
@@ -77,16 +78,7 @@ impl Comparing<'_> {
         // Any other address may be a second name of the primary.
         let is_chained = self.others.iter().any(|one| Some(&one.addr) == followed);
         if state.replicates(self.addr, primary) && !is_chained {
-            let is_behind = is_behind(state.offset) == Some(true);
-            let lacks_keys =
-                lacks_keys(state, primary).unwrap_or(self.lineage.server(addr).lacks_keys);
-            let known = KnownServer { is_behind, lacks_keys, ..KnownServer::copy(state) };
-            self.lineage.servers.insert(addr.clone(), known);
-            return match (lacks_keys, is_behind) {
-                (true, _) => ReplicaState::Incomplete,
-                (false, true) => ReplicaState::Behind,
-                (false, false) => ReplicaState::Following,
-            };
+            return self.judge_connected(addr, state, primary);
         }
         let is_behind =
             self.extent(addr).is_none_or(|extent| is_behind(extent.offset) == Some(true));
@@ -121,6 +113,26 @@ impl Comparing<'_> {
         }
     }
 
+    /// Judges a server that receives the writes of the primary.
+    fn judge_connected(
+        &mut self,
+        addr: &str,
+        state: &ServerState,
+        primary: &ServerState,
+    ) -> ReplicaState {
+        let is_behind = self.recent().and_then(|last| last.is_behind(state.offset)) == Some(true);
+        let before = self.lineage.server(addr);
+        let lacks_keys = lacks_keys(state, primary).unwrap_or(before.lacks_keys);
+        let file_sizes = file_sizes(before.file_sizes, state, primary);
+        let known = KnownServer { is_behind, lacks_keys, file_sizes, ..KnownServer::copy(state) };
+        self.lineage.servers.insert(addr.to_owned(), known);
+        match (lacks_keys, is_behind) {
+            (true, _) => ReplicaState::Incomplete,
+            (false, true) => ReplicaState::Behind,
+            (false, false) => ReplicaState::Following,
+        }
+    }
+
     /// See the module.
     fn may_replace(&self, addr: &str, state: &ServerState) -> bool {
         #[cfg(feature = "sim")]
@@ -129,6 +141,9 @@ impl Comparing<'_> {
         }
         let known = self.lineage.server(addr);
         if state.keys == 0 || matches!(known.standing, Standing::Superseded | Standing::Released) {
+            return true;
+        }
+        if known.covered_file.as_ref().is_some_and(|file| file.is_of(state)) {
             return true;
         }
         let is_copy = known.standing == Standing::Copy;

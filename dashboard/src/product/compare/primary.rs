@@ -93,6 +93,20 @@ impl Comparing<'_> {
             }
             return PrimaryState::Demoted(other);
         }
+        self.accept_changed(state, file, is_whole)
+    }
+
+    /// Accepts a primary that has restarted or was a replica, and notes which servers may have more.
+    fn accept_changed(
+        &mut self,
+        state: &ServerState,
+        file: FileContent,
+        is_whole: bool,
+    ) -> PrimaryState {
+        let (own, was_lost) = (self.lineage.extent(state), self.lineage.impostor.is_some());
+        let covered = Vec::from_iter(
+            self.others.iter().map(|one| (&one.addr, self.covered_file(&one.addr, state))),
+        );
         if !is_whole {
             let is_same = state.run_id == self.lineage.run_id;
             self.note_loss(state, own.is_some() || was_lost || is_same);
@@ -103,6 +117,11 @@ impl Comparing<'_> {
             self.keep_uncompared();
             if own.is_none() {
                 self.note_current_replicas();
+            }
+        }
+        for (addr, file) in covered {
+            if let Some(known) = self.lineage.servers.get_mut(addr) {
+                (known.file_sizes, known.covered_file) = (None, file);
             }
         }
         self.serve(state)
@@ -149,7 +168,10 @@ impl Comparing<'_> {
             return false;
         }
         let standing = self.lineage.server(addr).standing;
-        if other.keys == 0 || standing == Standing::Released || other.replicates(self.addr, primary)
+        if other.keys == 0
+            || standing == Standing::Released
+            || other.replicates(self.addr, primary)
+            || self.is_in_file(addr, other, primary)
         {
             return false;
         }
