@@ -77,12 +77,9 @@ async fn execute(
             set_replica_reads(control, group, addr.as_deref(), is_enabled).await?;
         }
         Order::Synchronize { addr } => roles::synchronize(control, &addr, consent).await?,
-        Order::CancelSynchronization { addr } => {
-            let unknown = || Refusal::new(format!("no group has the server {addr}"));
-            one(control, |product| {
-                product.set_sync_state(&addr, SyncState::Nothing).ok_or_else(unknown)
-            })
-            .await?;
+        Order::CancelSynchronization { addr } => cancel_synchronization(control, &addr).await?,
+        Order::ExpectRestore { group, is_expected } => {
+            return maintenance::expect_restore(control, group, is_expected).await;
         }
         Order::Resend { group: Some(group) } => resend_group(control, group).await?,
         Order::Resend { group: None } => resend_all(control).await?,
@@ -120,6 +117,12 @@ pub(crate) async fn one(
     plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
 ) -> Result<(), DashboardError> {
     control.change(|product| Ok(vec![plan(product)?])).await.map(drop)
+}
+
+async fn cancel_synchronization(control: &Control, addr: &str) -> Result<(), DashboardError> {
+    let unknown = || Refusal::new(format!("no group has the server {addr}"));
+    one(control, |product| product.set_sync_state(addr, SyncState::Nothing).ok_or_else(unknown))
+        .await
 }
 
 async fn add_replica(

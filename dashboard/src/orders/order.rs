@@ -47,6 +47,8 @@ pub enum Order {
     Promote { group: u16, addr: String },
     /// Takes a server out of use, so that it can be restarted. If it is a primary, a replica is promoted first.
     Maintain { addr: String },
+    /// Lets the primary of a group restart from an older file without a failover, or ends that.
+    ExpectRestore { group: u16, is_expected: bool },
     /// Returns what would happen if the primary of a group died. Changes nothing.
     Drill { group: u16 },
     /// Lets a server serve reads; without an address, all servers of the group; without a group, all.

@@ -27,6 +27,9 @@ impl fmt::Display for Order {
             }
             Self::Promote { group, addr } => write!(f, "promote {addr} in group {group}"),
             Self::Maintain { addr } => write!(f, "take {addr} out of use for its maintenance"),
+            Self::ExpectRestore { group, is_expected } => {
+                f.write_str(&restore(*group, *is_expected))
+            }
             Self::Drill { group } => {
                 write!(f, "simulate the death of the primary of group {group}")
             }
@@ -75,6 +78,10 @@ impl fmt::Display for Order {
             Self::Recover { .. } => write!(f, "replace the newer slots of the proxies"),
         }
     }
+}
+
+fn restore(group: u16, is_expected: bool) -> String {
+    format!("expect {} restore of group {group}", if is_expected { "a" } else { "no" })
 }
 
 fn rules(add: &[PlacementRule], remove: &[PlacementRule]) -> String {

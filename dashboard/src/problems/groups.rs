@@ -67,6 +67,7 @@ impl GroupFacts<'_> {
         others.extend(
             replicas
                 .chain(self.hidden_keys())
+                .chain(self.expected_restore())
                 .chain(self.risks().into_iter().map(Problem::warning))
                 .map(named),
         );
@@ -301,6 +302,19 @@ impl GroupFacts<'_> {
             .as_ref()
             .filter(|loss| self.now < loss.time + LOSS_SECONDS)?;
         Some(Problem::new("lost_data", loss.to_string()))
+    }
+
+    fn expected_restore(&self) -> Option<Problem> {
+        self.compared.lineage.restores_until?;
+        let (group, text) = (
+            self.group.id,
+            format!("no replica takes over until {} has restarted from a file", self.addr()),
+        );
+        Some(Problem::new("expected_restore", text).warning().with_remedy(Remedy {
+            label: "Cancel the restore".to_owned(),
+            command: format!("group expect-restore {group} --cancel"),
+            order: Order::ExpectRestore { group, is_expected: false },
+        }))
     }
 
     fn hidden_keys(&self) -> Option<Problem> {

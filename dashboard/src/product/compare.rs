@@ -227,6 +227,9 @@ impl<'a> Comparing<'a> {
 
     fn obstacle(&self, primary: &PrimaryState) -> Option<String> {
         let mandate = self.scene.mandate;
+        if self.lineage.restores_until.is_some() {
+            return Some("an operator restores it from a file".to_owned());
+        }
         if *primary != PrimaryState::Lost {
             return mandate.obstacle_if_dead.clone();
         }

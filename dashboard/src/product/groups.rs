@@ -188,7 +188,7 @@ impl Product {
     }
 
     /// A group without a promotion.
-    pub(super) fn idle_group(&self, id: u16) -> Result<&Group, Refusal> {
+    pub(crate) fn idle_group(&self, id: u16) -> Result<&Group, Refusal> {
         let group = self.existing_group(id)?;
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::ConcurrentPromotions) {

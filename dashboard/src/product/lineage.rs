@@ -207,6 +207,8 @@ pub(crate) struct Lineage {
     pub(crate) servers: BTreeMap<String, KnownServer>,
     pub(crate) impostor: Option<Impostor>,
     pub(crate) heir: Option<Heir>,
+    /// Until this time, an operator restarts the primary from an older file on purpose. In seconds since 1970.
+    pub(crate) restores_until: Option<u64>,
     /// The last one.
     pub(crate) loss: Option<RestartLoss>,
 }
@@ -298,7 +300,7 @@ impl Lineage {
             KnownServer { run_id, standing: Standing::Copy, ..KnownServer::default() },
         );
         self.servers.remove(&self.primary);
-        self.impostor = None;
+        (self.impostor, self.restores_until) = (None, None);
         if heir.has_history {
             // It may have been a primary for a while.
             if self.spans.iter().all(|span| Some(&span.id) != heir.history.as_ref()) {

@@ -16,10 +16,12 @@ use tokio::time::{Instant, sleep};
 use crate::control::Control;
 use crate::control::notes::Maintained;
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
+use crate::events::{OWN_NAME, now};
 use crate::orders;
+use crate::orders::order::OrderResult;
 use crate::product::{
-    Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, followers,
+    Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, check_migrations,
+    followers,
 };
 use crate::roles::histories;
 use crate::roles::replication;
@@ -28,6 +30,8 @@ use crate::store::Document;
 /// How long an old primary may take to follow the new one.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(40);
 
+/// For how long a restore is expected.
+const RESTORE_SECONDS: u64 = 3600;
 /// How often the servers are looked at.
 const PERIOD: Duration = Duration::from_secs(1);
 
@@ -87,6 +91,32 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     Ok(format!(
         "{addr} can be stopped now: no proxy uses it. When it has restarted, it follows its primary again{warning}"
     ))
+}
+
+/// Accepts the next process of a primary that has keys, whatever it lacks. No replica takes over until then.
+pub(crate) async fn expect_restore(
+    control: &Control,
+    group: u16,
+    is_expected: bool,
+) -> Result<OrderResult, DashboardError> {
+    let addr = control.read(|product| product.primary(group).map(str::to_owned));
+    let addr = addr.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
+    if !is_expected {
+        return histories::update(control, group, |it| it.restores_until = None)
+            .await
+            .map(|()| OrderResult::Done);
+    }
+    if let Some(reason) = crate::sentinels::responsible(control) {
+        return Err(Refusal::new(format!("{reason}: remove them from the product first")).into());
+    }
+    control.read(|product| {
+        product.idle_group(group).and_then(|_| check_migrations(product, group, Cause::Planned))
+    })?;
+    histories::update(control, group, |it| it.restores_until = Some(now() + RESTORE_SECONDS))
+        .await?;
+    Ok(OrderResult::Text(format!(
+        "restart {addr} from its file within an hour. Its replicas keep their keys until you synchronize them"
+    )))
 }
 
 /// Whether another replica of the group answers.

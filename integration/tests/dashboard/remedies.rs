@@ -70,6 +70,24 @@ fn replica_evicts(group: &mut Group<'_>) {
     assert!(report.mentions("lacks keys of the primary"), "{report:?}");
 }
 
+fn primary_is_restored(group: &mut Group<'_>) {
+    group.save(0);
+    group.send(0, &format!("DEL {}", group.old_keys()[10..].join(" ")));
+    group.wait_replicated(0);
+    group
+        .dashboard
+        .expect(&json!({"order": "expect_restore", "group": group.id, "is_expected": true}));
+    group.servers[0].kill();
+    group.wait("no replica takes over", |report| report.mentions("an operator restores it"));
+    group.servers[0].restart();
+    let order = json!({"order": "synchronize", "addr": group.addr(1)});
+    group.wait("the replica keeps its keys", |report| report.remedy() == Some(&order));
+    assert!(group.expect_question(&order).contains("has 10 keys"));
+    group.confirm(&order);
+    group.expect_recovery();
+    assert!(group.report().failovers.is_empty());
+}
+
 #[test]
 fn the_first_remedy_keeps_the_keys() {
     cases::run(
@@ -77,6 +95,7 @@ fn the_first_remedy_keeps_the_keys() {
         vec![
             Case::new("late replica", replica_returns_after_a_loss),
             Case::new("old replica", replica_is_behind),
+            Case::new("restore", primary_is_restored),
             Case::new("flushed replica", replica_was_flushed),
             Case::new("evicting replica", replica_evicts),
         ],

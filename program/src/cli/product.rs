@@ -201,6 +201,14 @@ pub(crate) enum GroupCommand {
         #[arg(long)]
         yes: bool,
     },
+    /// Announce that the primary of a group restarts from an older file, so that no replica takes over
+    ExpectRestore {
+        /// The number of the group
+        group: u16,
+        /// Withdraw the announcement
+        #[arg(long)]
+        cancel: bool,
+    },
     /// Let proxies read from replicas, those in their own data center first
     ReplicaReads {
         /// Whether the servers may serve reads

@@ -15,6 +15,10 @@ impl Comparing<'_> {
         if let Some(heir) = self.lineage.heir.take_if(|heir| heir.addr == addr) {
             self.lineage.inherit(heir);
         }
+        // A restore that has begun has no time limit.
+        let is_untouched =
+            self.state(addr).is_some_and(|state| state.run_id == self.lineage.run_id);
+        self.lineage.restores_until.take_if(|end| is_untouched && *end < self.scene.now);
         self.learn_unstored_id();
         let is_new = self.lineage.primary.is_empty();
         let old = self.lineage.primary.clone();

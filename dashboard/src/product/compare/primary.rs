@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::files::FileContent;
 use super::{Comparing, Sight};
-use crate::product::lineage::{Impostor, RestartLoss, Standing};
+use crate::product::lineage::{Impostor, KnownServer, RestartLoss, Standing};
 use crate::product::server_state::ServerState;
 
 /// How long a new process of the primary waits for a replica that does not answer.
@@ -54,6 +54,9 @@ impl Comparing<'_> {
         if state.is_loading {
             return PrimaryState::Undecided;
         }
+        if self.accept_restore(state) {
+            return self.serve(state);
+        }
         // Another restart does not bring the data back, unless a replication id shows it.
         let was_lost = self.lineage.impostor.is_some();
         let file = if was_lost { FileContent::Short } else { self.judge_file(state) };
@@ -94,6 +97,20 @@ impl Comparing<'_> {
             return PrimaryState::Demoted(other);
         }
         self.accept_changed(state, file, is_whole)
+    }
+
+    /// Whether this is the process that an operator has announced. An empty one has not found its file.
+    fn accept_restore(&mut self, state: &ServerState) -> bool {
+        let is_restored =
+            state.run_id != self.lineage.run_id && state.link.is_none() && state.keys > 0;
+        if self.lineage.restores_until.take_if(|_| is_restored).is_none() {
+            return false;
+        }
+        self.lineage.keys = 0;
+        self.lineage.begin_with(None);
+        // The replicas keep the newer data until the operator has checked the restored one.
+        self.lineage.servers.values_mut().for_each(|known| *known = KnownServer::default());
+        true
     }
 
     /// Accepts a primary that has restarted or was a replica, and notes which servers may have more.

@@ -149,6 +149,9 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
             let allow = Allowed { eviction: *allow_eviction, scripts: false };
             Order::DrainGroup { group: *group, allow }
         }
+        GroupCommand::ExpectRestore { group, cancel } => {
+            Order::ExpectRestore { group: *group, is_expected: !cancel }
+        }
         GroupCommand::Remove { group } => Order::RemoveGroup { group: *group },
     })
 }
