@@ -3,6 +3,7 @@
 //! | file        | risk                                            |
 //! |-------------|-------------------------------------------------|
 //! | `slots.rs`  | slots get a group that does not have their keys |
+//! | `tables.rs` | the slots of a backup have migrated since       |
 //! | `copies.rs` | a server with the only copy of keys is removed  |
 //!
 //! Invariants: D-9 the dashboard never takes a step by itself that could destroy or hide the only copy of keys. An
@@ -12,13 +13,20 @@
 
 pub(crate) mod copies;
 pub(crate) mod slots;
+pub(crate) mod tables;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use routing::placement::Placement;
+use tokio::task::JoinSet;
 use transfer::{KeyCensus, TransferContext};
 
+use crate::control::Control;
 use crate::error::DashboardError;
+use crate::migrations::arrivals::context;
+use crate::product::{KEY_SPACE, Product};
 
 /// After this time, a number of keys is a lower bound.
 pub(crate) const COUNT_TIME: Duration = Duration::from_secs(5);
@@ -64,4 +72,16 @@ pub(crate) async fn with_accepted_risks<T>(order: impl Future<Output = T>) -> (T
 /// The keys of a server; `None`: they cannot be counted.
 async fn census(addr: &str, context: &TransferContext) -> Option<KeyCensus> {
     KeyCensus::of(&addr.parse().ok()?, context, COUNT_TIME).await.ok()
+}
+
+/// The same for the primary of each group, by the placement rules of this product.
+async fn censuses(control: &Control, product: &Product) -> BTreeMap<u16, Option<KeyCensus>> {
+    let mut searches = JoinSet::new();
+    for group in product.groups().map(|group| group.id) {
+        let Some(addr) = product.primary(group).map(str::to_owned) else { continue };
+        let placement = Placement::new(KEY_SPACE, &product.placement().rules);
+        let context = TransferContext { placement, ..context(control, group, group) };
+        searches.spawn_local(async move { (group, census(&addr, &context).await) });
+    }
+    searches.join_all().await.into_iter().collect()
 }

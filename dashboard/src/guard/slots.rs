@@ -4,13 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use tokio::task::JoinSet;
 use transfer::{KeyCensus, KeyCount};
 
-use super::census;
+use super::censuses;
 use crate::control::Control;
 use crate::events::slots_text;
-use crate::migrations::arrivals::context;
 use crate::product::Product;
 
 /// A slot that gets another group; 0: offline.
@@ -34,13 +32,7 @@ pub(crate) async fn risk(
     if assignments.is_empty() {
         return None;
     }
-    let mut searches = JoinSet::new();
-    for group in product.groups().map(|group| group.id) {
-        let Some(addr) = product.primary(group).map(str::to_owned) else { continue };
-        let context = context(control, group, group);
-        searches.spawn_local(async move { (group, census(&addr, &context).await) });
-    }
-    let found: BTreeMap<u16, Option<KeyCensus>> = searches.join_all().await.into_iter().collect();
+    let found = censuses(control, product).await;
     let hidden = found.keys().filter_map(|group| hidden_on(*group, &assignments, &found));
     let hidden: Vec<String> = hidden.collect();
     let advice = "Slots keep their keys if they migrate, or if they are assigned to the group that has the keys";

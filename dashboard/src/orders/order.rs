@@ -129,8 +129,12 @@ pub enum Order {
     SignOffProxy { addr: String },
     /// Returns a backup of the product, as a JSON text.
     Backup,
-    /// Replaces the product by a backup.
-    Restore { backup: serde_json::Value },
+    /// Replaces the product by a backup. With `by_keys`, each slot gets the group that has its keys.
+    Restore {
+        backup: serde_json::Value,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        by_keys: bool,
+    },
     /// Lets an outdated dashboard take the state from the proxies; with `keeps_product`, they get its state instead.
     Recover {
         #[serde(default)]

@@ -188,8 +188,8 @@ pub(crate) async fn execute(
 ) -> Result<OrderResult, DashboardError> {
     Ok(OrderResult::Text(match order {
         Order::Backup => backups::write(control)?,
-        Order::Restore { backup } => {
-            recovery::restore(control, Backup::parse(backup)?, consent).await?
+        Order::Restore { backup, by_keys } => {
+            recovery::restore(control, Backup::parse(backup)?, by_keys, consent).await?
         }
         Order::Recover { keeps_product } => {
             recovery::recover(control, keeps_product, consent).await?

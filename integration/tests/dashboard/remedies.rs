@@ -2,11 +2,13 @@
 
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
-use integration::RedisServer;
+use integration::moves::{check_keys, write_keys};
+use integration::{DEADLINE, KeywayDashboard, RedisServer};
 use serde_json::json;
 
 use crate::scene::cases::{self, Case};
 use crate::scene::group::{Group, OLD_KEYS, expect_keys};
+use crate::scene::proxy_of;
 
 fn replica_returns_after_a_loss(group: &mut Group<'_>) {
     group.save(1);
@@ -100,4 +102,38 @@ fn the_first_remedy_keeps_the_keys() {
             Case::new("evicting replica", replica_evicts),
         ],
     );
+}
+
+#[test]
+fn a_backup_is_checked_against_the_keys() {
+    let (servers, dirs) =
+        ([(); 3].map(|()| RedisServer::start()), [(); 2].map(|()| cases::folder_in_memory()));
+    let slots =
+        |range: std::ops::Range<u16>, group: u16| Vec::from_iter(range.map(|slot| (slot, group)));
+    let backup: serde_json::Value = {
+        let dashboard = KeywayDashboard::in_directory(dirs[0].path());
+        dashboard.add_servers(&[servers[0].addr(), servers[1].addr()]);
+        let backup = dashboard.expect(&json!({"order": "backup"}));
+        dashboard.add_servers(&[servers[2].addr()]);
+        dashboard.expect(&json!({"order": "assign", "slots": ([slots(0..100, 2), slots(900..1024, 3)].concat())}));
+        write_keys(&mut proxy_of(&dashboard).client(), 20_000, 10);
+        serde_json::from_str(backup.as_str().expect("a text")).expect("a backup")
+    };
+    let dashboard = KeywayDashboard::in_directory(dirs[1].path());
+    let refusal = dashboard
+        .order(&json!({"order": "restore", "backup": backup}))
+        .expect_err("keys would be hidden");
+    assert!(
+        refusal.contains("slots 0-99 are in group 2") && refusal.contains("900-1023 have no keys"),
+        "{refusal}"
+    );
+    dashboard.expect(&json!({"order": "restore", "backup": backup, "by_keys": true}));
+    dashboard.wait_product("unknown slots are offline", DEADLINE, |product| {
+        product["offline"] == "900-1023"
+    });
+    dashboard.expect(&json!({"order": "create_group", "group": 3}));
+    dashboard
+        .expect(&json!({"order": "add_server", "group": 3, "addr": servers[2].addr().to_string()}));
+    dashboard.expect(&json!({"order": "assign", "slots": slots(900..1024, 3)}));
+    check_keys(&mut proxy_of(&dashboard).client(), 20_000, 10);
 }

@@ -16,7 +16,10 @@ pub(crate) enum BackupCommand {
     Restore {
         /// The file
         file: PathBuf,
-        /// Also if the proxies or the product have other slots. Clients do not find their keys any more
+        /// Give each slot to the group that has its keys now
+        #[arg(long)]
+        by_keys: bool,
+        /// Also if the proxies, the product or the keys show other slots. Clients do not find their keys any more
         #[arg(long)]
         yes: bool,
     },

@@ -20,10 +20,10 @@ const BACKUP_BYTES_MAX: u64 = 8 << 20;
 pub(super) fn order(command: &BackupCommand) -> Result<Order> {
     Ok(match command {
         BackupCommand::Backup { .. } => Order::Backup,
-        BackupCommand::Restore { file, .. } => {
+        BackupCommand::Restore { file, by_keys, .. } => {
             let backup =
                 read(file).with_context(|| format!("read the backup `{}`", file.display()))?;
-            Order::Restore { backup }
+            Order::Restore { backup, by_keys: *by_keys }
         }
         BackupCommand::Recover { keep_product, .. } => {
             Order::Recover { keeps_product: *keep_product }

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use admin_api::SlotForm;
 use admin_api::generation::Generation;
-use coordinator::codis3::{ActionState, Proxy};
+use coordinator::codis3::{ActionState, Proxy, Slot};
 use routing::placement::RuleSet;
 
 use super::backups::Backup;
 use super::tables;
 use crate::control::{Control, ProxyTable, all_slots};
 use crate::error::DashboardError;
+use crate::guard::tables::KeyEvidence;
 use crate::guard::{self, Consent};
 use crate::orders::placement::risk_of_rules;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
@@ -63,11 +64,18 @@ pub(super) async fn recover(
 pub(super) async fn restore(
     control: &Control,
     backup: Backup,
+    by_keys: bool,
     consent: Consent,
 ) -> Result<String, DashboardError> {
-    let new = backup.product(&control.settings.model.product_name)?;
-    let slots = new.all_forms(&Proxy::default());
+    let mut new = backup.product(&control.settings.model.product_name)?;
     let all = read_tables(control, backup.proxies).await;
+    // A proxy that serves clients knows better than the keys.
+    let has_witness = all.iter().any(|table| table.is_online && table.has_slots());
+    let corrected = match by_keys || !has_witness {
+        true => check_keys(control, &mut new, by_keys, consent).await?,
+        false => String::new(),
+    };
+    let slots = new.all_forms(&Proxy::default());
     let generations = control.store.generations();
     // Other proxies have no clients, and older slots than the product.
     let is_in_use =
@@ -93,8 +101,34 @@ pub(super) async fn restore(
         }
         Ok(product.changes_to(&new))
     };
-    let text = format!("the product was restored; groups: {}", new.groups().count());
+    let text = format!("the product was restored; groups: {}{corrected}", new.groups().count());
     replace(control, &all, Some(backup.generation), &text, plan).await
+}
+
+/// Compares a product with the keys on its servers. With `by_keys`, corrects its slots, and returns the end of the result.
+async fn check_keys(
+    control: &Control,
+    product: &mut Product,
+    by_keys: bool,
+    consent: Consent,
+) -> Result<String, DashboardError> {
+    let evidence = KeyEvidence::of(control, product).await;
+    let (text, mut risks) = (evidence.text(), evidence.doubts);
+    if !by_keys && !text.is_empty() {
+        risks.push(format!("{text}: clients would not find them. `restore --by-keys` gives each slot to the group with its keys, or leaves it offline"));
+    }
+    guard::check(consent, (!risks.is_empty()).then(|| risks.join("; ")))?;
+    if !by_keys || text.is_empty() {
+        return Ok(String::new());
+    }
+    for (group_id, slots) in evidence.moved {
+        product.apply(&Vec::from_iter(
+            slots
+                .into_iter()
+                .map(|id| ProductChange::Slot(Slot { id, group_id, ..Slot::default() })),
+        ));
+    }
+    Ok(format!("; {text}"))
 }
 
 /// The tables of the product's proxies and of others, as far as they answer, and the stored ones with newer generations.

@@ -1,0 +1,102 @@
+//! Whether the slots of a backup fit the keys on its servers. Slots may have migrated since it was saved.
+
+use std::collections::BTreeMap;
+
+use coordinator::codis3::{ActionState, Slot};
+
+use super::censuses;
+use crate::control::Control;
+use crate::events::slots_text;
+use crate::product::Product;
+
+/// A row of empty slots is suspect if it is less likely than this.
+const CHANCE_MIN: f64 = 1e-9;
+
+/// What the keys say about a table.
+#[derive(Debug, Default)]
+pub(crate) struct KeyEvidence {
+    /// The slots whose keys are in another group, by that group. 0: in none of the table.
+    pub(crate) moved: BTreeMap<u16, Vec<u16>>,
+    /// What cannot be decided.
+    pub(crate) doubts: Vec<String>,
+}
+
+impl KeyEvidence {
+    pub(crate) async fn of(control: &Control, product: &Product) -> Self {
+        let (found, mut evidence) = (censuses(control, product).await, Self::default());
+        for (group, _) in found.iter().filter(|(_, census)| census.is_none()) {
+            evidence
+                .doubts
+                .push(format!("group {group} does not answer, so its keys cannot be checked"));
+        }
+        let keys = |group: u16, slot: u16| Some(found.get(&group)?.as_ref()?.count([slot]).keys);
+        let (mut shared, mut checked) = (Vec::new(), Vec::new());
+        for Slot { id, group_id, .. } in product.slots().iter().filter(|slot| {
+            slot.action.state == ActionState::Nothing || slot.action.state == ActionState::Pending
+        }) {
+            let Some(own) = keys(*group_id, *id) else { continue };
+            let others = found.keys().filter(|group| *group != group_id);
+            let (most, group) = others
+                .filter_map(|group| Some((keys(*group, *id)?, *group)))
+                .max()
+                .unwrap_or_default();
+            if most > own {
+                evidence.moved.entry(group).or_default().push(*id);
+            }
+            shared.extend((own.min(most) > own.max(most) / 2).then_some(*id));
+            checked.push((*id, own == 0 && most == 0));
+        }
+        if !shared.is_empty() {
+            evidence.doubts.push(format!(
+                "two groups have keys of slots {}, and either may have the newer ones",
+                slots_text(&shared)
+            ));
+        }
+        evidence
+            .moved
+            .extend(Some((0, unlikely_gaps(&checked))).filter(|(_, slots)| !slots.is_empty()));
+        evidence
+    }
+
+    /// Where the keys of the moved slots are. Empty: no slot has moved.
+    pub(crate) fn text(&self) -> String {
+        let text = |(group, slots): (&u16, &Vec<u16>)| match group {
+            0 => format!(
+                "slots {} have no keys, so they may belong to a group that the backup lacks",
+                slots_text(slots)
+            ),
+            _ => format!("the keys of slots {} are in group {group}", slots_text(slots)),
+        };
+        Vec::from_iter(self.moved.iter().map(text)).join("; ")
+    }
+}
+
+/// The rows of empty slots that the hash function does not explain. `slots` says of each whether it is empty.
+fn unlikely_gaps(slots: &[(u16, bool)]) -> Vec<u16> {
+    let number = |count: usize| f64::from(u16::try_from(count).unwrap_or(u16::MAX));
+    let chance =
+        number(slots.iter().filter(|(_, is_empty)| *is_empty).count()) / number(slots.len());
+    let rows = slots.split(|(_, is_empty)| !is_empty);
+    rows.filter(|row| chance.powf(number(row.len())) < CHANCE_MIN)
+        .flatten()
+        .map(|(slot, _)| *slot)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_gap_between_many_keys_is_suspect() {
+        let gaps = |is_empty: fn(u16) -> bool| {
+            unlikely_gaps(&Vec::from_iter((0..1024).map(|slot| (slot, is_empty(slot)))))
+        };
+        assert_eq!(gaps(|slot| slot < 64 || slot % 7 == 3), Vec::from_iter(0..64));
+        assert!(
+            gaps(|_| true).is_empty()
+                && gaps(|_| false).is_empty()
+                && gaps(|slot| slot % 200 > 0).is_empty()
+        );
+    }
+}
