@@ -160,6 +160,9 @@ settings! {
     open_files_min: Count = 0;
     /// Maximum time to finish requests in flight when the proxy stops. 0: do not wait.
     shutdown_timeout: Period = Duration::from_secs(10);
+    /// Dashboards that assign the slots, `host:port`, separated by commas. Any one of them is enough.
+    /// Servers, slots or a dashboard on the command line override this setting.
+    dashboards: List = String::new();
     /// Delay between attempts to register with a dashboard, which then brings the proxy online. It
     /// is up to four times as long while the dashboard refuses the proxy.
     dashboard_retry_delay: Period = Duration::from_secs(3);

@@ -138,6 +138,7 @@ pub(crate) fn check(config: &mut Config) -> Findings {
     check_sessions(config, &mut findings);
     check_backends(config, &mut findings);
     check_servers(config, &mut findings);
+    check_dashboards(config, &mut findings);
     check_cluster(config, &mut findings);
     crate::placement::check(config, &mut findings);
     check_time_order(config, &mut findings);
@@ -318,6 +319,18 @@ fn check_backends(config: &mut Config, findings: &mut Findings) {
     if is_too_short {
         config.backend_ping_period = PING_PERIOD_MIN;
     }
+}
+
+fn check_dashboards(config: &mut Config, findings: &mut Findings) {
+    findings.parse_optional_addr("dashboards", &mut config.dashboards, |text| {
+        Peer::DASHBOARD.addrs(text)
+    });
+    let is_alone = config.servers.is_empty()
+        && config.cluster.is_empty()
+        && !config.topology.is_in_coordinator();
+    findings.require(config.dashboards.is_empty() || is_alone, "dashboards", || {
+"cannot be used with `servers`, `cluster` or a `topology` whose slots come from a coordinator".to_owned()
+});
 }
 
 fn check_servers(config: &Config, findings: &mut Findings) {

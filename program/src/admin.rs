@@ -9,6 +9,7 @@
 //! | `text.rs`   | layout and colours of tables                                  |
 
 pub(crate) mod client;
+pub(crate) mod dashboards;
 pub(crate) mod moves;
 pub(crate) mod placement;
 pub(crate) mod product;

@@ -33,6 +33,7 @@ use slog::{Logger, info, warn};
 use tokio::time::{sleep, timeout};
 use web::Registration;
 
+use crate::admin::dashboards::choose_dashboard;
 use crate::cli::ProxyArgs;
 use crate::replacement::Progress;
 
@@ -65,8 +66,8 @@ const MODEL_BYTES_MAX: u64 = 1 << 20;
 /// The source of the dashboard's address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Source {
-    /// The address itself.
-    Dashboard(String),
+    /// The addresses of all dashboards.
+    Dashboards(Vec<String>),
     /// The directory of a filesystem coordinator.
     Filesystem(PathBuf),
     /// A coordinator.
@@ -81,10 +82,14 @@ pub(crate) enum Source {
 }
 
 impl Source {
-    /// The source in the command line, if any.
+    /// The source in the command line or the settings, if any.
     pub(crate) fn of(args: &ProxyArgs, config: &config::Config) -> Option<Self> {
-        if let Some(addr) = &args.dashboard {
-            return Some(Self::Dashboard(addr.with_tls(false).to_string()));
+        let addrs: Vec<String> = match args.slots_argument() {
+            Some(_) => args.dashboard.iter().map(|addr| addr.with_tls(false).to_string()).collect(),
+            None => config::addr_items(&config.dashboards).map(str::to_owned).collect(),
+        };
+        if !addrs.is_empty() {
+            return Some(Self::Dashboards(addrs));
         }
         let stored = &args.stored_dashboard;
         let coordinator = |kind, addrs: &Option<String>, auth: &Option<String>| {
@@ -101,7 +106,9 @@ impl Source {
     async fn addr(&self, product_name: &str) -> anyhow::Result<String> {
         let path = Paths::new(product_name)?.dashboard();
         match self {
-            Self::Dashboard(addr) => Ok(addr.clone()),
+            Self::Dashboards(addrs) => {
+                choose_dashboard(addrs).await.context("no dashboard is known")
+            }
             Self::Filesystem(folder) => {
                 let file = filesystem_file(folder, &path);
                 let text = read(&file).await;

@@ -189,12 +189,13 @@ pub(crate) struct ProxyArgs {
     /// JSON file with the server of each slot, in the format of Codis
     #[arg(long, value_name = "FILE", conflicts_with_all = ["servers", "cluster"])]
     pub(crate) fillslots: Option<PathBuf>,
-    /// Dashboard that assigns the slots; the proxy waits for it
+    /// Dashboards that assign the slots, separated by commas; the proxy waits for one of them
     #[arg(
         long, value_name = "ADDR", conflicts_with_all = ["servers", "cluster", "fillslots", "filesystem"],
+        value_delimiter = ',',
         value_parser = values::dashboard
     )]
-    pub(crate) dashboard: Option<BackendAddr>,
+    pub(crate) dashboard: Vec<BackendAddr>,
     /// Directory of a filesystem coordinator with the address of the dashboard
     #[arg(long, value_name = "DIR", conflicts_with_all = ["servers", "cluster", "fillslots"])]
     pub(crate) filesystem: Option<PathBuf>,
@@ -265,7 +266,7 @@ impl ProxyArgs {
             (!self.servers.is_empty(), "SERVER"),
             (!self.cluster.is_empty(), "--cluster"),
             (self.fillslots.is_some(), "--fillslots"),
-            (self.dashboard.is_some(), "--dashboard"),
+            (!self.dashboard.is_empty(), "--dashboard"),
             (self.filesystem.is_some(), "--filesystem"),
             (self.stored_dashboard.zookeeper.is_some(), "--zookeeper"),
             (self.stored_dashboard.etcd.is_some(), "--etcd"),

@@ -26,7 +26,7 @@ pub(crate) fn load(args: &ProxyArgs) -> Result<Loaded, Failure> {
     for (flag, key, value) in args.settings.given() {
         loader.flag(flag, key, value);
     }
-    if args.dashboard.as_ref().is_some_and(BackendAddr::is_tls) {
+    if args.dashboard.iter().any(BackendAddr::is_tls) {
         loader.flag("--dashboard", "admin_tls", "true");
     }
     for (flag, key, value) in args.earlier.given() {

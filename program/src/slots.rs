@@ -212,7 +212,8 @@ fn check_source(args: &ProxyArgs, config: &Config) -> Result<(), Failure> {
         None if !topology.is_in_coordinator()
             && args.config.is_none()
             && config.servers.is_empty()
-            && config.cluster.is_empty() =>
+            && config.cluster.is_empty()
+            && config.dashboards.is_empty() =>
         {
             Err(Failure::Usage(usage_error(
                 "no servers given: try `keyway proxy HOST:PORT HOST:PORT`, set KEYWAY_SERVERS, or use \

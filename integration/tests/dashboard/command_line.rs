@@ -2,8 +2,9 @@
 
 use std::process::Output;
 
-use integration::DEADLINE;
+use integration::ports::free_port;
 use integration::proxy::command;
+use integration::{DEADLINE, KeywayProxy};
 use serde_json::{Value, json};
 
 use crate::scene::{Scene, is_idle, sizes};
@@ -108,4 +109,26 @@ fn missing_servers_are_added_once_and_none_loses_its_keys() {
     assert_eq!(scene.servers[4].client().text(&["GET", "key"]), "$1\r\n1\r\n");
     assert_eq!(sizes(&product(&scene)), [512, 512, 0]);
     assert_eq!(product(&scene)["groups"][0]["servers"][1]["addr"], json!(b));
+}
+
+#[test]
+fn any_dashboard_of_a_list_is_enough() {
+    let scene = Scene::start(1, 1, 0);
+    let hanging = std::net::TcpListener::bind("127.0.0.1:0").expect("listen");
+    let all = format!(
+        "127.0.0.1:{},{},{}",
+        free_port(),
+        hanging.local_addr().expect("an address"),
+        scene.dashboard.addr()
+    );
+    let (flag, setting) = (format!("--dashboard={all}"), format!("dashboards = '{all}'"));
+    std::fs::write(scene.dir.path().join("proxy.toml"), &setting).expect("write the settings");
+    for (options, source) in [
+        (KeywayProxy::options().argument(&flag), &*flag),
+        (KeywayProxy::options().config(&setting), "--config proxy.toml"),
+    ] {
+        let proxy = options.start();
+        proxy.wait_logged("the dashboard has put the proxy online");
+        assert!(printed(&scene, &format!("{source} status")).contains(&proxy.addr().to_string()));
+    }
 }

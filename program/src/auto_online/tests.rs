@@ -12,8 +12,8 @@ fn source(args: &[&str]) -> Result<Option<Source>, String> {
 
 #[test]
 fn the_dashboard_has_an_address_or_a_coordinator() {
-    let dashboard = Source::Dashboard("h:18080".to_owned());
-    assert_eq!(source(&["--dashboard", "h:18080"]), Ok(Some(dashboard)));
+    let dashboard = Source::Dashboards(vec!["h:18080".to_owned(), "i:1".to_owned()]);
+    assert_eq!(source(&["--dashboard", "h:18080,i:1"]), Ok(Some(dashboard)));
     let filesystem = Source::Filesystem("/store".into());
     assert_eq!(source(&["--filesystem=/store"]), Ok(Some(filesystem)));
     let coordinator = |kind, credentials: Option<&str>| Source::Coordinator {

@@ -35,10 +35,10 @@ pub(crate) struct AdminArgs {
     /// part in it. `slots forget` sends the request to all of them.
     #[arg(long, value_name = "ADDR", env = "KEYWAY_ADMIN", value_delimiter = ',', global = true, value_parser = values::proxy_url)]
     pub(crate) proxy: Vec<BackendAddr>,
-    /// Address of the dashboard, for the commands that concern the whole product
-    /// [default: 127.0.0.1:18080]
-    #[arg(long, value_name = "ADDR", env = "KEYWAY_DASHBOARD", global = true, value_parser = values::dashboard)]
-    pub(crate) dashboard: Option<BackendAddr>,
+    /// Addresses of the dashboards, separated by commas, for the commands that concern the whole product
+    /// [default: from the configuration file, or 127.0.0.1:18080]
+    #[arg(long, value_name = "ADDR", env = "KEYWAY_DASHBOARD", value_delimiter = ',', global = true, value_parser = values::dashboard)]
+    pub(crate) dashboard: Vec<BackendAddr>,
     /// `USER:PASSWORD` for a dashboard with users; prefer the environment variable
     #[arg(long, value_name = "LOGIN", env = "KEYWAY_LOGIN", global = true, hide_env_values = true)]
     pub(crate) login: Option<String>,

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::placement::{self, Owner};
 use super::product;
 use crate::admin::client::{Client, Proxy};
+use crate::admin::dashboards::choose_dashboard;
 use crate::admin::tables;
 use crate::cli::{AdminArgs, AdminCommand, PlacementCommand, SlotsCommand};
 use crate::output::{self, Failure};
@@ -32,7 +33,16 @@ const STATS_PARTS: u8 = 1 | 4;
 /// Runs the command.
 pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
     let is_for_product = matches!(args.command, AdminCommand::Product(_));
-    let config = args.config.as_deref().filter(|_| !is_for_product).map(load).transpose()?;
+    let config = match args.config.as_deref() {
+        // KEYWAY_CONFIG may name the file of a dashboard, or one that this user cannot read.
+        Some(path) if is_for_product => args
+            .dashboard
+            .is_empty()
+            .then(|| load(path).ok())
+            .flatten()
+            .filter(|it| !it.dashboards.is_empty()),
+        path => path.map(load).transpose()?,
+    };
     let mut is_https = false;
     for addr in args.proxy.iter_mut().chain(&mut args.dashboard) {
         is_https |= addr.is_tls();
@@ -40,7 +50,7 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
     }
     use_as_client(
         &args.tls.settings(config.as_ref().map(Config::tls), is_https),
-        config.is_some() && args.proxy.is_empty(),
+        config.is_some() && args.proxy.is_empty() && !is_for_product,
     )?;
     for (secret, variable) in [
         (&mut args.login, "KEYWAY_LOGIN_FILE"),
@@ -49,13 +59,24 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
     ] {
         *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
     }
-    if let AdminCommand::Product(command) = &args.command {
-        return product::run(&dashboard_addr(&args)?, args.login.as_deref(), command, args.json);
-    }
+
     actix_rt::System::new().block_on(run_async(&args, config))
 }
 
 async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failure> {
+    if let AdminCommand::Product(command) = &args.command {
+        return product::run(
+            &dashboard_addr(args, config.as_ref()).await?,
+            args.login.as_deref(),
+            command,
+            args.json,
+        )
+        .await;
+    }
+    run_for_proxy(args, config).await
+}
+
+async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), Failure> {
     // An invalid file is reported before any request.
     let slot_file = match &args.command {
         AdminCommand::Fill { file } => Some(SlotFile::read(file)?),
@@ -71,7 +92,7 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
         return run_on_dashboard(args, &dashboard, authenticate(&addr, args, config.as_ref()))
             .await;
     }
-    if args.dashboard.is_some() && args.proxy.is_empty() {
+    if !args.dashboard.is_empty() && args.proxy.is_empty() {
         let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
                     for the commands of a dashboard";
         return Err(Failure::Usage(usage_error_of("admin", text)));
@@ -132,7 +153,7 @@ async fn run_on_dashboard(
     match &args.command {
         AdminCommand::Slots { command: Some(SlotsCommand::Status { .. }) } if args.json => {
             let is_asked =
-                args.dashboard.is_none() || !args.proxy.is_empty() || args.config.is_some();
+                args.dashboard.is_empty() || !args.proxy.is_empty() || args.config.is_some();
             let proxy = if is_asked { proxy.await.ok() } else { None };
             Ok(super::slots::print_with_product(proxy.as_ref(), &dashboard.product().await?)
                 .await?)
@@ -147,9 +168,17 @@ async fn run_on_dashboard(
     }
 }
 
-fn dashboard_addr(args: &AdminArgs) -> Result<BackendAddr> {
-    let default = || DashboardConfig::default().admin_addr.parse();
-    Ok(args.dashboard.clone().map_or_else(default, Ok)?)
+/// The dashboards of the command line, or else those of the settings.
+fn named_dashboards(args: &AdminArgs, config: Option<&Config>) -> Vec<String> {
+    match config.filter(|_| args.dashboard.is_empty()) {
+        Some(config) => config::addr_items(&config.dashboards).map(str::to_owned).collect(),
+        None => args.dashboard.iter().map(ToString::to_string).collect(),
+    }
+}
+
+async fn dashboard_addr(args: &AdminArgs, config: Option<&Config>) -> Result<BackendAddr> {
+    let chosen = choose_dashboard(&named_dashboards(args, config)).await;
+    Ok(chosen.unwrap_or_else(|| DashboardConfig::default().admin_addr).parse()?)
 }
 
 /// The dashboard that executes the command. `None`: the proxy at `addr` does.
@@ -163,8 +192,8 @@ async fn manager(
     }
     // In the container of a dashboard, KEYWAY_ADMIN is the address on which a proxy would listen.
     let is_named = args.proxy.iter().any(|proxy| !proxy.as_str().starts_with("0.0.0.0:"));
-    let (is_named, given) = (is_named || config.is_some(), dashboard_addr(args)?);
-    if args.dashboard.is_some() && !is_named {
+    let (is_named, given) = (is_named || config.is_some(), dashboard_addr(args, config).await?);
+    if !args.dashboard.is_empty() && !is_named {
         return Ok(Some(given));
     }
     let Ok(proxy) = authenticate(addr, args, config).await else {
@@ -180,11 +209,12 @@ async fn manager(
     );
     let leader = if shows_own { None } else { super::slots::dashboard_of(&proxy).await };
     let Some(leader) = leader else { return Ok(None) };
-    if args.dashboard.is_none() && args.login.is_none() {
+    let is_default = named_dashboards(args, config).is_empty();
+    if is_default && args.login.is_none() {
         return Ok(Some(leader.parse()?));
     }
     // The login only goes to an address that the user has chosen.
-    if args.dashboard.is_none() && given.as_str() != leader {
+    if is_default && given.as_str() != leader {
         bail!("a dashboard assigns the slots of {addr}: add --dashboard {leader}");
     }
     let report = product::Client::new(&given, args.login.as_deref()).product().await?;

@@ -26,17 +26,15 @@ pub(super) use client::Client;
 use orders::order;
 
 /// Runs the command.
-pub(crate) fn run(
+pub(crate) async fn run(
     addr: &BackendAddr,
     login: Option<&str>,
     command: &ProductCommand,
     is_json: bool,
 ) -> Result<(), Failure> {
-    actix_rt::System::new().block_on(async {
-        let dashboard = Client::new(addr, login).with_confirmation(command.confirmation());
-        let text = execute(&dashboard, command, is_json).await?;
-        Ok(output::print(format!("{}\n", text.trim_end()).as_bytes())?)
-    })
+    let dashboard = Client::new(addr, login).with_confirmation(command.confirmation());
+    let text = execute(&dashboard, command, is_json).await?;
+    Ok(output::print(format!("{}\n", text.trim_end()).as_bytes())?)
 }
 
 async fn execute(

@@ -1,0 +1,34 @@
+//! Chooses one of several dashboards. Each passes requests on to the leader, so any that answers will do.
+//!
+//! Bounds: one request for each, with [`ANSWER_TIMEOUT`].
+
+use std::time::Duration;
+
+use admin_api::http::{HttpClient, Method, send, url_of};
+use tokio::task::JoinSet;
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The dashboard that answers first; one without a leader delays its answer. If none does, the first of the list.
+pub(crate) async fn choose_dashboard(addrs: &[String]) -> Option<String> {
+    let mut questions = JoinSet::new();
+    for addr in addrs.iter().filter(|_| addrs.len() > 1).cloned() {
+        questions.spawn_local(async move {
+            let request = HttpClient::new(ANSWER_TIMEOUT)
+                .request(Method::GET, &url_of(&addr, "/api/keyway/events?limit=0"));
+            // Also a request to sign in is an answer.
+            send(request, Vec::new(), ANSWER_TIMEOUT)
+                .await
+                .map(|response| (addr, matches!(response.status, 200 | 401)))
+        });
+    }
+    let mut chosen = addrs.first().cloned();
+    while let Some(answer) = questions.join_next().await {
+        match answer {
+            Ok(Ok((addr, true))) => return Some(addr),
+            Ok(Ok((addr, false))) => chosen = Some(addr),
+            _ => {}
+        }
+    }
+    chosen
+}
