@@ -79,7 +79,15 @@ impl Cli {
             (&mut cli.command, matches.subcommand())
         {
             let is_flag = |name| admin.value_source(name) == Some(ValueSource::CommandLine);
-            if args.command.may_be_for_dashboards()
+            if let AdminCommand::Product(command) = &args.command {
+                // The commands for proxies have an argument of the same name.
+                if !is_flag("proxy")
+                    || is_flag("dashboard")
+                    || matches!(command, ProductCommand::Proxies { .. })
+                {
+                    args.proxy.clear();
+                }
+            } else if args.command.may_be_for_dashboards()
                 && is_flag("dashboard")
                 && !is_flag("proxy")
                 && !is_flag("config")

@@ -132,3 +132,12 @@ fn any_dashboard_of_a_list_is_enough() {
         assert!(printed(&scene, &format!("{source} status")).contains(&proxy.addr().to_string()));
     }
 }
+
+#[test]
+fn the_status_of_a_proxy_is_that_of_its_dashboard() {
+    let scene = Scene::start(2, 1, 1);
+    let status = printed(&scene, &format!("--proxy {} status", scene.proxies[0].admin_addr()));
+    assert!(status.contains(&scene.servers[0].addr().to_string()), "{status}");
+    let alone = KeywayProxy::options().over([&scene.servers[1]]).start();
+    check_refused(&scene, &format!("--proxy {} status", alone.admin_addr()), "has no dashboard");
+}

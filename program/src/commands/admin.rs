@@ -40,7 +40,7 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
             .is_empty()
             .then(|| load(path).ok())
             .flatten()
-            .filter(|it| !it.dashboards.is_empty()),
+            .filter(|it| !it.dashboards.is_empty() || !args.proxy.is_empty()),
         path => path.map(load).transpose()?,
     };
     let mut is_https = false;
@@ -65,13 +65,14 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
 
 async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failure> {
     if let AdminCommand::Product(command) = &args.command {
-        return product::run(
-            &dashboard_addr(args, config.as_ref()).await?,
-            args.login.as_deref(),
-            command,
-            args.json,
-        )
-        .await;
+        let mut dashboard = dashboard_addr(args, config.as_ref()).await?;
+        if let Some(addr) = args.proxy.first().map(BackendAddr::as_str) {
+            let proxy = authenticate(addr, args, config.as_ref()).await?;
+            let found =
+                dashboard_of_proxy(args, config.as_ref(), (addr, &proxy), dashboard).await?;
+            dashboard = found.with_context(|| format!("the proxy {addr} has no dashboard of Keyway: `stats`, `slots` and `backends` show its state"))?;
+        }
+        return product::run(&dashboard, args.login.as_deref(), command, args.json).await;
     }
     run_for_proxy(args, config).await
 }
@@ -207,8 +208,20 @@ async fn manager(
             | AdminCommand::Readiness
             | AdminCommand::Placement { command: PlacementCommand::List }
     );
-    let leader = if shows_own { None } else { super::slots::dashboard_of(&proxy).await };
-    let Some(leader) = leader else { return Ok(None) };
+    if shows_own {
+        return Ok(None);
+    }
+    dashboard_of_proxy(args, config, (addr, &proxy), given).await
+}
+
+/// The dashboard that assigns the slots of a proxy: `given`, if the user has named it.
+async fn dashboard_of_proxy(
+    args: &AdminArgs,
+    config: Option<&Config>,
+    (addr, proxy): (&str, &Proxy),
+    given: BackendAddr,
+) -> Result<Option<BackendAddr>> {
+    let Some(leader) = super::slots::dashboard_of(proxy).await else { return Ok(None) };
     let is_default = named_dashboards(args, config).is_empty();
     if is_default && args.login.is_none() {
         return Ok(Some(leader.parse()?));
