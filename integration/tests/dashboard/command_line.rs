@@ -141,3 +141,16 @@ fn the_status_of_a_proxy_is_that_of_its_dashboard() {
     let alone = KeywayProxy::options().over([&scene.servers[1]]).start();
     check_refused(&scene, &format!("--proxy {} status", alone.admin_addr()), "has no dashboard");
 }
+
+#[test]
+fn a_replica_that_already_follows_is_added_by_its_name() {
+    let scene = Scene::start(1, 0, 0);
+    let replica = integration::RedisServer::options().replica_of(&scene.servers[0]).start();
+    let names = [&scene.servers[0], &replica].map(|one| format!("localhost:{}", one.addr().port()));
+    printed(
+        &scene,
+        &format!("--dashboard {} group ensure {}", scene.dashboard.addr(), names.join(",")),
+    );
+    let servers = &product(&scene)["groups"][0]["servers"];
+    assert!(servers[1]["addr"] == names[1] && servers[2].is_null(), "{servers}");
+}

@@ -28,7 +28,23 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
         for server in servers.iter().filter(|server| report.group_of(server.as_str()).is_none()) {
             let order =
                 Order::AddReplica { group, addr: server.to_string(), datacenter: String::new() };
-            dashboard.order(&order).await?;
+            if let Err(error) = dashboard.order(&order).await {
+                // A replica that already follows is found by its IP address. Its name replaces that.
+                let is_alias = |addr: &&String| {
+                    format!("{error:#}").ends_with(&format!("is the same server as {addr}"))
+                        && servers.iter().all(|one| one.as_str() != *addr)
+                };
+                let replicas = report
+                    .groups
+                    .iter()
+                    .filter(|one| one.id == group)
+                    .flat_map(|one| one.servers.iter().skip(1));
+                let Some(addr) = replicas.map(|one| &one.addr).find(is_alias).cloned() else {
+                    return Err(error);
+                };
+                dashboard.order(&Order::RemoveServer { group, addr }).await?;
+                dashboard.order(&order).await?;
+            }
             executed.push(order);
         }
     }
