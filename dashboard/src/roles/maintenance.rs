@@ -21,7 +21,6 @@ use crate::orders;
 use crate::orders::order::OrderResult;
 use crate::product::{
     Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, check_migrations,
-    followers,
 };
 use crate::roles::histories;
 use crate::roles::replication;
@@ -119,10 +118,18 @@ pub(crate) async fn expect_restore(
     )))
 }
 
-/// Whether another replica of the group answers.
+/// Whether another replica of the group is up to date, and answers.
 async fn has_other_replica(control: &Control, group: u16, addr: &str) -> bool {
+    let current = histories::compare_group(control, group, &Mandate::default())
+        .map(|one| one.current)
+        .unwrap_or_default();
     let others: Vec<String> = control.read(|product| {
-        followers(product, group).filter(|other| *other != addr).map(str::to_owned).collect()
+        // After a promotion, their synchronization is still pending.
+        let replicas = product.group(group).into_iter().flat_map(|one| one.servers.iter().skip(1));
+        replicas
+            .map(|one| one.addr.clone())
+            .filter(|other| other != addr && current.contains(other))
+            .collect()
     });
     control.servers.silent(&others, PERIOD).await.len() < others.len()
 }

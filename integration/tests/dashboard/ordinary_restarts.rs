@@ -42,12 +42,21 @@ fn crashes_again(group: &mut Group<'_>) {
     group.expect_recovery();
 }
 
+fn is_maintained(group: &mut Group<'_>) {
+    let result = group
+        .dashboard
+        .expect(&serde_json::json!({"order": "maintain", "addr": group.addr(0)}))
+        .to_string();
+    assert!(result.contains("can be stopped now") && !result.contains("Warning"), "{result}");
+}
+
 #[test]
 fn a_replica_takes_over_from_a_restarted_primary() {
     cases::run(
         &[],
         vec![
             Case::new("large snapshot", loads_slowly),
+            Case::new("maintenance", is_maintained).servers(vec![RedisServer::options(); 3]),
             Case::new("second crash", crashes_again).option("appendonly", "yes"),
         ],
     );
