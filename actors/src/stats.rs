@@ -17,6 +17,7 @@ pub(crate) mod key_uses;
 pub mod latency;
 pub(crate) mod monitors;
 pub mod readiness;
+pub mod refusals;
 pub mod reject_reason;
 pub(crate) mod script_monitor;
 pub mod server_info;

@@ -58,6 +58,7 @@ use crate::session::dialect_rules::dialect_of;
 use crate::session::entry::forwarded_commands::ForwardedCommands;
 use crate::session::window::WindowLimits;
 use crate::stats::monitors::Monitors;
+use crate::stats::refusals::Refusals;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 use crate::subscribers::totals::Totals;
 use crate::tracking::TrackingClients;
@@ -207,6 +208,8 @@ pub struct Shared {
     pub users: ClientUsers,
     /// The nodes of a Redis Cluster.
     pub redirects: Redirects,
+    /// The primaries that refuse requests.
+    pub refusals: Refusals,
     /// How long its replicas may serve reads.
     pub replica_leases: ReplicaLeases,
     /// The clients that have enabled tracking.
@@ -294,6 +297,7 @@ impl Shared {
             subscriptions: Totals::default(),
             monitors: Monitors::default(),
             redirects: Redirects::default(),
+            refusals: Refusals::default(),
             replica_leases: ReplicaLeases::new(started),
             tracking_clients: AtomicUsize::default(),
             scripts: ScriptStore::default(),

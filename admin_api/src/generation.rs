@@ -126,6 +126,10 @@ pub struct RegistrationStats {
     pub placement_problem: Option<String>,
     /// Why its slots are not saved.
     pub disk_problem: Option<String>,
+    /// Why requests of its clients have just failed, by the address of the primary.
+    pub refusals: std::collections::BTreeMap<String, String>,
+    /// Whether it has reached its limit of open files.
+    pub is_out_of_files: bool,
 }
 
 #[cfg(test)]

@@ -220,7 +220,7 @@ pub(crate) async fn stats(request: HttpRequest, admin: AdminData) -> Response {
         Some(text) => parse_flags(text)?,
         None => Flags::default(),
     };
-    let registration = admin.registration.stats(&request, &admin.shared.placement);
+    let registration = admin.registration.stats(&request, &admin.shared);
     Ok(reply::json(&Stats { registration, ..current_stats(&admin, flags).await? }))
 }
 

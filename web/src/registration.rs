@@ -12,11 +12,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use actix_web::{HttpRequest, web};
-use actors::worker::SharedPlacement;
+use actors::worker::Shared;
 use admin_api::client::UPDATE_HEADER;
 use admin_api::generation::{
     Announcement, FROM_DASHBOARD, GENERATION_HEADER, Joined, RegistrationStats,
 };
+use rustix::io::Errno;
 use slog::warn;
 use tokio::time::Instant;
 
@@ -129,7 +130,7 @@ impl Registration {
     pub(crate) fn stats(
         &self,
         request: &HttpRequest,
-        placement: &SharedPlacement,
+        shared: &Shared,
     ) -> Option<RegistrationStats> {
         if request.query_string().split_once('=') != Some(FROM_DASHBOARD) {
             return None;
@@ -141,8 +142,13 @@ impl Registration {
             has_own_slots: state.joined.is_none() && self.first_slots != FirstSlots::Missing,
             has_dashboard_argument: self.has_dashboard_argument,
             has_ended: state.has_ended,
-            placement: placement.rules(),
-            placement_problem: placement.problem(),
+            placement: shared.placement.rules(),
+            placement_problem: shared.placement.problem(),
+            refusals: shared
+                .refusals
+                .causes(u64::try_from(shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            is_out_of_files: std::fs::File::open("/")
+                .is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::MFILE)),
             disk_problem: self.disk_problem.as_ref().and_then(|problem| problem()),
         })
     }

@@ -21,6 +21,8 @@ use crate::worker::Worker;
 
 /// When a connection is lost after at least this time, the next attempt to connect is made at once.
 const STABLE_AFTER_MS: u64 = 1000;
+/// All workers share the list of refusals, so a connection only updates it so often.
+const REFUSAL_PERIOD_MS: u64 = 250;
 
 /// Requests to be sent elsewhere: reads that a replica has not served, or a redirected request.
 #[derive(Message)]
@@ -157,6 +159,19 @@ impl BackendConnActor {
         }
     }
 
+    /// Reports that a primary does not serve a client.
+    pub(super) fn note_refusal(&self, cause: &str) {
+        let (status, now_ms) = (&self.status, self.worker.clock.now_ms());
+        if status.target.role == BackendRole::Primary && now_ms >= status.next_refusal_ms.get() {
+            status.next_refusal_ms.set(now_ms + REFUSAL_PERIOD_MS);
+            self.worker.shared.refusals.note(
+                status.target.addr.to_string(),
+                cause.to_owned(),
+                now_ms,
+            );
+        }
+    }
+
     pub(super) fn fail(
         &self,
         reply_to: &ReplyTo,
@@ -165,6 +180,11 @@ impl BackendConnActor {
         stamps: Stamps,
     ) {
         ConnStatus::count(&self.status.failures_total, requests.len());
+        if matches!(failure, RequestFailure::BackendDown | RequestFailure::BackendTimeout) {
+            self.note_refusal(
+                self.status.last_failure.borrow().as_deref().unwrap_or(failure.label()),
+            );
+        }
         let failed = requests.iter().map(|request| (request.ticket, request.part, failure));
         let failed = failed.collect();
         for request in requests.iter().filter(|request| request.redirections > 0) {

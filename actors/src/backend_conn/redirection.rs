@@ -30,6 +30,7 @@ use super::{
 use crate::message::reply::{Piece, ReplyTo};
 use crate::redirects::demotions;
 use crate::scripts::{Known, load_request};
+use crate::stats::refusals::state_error;
 use crate::worker::Worker;
 
 /// Lets a node execute the next request for a slot that it imports.
@@ -116,6 +117,9 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
         conn.worker.servers.scripts.note_missing(conn.id, conn.worker.clock.now_ms());
     }
     note_demotion(conn, reply);
+    if let Some(code) = state_error(reply) {
+        conn.note_refusal(code);
+    }
     let is_refused = conn.note_replica_refusal(reply);
     let (_, &request) = conn.in_flight.front().filter(|(run, _)| run.source.is_some())?;
     if is_refused {

@@ -141,6 +141,8 @@ pub(crate) struct ConnStatus {
     pub(super) errors_total: Cell<u64>,
     pub(super) failures_total: Cell<u64>,
     pub(super) connects_total: Cell<u64>,
+    /// The earliest time at which another refusal is reported.
+    pub(super) next_refusal_ms: Cell<u64>,
     pub(super) last_failure: RefCell<Option<String>>,
     pub(super) is_password_refused: Cell<bool>,
     /// The server does not support RESP3; the connection converts its replies.
@@ -163,6 +165,7 @@ impl ConnStatus {
             errors_total: Cell::default(),
             failures_total: Cell::default(),
             connects_total: Cell::default(),
+            next_refusal_ms: Cell::default(),
             last_failure: RefCell::default(),
             is_password_refused: Cell::default(),
             is_converting: Cell::default(),

@@ -127,7 +127,9 @@ impl Leader {
             // All others would be derived from the wrong product.
             return vec![outdated];
         }
-        let mut problems = problems::of_groups(control, &self.roles, &self.failover, all, silent);
+        let mut problems = self.observer.read(|last| {
+            problems::of_groups(control, &self.roles, &self.failover, all, silent, last)
+        });
         problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
         problems.extend(self.migrations.problems(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));

@@ -40,6 +40,8 @@ pub(super) struct GroupFacts<'a> {
     pub(super) silent: Option<&'a SilentPrimary>,
     /// Why its primary executes no writes.
     pub(super) write_refusal: Option<WriteRefusal>,
+    /// A proxy whose requests to its primary fail, and the cause.
+    pub(super) proxy_refusal: Option<(&'a str, &'a str)>,
     /// Why its primary is not replaced.
     pub(super) hindrance: Option<String>,
     /// Another group whose primary serves.
@@ -128,10 +130,12 @@ impl GroupFacts<'_> {
         }
         Some(match &self.compared.primary {
             PrimaryState::Unasked => return None,
-            PrimaryState::Serving => {
-                self.refusing_primary().or_else(|| self.nearly_full_primary())?
-            }
-            PrimaryState::Silent => self.silent_primary(),
+            PrimaryState::Serving => self
+                .refusing_primary()
+                .or_else(|| self.refused_clients())
+                .or_else(|| self.nearly_full_primary())
+                .or_else(|| self.unchecked_primary())?,
+            PrimaryState::Silent => self.blocked_primary().unwrap_or_else(|| self.silent_primary()),
             PrimaryState::Demoted(other) => {
                 let followed = self.state(addr)?.link.as_ref().map(|link| &link.primary)?;
                 let text = format!(

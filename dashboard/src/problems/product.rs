@@ -22,6 +22,7 @@ pub(crate) fn of_groups(
     failover: &Failover,
     all: &BTreeMap<u16, Comparison>,
     silent: &[SilentPrimary],
+    observed: &Observations,
 ) -> Vec<Problem> {
     let (last, maintained) = (control.servers.last(), control.maintained.borrow());
     control.read(|product| {
@@ -44,6 +45,7 @@ pub(crate) fn of_groups(
                 has_leftovers: with_leftovers.contains(&group.id),
                 silent: silent.iter().find(|one| one.group == group.id),
                 write_refusal: control.servers.write_refusal(&compared.lineage.primary),
+                proxy_refusal: proxy_refusal(product, observed, &compared.lineage.primary),
                 hindrance: failover.hindrance(group.id, compared),
                 spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),
                 is_maintained: &|addr| maintained.contains_key(addr),
@@ -53,6 +55,18 @@ pub(crate) fn of_groups(
         };
         let (primaries, others): (Vec<_>, Vec<_>) = product.groups().filter_map(problems).unzip();
         primaries.into_iter().flatten().chain(others.into_iter().flatten()).collect()
+    })
+}
+
+/// A proxy whose clients a primary has just refused, and the cause.
+fn proxy_refusal<'a>(
+    product: &'a Product,
+    observed: &'a Observations,
+    primary: &str,
+) -> Option<(&'a str, &'a str)> {
+    observed.proxies.iter().find_map(|(token, last)| {
+        let cause = last.answer.as_ref().ok()?.registration.as_ref()?.refusals.get(primary)?;
+        Some((product.proxy(token)?.admin_addr.as_str(), cause.as_str()))
     })
 }
 

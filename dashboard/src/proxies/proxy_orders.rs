@@ -156,7 +156,9 @@ pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
             problems.extend(unsaved.map(|text| {
                 Problem::new("proxy_disk", format!("the proxy {}: {text}", proxy.admin_addr))
             }));
-            let misplaced =
+            let is_full = stats.and_then(|stats| stats.registration.as_ref()).is_some_and(|it| it.is_out_of_files);
+problems.extend(is_full.then(|| Problem::new("proxy_files", format!("the proxy {} has reached its limit of open files, and can neither connect to servers nor check them: raise the limit", proxy.admin_addr))));
+let misplaced =
                 stats.and_then(|stats| stats.registration.as_ref()?.placement_problem.as_ref());
             problems.extend(misplaced.map(|text| {
                 Problem::new("placement", format!("the proxy {}: {text}", proxy.admin_addr))

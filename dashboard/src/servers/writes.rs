@@ -13,9 +13,6 @@ use super::{ANSWER_TIMEOUT, ServerInfo, Servers, name};
 /// An empty value neither creates nor changes a key, and is not replicated.
 const EMPTY_WRITE: [&[u8]; 4] = [b"SETRANGE", b"keyway-write-check", b"0", b""];
 
-/// Errors about the request or its user. They say nothing about the writes of clients.
-const OWN_ERRORS: [&str; 3] = ["ERR ", "NOPERM ", "WRONGTYPE "];
-
 /// Why a primary executes no writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WriteRefusal {
@@ -23,6 +20,8 @@ pub(crate) enum WriteRefusal {
     Error(String),
     /// They wait, although it answers INFO.
     Paused,
+    /// Unknown: it refuses the check itself with this reply.
+    Unknown(String),
 }
 
 impl Servers {
@@ -45,13 +44,14 @@ impl Servers {
         });
         match within(ANSWER_TIMEOUT, write).await {
             Ok(reply) => {
-                let error = reply
-                    .as_error()
-                    .filter(|error| !OWN_ERRORS.iter().any(|own| error.starts_with(own)))?;
-                Some(WriteRefusal::Error(format!(
-                    "{:.200}",
-                    error.split(". ").next()?.trim_end_matches('.')
-                )))
+                let error =
+                    format!("{:.200}", reply.as_error()?.split(". ").next()?.trim_end_matches('.'));
+                match error.split(' ').next()? {
+                    // Its state is checked before the type of the key.
+                    "WRONGTYPE" => None,
+                    "ERR" | "NOPERM" => Some(WriteRefusal::Unknown(error)),
+                    _ => Some(WriteRefusal::Error(error)),
+                }
             }
             Err(ClientError::Timeout(_)) => {
                 let last = self.last();

@@ -4,9 +4,12 @@
 
 use integration::log::note_fault;
 use integration::raw_client::encode;
+use integration::{DEADLINE, KeywayProxy};
 
+use crate::joining::has_problem;
 use crate::scene::cases::{self, Case};
 use crate::scene::group::Group;
+use crate::scene::{Scene, proxy_with};
 
 fn is_shown(fault: &'static str, text: &'static str, repair: &'static str) -> Case {
     Case::new(text, move |group| {
@@ -47,6 +50,28 @@ fn has_a_warning_unless_it_evicts(group: &mut Group<'_>) {
     group.wait("a cache has none", |report| !report.has("nearly_full_primary"));
 }
 
+fn only_the_proxy_sees_the_refusal(group: &mut Group<'_>) {
+    group.send(0, "ACL SETUSER default -setrange");
+    group.send(0, "CONFIG SET min-replicas-to-write 2");
+    group.wait("the state is unknown", |report| report.has("unchecked_primary"));
+    group.wait("a client shows it", |report| {
+        !group.is_served() && report.has("refused_requests") && report.mentions("NOREPLICAS")
+    });
+    group.send(0, "CONFIG SET min-replicas-to-write 0");
+    group.expect_recovery();
+}
+
+fn runs_a_script(group: &mut Group<'_>) {
+    group.send(0, "CONFIG SET lua-time-limit 100");
+    let mut client = group.servers[0].client();
+    client.send(encode(&["EVAL", "while true do end", "0"]));
+    group.wait("it is a problem", |report| {
+        report.has("refusing_primary") && report.mentions("Send SCRIPT KILL")
+    });
+    group.send(0, "SCRIPT KILL");
+    group.expect_recovery();
+}
+
 #[test]
 fn each_refusal_is_a_problem_with_a_way_out() {
     note_fault();
@@ -61,7 +86,24 @@ fn each_refusal_is_a_problem_with_a_way_out() {
             ),
             is_shown("CLIENT PAUSE 100000 WRITE", "CLIENT UNPAUSE", "CLIENT UNPAUSE"),
             Case::new("failed save", is_replaced_after_a_failed_save),
+            Case::new("no permission", only_the_proxy_sees_the_refusal),
+            Case::new("script", runs_a_script),
             Case::new("nearly full", has_a_warning_unless_it_evicts),
         ],
     );
+}
+
+#[test]
+fn a_proxy_without_free_files_is_a_problem() {
+    note_fault();
+    let scene = Scene::start(1, 1, 0);
+    let proxy = proxy_with(&scene.dashboard, KeywayProxy::options().workers(1).open_files_max(512));
+    let _clients = Vec::from_iter((0..300).map(|number| {
+        let mut client = proxy.client();
+        client.send(encode(&["BLPOP", &number.to_string(), "0"]));
+        client
+    }));
+    scene
+        .dashboard
+        .wait_product("it is named", DEADLINE, |product| has_problem(product, "proxy_files"));
 }

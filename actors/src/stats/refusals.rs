@@ -1,0 +1,56 @@
+//! The primaries that have just refused requests of clients because of their own state. A dashboard shows them as problems.
+//!
+//! Bounds: one entry per primary, for [`KEPT_MS`].
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// A dashboard asks every second.
+const KEPT_MS: u64 = 2000;
+/// The errors of Redis and Valkey that do not depend on the request.
+const STATE_ERRORS: [&str; 12] = [
+    "-BUSY ",
+    "-LOADING ",
+    "-MISCONF ",
+    "-OOM ",
+    "-NOREPLICAS ",
+    "-READONLY ",
+    "-MASTERDOWN ",
+    "-REDIRECT ",
+    "-CLUSTERDOWN ",
+    "-MOVED ",
+    "-NOAUTH ",
+    "-DENIED ",
+];
+
+/// See the module. Times are those of the workers' clocks.
+#[derive(Debug, Default)]
+pub struct Refusals(Mutex<BTreeMap<String, (u64, String)>>);
+
+impl Refusals {
+    pub(crate) fn note(&self, addr: String, cause: String, now_ms: u64) {
+        self.current(now_ms).insert(addr, (now_ms, cause));
+    }
+
+    /// The last cause, by address.
+    pub fn causes(&self, now_ms: u64) -> BTreeMap<String, String> {
+        self.current(now_ms)
+            .iter()
+            .map(|(addr, (_, cause))| (addr.clone(), cause.clone()))
+            .collect()
+    }
+
+    fn current(&self, now_ms: u64) -> MutexGuard<'_, BTreeMap<String, (u64, String)>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, (at_ms, _)| now_ms < *at_ms + KEPT_MS);
+        all
+    }
+}
+
+/// The code of an error that shows the state of its server. The rest could be text of a script.
+pub(crate) fn state_error(reply: &[u8]) -> Option<&'static str> {
+    STATE_ERRORS
+        .iter()
+        .find(|code| reply.starts_with(code.as_bytes()))
+        .map(|code| code.trim_matches(['-', ' ']))
+}
