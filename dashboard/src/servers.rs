@@ -307,7 +307,7 @@ impl Servers {
         if is_ready && known.as_ref().is_none_or(|known| known.read.elapsed() >= SETTINGS_PERIOD) {
             // The question causes an error in the statistics of the server, so a permission is only checked once.
             let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
-            settings = settings::read_settings(client).await?;
+            settings = settings::read_settings(client, &info).await?;
             if !is_permitted && let Err(refusal) = role::command(client).await? {
                 settings.insert(ROLE_REFUSAL_FIELD.to_owned(), refusal);
             }

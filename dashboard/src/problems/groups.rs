@@ -37,6 +37,8 @@ pub(super) struct GroupFacts<'a> {
     pub(super) is_used: bool,
     /// A copy has left keys in it.
     pub(super) has_leftovers: bool,
+    /// The dashboard sets `min-replicas-to-write`.
+    pub(super) limits_writes: bool,
     pub(super) silent: Option<&'a SilentPrimary>,
     /// Why its primary executes no writes.
     pub(super) write_refusal: Option<WriteRefusal>,
@@ -347,6 +349,15 @@ impl GroupFacts<'_> {
         }
         for server in &self.group.servers {
             let (other, Some(state)) = (&server.addr, self.state(&server.addr)) else { continue };
+            if other != addr
+                && !self.limits_writes
+                && state.min_replicas >= self.compared.replicas.len() as u64
+            {
+                let text = format!(
+                    "after a failover, {other} would refuse writes with NOREPLICAS: add a replica, or lower its min-replicas-to-write"
+                );
+                risks.push(Problem::new("too_few_replicas", text));
+            }
             if let Some(refusal) = &state.role_refusal {
                 risks.push(Problem::new("fixed_role", format!("the dashboard cannot change the role of {other}: permit REPLICAOF ({refusal})")));
             }

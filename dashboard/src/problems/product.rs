@@ -46,6 +46,7 @@ pub(crate) fn of_groups(
                 silent: silent.iter().find(|one| one.group == group.id),
                 write_refusal: control.servers.write_refusal(&compared.lineage.primary),
                 proxy_refusal: proxy_refusal(product, observed, &compared.lineage.primary),
+                limits_writes: control.settings.min_replicas_to_write > 0,
                 hindrance: failover.hindrance(group.id, compared),
                 spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),
                 is_maintained: &|addr| maintained.contains_key(addr),

@@ -20,6 +20,8 @@ pub(crate) const SCHEME_FIELD: &str = "keyway_scheme";
 
 /// The setting that keeps a replica from evicting keys by itself.
 pub(crate) const IGNORES_LIMIT_FIELD: &str = "replica-ignore-maxmemory";
+/// The setting by which a primary refuses writes, in all versions.
+pub(crate) const MIN_REPLICAS_FIELD: &str = "min-slaves-to-write";
 /// A replica that follows this address keeps its data and its history, because no server has the port.
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
@@ -131,6 +133,8 @@ pub(crate) struct ServerState {
     pub(crate) replicas: Vec<(String, bool)>,
     /// See [`SYNC_DELAY_FIELD`]; `None`: it refuses CONFIG.
     pub(crate) sync_delay: Option<Duration>,
+    /// See [`MIN_REPLICAS_FIELD`].
+    pub(crate) min_replicas: u64,
     /// See [`ROLE_REFUSAL_FIELD`].
     pub(crate) role_refusal: Option<String>,
 }
@@ -185,6 +189,7 @@ impl ServerState {
             format: SnapshotFormat::of(info),
             replicas: replicas(info),
             sync_delay: seconds(SYNC_DELAY_FIELD),
+            min_replicas: number(MIN_REPLICAS_FIELD).unwrap_or(0),
             role_refusal: info.get(ROLE_REFUSAL_FIELD).cloned(),
             run_id,
             link,

@@ -2,10 +2,13 @@
 
 use net::{ClientError, RedisClient};
 
-use crate::product::{IGNORES_LIMIT_FIELD, SYNC_DELAY_FIELD, ServerInfo};
+use crate::product::{IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, SYNC_DELAY_FIELD, ServerInfo};
 
 /// The settings that the dashboard needs, as far as the server permits CONFIG.
-pub(super) async fn read_settings(client: &mut RedisClient) -> Result<ServerInfo, ClientError> {
+pub(super) async fn read_settings(
+    client: &mut RedisClient,
+    info: &ServerInfo,
+) -> Result<ServerInfo, ClientError> {
     let Some(limit) = setting(client, "maxmemory").await? else { return Ok(ServerInfo::new()) };
     let delay = match setting(client, "repl-diskless-sync").await?.as_deref() {
         Some("yes") => setting(client, "repl-diskless-sync-delay").await?,
@@ -13,7 +16,11 @@ pub(super) async fn read_settings(client: &mut RedisClient) -> Result<ServerInfo
     };
     let ignores_limit =
         if limit == "0" { None } else { setting(client, IGNORES_LIMIT_FIELD).await? };
+    let needs_replicas = info.contains_key("min_slaves_good_slaves");
+    let min_replicas =
+        if needs_replicas { setting(client, MIN_REPLICAS_FIELD).await? } else { None };
     let all = [
+        (MIN_REPLICAS_FIELD, min_replicas),
         (SYNC_DELAY_FIELD, delay),
         (IGNORES_LIMIT_FIELD, ignores_limit),
         ("maxmemory", Some(limit)),

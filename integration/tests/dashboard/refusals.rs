@@ -88,6 +88,10 @@ fn each_refusal_is_a_problem_with_a_way_out() {
             Case::new("failed save", is_replaced_after_a_failed_save),
             Case::new("no permission", only_the_proxy_sees_the_refusal),
             Case::new("script", runs_a_script),
+            Case::new("drill", |group| {
+                group.send(1, "CONFIG SET min-replicas-to-write 1");
+                group.wait("it names the limit", |_| group.drill().contains("would refuse writes"));
+            }),
             Case::new("nearly full", has_a_warning_unless_it_evicts),
         ],
     );
