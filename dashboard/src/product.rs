@@ -63,8 +63,8 @@ pub(crate) use promotion::{check_migrations, slots_at_risk, undo_promotion};
 pub use rebalance::{RebalancePlan, plan_rebalance};
 pub(crate) use recent::{Loss, Recents};
 pub(crate) use server_state::{
-    IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, PARKED, ROLE_REFUSAL_FIELD, SCHEME_FIELD,
-    SYNC_DELAY_FIELD, ServerState, followed,
+    IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, PARKED, PORT_MISMATCH_FIELD, ROLE_REFUSAL_FIELD,
+    SCHEME_FIELD, SYNC_DELAY_FIELD, ServerState, followed,
 };
 pub use server_state::{ServerInfo, key_count};
 pub use silence::Silence;

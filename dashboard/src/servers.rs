@@ -194,6 +194,17 @@ impl Servers {
         self.contact(addr, |contact| contact.settings = None);
     }
 
+    /// Fails if a server could not follow the address that the product has for a primary.
+    pub(crate) async fn check_port(&self, addr: &str) -> Result<(), String> {
+        let mismatch = || self.last().get(addr)?.state.as_ref()?.port_mismatch.clone();
+        if mismatch().is_some() {
+            // It may just have been corrected.
+            self.forget_settings(addr);
+            self.state(addr).await?;
+        }
+        mismatch().map_or(Ok(()), Err)
+    }
+
     /// The servers that do not answer a new connection of this dashboard, with the reason.
     pub(crate) async fn silent(
         &self,
@@ -307,7 +318,7 @@ impl Servers {
         if is_ready && known.as_ref().is_none_or(|known| known.read.elapsed() >= SETTINGS_PERIOD) {
             // The question causes an error in the statistics of the server, so a permission is only checked once.
             let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
-            settings = settings::read_settings(client, &info).await?;
+            settings = settings::read_settings(client, addr, &info).await?;
             if !is_permitted && let Err(refusal) = role::command(client).await? {
                 settings.insert(ROLE_REFUSAL_FIELD.to_owned(), refusal);
             }

@@ -90,6 +90,9 @@ async fn find_group(
             None => error,
         })?;
         let role = control.servers.role(&current).await.map_err(DashboardError::Server)?;
+        if role.primary.is_some() || !role.replicas.is_empty() {
+            control.servers.check_port(&current).await.map_err(Refusal::new)?;
+        }
         match role.primary {
             Some(primary) => chain.push(std::mem::replace(&mut current, primary)),
             None if chain.is_empty() => return Ok((current, role.replicas)),

@@ -166,26 +166,31 @@ impl GroupFacts<'_> {
                 );
                 Problem::new("restarted_primary", text)
             }
-            PrimaryState::Lost => {
-                let best = self.successor()?;
-                if self.state(addr)?.aof_bytes.is_some() && self.keys(addr) >= self.keys(best) {
-                    return Some(self.uncertain_primary(best));
-                }
-                let text = format!(
-                    "the primary {addr} has returned without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
-                     or synchronize it to continue with the data of the primary",
-                    self.keys(addr),
-                    self.keys(best)
-                );
-                let problem = Problem::new("lost_primary", text);
-                match !self.compared.current.contains(best)
-                    && is_clearly_more(self.keys(addr), self.keys(best))
-                {
-                    true => problem.with_remedy(synchronization(best)),
-                    false => self.with_successor(problem),
-                }
-            }
+            PrimaryState::Lost => self.lost_primary(self.successor()?, &why),
         })
+    }
+
+    /// A primary that lacks data of the server `best`.
+    fn lost_primary(&self, best: &str, why: &str) -> Problem {
+        let addr = self.addr();
+        if self.state(addr).is_some_and(|state| state.aof_bytes.is_some())
+            && self.keys(addr) >= self.keys(best)
+        {
+            return self.uncertain_primary(best);
+        }
+        let text = format!(
+            "the primary {addr} has returned without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
+             or synchronize it to continue with the data of the primary",
+            self.keys(addr),
+            self.keys(best)
+        );
+        let problem = Problem::new("lost_primary", text);
+        match !self.compared.current.contains(best)
+            && is_clearly_more(self.keys(addr), self.keys(best))
+        {
+            true => problem.with_remedy(synchronization(best)),
+            false => self.with_successor(problem),
+        }
     }
 
     /// A primary with an append-only file that may be complete.
@@ -358,6 +363,9 @@ impl GroupFacts<'_> {
                 );
                 risks.push(Problem::new("too_few_replicas", text));
             }
+            risks.extend(
+                state.port_mismatch.iter().map(|text| Problem::new("replication_port", text)),
+            );
             if let Some(refusal) = &state.role_refusal {
                 risks.push(Problem::new("fixed_role", format!("the dashboard cannot change the role of {other}: permit REPLICAOF ({refusal})")));
             }

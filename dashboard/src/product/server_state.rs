@@ -22,6 +22,8 @@ pub(crate) const SCHEME_FIELD: &str = "keyway_scheme";
 pub(crate) const IGNORES_LIMIT_FIELD: &str = "replica-ignore-maxmemory";
 /// The setting by which a primary refuses writes, in all versions.
 pub(crate) const MIN_REPLICAS_FIELD: &str = "min-slaves-to-write";
+/// The field that says why a server would not use the ports of the product for its replication.
+pub(crate) const PORT_MISMATCH_FIELD: &str = "keyway_port_mismatch";
 /// A replica that follows this address keeps its data and its history, because no server has the port.
 pub(crate) const PARKED: &str = "127.0.0.1:0";
 
@@ -135,6 +137,8 @@ pub(crate) struct ServerState {
     pub(crate) sync_delay: Option<Duration>,
     /// See [`MIN_REPLICAS_FIELD`].
     pub(crate) min_replicas: u64,
+    /// See [`PORT_MISMATCH_FIELD`].
+    pub(crate) port_mismatch: Option<String>,
     /// See [`ROLE_REFUSAL_FIELD`].
     pub(crate) role_refusal: Option<String>,
 }
@@ -190,6 +194,7 @@ impl ServerState {
             replicas: replicas(info),
             sync_delay: seconds(SYNC_DELAY_FIELD),
             min_replicas: number(MIN_REPLICAS_FIELD).unwrap_or(0),
+            port_mismatch: info.get(PORT_MISMATCH_FIELD).cloned(),
             role_refusal: info.get(ROLE_REFUSAL_FIELD).cloned(),
             run_id,
             link,

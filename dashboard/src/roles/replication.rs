@@ -111,6 +111,12 @@ pub(crate) async fn promote(
         let text = format!("{replica} is in maintenance and may be stopped: restart it first");
         return Err(Refusal::new(text).into());
     }
+    if cause == Cause::Planned {
+        let servers = control.read(|product| product.existing_group(group).cloned())?.servers;
+        for follower in servers.iter().filter(|one| one.addr != replica) {
+            control.servers.check_port(&follower.addr).await.map_err(Refusal::new)?;
+        }
+    }
     control.change(|product| Ok(vec![begin_promotion(product, group, replica, cause)?])).await?;
     let promoting = Promoting::note(control, group);
     let promoted = match begin(control, group, replica, cause).await {

@@ -70,6 +70,9 @@ pub(crate) async fn check_replica(
     })?;
     let Some(primary) = primary else { return Ok(()) };
     let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
+    if !state.is_linked() {
+        control.servers.check_port(addr).await.map_err(Refusal::new)?;
+    }
     if control
         .servers
         .state(&primary)

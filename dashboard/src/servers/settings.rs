@@ -2,11 +2,14 @@
 
 use net::{ClientError, RedisClient};
 
-use crate::product::{IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, SYNC_DELAY_FIELD, ServerInfo};
+use crate::product::{
+    IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, PORT_MISMATCH_FIELD, SYNC_DELAY_FIELD, ServerInfo,
+};
 
 /// The settings that the dashboard needs, as far as the server permits CONFIG.
 pub(super) async fn read_settings(
     client: &mut RedisClient,
+    addr: &str,
     info: &ServerInfo,
 ) -> Result<ServerInfo, ClientError> {
     let Some(limit) = setting(client, "maxmemory").await? else { return Ok(ServerInfo::new()) };
@@ -20,12 +23,29 @@ pub(super) async fn read_settings(
     let min_replicas =
         if needs_replicas { setting(client, MIN_REPLICAS_FIELD).await? } else { None };
     let all = [
+        (PORT_MISMATCH_FIELD, port_mismatch(client, addr).await?),
         (MIN_REPLICAS_FIELD, min_replicas),
         (SYNC_DELAY_FIELD, delay),
         (IGNORES_LIMIT_FIELD, ignores_limit),
         ("maxmemory", Some(limit)),
     ];
     Ok(all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect())
+}
+
+/// A replica gets the port by which the dashboard reaches its primary, and `tls-replication` has to fit that.
+async fn port_mismatch(
+    client: &mut RedisClient,
+    addr: &str,
+) -> Result<Option<String>, ClientError> {
+    // Otherwise, another program may add TLS.
+    if setting(client, "tls-port").await?.is_none_or(|port| port == "0") {
+        return Ok(None);
+    }
+    let uses_tls = addr.parse().is_ok_and(|addr| net::socket::uses_tls(&addr));
+    let (needed, own, other) =
+        if uses_tls { ("yes", "TLS", "plain") } else { ("no", "plain", "TLS") };
+    Ok(setting(client, "tls-replication").await?.filter(|value| value != needed).map(|_| format!(
+"{addr} is a {own} port, but the server replicates over {other} ports: set its tls-replication to {needed}, or use the {other} ports of the group")))
 }
 
 /// The value of a setting. `None`: the server does not have it, or refuses CONFIG.

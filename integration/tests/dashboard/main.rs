@@ -35,4 +35,5 @@ mod roles;
 mod scene;
 mod second_faults;
 mod sentinels;
+mod server_access;
 mod tls;
