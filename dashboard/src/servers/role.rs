@@ -4,14 +4,15 @@
 
 use std::sync::Arc;
 
+use config::Secret;
 use net::client::within;
 use net::migrate::SOURCE_USER_PREFIX;
-use net::{ClientError, Credentials, RedisClient};
+use net::{ClientError, Connector, Credentials, RedisClient};
 use resp::value::Value;
 use tokio::time::Instant;
 
 use super::settings::setting;
-use super::{ANSWER_TIMEOUT, Servers};
+use super::{ANSWER_TIMEOUT, REPLY_BYTES_MAX, Servers};
 use crate::product::{PARKED, ServerState};
 
 /// The name in all versions, and that since Redis 5.
@@ -68,7 +69,7 @@ impl Servers {
         let (host, port) = place.and_then(|addr| addr.rsplit_once(':')).unwrap_or(("NO", "ONE"));
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if role != NewRole::Parked {
-            add_credentials(client, &self.credentials).await?;
+            add_credentials(client, &self.credentials, primary).await?;
         }
         if primary.is_some_and(|primary| before.follows(primary)) {
             return Ok(None);
@@ -122,23 +123,43 @@ fn is_unavailable(error: &str) -> bool {
     error.starts_with("NOPERM") || error.starts_with("ERR unknown command")
 }
 
-/// Gives the credentials of the product to a server that has none for replication.
+/// Gives the credentials of the product to a server that has none for replication, or some that its primary refuses.
 async fn add_credentials(
     client: &mut RedisClient,
     credentials: &Credentials,
+    primary: Option<&str>,
 ) -> Result<(), ClientError> {
     let Credentials { user, password } = credentials;
     let password = password.expose();
-    if password.is_empty()
-        || setting(client, "masterauth").await?.is_some_and(|own| !own.is_empty())
-    {
+    if password.is_empty() {
+        return Ok(());
+    }
+    let own = setting(client, "masterauth").await?.unwrap_or_default();
+    if !own.is_empty() && (own == password || !is_refused(client, &own, primary).await?) {
         return Ok(());
     }
     client.request(&[b"CONFIG", b"SET", b"masterauth", password.as_bytes()]).await?;
-    if !user.is_empty() {
+    if !user.is_empty() || !own.is_empty() {
         client.request(&[b"CONFIG", b"SET", b"masteruser", user.as_bytes()]).await?;
     }
     Ok(())
+}
+
+/// Whether a primary refuses the `masterauth` of a replica.
+async fn is_refused(
+    replica: &mut RedisClient,
+    password: &str,
+    primary: Option<&str>,
+) -> Result<bool, ClientError> {
+    let Some(addr) = primary.and_then(|addr| addr.parse().ok()) else { return Ok(false) };
+    let own = Credentials {
+        user: setting(replica, "masteruser").await?.unwrap_or_default(),
+        password: Secret::new(password),
+    };
+    let login = Connector::new(&addr).with_credentials(&own).connect(REPLY_BYTES_MAX).await;
+    Ok(
+        matches!(login, Err(ClientError::Refused { reply, .. }) if reply.starts_with("WRONGPASS") || reply.contains("invalid password")),
+    )
 }
 
 /// Revokes the permissions of the sources that have sent keys to an old primary. Servers without `ACL` have none.
