@@ -145,6 +145,10 @@ settings! {
 
     ["Redis Sentinels (docs/operating/sentinel.md)"]
 
+    /// Password of the Sentinels. Empty: they have none.
+    sentinel_auth: Secret = Secret::default();
+    /// Their ACL user. Empty: the default user.
+    sentinel_user: Text = String::new();
     /// Timeout for the configuration of a Sentinel.
     sentinel_client_timeout: Period = Duration::from_secs(10);
     /// Sentinels that must agree that a primary is dead.

@@ -160,6 +160,10 @@ settings! {
     open_files_min: Count = 0;
     /// Maximum time to finish requests in flight when the proxy stops. 0: do not wait.
     shutdown_timeout: Period = Duration::from_secs(10);
+    /// Password of the Sentinels. Empty: they have none.
+    sentinel_auth: Secret = Secret::default();
+    /// Their ACL user. Empty: the default user.
+    sentinel_user: Text = String::new();
     /// Dashboards that assign the slots, `host:port`, separated by commas. Any one of them is enough.
     /// Servers, slots or a dashboard on the command line override this setting.
     dashboards: List = String::new();

@@ -42,6 +42,8 @@ pub struct DashboardSettings {
 /// How Sentinels monitor the groups. The fields have the names of their options.
 #[derive(Clone, Debug, Default)]
 pub struct SentinelSettings {
+    /// The credentials for the Sentinels.
+    pub credentials: Credentials,
     /// The timeout for the configuration of a Sentinel.
     pub client_timeout: Duration,
     /// The number of Sentinels that must agree that a primary is dead.

@@ -175,6 +175,10 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
             pause: config.failover_pause,
         },
         sentinels: SentinelSettings {
+            credentials: Credentials {
+                user: config.sentinel_user.clone(),
+                password: config.sentinel_auth.clone(),
+            },
             client_timeout: config.sentinel_client_timeout,
             quorum: config.sentinel_quorum,
             parallel_syncs: config.sentinel_parallel_syncs,

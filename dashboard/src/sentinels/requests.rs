@@ -1,6 +1,6 @@
 //! Requests to one Sentinel.
 //!
-//! The dashboard connects without a password, as proxies do. The password of the product is that of the servers.
+//! The password is `sentinel_auth`. The password of the product is that of the servers.
 //!
 //! Bounds: [`STATE_TIMEOUT`] for the state, `sentinel_client_timeout` for a configuration; [`REPLY_BYTES_MAX`] per reply.
 
@@ -82,7 +82,7 @@ pub(crate) async fn state(
     sentinel: &str,
 ) -> Result<SentinelState, Unanswered> {
     let read = async {
-        let mut client = connect(sentinel).await?;
+        let mut client = connect(settings, sentinel).await?;
         let info = fields(&client.info("all").await?);
         let mut monitored = monitored(&mut client, settings).await?;
         for (name, group) in &mut monitored {
@@ -100,7 +100,7 @@ pub(crate) async fn state(
 /// Checks that a server is a Sentinel and can save its configuration.
 pub(crate) async fn check(settings: &DashboardSettings, sentinel: &str) -> Result<(), String> {
     let checked = async {
-        let mut client = connect(sentinel).await?;
+        let mut client = connect(settings, sentinel).await?;
         client.execute(&[b"SENTINEL", b"FLUSHCONFIG"]).await.map(drop)
     };
     converse(settings, checked).await
@@ -113,7 +113,7 @@ pub(crate) async fn configure(
     wanted: &Wanted,
 ) -> Result<(), String> {
     let configured = async {
-        let mut client = connect(sentinel).await?;
+        let mut client = connect(settings, sentinel).await?;
         let mut known = BTreeMap::new();
         for (name, one) in monitored(&mut client, settings).await? {
             if wanted.untouched.contains(&one.group) {
@@ -179,7 +179,7 @@ pub(crate) async fn forget(
     group: Option<u16>,
 ) -> Result<(), String> {
     let forgotten = async {
-        let mut client = connect(sentinel).await?;
+        let mut client = connect(settings, sentinel).await?;
         for (name, one) in monitored(&mut client, settings).await? {
             if group.is_none_or(|group| one.group == u32::from(group)) {
                 client.execute(&[b"SENTINEL", b"REMOVE", name.as_bytes()]).await?;
@@ -215,16 +215,19 @@ async fn converse(
     within(settings.sentinels.client_timeout, conversation).await.map_err(|error| text(&error))
 }
 
-async fn connect(sentinel: &str) -> Result<RedisClient, ClientError> {
+async fn connect(settings: &DashboardSettings, sentinel: &str) -> Result<RedisClient, ClientError> {
     let addr: BackendAddr = sentinel.parse().map_err(|error| invalid_addr(&error))?;
-    Connector::new(&addr).connect(REPLY_BYTES_MAX).await
+    Connector::new(&addr)
+        .with_credentials(&settings.sentinels.credentials)
+        .connect(REPLY_BYTES_MAX)
+        .await
 }
 
 /// An error with what to do.
 fn text(error: &ClientError) -> String {
     match error {
         error if error.is_password_refused() => {
-            "it requires a password, but proxies connect to Sentinels without one: remove its `requirepass`".to_owned()
+            "it refuses the password: set `sentinel_auth` of the dashboards and the proxies to its `requirepass`".to_owned()
         }
         ClientError::Refused { reply, .. } if reply.starts_with("ERR unknown command") => {
             "it is not a Sentinel".to_owned()

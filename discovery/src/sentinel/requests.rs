@@ -1,10 +1,9 @@
 //! The requests to Sentinels, and the one that identifies a server.
 //!
-//! The proxy connects to Sentinels without a password, as Codis does, because the product's password is
+//! The proxy connects to Sentinels with `sentinel_auth`, because the product's password is
 //! that of the servers. The callers set the time limits.
 
-use std::time::Duration;
-
+use config::Config;
 use net::Connector;
 use net::client::info_field;
 use net::{ClientError, Credentials, RedisClient};
@@ -23,11 +22,8 @@ pub(super) struct Subscription(RedisClient);
 
 impl Subscription {
     /// Connects and subscribes. TCP keepalive detects a Sentinel that is no longer reachable.
-    pub(super) async fn open(
-        sentinel: &BackendAddr,
-        keepalive: Duration,
-    ) -> Result<Self, ClientError> {
-        let mut client = connect(sentinel, keepalive).await?;
+    pub(super) async fn open(sentinel: &BackendAddr, config: &Config) -> Result<Self, ClientError> {
+        let mut client = connect(sentinel, config).await?;
         client.execute(&[b"SUBSCRIBE", CHANNEL]).await?;
         Ok(Self(client))
     }
@@ -42,13 +38,12 @@ impl Subscription {
 /// Returns the primaries of the product as one Sentinel describes them.
 pub(super) async fn descriptions(
     sentinel: &BackendAddr,
-    keepalive: Duration,
-    product: &str,
+    config: &Config,
 ) -> Result<Vec<Description>, ClientError> {
-    let mut client = connect(sentinel, keepalive).await?;
+    let mut client = connect(sentinel, config).await?;
     let reply = client.execute(&[b"SENTINEL", b"masters"]).await?;
     // A reply that is not a list describes no primary.
-    Ok(core::descriptions(&reply, product).unwrap_or_default())
+    Ok(core::descriptions(&reply, &config.product_name).unwrap_or_default())
 }
 
 /// Returns the `run_id` of a server, which differs for each process.
@@ -62,6 +57,12 @@ pub(super) async fn run_id(
     Ok(info_field(&info, "run_id").unwrap_or_default().to_owned())
 }
 
-async fn connect(sentinel: &BackendAddr, keepalive: Duration) -> Result<RedisClient, ClientError> {
-    Connector::new(sentinel).with_keepalive(keepalive).connect(REPLY_BYTES_MAX).await
+async fn connect(sentinel: &BackendAddr, config: &Config) -> Result<RedisClient, ClientError> {
+    let credentials =
+        Credentials { user: config.sentinel_user.clone(), password: config.sentinel_auth.clone() };
+    Connector::new(sentinel)
+        .with_credentials(&credentials)
+        .with_keepalive(config.backend_keepalive_period)
+        .connect(REPLY_BYTES_MAX)
+        .await
 }

@@ -128,9 +128,11 @@ async fn follow_round(context: &WatchContext, trigger: &Notify) -> bool {
     // The tasks end when the set is dropped.
     let mut subscriptions = JoinSet::new();
     for sentinel in &context.servers {
-        let product = context.settings.config.product_name.to_string();
-        let keepalive = context.settings.config.backend_keepalive_period;
-        subscriptions.spawn(subscribe(sentinel.clone(), product, keepalive, sender.clone()));
+        subscriptions.spawn(subscribe(
+            sentinel.clone(),
+            Arc::clone(&context.settings),
+            sender.clone(),
+        ));
     }
     let renewal = Instant::now() + RENEWAL_PERIOD;
     let mut subscribed = 0;
@@ -164,18 +166,18 @@ async fn follow_round(context: &WatchContext, trigger: &Notify) -> bool {
 /// Forwards the events of one Sentinel until the connection is lost or the receiver is dropped.
 async fn subscribe(
     sentinel: BackendAddr,
-    product: String,
-    keepalive: Duration,
+    settings: Arc<Settings>,
     events: mpsc::Sender<SentinelEvent>,
 ) {
-    let error = match within(ANSWER_TIMEOUT, Subscription::open(&sentinel, keepalive)).await {
+    let error = match within(ANSWER_TIMEOUT, Subscription::open(&sentinel, &settings.config)).await
+    {
         Ok(mut subscription) => {
             let mut event = SentinelEvent::Subscribed(sentinel.clone());
             loop {
                 if events.send(event).await.is_err() {
                     return;
                 }
-                match subscription.next_switch(&product).await {
+                match subscription.next_switch(&settings.config.product_name).await {
                     Ok(()) => event = SentinelEvent::Switched(sentinel.clone()),
                     Err(error) => break error,
                 }
@@ -214,9 +216,7 @@ async fn query_all(context: &WatchContext) -> bool {
     for sentinel in &context.servers {
         let (sentinel, settings) = (sentinel.clone(), Arc::clone(&context.settings));
         queries.spawn(async move {
-            let config = &settings.config;
-            let keepalive = config.backend_keepalive_period;
-            let query = requests::descriptions(&sentinel, keepalive, &config.product_name);
+            let query = requests::descriptions(&sentinel, &settings.config);
             within(ANSWER_TIMEOUT, query).await
         });
     }

@@ -217,3 +217,29 @@ fn the_page_shows_the_sentinels_and_removes_one() {
     let rows = "return document.querySelectorAll('#sentinels tr').length === 2";
     browser.wait_for("the Sentinel was removed", rows);
 }
+
+#[test]
+fn sentinels_may_have_a_password() {
+    let (dir, mut primary, sentinel) =
+        (TempDir::new().expect("make a folder"), RedisServer::start(), Sentinel::start(&[], 1));
+    let replica = RedisServer::options().replica_of(&primary).start();
+    assert_eq!(
+        sentinel.client().text(&["ACL", "SETUSER", "default", "resetpass", ">secret"]),
+        "+OK\r\n"
+    );
+    let own =
+        [("KEYWAY_DASHBOARD_SENTINEL_AUTH", "secret"), ("KEYWAY_DASHBOARD_SENTINEL_QUORUM", "1")];
+    let mut dashboard = KeywayDashboard::with_failover(dir.path(), None, &[own, SETTINGS].concat());
+    let proxy = proxy_with(&dashboard, KeywayProxy::options().config("sentinel_auth = 'secret'"));
+    dashboard.add_servers(&[primary.addr()]);
+    dashboard.expect(&json!({"order": "add_sentinels", "addrs": [sentinel.addr().to_string()]}));
+    dashboard.expect(&json!({"order": "resync_sentinels"}));
+    wait_until("the Sentinel watches the replica", DEADLINE, || {
+        replica.client().text(&["CLIENT", "LIST"]).find("name=sentinel").ok_or(())
+    });
+    dashboard.kill();
+    primary.kill();
+    wait_until("the proxy follows the Sentinel", DEADLINE, || {
+        proxy.client().text(&["SET", "key", "1"]).find("+OK").ok_or(())
+    });
+}
