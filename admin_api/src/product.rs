@@ -13,6 +13,9 @@ pub struct ProductReport {
     pub product_name: String,
     /// The address of the leading dashboard.
     pub leader: String,
+    /// The addresses of the running dashboards, if they have a coordinator.
+    #[serde(default)]
+    pub dashboards: Vec<String>,
     /// For how many seconds the dashboards have had no contact with the coordinator: this is the last known state. `None`:
     /// the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

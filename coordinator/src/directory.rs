@@ -413,6 +413,10 @@ impl Store for DirectorySession {
         })
     }
 
+    fn root(&self) -> Option<&Path> {
+        Some(&self.files.root)
+    }
+
     fn heartbeat(&self) -> PendingAnswer<'_, ()> {
         let mut revisions = self.revisions();
         Box::pin(async move {

@@ -25,8 +25,11 @@ use tonic::Status;
 
 use self::client::Client;
 use self::client::INVALID_TOKEN;
+use self::client::NO_SPACE;
 use self::client::cause;
+use self::messages::Compare;
 use self::messages::KeyValue;
+use self::messages::PutRequest;
 use self::messages::RangeRequest;
 use self::messages::RequestOp;
 use self::messages::TxnRequest;
@@ -161,6 +164,8 @@ impl Connection {
             CoordinatorError::Denied { path }
         } else if refusal(error) || cause.contains(INVALID_TOKEN) {
             CoordinatorError::Refused { at: self.at.clone() }
+        } else if cause.contains(NO_SPACE) {
+            CoordinatorError::Broken { cause }
         } else if cause.contains("too many operations") {
             CoordinatorError::Broken { cause: "too many changes for one transaction".to_owned() }
         } else {
@@ -276,6 +281,23 @@ impl Coordinator for EtcdSession {
             changes.iter().try_for_each(Change::check)?;
             let commit = self.connection.commit(changes);
             self.connection.call(first.action(), first.path(), commit).await
+        })
+    }
+
+    fn check_space<'a>(&'a self, path: &'a NodePath) -> PendingAnswer<'a, ()> {
+        // The condition never holds, so no revision is added. etcd checks its quota first.
+        let request = TxnRequest {
+            compare: vec![Compare::changed_at(path.as_str(), i64::MAX)],
+            success: vec![RequestOp::put(PutRequest::new(path.as_str(), Vec::new()))],
+        };
+        let connection = &self.connection;
+        connection.call("check", path, async move {
+            connection
+                .client
+                .read(request)
+                .await
+                .map(drop)
+                .map_err(|error| connection.fault(&error, "check", path))
         })
     }
 

@@ -82,8 +82,10 @@ impl Filesystem {
         });
         let read = timeout_at(deadline, shared.with(|_| Ok(()))).await;
         read.map_err(|_| {
-            let held =
-                format!("a program of Codis still holds its lock after {:?}", timeouts.connect);
+            let held = format!(
+                "the disk is slow, or a program of Codis still holds its lock after {:?}",
+                timeouts.connect
+            );
             unreachable(held)
         })?
         .map_err(|error| unreachable(error.to_string()))?;
@@ -251,6 +253,10 @@ impl Store for FilesystemSession {
         Box::pin(
             async move { self.directory()?.with(move |disk| disk.commit(&changes, id)).await? },
         )
+    }
+
+    fn root(&self) -> Option<&Path> {
+        Some(&self.shared.root)
     }
 
     fn heartbeat(&self) -> PendingAnswer<'_, ()> {

@@ -251,6 +251,12 @@ pub trait Coordinator: fmt::Debug + Send + Sync {
     /// Returns the events of the session.
     fn session(&self) -> SessionEvents;
 
+    /// Fails if a change of this node would fail for lack of space. Changes no node.
+    fn check_space<'a>(&'a self, _path: &'a NodePath) -> PendingAnswer<'a, ()> {
+        // A ZooKeeper without space stops, and memory has no limit.
+        Box::pin(async { Ok(()) })
+    }
+
     /// Closes the session. Afterwards its nodes are deleted.
     fn close(&self) -> PendingAnswer<'_, ()>;
 }

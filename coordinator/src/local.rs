@@ -2,6 +2,9 @@
 //! [`Memory`](crate::Memory), [`Directory`](crate::Directory) and [`Filesystem`](crate::Filesystem).
 
 use std::fmt;
+use std::fs::File;
+use std::io::Write as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -23,6 +26,9 @@ use crate::tree::Aspect;
 use crate::tree::SessionId;
 use crate::tree::Tree;
 
+/// The file that shows whether the disk of a directory works.
+const CHECK_FILE: &str = "keyway.check";
+
 /// The store of a tree, as seen by one session.
 pub(crate) trait Store: fmt::Debug + Send + Sync + 'static {
     /// The id of the session.
@@ -40,6 +46,11 @@ pub(crate) trait Store: fmt::Debug + Send + Sync + 'static {
 
     /// Makes the changes.
     fn apply<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>>;
+
+    /// The directory of its files.
+    fn root(&self) -> Option<&Path> {
+        None
+    }
 
     /// Sends a heartbeat.
     fn heartbeat(&self) -> PendingAnswer<'_, ()>;
@@ -183,6 +194,25 @@ impl<C: HasLocal> Coordinator for C {
 
     fn multi<'a>(&'a self, changes: &'a [Change]) -> PendingAnswer<'a, Vec<NodePath>> {
         self.local().multi(changes)
+    }
+
+    fn check_space<'a>(&'a self, _path: &'a NodePath) -> PendingAnswer<'a, ()> {
+        Box::pin(async {
+            let Some(path) = self.local().store.root().map(|root| root.join(CHECK_FILE)) else {
+                return Ok(());
+            };
+            let write = move || {
+                let mut file = File::create(path)?;
+                file.write_all(&[b'\n'; 4096]).and_then(|()| file.sync_data())?;
+                // Otherwise, the next check would use the same space.
+                file.set_len(0)
+            };
+            let written =
+                tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into()));
+            written.map_err(|error| CoordinatorError::Broken {
+                cause: format!("its directory: {error}"),
+            })
+        })
     }
 
     fn session(&self) -> SessionEvents {

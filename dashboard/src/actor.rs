@@ -148,7 +148,7 @@ impl DashboardActor {
         let current = RefCell::new(Current::Searching(None));
         let settings = Rc::new(settings);
         Ok(Self(Rc::new(State {
-            standby: Standby::new(&paths, &settings, &log),
+            standby: Standby::new(&paths, &settings, place.clone(), &log),
             settings,
             place,
             paths,

@@ -1,6 +1,7 @@
 //! Which dashboard leads, and what a leader and the others run.
 
 pub(crate) mod election;
+pub(crate) mod health;
 pub(crate) mod isolation;
 pub(crate) mod standby;
 pub(crate) mod term;

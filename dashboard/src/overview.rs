@@ -61,6 +61,8 @@ pub struct ProductOverview {
     pub missing_leases: BTreeMap<String, String>,
     /// The number of the leader, greater than that of every earlier one.
     pub epoch: u64,
+    /// The addresses of the running dashboards, if they have a coordinator.
+    pub dashboards: Vec<String>,
     /// The primaries that do not answer.
     pub silent_primaries: Vec<SilentPrimary>,
     /// The servers that answer, but do not have their role.

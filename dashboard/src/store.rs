@@ -134,6 +134,11 @@ impl Store {
         read_dashboards(&*self.coordinator, &self.paths).await
     }
 
+    /// Fails if the next change would fail for lack of space.
+    pub(crate) async fn check_space(&self) -> Result<(), CoordinatorError> {
+        self.coordinator.check_space(&self.epoch.path).await
+    }
+
     /// The node below which a proxy creates its lease.
     pub(crate) fn lease(&self, token: &str) -> Result<NodePath, CoordinatorError> {
         self.paths.leases().child(token)

@@ -157,6 +157,15 @@ impl Etcd {
         self.password = Some(password.to_owned());
     }
 
+    /// Raises or ends the alarm of a full database.
+    pub fn set_full(&self, is_full: bool) {
+        let action = if is_full { "ACTIVATE" } else { "DEACTIVATE" };
+        self.call(
+            "/v3/maintenance/alarm",
+            &json!({"action": action, "memberID": "1", "alarm": "NOSPACE"}),
+        );
+    }
+
     /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();

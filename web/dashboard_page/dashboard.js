@@ -100,7 +100,8 @@ function show(product) {
   const online = product.proxies.filter((proxy) => proxy.is_online);
   const ops = online.reduce((sum, proxy) => sum + proxy.ops, 0);
   byId("subtitle").textContent = `${plural(product.groups.length, "group")}, ${plural(product.proxies.length, "proxy")}, `
-    + `${numbers.count(ops)} requests/s · dashboard ${product.leader}`;
+    + `${numbers.count(ops)} requests/s · dashboard ${product.leader}`
+    + (product.dashboards?.length > 1 ? `, leader of ${product.dashboards.length}` : "");
   setState("shown", ...statusOf(product));
   showNotices(product);
   byId("welcome").hidden = product.groups.length > 0;
@@ -192,8 +193,8 @@ function migrationRow(migration) {
     labelled("Progress", bar, copy ? element("div", copyText(copy)) : ""), cell("Time left", left == null ? "–" : numbers.span(left * 1000)), element("td", cancel));
 }
 
-function showProxies({ proxies, leader }) {
-  byId("proxy-command").textContent = `keyway proxy --dashboard ${leader}`;
+function showProxies({ proxies, leader, dashboards }) {
+  byId("proxy-command").textContent = `keyway proxy --dashboard ${dashboards?.join(",") || leader}`;
   const rows = proxies.map((proxy) => {
     const state = proxy.error ? badge("✕ down", "bad") : proxy.is_draining ? badge("draining", "warn") : proxy.is_online ? badge("online", "good") : badge("starting", "warn");
     const remove = button("Remove", "remove-proxy", { token: proxy.token, addr: proxy.admin_addr, ...(proxy.error && { isDown: true }) });

@@ -44,6 +44,8 @@ use crate::Timeouts;
 /// The error of etcd for an unknown or expired token. Before version 3.5 it can have any code.
 pub(super) const INVALID_TOKEN: &str = "invalid auth token";
 
+/// Its error for all writes after it has reached its quota.
+pub(super) const NO_SPACE: &str = "database space exceeded";
 /// etcd closes a connection that pings more often than every five seconds, or without an open stream.
 const PING_PERIOD: Duration = Duration::from_secs(6);
 
@@ -286,6 +288,9 @@ fn is_expired(error: &Status) -> bool {
 pub(super) fn cause(error: &Status) -> String {
     match std::iter::successors(error.source(), |&cause| cause.source()).last() {
         Some(first) => format!("{}: {first}", error.message()),
+        None if error.message().contains(NO_SPACE) => format!(
+            "{NO_SPACE}: run `etcdctl compact`, `etcdctl defrag` and `etcdctl alarm disarm`"
+        ),
         None => error.message().to_owned(),
     }
 }

@@ -20,6 +20,9 @@ const SWITCH_TIME: Duration = Duration::from_secs(4);
 /// The time limit for the current state of a server.
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// The problems that concern the failovers of all groups.
+const SHARED_PROBLEMS: [&str; 4] = ["store", "silent_member", "missing_dashboard", "proxy_files"];
+
 impl Failover {
     /// Describes the failover of a group, with its problems.
     pub(crate) async fn drill(
@@ -53,6 +56,7 @@ impl Failover {
         let compared = histories::compare_group(control, group, &Mandate::default());
         let compared =
             compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
+        let problems = problems();
         match &compared.candidate {
             Ok(candidate) => {
                 let loss = loss(control, &compared, candidate.offset);
@@ -64,7 +68,8 @@ impl Failover {
                     obstacle_if_dead(control, group, Some(answers.known))
                 });
                 let after = control.settings.failover.after;
-                lines.push(match obstacle {
+                let has_store = problems.iter().all(|one| one.kind != "store");
+                lines.push(match obstacle { None if !has_store => "- but only when the store takes its writes".to_owned(),
                     None => format!(
                         "- clients would wait for up to {}; longer if a proxy does not answer either",
                         config::duration_text(after + SWITCH_TIME)
@@ -75,9 +80,9 @@ impl Failover {
             Err(reason) => lines.push(format!("- NO REPLICA WOULD TAKE OVER: {reason}")),
         }
         lines.extend(
-            problems()
+            problems
                 .into_iter()
-                .filter(|one| one.group == Some(group))
+                .filter(|one| one.group == Some(group) || SHARED_PROBLEMS.contains(&one.kind))
                 .map(|one| format!("- {}", one.text)),
         );
         lines.extend(unchecked_settings(control, &known));

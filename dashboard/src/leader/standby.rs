@@ -24,10 +24,12 @@ use tokio::time::sleep;
 use crate::control::Control;
 use crate::failover::detector::Detector;
 use crate::failover::observers::Observers;
+use crate::leader::health::Health;
 use crate::product::Lineage;
 use crate::proxies::Proxies;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
+use crate::store::place::Place;
 use crate::store::{Document, read_dashboards};
 
 /// How often the groups, proxies and dashboards are read.
@@ -49,6 +51,7 @@ struct Watch {
     settings: Rc<DashboardSettings>,
     servers: Rc<Servers>,
     detector: Detector,
+    health: Rc<Health>,
     members: RefCell<Members>,
     /// The last parking of each replica: its run id, and that of its primary.
     parked: RefCell<BTreeMap<String, [String; 2]>>,
@@ -64,7 +67,12 @@ struct Members {
 }
 
 impl Standby {
-    pub(crate) fn new(paths: &Paths, settings: &Rc<DashboardSettings>, log: &Logger) -> Self {
+    pub(crate) fn new(
+        paths: &Paths,
+        settings: &Rc<DashboardSettings>,
+        place: Place,
+        log: &Logger,
+    ) -> Self {
         let servers = Rc::new(Servers::new(settings.credentials.clone(), false));
         let proxies = Proxies::new(&settings.model.product_name, settings.proxy_password.clone());
         let watch = Rc::new(Watch {
@@ -74,10 +82,15 @@ impl Standby {
             detector: Detector::new(Rc::clone(&servers), Rc::new(proxies)),
             servers,
             members: RefCell::default(),
+            health: Rc::new(Health::new(place)),
             parked: RefCell::default(),
             log: log.clone(),
         });
         Self { watch, tasks: RefCell::default() }
+    }
+
+    pub(crate) fn health(&self) -> Rc<Health> {
+        Rc::clone(&self.watch.health)
     }
 
     /// Reads the product with a new session.
@@ -124,6 +137,7 @@ impl Watch {
         loop {
             // After an error, the last ones remain.
             if let Ok(members) = self.read_members().await {
+                self.health.note_dashboards(&members.dashboards);
                 self.members.replace(members);
             }
             sleep(MEMBERS_PERIOD).await;

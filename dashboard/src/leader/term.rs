@@ -11,6 +11,7 @@ use crate::error::DashboardError;
 use crate::events::Events;
 use crate::failover::{Failover, SilentPrimary};
 use crate::guard::Consent;
+use crate::leader::health::Health;
 use crate::leader::isolation;
 use crate::leader::standby::Standby;
 use crate::migrations::Migrations;
@@ -36,6 +37,7 @@ pub(crate) struct Leader {
     observer: Rc<Observer>,
     failover: Rc<Failover>,
     roles: Rc<Roles>,
+    health: Rc<Health>,
 }
 
 impl Leader {
@@ -79,8 +81,15 @@ impl Leader {
         let failover =
             Failover::new(standby.pause(&control), Rc::clone(&observer), Rc::clone(&migrations));
         let (failover, roles) = (Rc::new(failover), Rc::default());
-        let leader =
-            Rc::new(Self { control: Rc::clone(&control), migrations, observer, failover, roles });
+        let leader = Rc::new(Self {
+            control: Rc::clone(&control),
+            migrations,
+            observer,
+            failover,
+            roles,
+            health: standby.health(),
+        });
+        control.spawn(standby.health().run(Rc::clone(&control)));
         control.spawn(Rc::clone(&leader.observer).run(Rc::clone(&control)));
         if !control.may_act() {
             // INVARIANT G-2: an outdated leader only observes.
@@ -111,6 +120,7 @@ impl Leader {
     ) -> Result<OrderResult, DashboardError> {
         match order {
             Order::Drill { group } => {
+                self.health.refresh(&self.control).await;
                 self.failover.drill(&self.control, group, || self.overview().problems).await
             }
             order => {
@@ -131,6 +141,7 @@ impl Leader {
             problems::of_groups(control, &self.roles, &self.failover, all, silent, last)
         });
         problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
+        problems.extend(self.health.problems());
         problems.extend(self.migrations.problems(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
@@ -160,6 +171,7 @@ impl Leader {
             events: self.control.events(),
             requests: self.control.event_counts(),
             missing_leases: self.control.leases.missing(),
+            dashboards: self.health.dashboards(),
             epoch: self.control.epoch(),
             silent_primaries,
             maintained: self.control.maintained.borrow().keys().cloned().collect(),

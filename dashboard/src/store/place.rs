@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use config::Secret;
 use coordinator::{Coordinator, CoordinatorError, Directory, Filesystem, Kind, Timeouts};
@@ -41,7 +42,23 @@ const CHANGES_MAX_OF_ETCD: usize = 32;
 /// timeout.
 const CHANGES_MAX_OF_ZOOKEEPER: usize = 64;
 
+/// The time limit for a slow disk. A leader that gave up earlier would only have to read everything again.
+const DISK_TIMEOUT: Duration = Duration::from_secs(60);
+
 impl Place {
+    /// Each member of a coordinator that has several.
+    pub(crate) fn members(&self) -> Vec<Self> {
+        let Self::Coordinator { kind, addrs, credentials } = self else { return Vec::new() };
+        let root_at = addrs.find('/').filter(|_| *kind == Kind::ZooKeeper);
+        let (hosts, root) = addrs.split_at(root_at.unwrap_or(addrs.len()));
+        let member = |host| Self::Coordinator {
+            kind: *kind,
+            addrs: format!("{host}{root}"),
+            credentials: credentials.clone(),
+        };
+        hosts.split(',').filter(|_| hosts.contains(',')).map(member).collect()
+    }
+
     pub(crate) fn changes_max(&self) -> usize {
         match self {
             Self::Coordinator { kind: Kind::Etcd, .. } => CHANGES_MAX_OF_ETCD,
@@ -60,13 +77,18 @@ impl Place {
         if let Some(environment) = crate::sim::environment() {
             return environment.connect(timeouts).await;
         }
+        let patient = Timeouts {
+            call: DISK_TIMEOUT,
+            session: timeouts.session.max(DISK_TIMEOUT * 2),
+            ..timeouts
+        };
         match self {
             Self::Coordinator { kind, addrs, credentials } => {
                 let credentials = credentials.as_ref().map(Secret::expose);
                 coordinator::connect(*kind, addrs, credentials, timeouts).await
             }
-            Self::Directory(path) => Ok(Arc::new(Directory::open(path, timeouts).await?)),
-            Self::Filesystem(path) => Ok(Arc::new(Filesystem::open(path, timeouts).await?)),
+            Self::Directory(path) => Ok(Arc::new(Directory::open(path, patient).await?)),
+            Self::Filesystem(path) => Ok(Arc::new(Filesystem::open(path, patient).await?)),
         }
     }
 }

@@ -83,6 +83,46 @@ fn a_machine_takes_a_member_the_leader_a_proxy_and_the_data_of_a_primary() {
     site.proxies[0].kill();
     site.restart_primary_empty();
     site.expect_failover();
+    site.dashboards[1].wait_product("the missing processes are named", DEADLINE, |product| {
+        [members[0].addr(), site.dashboards[0].addr()]
+            .iter()
+            .all(|addr| product["warnings"].to_string().contains(&addr.to_string()))
+    });
+}
+
+#[test]
+fn a_full_etcd_is_named_before_a_failover_needs_it() {
+    let etcd = Etcd::start();
+    let mut site = Site::start(1, &["--etcd", &etcd.addr().to_string()]);
+    etcd.set_full(true);
+    site.dashboards[0].wait_product("it is a problem", DEADLINE, |product| {
+        product["problems"].to_string().contains("alarm disarm")
+    });
+    etcd.set_full(false);
+    site.primary.kill();
+    site.expect_failover();
+}
+
+#[test]
+fn a_dashboard_names_its_slow_disk_and_stays_the_leader() {
+    let store = TempDir::new().expect("make a folder");
+    let site = Site::start(1, &["--filesystem", &store.path().to_string_lossy()]);
+    // Writes wait for this lock as they would for the disk.
+    let lock = std::fs::File::options()
+        .write(true)
+        .open(store.path().join("data.lck"))
+        .expect("open the lock");
+    lock.lock().expect("take the lock");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            site.dashboards[0].expect(&serde_json::json!({"order": "create_group", "group": 2}))
+        });
+        site.dashboards[0].wait_product("the disk is named", DEADLINE, |product| {
+            has_problem(product, "store")
+                && product["problems"].to_string().contains(&*store.path().to_string_lossy())
+        });
+        drop(lock);
+    });
 }
 
 #[test]

@@ -33,6 +33,13 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
     if !report.offline.is_empty() {
         text.push_str(&format!("\noffline slots: {}\n", report.offline));
     }
+    if !report.dashboards.is_empty() {
+        text.push_str(&format!(
+            "\ndashboards: {} (leader: {})\n",
+            report.dashboards.join(", "),
+            report.leader
+        ));
+    }
     let effect = match report.failover.as_str() {
         "on" => "a replica replaces a dead primary",
         "advise" => "a dead primary is reported, but not replaced",

@@ -42,7 +42,9 @@ pub(super) async fn page(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
         );
         let outdated =
             ProblemReport { kind: "no_coordinator".to_owned(), text, ..ProblemReport::default() };
-        let all = std::iter::once(outdated).chain(report.details.clone()).collect();
+        // Each remedy needs the coordinator.
+        let others = report.details.iter().map(|one| ProblemReport { remedy: None, ..one.clone() });
+        let all = std::iter::once(outdated).chain(others).collect();
         set_problems(&mut report, all);
     }
     Ok(reply::compact_json(&report))
@@ -122,6 +124,7 @@ pub(super) fn report(
     let mut report = ProductReport {
         product_name: product_name.to_owned(),
         leader: leader.to_owned(),
+        dashboards: overview.dashboards.clone(),
         outdated_for: None,
         problems: Vec::new(),
         warnings: Vec::new(),

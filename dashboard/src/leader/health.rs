@@ -1,0 +1,142 @@
+//! What the next failover depends on: the other dashboards, the members of the coordinator, and space in the store.
+//!
+//! Bounds: a session with each member; one check of each kind at a time, every [`PERIOD`]; [`DASHBOARDS_WANTED`] missing dashboards.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinator::CoordinatorError;
+use coordinator::codis3::{Dashboard, Paths};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::control::Control;
+use crate::problems::Problem;
+use crate::store::place::Place;
+
+const PERIOD: Duration = Duration::from_secs(3);
+/// A store that needs longer for a write is a problem.
+const SLOW: Duration = Duration::from_secs(5);
+/// While so many run, none is missed: an upgrade may start an additional one for a while.
+const DASHBOARDS_WANTED: usize = 3;
+
+/// See the module. It lives as long as the process, so a new leader misses the old one.
+pub(crate) struct Health {
+    place: Place,
+    running: RefCell<BTreeSet<String>>,
+    /// The dashboards that have stopped and were not replaced, the last one first.
+    missing: RefCell<Vec<String>>,
+    /// With the cause.
+    silent_members: RefCell<BTreeMap<String, String>>,
+    store_fault: RefCell<Option<String>>,
+    /// The beginning of the running check of the store.
+    checking: Cell<Option<Instant>>,
+}
+
+impl Health {
+    pub(crate) fn new(place: Place) -> Self {
+        let (running, missing, silent_members, store_fault, checking) = Default::default();
+        Self { place, running, missing, silent_members, store_fault, checking }
+    }
+
+    /// The addresses of the running dashboards. Empty: the product is in a directory.
+    pub(crate) fn dashboards(&self) -> Vec<String> {
+        self.running.borrow().iter().cloned().collect()
+    }
+
+    pub(crate) fn note_dashboards(&self, dashboards: &[Dashboard]) {
+        let now = BTreeSet::from_iter(dashboards.iter().map(|one| one.admin_addr.clone()));
+        let known = Vec::from_iter(self.running.take().into_iter().chain(self.missing.take()));
+        let count = known.len().min(DASHBOARDS_WANTED).saturating_sub(now.len());
+        self.missing
+            .replace(known.into_iter().filter(|addr| !now.contains(addr)).take(count).collect());
+        self.running.replace(now);
+    }
+
+    /// Checks until it is aborted.
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+        self.silent_members.take();
+        self.store_fault.take();
+        for member in self.place.members() {
+            let (health, term) = (Rc::clone(&self), Rc::clone(&control));
+            control.spawn(async move {
+                loop {
+                    let Err(error) = health.watch_member(&term, &member).await;
+                    health
+                        .silent_members
+                        .borrow_mut()
+                        .insert(member.to_string(), error.to_string());
+                    sleep(PERIOD).await;
+                }
+            });
+        }
+        loop {
+            self.checking.set(Some(Instant::now()));
+            self.check_store(&control).await;
+            if let Ok(dashboards) = control.store.dashboards().await {
+                self.note_dashboards(&dashboards);
+            }
+            self.checking.set(None);
+            sleep(PERIOD).await;
+        }
+    }
+
+    /// Checks the store now, unless that takes long.
+    pub(crate) async fn refresh(&self, control: &Control) {
+        let _ = timeout(SLOW, self.check_store(control)).await;
+    }
+
+    async fn check_store(&self, control: &Control) {
+        let begun = Instant::now();
+        let error = control
+            .store
+            .check_space()
+            .await
+            .err()
+            .map(|error| format!("takes no writes, so no dead primary is replaced: {error}"));
+        self.store_fault.replace(error.or_else(|| slowness(begun)));
+    }
+
+    async fn watch_member(
+        &self,
+        control: &Control,
+        member: &Place,
+    ) -> Result<Infallible, CoordinatorError> {
+        let node = Paths::new(&control.settings.model.product_name)?.dashboard();
+        let session = member.connect(control.settings.timeouts).await?;
+        loop {
+            session.read(&node).await?;
+            self.silent_members.borrow_mut().remove(&member.to_string());
+            sleep(PERIOD).await;
+        }
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let fault = self.store_fault.borrow().clone().or_else(|| slowness(self.checking.get()?));
+        let mut all = Vec::from_iter(
+            fault.map(|text| Problem::new("store", format!("the store ({}) {text}", self.place))),
+        );
+        for (member, cause) in self.silent_members.borrow().iter() {
+            let text = format!(
+                "{member} does not answer ({cause}): start it again. Failovers need a majority of the members"
+            );
+            all.push(Problem::new("silent_member", text).warning());
+        }
+        for addr in self.missing.borrow().iter() {
+            let text = format!(
+                "the dashboard {addr} has stopped: start it or another one. If it is not needed any more, restart the others"
+            );
+            all.push(Problem::new("missing_dashboard", text).warning());
+        }
+        all
+    }
+}
+
+fn slowness(begun: Instant) -> Option<String> {
+    let time = begun.elapsed();
+    (time > SLOW).then(|| {
+        format!("needs {} s for a write, which delays failovers: check its disk", time.as_secs())
+    })
+}
