@@ -1,17 +1,17 @@
-//! Three members of etcd, of which each is killed and suspended in turn.
+//! Three members of a coordinator, of which each is killed and suspended in turn.
 
 use std::sync::Arc;
 
 use coordinator::{Coordinator, Kind, Lifetime, Permissions, connect};
-use integration::Etcd;
+use integration::{Ensemble, Etcd};
 
 use super::server::until_ok;
 use super::{CALM, path, soon};
 
 /// Checks that a session and its watch survive a fault, and that a new session works without errors.
-async fn survives(addrs: &str, name: &str, fault: impl FnOnce()) {
+async fn survives(kind: Kind, addrs: &str, name: &str, fault: impl FnOnce()) {
     let open = async || -> Arc<dyn Coordinator> {
-        until_ok("a session begins", async || connect(Kind::Etcd, addrs, None, CALM).await).await
+        until_ok("a session begins", async || connect(kind, addrs, None, CALM).await).await
     };
     let (old, node) = (open().await, path(&format!("/{name}")));
     let (_, watch) = old.watch(&node).await.unwrap();
@@ -32,11 +32,30 @@ async fn etcd_works_without_any_one_member() {
     let mut members = Etcd::cluster();
     let mut addrs = members.each_ref().map(|member| member.addr().to_string());
     for (index, member) in members.iter_mut().enumerate() {
-        survives(&addrs.join(","), &format!("killed{index}"), || member.kill()).await;
+        survives(Kind::Etcd, &addrs.join(","), &format!("killed{index}"), || member.kill()).await;
         member.restart();
-        survives(&addrs.join(","), &format!("frozen{index}"), || member.freeze()).await;
+        survives(Kind::Etcd, &addrs.join(","), &format!("frozen{index}"), || member.freeze()).await;
         member.thaw();
         // Sessions begin with the first address.
         addrs.rotate_left(1);
+    }
+}
+
+#[tokio::test]
+async fn zookeeper_works_without_any_one_member() {
+    let mut ensemble = Ensemble::start();
+    let addrs = ensemble.addrs();
+    for index in 0..3 {
+        survives(Kind::ZooKeeper, &addrs, &format!("killed{index}"), || {
+            ensemble.members()[index].kill();
+        })
+        .await;
+        ensemble.restart(index);
+        survives(Kind::ZooKeeper, &addrs, &format!("frozen{index}"), || {
+            ensemble.members()[index].freeze();
+        })
+        .await;
+        ensemble.members()[index].kill();
+        ensemble.restart(index);
     }
 }
