@@ -30,8 +30,10 @@ use crate::admin::Admin;
 use crate::backends::{self, Backend};
 use crate::coordinator::{is_connected, session_age_seconds};
 use crate::key_names::HIDDEN;
+use crate::queries::current_stats;
 use crate::reply::Response;
 use crate::security::{may_read, unauthorized};
+use crate::stats::Flags;
 use crate::view::{SLOT_STATES, View};
 
 /// All states of the registration in the coordinator.
@@ -42,6 +44,10 @@ const MEMBERSHIPS: [MembershipState; 4] = [
     MembershipState::Leaving,
 ];
 
+/// Each key is a series that Prometheus keeps. So it needs so many requests per second, and this part of all requests.
+const HOT_KEY_RATE_MIN: u32 = 10;
+const HOT_KEY_DIVISOR: u64 = 200;
+
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// `/metrics`.
@@ -49,7 +55,11 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     if !may_read(&request, &admin) {
         return Ok(unauthorized());
     }
-    let text = render(&View::now(&admin).await?);
+    let mut view = View::now(&admin).await?;
+    let total = current_stats(&admin, Flags::default()).await?.ops.qps;
+    let rate_min = u32::try_from(total / HOT_KEY_DIVISOR).unwrap_or(u32::MAX).max(HOT_KEY_RATE_MIN);
+    view.hot_keys.retain(|hot| hot.requests_per_second >= f64::from(rate_min));
+    let text = render(&view);
     Ok(HttpResponse::build(StatusCode::OK).content_type(CONTENT_TYPE).body(text))
 }
 

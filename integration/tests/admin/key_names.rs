@@ -88,3 +88,22 @@ fn names_can_be_hashed_or_hidden() {
         }
     }
 }
+
+#[test]
+fn cold_keys_make_no_series() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let (mut client, mut admin, mut number) = (proxy.client(), proxy.admin(), 0);
+    wait_until("the hot key has the only series", DEADLINE, || {
+        for _ in 0..20 {
+            number += 1;
+            client.command(&["GET", "hot"]);
+            client.command(&["GET", &format!("cold{number}")]);
+        }
+        let (metrics, list) = (admin.get("/metrics").text(), admin.get("/keyway/hotkeys").text());
+        let is_filtered = metrics.contains("key=\"hot")
+            && !metrics.contains("key=\"cold")
+            && list.contains("cold");
+        is_filtered.then_some(()).ok_or(list)
+    });
+}

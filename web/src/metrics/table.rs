@@ -93,7 +93,7 @@ metrics! {
     SLOW_REQUESTS: Counter, "keyway_slow_requests_total", ["part"], "Requests that took slowlog_log_slower_than or longer, by the longest part of their time. part: queue (until written to the backend), backend (until the reply was read), write (until the reply was written).";
     REQUEST_DURATION: Histogram, "keyway_request_duration_seconds", ["class"], "Time from reading a request to writing its reply. class: read, write, fan_out (split over backends), local (answered by the proxy).";
     COMMAND_REQUESTS: Counter, "keyway_command_requests_total", ["command"], "Requests by command.";
-    HOT_KEYS: Gauge, "keyway_hot_key_requests_per_second", ["key"], "Requests per second for each of the ten hottest keys, over 10 s. A key of more than 64 bytes is cut off, and ends with its length and a hash.";
+    HOT_KEYS: Gauge, "keyway_hot_key_requests_per_second", ["key"], "Requests per second for each of the ten hottest keys, over 10 s, if it has at least 10 and 0.5% of all requests. A key of more than 64 bytes is cut off, and ends with its length and a hash.";
     COMMAND_ERRORS: Counter, "keyway_command_errors_total", ["command"], "Requests by command with an error reply, from the proxy or a backend.";
     COMMAND_SECONDS: Counter, "keyway_command_duration_seconds_total", ["command"], "Total latency of all requests by command.";
     BACKEND_UP: Gauge, "keyway_backend_up", ["backend", "role"], "1 if the backend is reachable; 0 if a connection is down or has waited for a reply for 5 s. Idle backends are checked as well; replicas that serve no reads have no sample.";
