@@ -4,7 +4,11 @@ groups:
   - name: keyway-product
     rules:
       - alert: KeywayDashboardNoLeader
-        expr: (sum(keyway_dashboard_leader{job="keyway-dashboard"}) or vector(0)) == 0
+        # Each product that had a dashboard in the last day; the last line is for a site without any.
+        expr: >-
+          count by (product) (last_over_time(keyway_dashboard_info[1d]))
+          unless count by (product) (keyway_dashboard_info and on (instance) keyway_dashboard_leader == 1)
+          or on () (sum(keyway_dashboard_leader{job="keyway-dashboard"}) or vector(0)) == 0
         for: 2m
         labels: { severity: warning }
         annotations:
@@ -18,6 +22,30 @@ groups:
         annotations:
           summary: "The product of {{ $labels.instance }} has {{ $value }} problems"
           description: "`keyway admin --dashboard ADDR status` shows them, such as a primary that refuses writes or a full disk."
+
+      - alert: KeywayRequestsRefused
+        expr: sum by (instance, group) (keyway_product_findings{kind=~"refusing_primary|refused_requests|restarted_primary|lost_primary"}) > 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "The primary of group {{ $labels.group }} answers, but does not serve its clients"
+          description: "`keyway admin --dashboard ADDR status` has the cause and the remedy."
+
+      - alert: KeywayPrimaryNearlyFull
+        expr: keyway_product_findings{kind="nearly_full_primary"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The primary of group {{ $labels.group }} uses more than 90% of its maxmemory"
+          description: "It cannot evict keys, and refuses writes at 100%. Raise the limit, or add a group and rebalance."
+
+      - alert: KeywayFailoverAtRisk
+        expr: keyway_product_findings{kind=~"missing_dashboard|silent_member|fixed_role|replication_port|too_few_replicas|expected_restore"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The next failover may fail: {{ $labels.kind }}"
+          description: "`keyway admin --dashboard ADDR status` has the warning."
 
       - alert: KeywayPrimaryDown
         expr: keyway_product_server_up{role="primary"} == 0

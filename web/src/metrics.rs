@@ -73,6 +73,8 @@ fn render(view: &View) -> String {
     slot_states(&mut text, view);
     if let Some(report) = &view.coordinator {
         coordinator(&mut text, report, SystemTime::now());
+    } else if let Some(is_connected) = view.has_lease_session {
+        text.single(&table::COORDINATOR_CONNECTED, u8::from(is_connected));
     }
     users(&mut text, &view.users);
     text.single(&table::HANDSHAKES_FAILED, view.handshakes_failed);

@@ -18,6 +18,7 @@ use actors::worker::{CommandCounts, Shared};
 use admin_api::hot_keys::HotKeyLine;
 use admin_api::moves::MoverReport;
 use discovery::coordination::CoordinatorReport;
+use discovery::lease::LeaseState;
 use mover::QueryMoves;
 use routing::{SlotAssignment, SlotId, SlotTable};
 use rustix::process::{Resource, getrlimit};
@@ -62,6 +63,8 @@ pub(crate) struct View {
     pub(crate) mover: MoverReport,
     /// The session with the coordinator, if there is one.
     pub(crate) coordinator: Option<CoordinatorReport>,
+    /// Whether its lease has a session, if it needs one.
+    pub(crate) has_lease_session: Option<bool>,
     pub(crate) security: SecurityView,
     pub(crate) handshakes_failed: u64,
     pub(crate) users: Vec<UserCounts>,
@@ -131,6 +134,7 @@ impl View {
             fills: fills.count,
             mover,
             coordinator,
+            has_lease_session: admin.lease.terms().map(|_| admin.lease.state() == LeaseState::Held),
             security: SecurityView::now(&shared.settings.files, shared.settings.audit.as_deref()),
             handshakes_failed: shared.handshakes_failed.load(Ordering::Relaxed),
             users: shared.users.accounts.counts(),

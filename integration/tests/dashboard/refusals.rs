@@ -19,6 +19,13 @@ fn is_shown(fault: &'static str, text: &'static str, repair: &'static str) -> Ca
         group.wait("it is a problem", |report| {
             report.has("refusing_primary") && report.mentions(text)
         });
+        let series = format!(
+            r#"keyway_product_findings{{kind="refusing_primary",level="problem",group="{}"}} 1"#,
+            group.id
+        );
+        group.wait("it has a series", |_| {
+            group.dashboard.client().get("/metrics").text().contains(&series)
+        });
         group.send(0, repair);
         group.expect_recovery();
         assert_eq!(group.servers[0].client().text(&["KEYS", "keyway*"]), "*0\r\n");

@@ -24,9 +24,11 @@ pub(super) async fn page(admin: Data<DashboardAdmin>) -> Response {
             let model = &admin.model;
             let report = report(&overview, &model.product_name, &model.admin_addr);
             let leadership = Leadership { epoch: overview.epoch, requests: overview.requests };
-            render(Some((&report, leadership)), &security)
+            render(&model.product_name, Some((&report, leadership)), &security)
         }
-        DashboardRole::Following(_) | DashboardRole::Searching(..) => render(None, &security),
+        DashboardRole::Following(_) | DashboardRole::Searching(..) => {
+            render(&admin.model.product_name, None, &security)
+        }
     };
     Ok(HttpResponse::build(StatusCode::OK).content_type(CONTENT_TYPE).body(text))
 }

@@ -12,11 +12,13 @@ use super::table::{BUILD_INFO, Kind, Metric, metrics};
 
 metrics! {
     ALL;
-    LEADER: Gauge, "keyway_dashboard_leader", [], "1 if this dashboard is the leader. Only the leader has the other metrics.";
+    INFO: Gauge, "keyway_dashboard_info", ["product"], "Always 1. The label is the name of the product.";
+    LEADER: Gauge, "keyway_dashboard_leader", [], "1 if this dashboard is the leader. Only the leader has the following metrics.";
     EPOCH: Gauge, "keyway_product_epoch", [], "Number of the leader. Each new leader has a higher one.";
     REQUESTS: Counter, "keyway_product_changes_total", ["result"], "Requested changes since this dashboard is the leader. result: done, failed (also refused ones).";
     PROBLEMS: Gauge, "keyway_product_problems", [], "Problems on the page of the dashboard.";
     WARNINGS: Gauge, "keyway_product_warnings", [], "Warnings on the page of the dashboard: risks that have no effect yet.";
+    KINDS: Gauge, "keyway_product_findings", ["kind", "level", "group"], "Problems and warnings by their kind, such as refusing_primary. level: problem, warning. The group may be empty.";
     GROUPS: Gauge, "keyway_product_groups", [], "Groups.";
     GROUP_SLOTS: Gauge, "keyway_product_group_slots", ["group"], "Slots of a group.";
     SLOTS: Gauge, "keyway_product_slots", ["state"], "Slots by state. state: assigned, offline (without a group), migrating, waiting (for their migration). Migrating and waiting ones are also assigned.";
@@ -50,11 +52,13 @@ pub(crate) struct Leadership {
 
 /// The metrics of a leader, or of another dashboard.
 pub(crate) fn render(
+    product_name: &str,
     leading: Option<(&ProductReport, Leadership)>,
     security: &SecurityView,
 ) -> String {
     let mut text = Exposition::default();
     text.family(&BUILD_INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
+    text.family(&INFO).sample(&[product_name], 1);
     text.single(&LEADER, u8::from(leading.is_some()));
     if let Some((product, Leadership { epoch, requests })) = leading {
         text.single(&EPOCH, epoch);
@@ -63,6 +67,7 @@ pub(crate) fn render(
         counts.sample(&["failed"], requests.failed);
         text.single(&PROBLEMS, product.problems.len());
         text.single(&WARNINGS, product.warnings.len());
+        findings(&mut text, product);
         groups(&mut text, product);
         servers(&mut text, product);
         failovers(&mut text, product);
@@ -72,6 +77,20 @@ pub(crate) fn render(
     }
     security.write(&mut text);
     text.finish()
+}
+
+fn findings(text: &mut Exposition, product: &ProductReport) {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for one in &product.details {
+        let level = if one.is_warning { "warning" } else { "problem" };
+        *counts
+            .entry((&one.kind, level, one.group.map(|id| id.to_string()).unwrap_or_default()))
+            .or_default() += 1;
+    }
+    let mut family = text.family(&KINDS);
+    for ((kind, level, group), count) in counts {
+        family.sample(&[kind, level, &group], count);
+    }
 }
 
 fn groups(text: &mut Exposition, product: &ProductReport) {

@@ -84,6 +84,7 @@ fn view() -> View {
         }],
         mover: admin_api::moves::MoverReport::default(),
         coordinator: Some(report()),
+        has_lease_session: None,
         security: security::SecurityView::default(),
         handshakes_failed: 0,
         users: Vec::new(),
@@ -196,6 +197,8 @@ fn samples_have_labels_and_times_in_seconds() {
 fn coordinator_metrics_need_a_coordinator() {
     let text = render(&View { coordinator: None, ..view() });
     assert!(!text.contains("keyway_coordinator"), "{text}");
+    let text = render(&View { coordinator: None, has_lease_session: Some(false), ..view() });
+    assert!(text.contains("keyway_coordinator_connected 0"), "{text}");
     let young = CoordinatorReport { session_since: None, last_action: None, ..report() };
     let text = render(&View { coordinator: Some(young), ..view() });
     assert!(text.contains("keyway_coordinator_connected"), "{text}");
@@ -276,7 +279,8 @@ fn the_product_metrics_follow_the_state_of_the_product() {
     };
     let leadership =
         product::Leadership { epoch: 3, requests: dashboard::RequestCounts { done: 4, failed: 1 } };
-    let text = product::render(Some((&product, leadership)), &security::SecurityView::default());
+    let text =
+        product::render("shop", Some((&product, leadership)), &security::SecurityView::default());
     for line in [
         "keyway_dashboard_leader 1",
         "keyway_product_epoch 3",
@@ -295,7 +299,10 @@ fn the_product_metrics_follow_the_state_of_the_product() {
         product::ALL.len() + security::ALL.len() + 1,
         "all metrics and the version"
     );
-    assert!(!product::render(None, &security::SecurityView::default()).contains("keyway_product"));
+    assert!(
+        !product::render("shop", None, &security::SecurityView::default())
+            .contains("keyway_product")
+    );
 }
 
 #[test]
