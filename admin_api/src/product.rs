@@ -197,6 +197,9 @@ pub struct ProxyReport {
     pub addr: String,
     /// The address of its admin API.
     pub admin_addr: String,
+    /// Whether that uses HTTPS.
+    #[serde(default)]
+    pub has_tls: bool,
     /// Its data center.
     pub datacenter: String,
     /// Why it has no statistics; `None`: it answers.

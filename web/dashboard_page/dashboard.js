@@ -199,7 +199,7 @@ function showProxies({ proxies, leader, dashboards }) {
     const state = proxy.error ? badge("✕ down", "bad") : proxy.is_draining ? badge("draining", "warn") : proxy.is_online ? badge("online", "good") : badge("starting", "warn");
     const remove = button("Remove", "remove-proxy", { token: proxy.token, addr: proxy.admin_addr, ...(proxy.error && { isDown: true }) });
     const known = (text) => (proxy.error ? "–" : text);
-    const row = element("tr", labelled("State", state), failing(proxy.addr, proxy.error), labelled("Live page", livePageLink(proxy.admin_addr)),
+    const row = element("tr", labelled("State", state), failing(proxy.addr, proxy.error), labelled("Live page", livePageLink(proxy.admin_addr, proxy.has_tls)),
       cell("Requests", known(numbers.rate(proxy.ops))), cell("Clients", known(numbers.count(proxy.clients))),
       cell("CPU", known(`${(proxy.cpu * 100).toFixed(0)} %`)), cell("Memory", known(numbers.bytes(proxy.memory))), element("td", remove));
     if (proxy.error) row.dataset.kind = "bad";

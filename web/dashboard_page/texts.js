@@ -37,11 +37,12 @@ export const withCode = (text) => text.split(/`([^`]*)(?:`|$)/).map((piece, plac
 /**
  * A link to the live page of a proxy, or only the text if it is no address.
  * @param {string} addr
+ * @param {boolean} [hasTls]
  * @returns {Node | string}
  */
-export function livePageLink(addr) {
+export function livePageLink(addr, hasTls) {
   if (!HOST_AND_PORT.test(addr)) return addr;
-  return Object.assign(element("a", addr), { href: `http://${addr}/`, target: "_blank", rel: "noreferrer", title: "The live page of this proxy" });
+  return Object.assign(element("a", addr), { href: `${hasTls ? "https" : "http"}://${addr}/`, target: "_blank", rel: "noreferrer", title: "The live page of this proxy" });
 }
 
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "medium" });

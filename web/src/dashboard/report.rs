@@ -282,6 +282,7 @@ fn proxy(proxy: &Proxy, overview: &ProductOverview) -> ProxyReport {
         token: proxy.token.clone(),
         addr: proxy.proxy_addr.clone(),
         admin_addr: proxy.admin_addr.clone(),
+        has_tls: admin_api::http::url_of(&proxy.admin_addr, "").starts_with("https"),
         datacenter: proxy.datacenter.clone(),
         error,
         missing_lease: overview.missing_leases.get(&proxy.token).cloned(),
