@@ -97,9 +97,12 @@ export function ask(question) {
  * Shows a dialog without a choice.
  * @param {string} title
  * @param {string} text
+ * @returns {() => boolean} whether it is still shown
  */
 export function inform(title, text) {
-  ask({ title, confirm: "Close", effect: () => text });
+  const question = { title, confirm: "Close", effect: () => text };
+  ask(question);
+  return () => dialog.open && open === question;
 }
 
 /** Shows the effect of the current values. The refusal and the consent for other values end. */

@@ -56,8 +56,9 @@ export function removeRule({ rule }) {
 /** @param {(order: import("./product.js").Order) => Promise<unknown>} send */
 export async function suggestRules(send) {
   const title = "Suggested rules";
-  inform(title, "The servers are being watched for two seconds.");
+  const isShown = inform(title, "The servers are being watched for two seconds.");
   const advice = /** @type {Advice} */ (await send({ order: "suggest_placement" }));
+  if (!isShown()) return undefined;
   const notes = [
     ...advice.needs_split ? ['Other transactions need `cross_slot_transactions = "split"` on all proxies, and are then atomic per server only.'] : [],
     ...advice.unsolved.map((text) => `No rule was found for ${text}.`),

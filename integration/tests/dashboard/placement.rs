@@ -97,7 +97,13 @@ fn the_page_suggests_adds_and_removes_rules() {
         .wait_for("the suggestion", &format!("return {confirm}.textContent === 'Add these rules'"));
     browser.run(&format!("{confirm}.click()"));
     browser.wait_for("the rule", &shows("rq:*"));
-    browser.run("document.querySelector('[data-action=add-rules]').click()");
+    // A late suggestion does not replace the next dialog.
+    browser.run(
+        "return import(new URL('placement.js', document.querySelector('script[src]').src)) \
+.then(async (page) => { \
+    const late = page.suggestRules(async () => ({ rules: [], unsolved: [], warnings: [] })); \
+    document.querySelector('[data-action=add-rules]').click(); await late; })",
+    );
     let fields = "const { rules, preset } = document.getElementById('form').elements";
     browser
         .run(&format!("{fields}; rules.value = '<b>*'; preset.value = 'arq'; {confirm}.click()"));
