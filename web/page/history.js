@@ -18,11 +18,20 @@ const VALUES = {
 };
 
 let readAt = 0;
+let hasBegun = false;
 
 const isWanted = () => byId("range").value === "hour";
 
 /** Applies the selected time range. `request` reads a path of the proxy. */
 export async function showRange(lines, request) {
+  if (!hasBegun) {
+    // The charts begin with what the proxy has seen before the page was opened.
+    const { period_seconds: seconds, points } = await request("/keyway/history");
+    hasBegun = true;
+    for (const point of points.flatMap((one) => Array(seconds).fill(one))) {
+      for (const id in lines) lines[id].push(VALUES[id](point));
+    }
+  }
   if (!isWanted()) {
     readAt = 0;
     for (const id in lines) lines[id].showHistory(null);
