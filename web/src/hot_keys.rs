@@ -71,9 +71,16 @@ pub(crate) fn lines(keys: &[HotKeyRate], table: &SlotTable, config: &Config) -> 
 /// A key as text. Different keys have different texts, because only those with escapes contain a backslash.
 pub(crate) fn text(key: &[u8]) -> String {
     match str::from_utf8(key) {
-        Ok(text) if !text.contains(|c: char| c.is_control() || c == '\\') => text.to_owned(),
+        Ok(text) if !text.contains(|c: char| c.is_control() || is_invisible(c) || c == '\\') => {
+            text.to_owned()
+        }
         _ => key.escape_ascii().to_string(),
     }
+}
+
+/// Whether a character has no width, or changes the direction of the text.
+fn is_invisible(c: char) -> bool {
+    matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}')
 }
 
 #[cfg(test)]
@@ -87,5 +94,6 @@ mod tests {
         {
             assert_eq!(text(key), expected);
         }
+        assert_eq!(text("a\u{202e}b".as_bytes()), r"a\xe2\x80\xaeb");
     }
 }
