@@ -365,6 +365,7 @@ async fn catch_up(
             control.servers.offsets(&old, replica).await.map_err(DashboardError::Server)?;
         match offsets {
             Some((primary, replica)) if replica >= primary => {
+                check_keys(control, group)?;
                 return losses::discard(control, group).await.map(|()| Promoted::Complete);
             }
             _ if Instant::now() >= deadline => {
@@ -377,6 +378,18 @@ async fn catch_up(
             }
             _ => sleep(OFFSET_PAUSE).await,
         }
+    }
+}
+
+/// Fails if the promoted replica lacks keys. Now that the offsets are equal, no write explains a difference.
+fn check_keys(control: &Control, group: u16) -> Result<(), Refusal> {
+    let addr = control.read(|product| promoted_replica(product, group)).unwrap_or_default();
+    let compared = histories::compare_group(control, group, &Mandate::default());
+    match compared.is_some_and(|one| one.lineage.server(&addr).lacks_keys) {
+        true => Err(Refusal::new(format!(
+            "{addr} has the offset of its primary, but lacks keys: see `status`"
+        ))),
+        false => Ok(()),
     }
 }
 

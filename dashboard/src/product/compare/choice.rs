@@ -120,7 +120,13 @@ impl Comparing<'_> {
                 (false, _) => "does not have the history of the primary".to_owned(),
             });
         };
-        if known.lacks_keys {
+        // It may have been flushed after the last answer of the primary.
+        let is_emptied = self.recent().is_some_and(|last| {
+            last.offset() == state.offset
+                && last.history == state.history
+                && state.keys < last.keys / 2
+        });
+        if known.lacks_keys || is_emptied {
             return Err("lacks keys of the primary".to_owned());
         }
         if extent.has_diverged {

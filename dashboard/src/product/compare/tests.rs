@@ -277,6 +277,7 @@ fn a_replica_without_the_history_is_not_chosen() {
         (replica("r1", "other", 9000, &format!("{UP} master_host:other")), "age of its data"),
         (primary("r2", "y", 0, EMPTY), "never had the data"),
         (replica("r2", "a", 400, ""), "has restarted"),
+        (replica("r1", "a", 500, EMPTY), "lacks keys"),
         (replica("r1", "a", 600, "loading:1"), "age of its data"),
         (replica("r1", "a", 600, "slave_priority:0"), "priority 0"),
         (replica("r1", "a", 600, "keyway_role_refusal:NOPERM"), "NOPERM"),
