@@ -1,6 +1,7 @@
 //! `PUT /api/proxy/primaries/{xauth}`: the processes that a proxy may use as primaries, see docs/operating/failover.md.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,4 +15,7 @@ pub struct PrimariesForm {
     pub number: (u64, u64),
     /// After this time without a new form, the proxy uses every process. In milliseconds.
     pub valid_for_ms: u64,
+    /// The last addresses of those that have a name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub addrs: BTreeMap<String, SocketAddr>,
 }

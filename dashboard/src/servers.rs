@@ -293,6 +293,9 @@ impl Servers {
         let state = answer.as_ref().ok().map(ServerState::of);
         if let Some(state) = &state {
             self.recents.borrow_mut().note(addr, seen, state);
+            if let Some(resolved) = net::names::last_addr(addr) {
+                net::names::vouch(addr, resolved);
+            }
         }
         let observed = Observed { answer, at: now(), seen };
         last.insert(addr.to_owned(), LastAnswer { observed, state, silent_since });

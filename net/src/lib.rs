@@ -8,6 +8,7 @@
 //! | [`watched`] | files that are read again when they change                                     |
 //! | [`proxy_header`] | the PROXY protocol of load balancers                                      |
 //! | [`client`] | sends requests to one server and reads the replies                              |
+//! | [`names`]  | the addresses of servers while the name server is silent                        |
 //! | [`pipe`]   | passes large values between sockets without copying them                        |
 //! | [`migrate`] | the arguments of `MIGRATE`                                                     |
 //! | [`probe`]  | reads the version and the role of a server                                      |
@@ -28,6 +29,7 @@ pub mod liveness;
 #[cfg(feature = "sim")]
 pub mod memory;
 pub mod migrate;
+pub mod names;
 pub mod pipe;
 pub mod probe;
 pub mod proxy_header;

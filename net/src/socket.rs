@@ -161,7 +161,7 @@ pub(crate) async fn connect(addr: &BackendAddr, keepalive: Duration) -> io::Resu
     if let Some(path) = addr.path() {
         return from_unix(UnixStream::connect(path).await?).map(Socket::from);
     }
-    let io = TcpStream::connect((addr.host(), addr.port())).await?;
+    let io = crate::names::connect(addr).await?;
     configure(&io, keepalive)?;
     if uses_tls(addr) {
         // The future is large, and most connections do not need it.

@@ -4,6 +4,7 @@
 //!
 //! Bounds: an expectation lasts for at most [`VALID_MAX`].
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix_web::HttpRequest;
@@ -26,6 +27,7 @@ pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Paylo
     let body = read(&request, body).await?;
     let form: PrimariesForm =
         serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    form.addrs.iter().for_each(|(server, addr)| net::names::vouch(server, *addr));
     let expectation =
         expectation_of(form).map_err(|error| Refusal::new(format!("body: {error}")))?;
     if admin.shared.expect_primaries(expectation) {
@@ -55,6 +57,7 @@ pub fn form_of(expectation: Expectation) -> PrimariesForm {
     PrimariesForm {
         run_ids: run_ids.collect(),
         number: expectation.number,
+        addrs: BTreeMap::new(),
         valid_for_ms: u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX),
     }
 }

@@ -60,7 +60,7 @@ impl Migrations {
             self.add_parts(control, batches, &mut parts).await;
         }
         running.set_error(None);
-        let copied = switch(self, control, &parts).await;
+        let copied = Box::pin(switch(self, control, &parts)).await;
         running.set_error(copied.as_ref().err().map(ToString::to_string));
         self.end_copy(control, &parts, matches!(copied, Ok(true))).await;
         let Err(error) = copied else { return Ok(Copied::Ended) };

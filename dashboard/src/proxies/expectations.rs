@@ -57,5 +57,9 @@ pub(crate) async fn send_first(control: &Control, proxy: &Proxy) -> Result<(), S
 fn form(control: &Control, run_ids: BTreeMap<String, String>) -> PrimariesForm {
     let valid_for = control.settings.timeouts.session * 3 / 2 + ELECTION_TIME;
     let valid_for_ms = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX);
-    PrimariesForm { run_ids, number: control.next_update(), valid_for_ms }
+    let addrs = run_ids
+        .keys()
+        .filter_map(|server| Some((server.clone(), net::names::last_addr(server)?)))
+        .collect();
+    PrimariesForm { run_ids, addrs, number: control.next_update(), valid_for_ms }
 }
