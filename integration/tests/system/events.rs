@@ -21,10 +21,12 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("promotion", 6, |it| it.promote()),
     ("hot-restart", 4, |it| it.replace_proxy()),
     ("primary:kill", 6, |it| it.kill(it.primary(), false)),
+    ("primary:kill-twice", 2, |it| it.kill_twice()),
     ("primary:wipe", 8, |it| it.kill(it.primary(), true)),
     ("primary:freeze", 5, |it| it.freeze(it.primary())),
     ("replica:kill", 1, |it| it.kill(Victim::Server(it.replica), false)),
     ("replica:wipe", 1, |it| it.kill(Victim::Server(it.replica), true)),
+    ("replica:flush", 2, |it| it.flush_replica()),
     ("replica:freeze", 1, |it| it.freeze(Victim::Server(it.replica))),
     ("proxy:kill", 2, |it| it.kill(Victim::Proxy(it.proxy), false)),
     ("proxy:wipe", 1, |it| it.kill(Victim::Proxy(it.proxy), true)),
@@ -35,6 +37,7 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("dashboard:freeze", 2, |it| it.freeze(Victim::Dashboard(it.leader))),
     ("dashboard:disk", 3, |it| it.fill_disk(it.site.dashboards[it.leader].process_id())),
     ("member:kill", 4, |it| it.kill(Victim::Member(it.member), false)),
+    ("member:full", 1, |it| it.fill_etcd()),
     ("member:freeze", 3, |it| it.freeze(Victim::Member(it.member))),
     ("refusal:misconf", 1, |it| it.fail_to_save()),
     ("refusal:oom", 1, |it| {
@@ -140,7 +143,9 @@ impl<'a> Scene<'a> {
     fn order(&self, line: &str) -> bool {
         let result = self.site.admin(line);
         let is_clean = result.as_ref().is_ok_and(|text| !text.contains("its writes are lost"));
-        assert!(is_clean || !self.repairs.is_empty(), "Y-3: `{line}`: {result:?}");
+        let lacks_keys =
+            line.starts_with("promote") && self.round.rows.has("memory=evicting|replica:flush");
+        assert!(is_clean || lacks_keys || !self.repairs.is_empty(), "Y-3: `{line}`: {result:?}");
         result.is_ok()
     }
 
@@ -206,6 +211,36 @@ impl<'a> Scene<'a> {
                 (Victim::Member(_), Coordinator::None) => {}
             }
         }));
+    }
+
+    /// The primary crashes again before its replicas have a new snapshot.
+    fn kill_twice(&mut self) {
+        self.site.servers[self.primaries[self.group]].restart();
+        integration::wait::let_pass(Duration::from_secs(2));
+        self.kill(self.primary(), false);
+    }
+
+    /// The replica loses the old keys, and keeps its offset.
+    fn flush_replica(&self) {
+        let mut client = self.site.servers[self.replica].client();
+        for line in [
+            "CONFIG SET replica-read-only no",
+            &format!("SELECT {OLD_DATABASE}"),
+            "FLUSHDB",
+            "CONFIG SET replica-read-only yes",
+        ] {
+            ask(&mut client, line);
+        }
+    }
+
+    fn fill_etcd(&mut self) {
+        let set_full = |site: &Site, is_full| {
+            if let Coordinator::Etcd(all) = &site.coordinator {
+                all[0].set_full(is_full);
+            }
+        };
+        set_full(self.site, true);
+        self.repairs.push(Box::new(move |site| set_full(site, false)));
     }
 
     fn fill_disk(&mut self, process: u32) {

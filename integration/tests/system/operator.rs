@@ -17,8 +17,8 @@ const PATIENCE: Duration = Duration::from_secs(12);
 /// The pause between two looks at the site.
 pub(crate) const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
-/// Problems that only report a loss, or the keys that were kept because of it. The round judges whether that is right.
-const REPORTS: [&str; 3] = ["lost_data", "kept_keys", "keys_without_slots"];
+/// Problems that only report an option of the site, a loss, or the keys that were kept because of it. The round judges these.
+const REPORTS: [&str; 4] = ["evicting_replica", "lost_data", "kept_keys", "keys_without_slots"];
 
 /// Moves take whole quarters of the slots.
 pub(crate) const QUARTER: usize = routing::SLOTS / 4;
@@ -35,7 +35,7 @@ impl Site {
         let mut command = std::process::Command::new(program());
         command.env_clear().env("KEYWAY_PRODUCT_AUTH", self.password()).arg("admin");
         match self.live_dashboard() {
-            Some(dashboard) => command.arg(format!("--dashboard={}", dashboard.addr())),
+            Some(_) => command.arg(self.dashboard_argument()),
             None if self.dashboards.is_empty() && !self.down.contains(&Victim::Proxy(0)) => {
                 let count = if line.starts_with("slots move") { self.proxies.len() } else { 1 };
                 command.args(
@@ -95,7 +95,7 @@ impl Site {
         Ok(())
     }
 
-    /// Waits until clients are served and all moves have ended. Uses the remedy of a problem that stays.
+    /// Waits until clients are served and all moves have ended. Uses the first remedy if its problem stays.
     pub(crate) fn recover(&self) {
         let mut seen = BTreeMap::new();
         wait_until("Y-4: the site recovers, by itself or by its remedies", 2 * DEADLINE, || {
@@ -109,6 +109,17 @@ impl Site {
             self.proxies.iter().try_for_each(check_connections)
         });
         self.wait_for_replicas();
+    }
+
+    /// Runs a printed command, and adds the flag that its refusal offers.
+    fn follow(&self, command: &str) {
+        let line = command.strip_prefix("keyway admin ").unwrap();
+        if let Err(refusal) = self.admin(line)
+            && let Some((_, flag)) = refusal.rsplit_once("repeat the command with ")
+        {
+            // If it fails, the problem stays.
+            let _ = self.admin(&format!("{line} {}", flag.trim()));
+        }
     }
 
     fn check_moves(&self) -> Result<(), String> {
@@ -139,8 +150,9 @@ impl Site {
         let problems =
             Vec::from_iter(product["details"].as_array().unwrap().iter().filter(is_open));
         seen.retain(|command, _| problems.iter().any(|it| it["remedy"]["command"] == **command));
-        for problem in &problems {
-            let Some(command) = problem["remedy"]["command"].as_str() else { continue };
+        if let Some((problem, command)) =
+            problems.iter().find_map(|it| Some((it, it["remedy"]["command"].as_str()?)))
+        {
             // What was removed would not take part in the next round.
             let patience = if command.contains("remove") { DEADLINE } else { PATIENCE };
             if seen
@@ -149,10 +161,9 @@ impl Site {
                 .remaining()
                 .is_none()
             {
-                let result = self.dashboards[0].confirm(&problem["remedy"]["order"]);
-                self.note(&format!("{}: {command}: {result:?}", problem["text"]));
+                self.note(&problem["text"].to_string());
+                self.follow(command);
                 seen.clear();
-                break;
             }
         }
         let online = product["proxies"]

@@ -32,11 +32,18 @@ const SITE: &[&str] = &[
 
 /// The same for a round. `at` is the moment of a move at which the next event begins, and `hits` the side that it hits.
 const ROUND: &[&str] = &[
-    "events=1 events=2 events=2",
+    "events=1 events=2 events=2 events=4",
     "length=1s length=1s length=15s length=35s",
     "at=start at=copy at=clean-up",
     "hits=source hits=target",
     "databases=0 databases=1 databases=both",
+];
+
+/// The four events of a machine that fails with all that runs on it.
+const MACHINES: [[&str; 4]; 3] = [
+    ["member:kill", "dashboard:kill", "proxy:kill", "primary:kill"],
+    ["member:kill", "dashboard:kill", "proxy:wipe", "primary:wipe"],
+    ["member:freeze", "dashboard:freeze", "proxy:freeze", "primary:freeze"],
 ];
 
 /// Patterns that make no sense, or that the manual excludes.
@@ -50,16 +57,16 @@ const IMPOSSIBLE: &[&str] = &[
     "store=etcd|store=zookeeper dashboard:disk|dashboard:wipe",
     "replicas=0 promotion|replica:|reads=replicas|memory=evicting",
     "memory=evicting reads=replicas",
+    "replica:flush store=own|reads=replicas|memory=evicting|primary:|refusal:",
+    "replica:flush move hits=target",
+    "member:full store=zookeeper",
+    "events=4 store=own|store=directory|dashboards=1|dashboards=2|proxies=1",
     "compression=on client:functions",
     "client:replica servers=mixed|users=on",
 ];
 
 /// Patterns with faults of the product that are not fixed yet. Only `KEYWAY_SYSTEM_ROWS=all` draws them. A fix removes its line.
 const OPEN_FAULTS: &[&str] = &[
-    // The remedies ignore which server has the keys.
-    "replica: primary:kill|primary:wipe",
-    // A replica that has evicted keys can become the primary.
-    "memory=evicting dashboards=1|dashboards=2|dashboards=3",
     // A pipeline hangs if its client only reads after the last request.
     "client:long-pipeline",
 ];
@@ -123,7 +130,10 @@ impl Round {
         // A process has one fault at a time.
         let subject =
             |name: &str| name.split(':').next().map(|it| it.replace("refusal", "primary"));
-        for _ in 0..rows.number("events=") {
+        if rows.has("events=4") {
+            events.extend(random.pick(&MACHINES).iter().filter(|name| rows.add(name)));
+        }
+        for _ in events.len()..rows.number("events=") {
             let others = EVENTS.iter().filter(|(name, ..)| {
                 events.first().is_none_or(|first| subject(first) != subject(name))
             });

@@ -64,7 +64,7 @@ fn has_no_guard(rows: &Rows) -> bool {
 /// Whether the faults can take all copies of a group.
 pub(crate) fn may_lose_old_keys(rows: &Rows) -> bool {
     restarts_with_less(rows)
-        && (rows.has("replicas=0|replica:kill|replica:wipe") || has_no_guard(rows))
+        && (rows.has("replicas=0|memory=evicting|replica:kill|replica:wipe") || has_no_guard(rows))
 }
 
 /// Breaks if the site may have lost old keys.
@@ -163,7 +163,9 @@ fn watch(Scene { site, round, group, .. }: &Scene<'_>, is_first_failover: bool) 
     let lacks_proxy = rows.has("proxy:kill|proxy:wipe|proxy:freeze store=directory|proxies=1");
     let must_fail_over = is_first_failover
         && rows.has("failover=on primary: replicas=1|replicas=2 length=15s|length=35s")
-        && !(lacks_proxy || rows.has("replica:|promotion") || rows.has("dashboard: dashboards=1"));
+        && !(lacks_proxy
+            || rows.has("replica:|promotion|memory=evicting|member:full")
+            || rows.has("dashboard: dashboards=1"));
     // Only the time limit for a reply needs more than 15 seconds.
     let seconds =
         rows.number("length=").min(if rows.has("primary:freeze|refusal:pause") { 35 } else { 15 });

@@ -159,6 +159,14 @@ impl Site {
                 );
             }
         }
+        // So each of them has evicted a key, also if the site has few.
+        for primary in
+            self.servers.iter().step_by(size).filter(|_| self.rows.has("memory=evicting"))
+        {
+            for line in ["SETRANGE large 3000000 x", "DEL large"] {
+                ask(&mut primary.client(), line);
+            }
+        }
     }
 
     /// The first primaries of the groups that get slots, and that of the last one.
@@ -232,12 +240,19 @@ impl Site {
             options = options.config("compression = 'zstd'");
         }
         options = options.config("operator_commands = true").expect_error("slots cannot be saved");
-        match self.dashboards.iter().cycle().nth(index) {
-            Some(dashboard) => options.argument(&format!("--dashboard={}", dashboard.addr())),
+        match self.dashboards.first() {
+            Some(_) => options.argument(&self.dashboard_argument()),
             None => self.first_primaries()[0]
                 .iter()
                 .fold(options.config(&self.rules()), |all, addr| all.argument(addr)),
         }
+    }
+
+    pub(crate) fn dashboard_argument(&self) -> String {
+        format!(
+            "--dashboard={}",
+            Vec::from_iter(self.dashboards.iter().map(|it| it.addr().to_string())).join(",")
+        )
     }
 
     /// How applications reach each proxy.
