@@ -82,19 +82,25 @@ pub(crate) struct BeforeRestart {
 pub(crate) struct FileSizes {
     pub(crate) primary: u64,
     pub(crate) replica: u64,
+    /// Their `aof_base`, which changes with each rewrite.
+    pub(crate) bases: (Option<u64>, Option<u64>),
 }
 
 /// The append-only files of a replica that have no write which the primary lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CoveredFile {
     pub(crate) bytes: RangeInclusive<u64>,
+    /// The `aof_base` with which they were counted.
+    pub(crate) base: Option<u64>,
     /// The keys that the primary has loaded.
     pub(crate) keys: u64,
 }
 
 impl CoveredFile {
     pub(crate) fn is_of(&self, replica: &ServerState) -> bool {
-        replica.aof_bytes.is_some_and(|bytes| self.bytes.contains(&bytes))
+        replica
+            .aof_bytes
+            .is_some_and(|bytes| self.bytes.contains(&replica.comparable_bytes(bytes, self.base)))
             && !replica.is_loading
             && !is_clearly_more(replica.keys, self.keys)
     }

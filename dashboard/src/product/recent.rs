@@ -38,6 +38,7 @@ pub(crate) struct Recent {
     pub(crate) run_id: String,
     pub(crate) keys: u64,
     pub(crate) aof_bytes: Option<u64>,
+    pub(crate) aof_base: Option<u64>,
     /// Each offset with the last time at which it was seen.
     offsets: VecDeque<(Instant, u64)>,
     answers: u64,
@@ -54,7 +55,7 @@ pub(crate) struct Recent {
 
 impl Recent {
     fn note(&mut self, at: Instant, state: &ServerState) {
-        (self.keys, self.aof_bytes) = (state.keys, state.aof_bytes);
+        (self.keys, self.aof_bytes, self.aof_base) = (state.keys, state.aof_bytes, state.aof_base);
         self.answers += 1;
         self.is_unreplicated = state.backlog_from.is_none();
         self.history.clone_from(&state.history);

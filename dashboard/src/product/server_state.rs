@@ -30,6 +30,8 @@ pub(crate) const PARKED: &str = "127.0.0.1:0";
 /// What dashboards, proxies, replicas, monitoring and subscribers send to a server. None of it changes a key.
 const HARMLESS_COMMANDS: &str = "acl auth client command config dbsize get hello info latency ping psubscribe psync publish \
     readonly replconf replicaof role script select slaveof slowlog spublish ssubscribe subscribe time wait";
+/// It has about 90 bytes.
+const EMPTY_SNAPSHOT_BYTES_MAX: u64 = 128;
 /// Old servers report the time since 1970 for a replica that never had a connection.
 const DOWN_SECONDS_MAX: u64 = 1_000_000_000;
 
@@ -128,6 +130,8 @@ pub(crate) struct ServerState {
     pub(crate) possible_writes: Option<u64>,
     /// The size of its append-only file.
     pub(crate) aof_bytes: Option<u64>,
+    /// The part of that from its last rewrite.
+    pub(crate) aof_base: Option<u64>,
     /// The size of the files that it is loading.
     pub(crate) loading_bytes: Option<u64>,
     pub(crate) format: SnapshotFormat,
@@ -189,6 +193,7 @@ impl ServerState {
             aof_bytes: number("aof_current_size")
                 .filter(|_| is("aof_enabled", "1"))
                 .map(|bytes| bytes.saturating_add(number("aof_buffer_length").unwrap_or(0))),
+            aof_base: number("aof_base_size"),
             loading_bytes: number("loading_total_bytes").filter(|_| is("loading", "1")),
             format: SnapshotFormat::of(info),
             replicas: replicas(info),
@@ -199,6 +204,15 @@ impl ServerState {
             run_id,
             link,
         }
+    }
+
+    /// A size of its append-only file, as a process with this earlier `aof_base` has counted it. A process that starts
+    /// without files writes an empty snapshot, and only the next one counts that.
+    pub(crate) fn comparable_bytes(&self, bytes: u64, earlier_base: Option<u64>) -> u64 {
+        let uncounted = self
+            .aof_base
+            .filter(|base| earlier_base == Some(0) && *base <= EMPTY_SNAPSHOT_BYTES_MAX);
+        bytes.saturating_sub(uncounted.unwrap_or(0))
     }
 
     /// Whether it is a replica of this address.

@@ -31,7 +31,12 @@ pub(super) fn file_sizes(
     replica: &ServerState,
     primary: &ServerState,
 ) -> Option<FileSizes> {
-    let now = FileSizes { primary: primary.aof_bytes?, replica: replica.aof_bytes? };
+    let now = FileSizes {
+        primary: primary.aof_bytes?,
+        replica: replica.aof_bytes?,
+        bases: (primary.aof_base, replica.aof_base),
+    };
+    let stored = stored.filter(|old| old.bases == now.bases);
     let growth = stored.and_then(|old| {
         now.primary.checked_sub(old.primary).zip(now.replica.checked_sub(old.replica))
     });
@@ -52,13 +57,10 @@ impl Comparing<'_> {
             && self.lineage.impostor.is_none()
             && !self.has_run_between(primary);
         let sizes = known.file_sizes.filter(|_| is_next && primary.aof_bytes.is_some())?;
-        let growth = self
-            .scene
-            .recents
-            .loaded_bytes(self.addr)
-            .filter(|bytes| *bytes > 0)?
-            .checked_sub(sizes.primary)?;
+        let loaded = self.scene.recents.loaded_bytes(self.addr).filter(|bytes| *bytes > 0)?;
+        let growth = primary.comparable_bytes(loaded, sizes.bases.0).checked_sub(sizes.primary)?;
         Some(CoveredFile {
+            base: sizes.bases.1,
             bytes: sizes.replica..=sizes.replica.saturating_add(growth),
             keys: primary.keys.saturating_add(primary.expired_keys),
         })
@@ -140,7 +142,7 @@ impl Comparing<'_> {
             .filter(|(addr, ..)| !self.scene.recents.is_unchanged_since(addr, last.offset()));
         let sent = written.map(|(_, offset, _)| offset.saturating_sub(last.offset())).max();
         let expected = before.saturating_add(sent.unwrap_or_default());
-        let size = loaded.unwrap_or(bytes);
+        let size = state.comparable_bytes(loaded.unwrap_or(bytes), last.aof_base);
         let whole =
             if self.has_run_between(state) { FileContent::Unclear } else { FileContent::Whole };
         match expected.checked_sub(size) {

@@ -310,3 +310,29 @@ fn the_writes_of_a_process_that_no_leader_has_judged_do_not_count_for_the_next_o
     world.wait(1).set(P, primary("p3", "y", 0, "aof_enabled:1 aof_current_size:9500"));
     assert_eq!(world.steps(), [park(R), park(S)]);
 }
+
+#[test]
+fn the_stored_sizes_show_which_file_has_more_writes() {
+    let file = |bytes: u64, base: u64| {
+        format!(
+            "aof_enabled:1 aof_current_size:{bytes} aof_base_size:{base} total_commands_processed:1"
+        )
+    };
+    // The file of the primary has grown by 100 bytes, and the snapshot that its first process has not counted.
+    for (of_replica, commands, is_kept) in [
+        (5000, "", false),
+        (5100, "cmdstat_info:calls=1", false),
+        (5101, "", true),
+        (4000, "", true),
+        (5100, "cmdstat_incr:calls=1", true),
+    ] {
+        let mut world = World::new();
+        world.group.servers.truncate(2);
+        world.set(P, primary("p1", "a", 500, &file(9000, 0)));
+        world.set(R, replica("r1", "a", 500, &format!("{UP} {}", file(5000, 900)))).look();
+        world.recents = Recents::default();
+        world.set(P, primary("p2", "x", 0, &format!("{} {commands}", file(9189, 89))));
+        let verdict = world.set(R, replica("r2", "y", 0, &file(of_replica, 900))).verdict(R);
+        assert_eq!(verdict == ReplicaState::OnlyCopy, is_kept, "{of_replica} {commands}");
+    }
+}
