@@ -2,7 +2,10 @@
 
 use std::rc::Rc;
 
+use config::FailoverMode;
+
 use super::{POLL_MS, PRIMARY, REPLICA, SPARE, SYNC_MS, TARGET};
+use crate::dashboards::{Course, Scenario};
 use crate::dashboards::{Site, operator};
 use crate::history::Action;
 use crate::server::{Disk, Sender, Start};
@@ -17,7 +20,17 @@ impl Site {
         self.server(PRIMARY).stop(Disk::Empty);
         pause(POLL_MS).await;
         self.network.servers[PRIMARY].start_again(Start::Primary).await;
-        self.repair_groups().await;
+        if self.course == Course::Fixed(Scenario::EmptyPrimary(FailoverMode::On)) {
+            // No remedy is needed. It would bring the key back, and its reported loss would excuse wrong replies.
+            pause(4 * SYNC_MS).await;
+            self.request(0, "GET", Action::Read).await;
+            self.wait_for_product("the old primary follows", |one| {
+                crate::dashboards::operator::unrest(one).is_none()
+            })
+            .await;
+        } else {
+            self.repair_groups().await;
+        }
         self.check_copies();
     }
 
