@@ -94,15 +94,28 @@ pub(crate) struct CoveredFile {
     pub(crate) base: Option<u64>,
     /// The keys that the primary has loaded.
     pub(crate) keys: u64,
+    /// The deletions of expired keys have made the primary's file longer by an unknown amount.
+    pub(crate) is_rough: bool,
+    /// A dashboard has watched the group until the restart, and would have seen a rewrite.
+    pub(crate) was_watched: bool,
 }
 
 impl CoveredFile {
     pub(crate) fn is_of(&self, replica: &ServerState) -> bool {
-        replica
-            .aof_bytes
-            .is_some_and(|bytes| self.bytes.contains(&replica.comparable_bytes(bytes, self.base)))
-            && !replica.is_loading
-            && !is_clearly_more(replica.keys, self.keys)
+        let Some(size) = replica.aof_bytes.filter(|_| !replica.is_loading) else { return false };
+        let bytes = replica.comparable_bytes(size, self.base);
+        // A rewrite also makes a file shorter. After a restart, the base lacks the writes during its rewrite.
+        let base = replica.aof_base.map(|base| replica.comparable_bytes(base, self.base));
+        let is_same_file = match self.was_watched || self.is_rough {
+            true => base <= self.base,
+            false => base == self.base && Some(size) > replica.aof_base,
+        };
+        let has_keys = match self.is_rough {
+            true => [replica.keys, replica.keys.saturating_add(replica.expired_keys)]
+                .contains(&self.keys),
+            false => !is_clearly_more(replica.keys, self.keys),
+        };
+        has_keys && (bytes == *self.bytes.end() || (is_same_file && self.bytes.contains(&bytes)))
     }
 }
 

@@ -105,6 +105,8 @@ struct Source {
     run_id: String,
     /// The size of its files, if it was seen before its first write. 0: it has replicated a server since.
     loaded_bytes: Option<u64>,
+    /// The keys that it has loaded, if that size includes the deletions of some.
+    keys_before_deletions: Option<u64>,
     history: Option<String>,
     /// The address from which this process has received the id with a snapshot.
     primary: Option<String>,
@@ -119,7 +121,10 @@ impl Source {
             let loaded_bytes = state
                 .loading_bytes
                 .or(state.aof_bytes.filter(|_| state.possible_writes == Some(0)));
-            *self = Self { run_id, loaded_bytes, history, ..Self::default() };
+            let keys_before_deletions = (state.has_deleted && !state.is_loading)
+                .then(|| state.keys.saturating_add(state.expired_keys));
+            *self =
+                Self { run_id, loaded_bytes, keys_before_deletions, history, ..Self::default() };
         } else if self.history != state.history {
             self.history.clone_from(&state.history);
             let link = state.link.as_ref().filter(|_| state.branch.is_none());
@@ -199,6 +204,11 @@ impl Recents {
     /// The size of the files with which the last process at an address has started.
     pub(crate) fn loaded_bytes(&self, addr: &str) -> Option<u64> {
         self.sources.get(addr)?.loaded_bytes
+    }
+
+    /// The keys that the last process at an address has loaded, if it had deleted some when it was first seen.
+    pub(crate) fn keys_before_deletions(&self, addr: &str) -> Option<u64> {
+        self.sources.get(addr)?.keys_before_deletions
     }
 
     /// Forgets all other servers.

@@ -111,6 +111,8 @@ pub(crate) struct ServerState {
     pub(crate) keys: u64,
     /// The keys that this process has deleted because they had expired, also while it loaded them.
     pub(crate) expired_keys: u64,
+    /// It has deleted keys or fields by itself, which adds to its append-only file.
+    pub(crate) has_deleted: bool,
     pub(crate) is_loading: bool,
     /// It evicts keys when it is full.
     pub(crate) is_cache: bool,
@@ -177,6 +179,9 @@ impl ServerState {
                 .filter_map(number)
                 .fold(0, u64::saturating_add),
             is_loading: is("loading", "1") || is("async_loading", "1"),
+            has_deleted: ["expired_keys", "expired_subkeys", "expired_fields", "evicted_keys"]
+                .into_iter()
+                .any(|name| number(name) > Some(0)),
             is_cache: number("maxmemory") > Some(0) && !is("maxmemory_policy", "noeviction"),
             evicts_as_replica: is(IGNORES_LIMIT_FIELD, "no") && number("evicted_keys") > Some(0),
             // Before Redis 4.0, the run id of a primary is its replication id.

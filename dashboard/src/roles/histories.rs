@@ -152,7 +152,16 @@ fn event(before: &Lineage, after: &Lineage) -> Option<String> {
     }
     let has_restarted =
         before.primary == *addr && !before.run_id.is_empty() && before.run_id != after.run_id;
-    has_restarted.then(|| format!("the primary {addr} has restarted"))
+    let is_rough = after
+        .servers
+        .values()
+        .any(|one| one.covered_file.as_ref().is_some_and(|file| file.is_rough));
+    let doubt = if is_rough {
+        ". Expired keys hide the exact size of its file, so it is unknown whether it has its last writes: only replicas with the same number of keys follow by themselves"
+    } else {
+        ""
+    };
+    has_restarted.then(|| format!("the primary {addr} has restarted{doubt}"))
 }
 
 /// The run ids of the primaries that proxies have to check, by address: those that a replica would replace.

@@ -81,6 +81,14 @@ impl Comparing<'_> {
         is_replica && idle_for.is_some_and(|time| time + ROUNDING < silent_for)
     }
 
+    /// Whether a replica has kept running, and has all writes that a dashboard has seen.
+    pub(super) fn has_last_writes(&self, addr: &str) -> bool {
+        self.state(addr).is_some_and(|state| state.run_id == self.lineage.server(addr).run_id)
+            && self
+                .extent(addr)
+                .is_some_and(|own| self.recent().is_none_or(|last| own.offset >= last.offset()))
+    }
+
     /// The offset of a replica that can take over.
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
         let offset = self.currency(&server.addr)?;

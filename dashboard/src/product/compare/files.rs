@@ -3,7 +3,7 @@
 //! The file grows with the replication stream, except for messages, and with the files of the replicas. The sizes of these are
 //! stored, so they also count after a restart of all processes.
 
-use super::Comparing;
+use super::{Comparing, PrimaryState};
 use crate::product::lineage::{BeforeRestart, CoveredFile, Extent, FileSizes, Standing};
 use crate::product::recent::Recent;
 use crate::product::server_state::{Position, ServerState};
@@ -59,11 +59,21 @@ impl Comparing<'_> {
         let sizes = known.file_sizes.filter(|_| is_next && primary.aof_bytes.is_some())?;
         let loaded = self.scene.recents.loaded_bytes(self.addr).filter(|bytes| *bytes > 0)?;
         let growth = primary.comparable_bytes(loaded, sizes.bases.0).checked_sub(sizes.primary)?;
-        Some(CoveredFile {
+        let rough_keys = self.scene.recents.keys_before_deletions(self.addr);
+        (rough_keys.is_none() || !self.has_complete_replica()).then(|| CoveredFile {
             base: sizes.bases.1,
             bytes: sizes.replica..=sizes.replica.saturating_add(growth),
-            keys: primary.keys.saturating_add(primary.expired_keys),
+            keys: rough_keys.unwrap_or(primary.keys.saturating_add(primary.expired_keys)),
+            is_rough: rough_keys.is_some(),
+            was_watched: self.recent().is_some(),
         })
+    }
+
+    /// Whether a replica with all known writes would take over. That is safer than a file of unknown size.
+    fn has_complete_replica(&self) -> bool {
+        self.scene.is_guarded
+            && self.recent().is_some()
+            && self.choose(&PrimaryState::Lost).is_ok_and(|best| self.has_last_writes(&best.addr))
     }
 
     /// Whether a new process of the primary contains the file that a replica has now.
@@ -135,7 +145,10 @@ impl Comparing<'_> {
                 && open().all(|(_, other)| other.keys <= keys);
             return if is_plausible { FileContent::Unclear } else { FileContent::Short };
         };
-        let Some(before) = last.aof_bytes.filter(|_| state.keys >= last.keys / 2) else {
+        let Some(before) = last
+            .aof_bytes
+            .filter(|_| state.keys.saturating_add(state.expired_keys) >= last.keys / 2)
+        else {
             return FileContent::Short;
         };
         let written = holders()
@@ -145,9 +158,12 @@ impl Comparing<'_> {
         let size = state.comparable_bytes(loaded.unwrap_or(bytes), last.aof_base);
         let whole =
             if self.has_run_between(state) { FileContent::Unclear } else { FileContent::Whole };
+        let is_rough = self.scene.recents.keys_before_deletions(self.addr).is_some();
         match expected.checked_sub(size) {
             Some(lack) if size >= before && STREAM_SURPLUS_BYTES.contains(&lack) => whole,
             Some(_) => FileContent::Short,
+            None if is_rough && self.has_complete_replica() => FileContent::Short,
+            None if is_rough && holders().next().is_some() => FileContent::Unclear,
             None if loaded.is_some() || self.scene.is_guarded => whole,
             None => FileContent::Unclear,
         }

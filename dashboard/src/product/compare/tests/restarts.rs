@@ -336,3 +336,44 @@ fn the_stored_sizes_show_which_file_has_more_writes() {
         assert_eq!(verdict == ReplicaState::OnlyCopy, is_kept, "{of_replica} {commands}");
     }
 }
+
+#[test]
+fn neither_expired_keys_nor_a_rewrite_hide_a_short_file() {
+    let file = |bytes: u64, more: &str| {
+        format!(
+            "aof_enabled:1 aof_current_size:{bytes} aof_base_size:900 total_commands_processed:1 {more}"
+        )
+    };
+    let world = || {
+        let mut world = World::new();
+        world.group.servers.truncate(2);
+        world
+            .set(P, primary("p1", "a", 500, &file(9000, "")))
+            .set(R, replica("r1", "a", 500, &file(5000, UP)))
+            .look();
+        world
+    };
+    let expired = "db0:keys=80 expired_keys:20";
+    assert_eq!(
+        world().kill().set(P, primary("p2", "x", 0, &file(9500, expired))).steps(),
+        [park(R), take_over(R)]
+    );
+    for (of_primary, of_replica, follows) in [
+        (expired, "", true),
+        (expired, "db0:keys=101", false),
+        (expired, "db0:keys=99", false),
+        ("", "aof_base_size:800", false),
+        ("", "", true),
+    ] {
+        let mut world = world();
+        world.recents = Recents::default();
+        world
+            .set(P, primary("p2", "x", 0, &file(9500, of_primary)))
+            .set(R, replica("r2", "y", 0, &file(5100, of_replica)));
+        assert_eq!(
+            world.steps(),
+            [if follows { follow(R) } else { park(R) }],
+            "{of_primary} {of_replica}"
+        );
+    }
+}
