@@ -98,6 +98,11 @@ impl Comparing<'_> {
         if !(is_synced(server) || is_heir || (has_all && !self.scene.is_migrating)) {
             return Err("has not finished its synchronization".to_owned());
         }
+        if self.state(self.addr).is_some_and(|primary| primary.is_loading)
+            && !self.has_last_writes(&server.addr)
+        {
+            return Err("may have older data than the primary is loading".to_owned());
+        }
         if state.priority == 0 {
             return Err("has the priority 0".to_owned());
         }

@@ -377,3 +377,16 @@ fn neither_expired_keys_nor_a_rewrite_hide_a_short_file() {
         );
     }
 }
+
+#[test]
+fn an_older_replica_does_not_replace_a_primary_that_loads() {
+    for (run_id, offset, is_chosen) in [("r1", 600, true), ("r1", 500, false), ("r2", 600, false)] {
+        let mut world = World::new();
+        world.set(P, primary("p1", "a", 600, "")).die().set(P, primary("p2", "x", 0, "loading:1"));
+        assert_eq!(
+            world.set(R, replica(run_id, "a", offset, "")).chosen().is_ok(),
+            is_chosen,
+            "{run_id} {offset}"
+        );
+    }
+}
