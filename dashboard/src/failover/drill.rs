@@ -69,7 +69,7 @@ impl Failover {
                 });
                 let after = control.settings.failover.after;
                 let has_store = problems.iter().all(|one| one.kind != "store");
-                lines.push(match obstacle { None if !has_store => "- but only when the store takes its writes".to_owned(),
+                lines.push(match compared.obstacle.clone().or(obstacle) { None if !has_store => "- but only when the store takes its writes".to_owned(),
                     None => format!(
                         "- clients would wait for up to {}; longer if a proxy does not answer either",
                         config::duration_text(after + SWITCH_TIME)

@@ -75,7 +75,18 @@ impl GroupFacts<'_> {
                 .chain(self.risks().into_iter().map(Problem::warning))
                 .map(named),
         );
-        (self.primary().map(named), others)
+        let is_restoring = self.compared.lineage.restores_until.is_some()
+            && self.compared.primary != PrimaryState::Serving;
+        let text = format!(
+            "an operator restores it from a file: start the primary {} with that file{}",
+            self.addr(),
+            self.effect("are not served until it has loaded it")
+        );
+        // Each other remedy would undo the restore.
+        let primary = self
+            .primary()
+            .map(|problem| if is_restoring { Problem::new(problem.kind, text) } else { problem });
+        (primary.map(named), others)
     }
 
     fn addr(&self) -> &str {

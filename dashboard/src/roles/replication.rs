@@ -301,7 +301,11 @@ fn heir(
     let is_serving = compared.primary == PrimaryState::Serving;
     let is_forced = cause == Cause::Forced && is_serving;
     let replaces_primary = is_planned
-        || (is_recent && !may_have_more && !is_forced && compared.current.contains(addr));
+        || (is_recent
+            && !may_have_more
+            && lineage.restores_until.is_none()
+            && !is_forced
+            && compared.current.contains(addr));
     Ok(Heir {
         addr: addr.to_owned(),
         run_id: state.run_id.clone(),

@@ -331,7 +331,10 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
     let moved = (!slots.is_empty()).then(|| {
         format!("slots {} migrate from group {id}: {addr} may have outdated copies of keys that have moved, which would replace newer ones", slot_set(&slots))
     });
-    [own, hidden, moved].into_iter().flatten().collect()
+    let restored = compared.lineage.restores_until.map(|_| {
+        format!("an operator restores {primary} from a file: clients would not get these keys")
+    });
+    [own, hidden, moved, restored].into_iter().flatten().collect()
 }
 
 /// What a replica is known to lack, by the last answers of its primary.

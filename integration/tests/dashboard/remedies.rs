@@ -80,7 +80,11 @@ fn primary_is_restored(group: &mut Group<'_>) {
         .dashboard
         .expect(&json!({"order": "expect_restore", "group": group.id, "is_expected": true}));
     group.servers[0].kill();
-    group.wait("no replica takes over", |report| report.mentions("an operator restores it"));
+    group.wait("no replica takes over", |report| {
+        report.has("dead_primary") && report.mentions("an operator restores it")
+    });
+    assert_eq!(group.report().remedy(), None);
+    group.expect_question(&group.promotion(1));
     group.servers[0].restart();
     let order = json!({"order": "synchronize", "addr": group.addr(1)});
     group.wait("the replica keeps its keys", |report| report.remedy() == Some(&order));
