@@ -188,3 +188,12 @@ fn a_proxy_that_starts_does_not_use_a_primary_without_its_data() {
     site.proxies[0] = site.options[0].clone().argument(&argument).start();
     site.expect_failover();
 }
+
+#[test]
+fn a_proxy_that_registers_again_holds_no_slots() {
+    let site = Site::start(1, &[]);
+    let updates = || site.proxies[0].log().text().matches(r#""slots":1024"#).count();
+    let before = updates();
+    site.dashboards[0].expect(&serde_json::json!({"order": "add_proxy", "addr": site.proxies[0].admin_addr().to_string(), "is_new": false}));
+    assert!(before > 0 && updates() == before);
+}

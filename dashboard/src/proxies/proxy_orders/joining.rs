@@ -89,6 +89,18 @@ pub(crate) async fn add_proxy(
         Some(table) => Some((new_groups(control, &table).await?, table)),
         None => None,
     };
+    // It only asks because no leader has queried it for a while. All its slots would wait for a primary that hangs.
+    let is_serving = stats.online
+        && consent == Consent::Missing
+        && generation != Generation::default()
+        && control.read(|product| {
+            product
+                .proxy(&proxy.token)
+                .is_some_and(|known| known.start_time == proxy.start_time && known.pid == proxy.pid)
+        });
+    if is_serving && !is_new {
+        return control.compare_proxy(&proxy).await.map_err(DashboardError::Proxies);
+    }
     let registered = control.change(|product| {
         if is_new && product.proxy(&proxy.token).is_some() {
             return Err(Refusal::new(format!("the proxy at {addr} is already registered")));
