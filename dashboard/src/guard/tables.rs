@@ -17,7 +17,9 @@ const CHANCE_MIN: f64 = 1e-9;
 pub(crate) struct KeyEvidence {
     /// The slots whose keys are in another group, by that group. 0: in none of the table.
     pub(crate) moved: BTreeMap<u16, Vec<u16>>,
-    /// What cannot be decided.
+    /// The slots of which their own group and another one have keys.
+    pub(crate) disputed: Vec<u16>,
+    /// What cannot be checked.
     pub(crate) doubts: Vec<String>,
 }
 
@@ -30,7 +32,7 @@ impl KeyEvidence {
                 .push(format!("group {group} does not answer, so its keys cannot be checked"));
         }
         let keys = |group: u16, slot: u16| Some(found.get(&group)?.as_ref()?.count([slot]).keys);
-        let (mut shared, mut checked) = (Vec::new(), Vec::new());
+        let mut checked = Vec::new();
         for Slot { id, group_id, .. } in product.slots().iter().filter(|slot| {
             slot.action.state == ActionState::Nothing || slot.action.state == ActionState::Pending
         }) {
@@ -40,18 +42,14 @@ impl KeyEvidence {
                 .filter_map(|group| Some((keys(*group, *id)?, *group)))
                 .max()
                 .unwrap_or_default();
-            if most > own {
-                evidence.moved.entry(group).or_default().push(*id);
+            match (own, most) {
+                (_, 0) => {}
+                (0, _) => evidence.moved.entry(group).or_default().push(*id),
+                _ => evidence.disputed.push(*id),
             }
-            shared.extend((own.min(most) > own.max(most) / 2).then_some(*id));
             checked.push((*id, own == 0 && most == 0));
         }
-        if !shared.is_empty() {
-            evidence.doubts.push(format!(
-                "two groups have keys of slots {}, and either may have the newer ones",
-                slots_text(&shared)
-            ));
-        }
+
         evidence
             .moved
             .extend(Some((0, unlikely_gaps(&checked))).filter(|(_, slots)| !slots.is_empty()));
@@ -67,7 +65,8 @@ impl KeyEvidence {
             ),
             _ => format!("the keys of slots {} are in group {group}", slots_text(slots)),
         };
-        Vec::from_iter(self.moved.iter().map(text)).join("; ")
+        let disputed = (!self.disputed.is_empty()).then(|| format!("two groups have keys of slots {}, because of a migration, or of a placement rule that the backup lacks", slots_text(&self.disputed)));
+        Vec::from_iter(self.moved.iter().map(text).chain(disputed)).join("; ")
     }
 }
 

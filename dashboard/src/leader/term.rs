@@ -145,7 +145,7 @@ impl Leader {
         problems.extend(self.migrations.problems(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
-        problems.extend(control.read(problems::of_slots));
+        problems.extend(control.read(|product| problems::of_slots(control, product)));
         let own = control.settings.files.problems().into_iter();
         problems.extend(own.map(|text| Problem::new("file", format!("the dashboard: {text}"))));
         problems

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::product::{RebalancePlan, Share};
 
+/// The beginning of the event of [`Order::Restore`].
+pub(crate) const RESTORE_TEXT: &str = "restore a backup";
+
 /// A request that changes the product. In JSON, `order` has the name of the variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "order", rename_all = "snake_case", deny_unknown_fields)]

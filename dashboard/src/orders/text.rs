@@ -5,7 +5,7 @@ use std::fmt;
 
 use routing::placement::PlacementRule;
 
-use super::Order;
+use super::order::{Order, RESTORE_TEXT};
 use crate::events::slots_text;
 use crate::product::Share;
 
@@ -73,7 +73,7 @@ impl fmt::Display for Order {
             Self::ChangePlacement { add, remove, .. } => f.write_str(&rules(add, remove)),
             Self::SuggestPlacement => write!(f, "suggest placement rules"),
             Self::Backup => write!(f, "save a backup"),
-            Self::Restore { .. } => write!(f, "restore a backup"),
+            Self::Restore { .. } => f.write_str(RESTORE_TEXT),
             Self::Recover { keeps_product: false } => write!(f, "take the state from the proxies"),
             Self::Recover { .. } => write!(f, "replace the newer slots of the proxies"),
         }

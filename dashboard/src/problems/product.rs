@@ -7,10 +7,10 @@ use coordinator::codis3::Group;
 use super::groups::GroupFacts;
 use super::{Problem, Remedy};
 use crate::control::Control;
-use crate::events::now;
+use crate::events::{ProductEvent, now};
 use crate::failover::{Failover, SilentPrimary};
 use crate::observer::Observations;
-use crate::orders::order::{Allowed, Order};
+use crate::orders::order::{Allowed, Order, RESTORE_TEXT};
 use crate::product::{Comparison, PrimaryState, Product, Share, copies};
 use crate::proxies::Unanswered;
 use crate::roles::Roles;
@@ -72,8 +72,17 @@ fn proxy_refusal<'a>(
 }
 
 /// Slots without a group.
-pub(crate) fn of_slots(product: &Product) -> Option<Problem> {
+pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> {
     let offline = product.slots().iter().filter(|slot| slot.group_id == 0).count();
+    let is_restore =
+        |event: &ProductEvent| event.error.is_none() && event.action.starts_with(RESTORE_TEXT);
+    if offline > 0 && control.events().iter().any(is_restore) {
+        // The backup may lack the server with their keys, so nothing could warn of a rebalance.
+        let text = format!(
+            "{offline} slots are offline: assign them to a group. If another server has their keys, create a group for it first; if they have none, rebalance"
+        );
+        return Some(Problem::new("offline_slots", text));
+    }
     (offline > 0 && product.groups().next().is_some()).then(|| {
         Problem::new(
             "offline_slots",

@@ -133,7 +133,7 @@ fn a_backup_is_checked_against_the_keys() {
     );
     dashboard.expect(&json!({"order": "restore", "backup": backup, "by_keys": true}));
     dashboard.wait_product("unknown slots are offline", DEADLINE, |product| {
-        product["offline"] == "900-1023"
+        product["offline"] == "900-1023" && product["details"][0]["remedy"].is_null()
     });
     dashboard.expect(&json!({"order": "create_group", "group": 3}));
     dashboard

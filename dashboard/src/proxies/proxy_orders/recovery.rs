@@ -119,9 +119,9 @@ async fn check_keys(
     }
     guard::check(consent, (!risks.is_empty()).then(|| risks.join("; ")))?;
     if !by_keys || text.is_empty() {
-        return Ok(String::new());
+        return Ok("; servers that were added after the backup were not searched".to_owned());
     }
-    for (group_id, slots) in evidence.moved {
+    for (group_id, slots) in evidence.moved.into_iter().chain([(0, evidence.disputed)]) {
         product.apply(&Vec::from_iter(
             slots
                 .into_iter()
