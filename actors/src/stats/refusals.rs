@@ -7,20 +7,20 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A dashboard asks every second.
 const KEPT_MS: u64 = 2000;
-/// The errors of Redis and Valkey that do not depend on the request.
-const STATE_ERRORS: [&str; 12] = [
-    "-BUSY ",
-    "-LOADING ",
-    "-MISCONF ",
-    "-OOM ",
-    "-NOREPLICAS ",
-    "-READONLY ",
-    "-MASTERDOWN ",
-    "-REDIRECT ",
-    "-CLUSTERDOWN ",
-    "-MOVED ",
-    "-NOAUTH ",
-    "-DENIED ",
+/// The errors of Redis and Valkey that do not depend on the request, with a part of their text. Scripts use such codes, too.
+const STATE_ERRORS: [(&str, &str); 12] = [
+    ("-BUSY ", "busy running"),
+    ("-LOADING ", "the dataset"),
+    ("-MISCONF ", ""),
+    ("-OOM ", "maxmemory"),
+    ("-NOREPLICAS ", ""),
+    ("-READONLY ", "read only"),
+    ("-MASTERDOWN ", ""),
+    ("-REDIRECT ", ":"),
+    ("-CLUSTERDOWN ", ""),
+    ("-MOVED ", ":"),
+    ("-NOAUTH ", "Authentication"),
+    ("-DENIED ", "protected mode"),
 ];
 
 /// See the module. Times are those of the workers' clocks.
@@ -49,8 +49,17 @@ impl Refusals {
 
 /// The code of an error that shows the state of its server. The rest could be text of a script.
 pub(crate) fn state_error(reply: &[u8]) -> Option<&'static str> {
-    STATE_ERRORS
-        .iter()
-        .find(|code| reply.starts_with(code.as_bytes()))
-        .map(|code| code.trim_matches(['-', ' ']))
+    let (code, part) = STATE_ERRORS.iter().find(|(code, _)| reply.starts_with(code.as_bytes()))?;
+    str::from_utf8(reply).ok()?.contains(part).then(|| code.trim_matches(['-', ' ']))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_of_an_application_is_no_refusal() {
+        assert_eq!(state_error(b"-BUSY Valkey is busy running a script."), Some("BUSY"));
+        assert_eq!(state_error(b"-BUSY lock is held"), None);
+    }
 }
