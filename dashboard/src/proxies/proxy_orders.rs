@@ -127,6 +127,12 @@ pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
     let problem = |proxy: &Proxy| {
         let addr = &proxy.admin_addr;
         if let Some(Err(error)) = last.proxies.get(&proxy.token).map(|one| &one.answer) {
+            if error.cause().contains("xauth") {
+                let text = format!(
+                    "the proxy {addr} refuses the password, so slots cannot change: the dashboards need its product_auth, or its admin_auth as their proxy_auth. If another proxy has taken its address, remove it with force"
+                );
+                return Some(Problem::new("silent_proxy", text));
+            }
             let text = format!(
                 "the proxy {addr} does not answer ({}); slots cannot change until it does, or its process has ended and it is removed",
                 error.cause()

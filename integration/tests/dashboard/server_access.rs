@@ -87,6 +87,9 @@ fn the_password_changes_without_an_error_for_clients() {
             .argument("--replace")
             .start();
         assert!(old.wait_exit(DEADLINE).success());
+        dashboard.wait_product("the password is named", DEADLINE, |product| {
+            product["problems"].to_string().contains("refuses the password")
+        });
         drop(dashboard);
         let dashboard = start_dashboard("new");
         send(&["CONFIG", "SET", "requirepass", "new"]);
