@@ -237,7 +237,8 @@ pub(crate) async fn promote(
             .zip(state_of(control, addr))
             .is_some_and(|(old, new)| !old.format.reads(new.format));
         replication::promote(control, group, addr, Cause::Planned).await?;
-        let is_late = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await.is_err();
+        let is_late = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await.is_err()
+            || !control.may_act();
         return Ok(match is_older {
             true => OrderResult::Text(format!(
                 "{addr} is the new primary. {old} cannot load its snapshots: upgrade or replace it"
