@@ -154,3 +154,19 @@ fn a_replica_that_already_follows_is_added_by_its_name() {
     let servers = &product(&scene)["groups"][0]["servers"];
     assert!(servers[1]["addr"] == names[1] && servers[2].is_null(), "{servers}");
 }
+
+#[test]
+fn several_servers_are_synchronized_with_one_confirmation() {
+    let scene = Scene::start(4, 2, 0);
+    let mut line = format!("--dashboard {} group synchronize", scene.dashboard.addr());
+    for (group, server) in (1..).zip(&scene.servers[2..]) {
+        server.client().command(&["SET", "key", "1"]);
+        scene
+            .dashboard
+            .expect(&json!({"order": "add_server", "group": group, "addr": server.addr()}));
+        line += &format!(" {}", server.addr());
+    }
+    assert_eq!(String::from_utf8_lossy(&run(&scene, &line).stderr).matches("only copy").count(), 2);
+    printed(&scene, &format!("{line} --yes"));
+    scene.servers[2..].iter().for_each(crate::scene::cases::wait_connected);
+}

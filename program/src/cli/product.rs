@@ -192,11 +192,11 @@ pub(crate) enum GroupCommand {
         #[arg(long)]
         yes: bool,
     },
-    /// Let a server replicate the primary of its group again
+    /// Let servers replicate the primaries of their groups again
     Synchronize {
-        /// The server
-        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
-        server: BackendAddr,
+        /// The servers
+        #[arg(value_name = "HOST:PORT", required = true, value_parser = values::server)]
+        servers: Vec<BackendAddr>,
         /// Also if the server has data that its primary does not have. It is deleted
         #[arg(long)]
         yes: bool,

@@ -76,6 +76,9 @@ async fn execute(
                 false => lines.collect(),
             })
         }
+        ProductCommand::Group { command: GroupCommand::Synchronize { servers, .. } } => {
+            synchronize(dashboard, servers, is_json).await
+        }
         ProductCommand::Maintenance { .. } | ProductCommand::Drill { .. } => {
             let body = dashboard.order(&order(dashboard, command).await?).await?;
             let text = || parse::<String>(body.as_bytes());
@@ -83,6 +86,26 @@ async fn execute(
         }
         command => change(dashboard, command, is_json).await,
     }
+}
+
+/// Tries all servers, so that one refusal shows everything that `--yes` would delete.
+async fn synchronize(
+    dashboard: &Client<'_>,
+    servers: &[BackendAddr],
+    is_json: bool,
+) -> Result<String> {
+    let (mut lines, mut has_failed) = (Vec::new(), false);
+    for order in servers.iter().map(|server| Order::Synchronize { addr: server.to_string() }) {
+        let result = dashboard.order(&order).await;
+        has_failed |= result.is_err();
+        lines.push(match result {
+            Ok(body) if is_json => body,
+            Ok(_) => format!("{}: {order}: done", dashboard.addr),
+            Err(error) => format!("{error:#}"),
+        });
+    }
+    anyhow::ensure!(!has_failed, lines.join("\n"));
+    Ok(lines.join("\n"))
 }
 
 /// Executes a command that has one order.

@@ -113,7 +113,9 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
         GroupCommand::Add { servers, .. } => {
             Order::AddServers { addrs: servers.iter().map(ToString::to_string).collect() }
         }
-        GroupCommand::Ensure { .. } => bail!("this command has several orders"),
+        GroupCommand::Ensure { .. } | GroupCommand::Synchronize { .. } => {
+            bail!("this command has several orders")
+        }
         GroupCommand::Create { group, server, datacenter } => {
             // An empty group remains if its server was refused.
             let groups = dashboard.product().await?.groups;
@@ -139,7 +141,7 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
             let addr = server.as_ref().map(ToString::to_string);
             Order::SetReplicaReads { group, addr, is_enabled: *is_enabled }
         }
-        GroupCommand::Synchronize { server, .. } => Order::Synchronize { addr: server.to_string() },
+
         GroupCommand::RemoveServer { server, .. } => {
             let group = group_of(dashboard, server).await?;
             Order::RemoveServer { group, addr: server.to_string() }
