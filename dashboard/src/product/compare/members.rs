@@ -76,7 +76,8 @@ impl Comparing<'_> {
         let is_behind = |offset| self.recent().and_then(|last| last.is_behind(offset));
         let followed = state.link.as_ref().map(|link| &link.primary);
         // Any other address may be a second name of the primary.
-        let is_chained = self.others.iter().any(|one| Some(&one.addr) == followed);
+        let is_chained = self.others.iter().any(|one| Some(&one.addr) == followed)
+            || primary.replicas.iter().any(|(one, _)| Some(one) == followed && one != self.addr);
         if state.replicates(self.addr, primary) && !is_chained {
             return self.judge_connected(addr, state, primary);
         }

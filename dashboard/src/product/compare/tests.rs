@@ -185,7 +185,9 @@ fn wrong_roles_of_replicas_are_repaired() {
         assert_eq!(World::new().set(R, wrong.clone()).kill().steps(), expected, "{wrong:?}");
     }
     let alias = replica("r1", "a", 500, &format!("{UP} master_host:alias"));
-    assert_eq!(World::new().set(R, alias).verdict(R), ReplicaState::Following);
+    assert_eq!(World::new().set(R, alias.clone()).verdict(R), ReplicaState::Following);
+    let with_stranger = primary("p1", "a", 500, "slave0:ip=alias,port=1,state=online");
+    assert_eq!(World::new().set(P, with_stranger).set(R, alias).steps(), [follow(R)]);
 }
 
 #[test]
