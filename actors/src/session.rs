@@ -25,7 +25,7 @@
 //! Supervision: the worker's supervisor starts a session for each socket, and is notified when the
 //! session ends. Requests in flight are still executed then; their replies are dropped.
 //!
-//! Bounds: the session stops reading when its window is full (`session_max_pipeline`,
+//! Bounds: the session takes no requests (see `backlog`) when its window is full (`session_max_pipeline`,
 //! `session_window_bytes_max`), or when unsent and expected replies exceed
 //! `session_output_pause_bytes` (`reply_sizes`). It closes the client when its unsent replies exceed
 //! `session_output_bytes_max`, or when it holds more than its share while all clients together exceed
@@ -33,6 +33,7 @@
 
 pub(crate) mod address;
 mod authentication;
+mod backlog;
 pub(crate) mod blocked_clients;
 mod client_state;
 mod closing;
@@ -135,6 +136,8 @@ struct Input {
     large: LargeRequests,
     /// Complete requests that wait for room in the window.
     stalled: Bytes,
+    /// What follows `stalled` and `partial`.
+    backlog: backlog::Backlog,
 }
 
 /// See the module.
@@ -217,6 +220,7 @@ impl SessionActor {
                 missing: 0,
                 large: LargeRequests::default(),
                 stalled: Bytes::new(),
+                backlog: backlog::Backlog::default(),
             },
             stages: StageState::default(),
             phase: Phase::Open,
@@ -258,10 +262,10 @@ impl Actor for SessionActor {
         }
         let connected_ms = worker.clock.now_ms().saturating_sub(record.connected_ms);
         worker.counters.connected_ms.record(connected_ms, 1);
-        if reason.is_limit() {
+        if let Some(setting) = reason.limit() {
             worker.counters.limit_closes_total.add(1);
             info!(worker.log, "client closed because of a limit"; "session" => record.id,
-                "peer" => %record.peer, "reason" => reason.label());
+                "peer" => %record.peer, "reason" => reason.label(), "setting" => setting);
         } else {
             debug!(worker.log, "client closed"; "session" => record.id, "peer" => %record.peer,
                 "reason" => reason.label());
@@ -332,8 +336,10 @@ impl SessionActor {
             return Err(CloseReason::OutputLimit);
         }
         // Requests in flight count until their reply, because their bytes may wait for a backend.
-        let requests =
-            self.input.partial.len() + self.input.stalled.len() + self.window.request_bytes();
+        let requests = self.input.partial.len()
+            + self.input.stalled.len()
+            + self.input.backlog.bytes()
+            + self.window.request_bytes();
         record.request_bytes.set(requests);
         record.queued.set(self.client.transaction.len());
         let requests = requests

@@ -272,11 +272,12 @@ settings! {
     /// Maximum size of an inline command (a request in plain text, as typed in telnet). A client
     /// that sends a longer one gets an error and is disconnected.
     session_inline_bytes_max: ByteCount = 64 * KB;
-    /// The proxy stops reading from a client while its unsent replies, together with the expected
+    /// The proxy executes no requests of a client while its unsent replies, together with the expected
     /// replies to its requests in flight, are larger than this. A single larger reply is sent
     /// normally.
     session_output_pause_bytes: ByteCount = 512 * KB;
-    /// Maximum size of the unsent replies of a client. At the limit, the client is disconnected.
+    /// Maximum size of the unsent replies of a client, together with the requests that it writes
+    /// before it reads them. At the limit, the client is disconnected.
     session_output_bytes_max: ByteCount = 600 * MB;
     /// Interval of TCP keepalive on client connections. 0: off.
     session_keepalive_period: Period = Duration::from_secs(75);

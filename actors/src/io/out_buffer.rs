@@ -102,6 +102,12 @@ impl OutBuffer {
         if self.is_stalled { WAITING_COPY_BYTES_MAX } else { COPY_BYTES_MAX }
     }
 
+    /// Whether the socket has not taken the last write.
+    #[inline]
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
     /// Removes the first `count` bytes.
     pub(crate) fn advance(&mut self, mut count: usize) {
         while let Some(front) = self.segments.front_mut() {

@@ -297,10 +297,15 @@ impl CloseReason {
         }
     }
 
-    /// Whether the client exceeded a limit that operators may have to change.
+    /// The setting whose limit the client has exceeded, if operators may have to change it.
     #[must_use]
-    pub fn is_limit(self) -> bool {
-        matches!(self, Self::SlowReader | Self::OutputLimit | Self::BufferLimit)
+    pub fn limit(self) -> Option<&'static str> {
+        match self {
+            Self::SlowReader => Some("session_send_timeout"),
+            Self::OutputLimit => Some("session_output_bytes_max"),
+            Self::BufferLimit => Some("proxy_max_offheap_size"),
+            _ => None,
+        }
     }
 }
 

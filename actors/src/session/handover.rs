@@ -135,6 +135,7 @@ fn close_between_requests(
         && session.window.is_empty()
         && session.out.is_empty()
         && session.input.stalled.is_empty()
+        && session.input.backlog.bytes() == 0
         && session.input.partial.is_empty();
     if youth.as_mut().poll(cx).is_ready() && is_between && !is_bound(session) {
         session.drain(CloseReason::Shutdown);
@@ -158,7 +159,8 @@ fn handed(session: &SessionActor) -> Result<HandedClient, CloseReason> {
         CloseReason::Shutdown
     })?;
     let state = session.client.to_handed(session.worker.clock.now_ms());
-    let unread = [&session.input.stalled[..], &session.input.partial].concat().into();
+    let read = [&session.input.stalled[..], &session.input.partial].into_iter();
+    let unread = Vec::from_iter(read.chain(session.input.backlog.chunks())).concat().into();
     Ok(HandedClient { socket, state, unread, subscriber: None })
 }
 

@@ -19,7 +19,7 @@ use super::record::ClientRecord;
 use super::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
 };
-use super::{Phase, SessionActor, handover, replica_link, replies, tracking};
+use super::{Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
 use crate::message::client_error::CloseReason;
 use crate::stats::slow_log;
 use crate::stats::slow_log::{Parts, Slow, wrapped};
@@ -112,6 +112,8 @@ impl SessionActor {
                 // Replies of the proxy filled the output, and all of it is written: neither a reply of a
                 // backend nor the socket will wake the session for the requests that it has read.
                 cx.waker().wake_by_ref();
+            } else if self.out.is_stalled() {
+                backlog::fill(self, cx)?;
             }
         }
         if self.phase == Phase::Draining && self.window.is_empty() && self.out.is_empty() {
@@ -197,7 +199,7 @@ impl SessionActor {
                 self.phase = Phase::Draining;
                 return Ok(());
             }
-            if !self.input.watch.is_readable(&self.io, cx) {
+            if !self.input.watch.is_readable(&self.io, cx) && self.input.backlog.bytes() == 0 {
                 return Ok(());
             }
             match self.poll_read(cx) {
@@ -233,7 +235,7 @@ impl SessionActor {
             self.input.watch = InputWatch::default();
             let mut ahead = BytesMut::from(&self.input.stalled[..]);
             ahead.extend_from_slice(&self.input.partial);
-            match poll_read_buf(Pin::new(&mut self.io), cx, &mut ahead) {
+            match self.input.backlog.poll_read(&mut self.io, cx, &mut ahead) {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(count)) if count > 0 => {
                     self.input.stalled = ahead.freeze();
@@ -252,15 +254,15 @@ impl SessionActor {
     /// is incomplete.
     fn poll_read(&mut self, cx: &mut TaskContext<'_>) -> Poll<Result<Option<Bytes>, CloseReason>> {
         let is_large = self.input.partial.len() + self.input.missing > LARGE_REQUEST_BYTES;
-        let io = Pin::new(&mut self.io);
+        let (io, backlog) = (&mut self.io, &mut self.input.backlog);
         let (read, data) = if is_large {
             self.input.large.reserve(&mut self.input.partial, self.input.missing);
-            (poll_read_buf(io, cx, &mut self.input.partial), None)
+            (backlog.poll_read(io, cx, &mut self.input.partial), None)
         } else {
             let mut arena = self.worker.io.arena.borrow_mut();
             let mut buffer =
                 arena.begin(&self.input.partial).limit(self.input.large.read_bytes_max());
-            let read = poll_read_buf(io, cx, &mut buffer);
+            let read = backlog.poll_read(io, cx, &mut buffer);
             let is_some = matches!(read, Poll::Ready(Ok(count)) if count > 0);
             let data = is_some.then(|| take_read(&mut arena, &self.input.framer));
             if data.is_none() {

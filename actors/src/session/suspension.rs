@@ -36,6 +36,7 @@ fn may_suspend(session: &SessionActor) -> bool {
         && session.out.is_empty()
         && session.input.partial.is_empty()
         && session.input.stalled.is_empty()
+        && session.input.backlog.bytes() == 0
         && client.is_authenticated()
         && client.handed_replies() == HandedReplies::All
         && !client.reads_from_primaries(session.worker.clock.now_ms())

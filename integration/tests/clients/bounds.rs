@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use integration::groups::Group;
+use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::{DEADLINE, KeywayProxy, RawClient, RedisServer, TwoGroups, wait_until};
@@ -14,10 +15,11 @@ const BUSY: &str = "-ERR backend has too many requests in flight, the request wa
 /// Sends a long pipeline for both servers and checks the order of the replies.
 fn check_pipeline(client: &mut RawClient, name: &str, rounds: usize, padding: usize) {
     let keys = Group::BOTH.map(|group| group.key(name));
+    let padding = " ".repeat(padding);
     let mut pipeline = Vec::new();
     let mut expected = Vec::new();
     for round in 0..rounds {
-        let values = [1, 2].map(|server| format!("{name} {server} {round} {:padding$}", ""));
+        let values = [1, 2].map(|server| format!("{name} {server} {round} {padding}"));
         pipeline.extend(encode(&["MSET", &keys[0], &values[0], &keys[1], &values[1]]));
         pipeline.extend(encode(&["GET", &keys[0]]));
         pipeline.extend(encode(&["ECHO", &values[0]]));
@@ -354,4 +356,48 @@ fn limits_for_arguments_and_line_length_are_enforced() {
         client.read_to_close().escape_ascii().to_string(),
         "-ERR Protocol error: too big inline request\\r\\n"
     );
+}
+
+#[test]
+fn a_client_may_write_a_long_pipeline_before_it_reads() {
+    let groups = TwoGroups::with(KeywayProxy::options());
+    let mut client = groups.client();
+    for (rounds, padding) in [(5000, 3000), (100, 700_000)] {
+        check_pipeline(&mut client, "long", rounds, padding);
+    }
+}
+
+#[test]
+fn a_new_process_continues_a_long_pipeline() {
+    let (server, dir) = (RedisServer::start(), tempfile::tempdir().expect("make a folder"));
+    let options = KeywayProxy::options()
+        .over([&server])
+        .state_home(dir.path())
+        .ports(free_port(), free_port());
+    let (mut old, value) = (options.clone().start(), "x".repeat(10_000));
+    let (mut client, half) = (
+        old.client(),
+        [encode(&["ECHO", &value]), encode(&["INCR", "count"])].concat().repeat(3000),
+    );
+    client.send(&half);
+    let _new = options.argument("--replace").start();
+    client.send(&half);
+    for count in 1..=6000 {
+        assert!(
+            client.read_replies(2) == format!("$10000\r\n{value}\r\n:{count}\r\n").as_bytes(),
+            "{count}"
+        );
+    }
+    assert!(old.wait_exit(DEADLINE).success());
+}
+
+#[test]
+fn an_endless_pipeline_is_closed_at_its_limit() {
+    let groups =
+        TwoGroups::with(KeywayProxy::options().config("session_output_bytes_max = \"8mb\""));
+    let (mut client, requests) =
+        (groups.client(), encode(&["ECHO", &"x".repeat(10_000)]).repeat(100));
+    assert!((0..200).any(|_| client.try_send(&requests).is_err()));
+    groups.proxy.log().wait_for(r#""setting":"session_output_bytes_max""#);
+    check_pipeline(&mut groups.client(), "other", 1, 0);
 }

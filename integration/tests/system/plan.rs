@@ -66,10 +66,7 @@ const IMPOSSIBLE: &[&str] = &[
 ];
 
 /// Patterns with faults of the product that are not fixed yet. Only `KEYWAY_SYSTEM_ROWS=all` draws them. A fix removes its line.
-const OPEN_FAULTS: &[&str] = &[
-    // A pipeline hangs if its client only reads after the last request.
-    "client:long-pipeline",
-];
+const OPEN_FAULTS: &[&str] = &[];
 
 /// The rows of a site, or of a site and a round.
 #[derive(Clone, Default)]

@@ -15,6 +15,9 @@ pub(in crate::session) fn begin(session: &mut SessionActor) {
     };
     link.from_client.extend_from_slice(&std::mem::take(&mut session.input.stalled));
     link.from_client.extend_from_slice(&std::mem::take(&mut session.input.partial));
+    std::mem::take(&mut session.input.backlog)
+        .chunks()
+        .for_each(|chunk| link.from_client.extend_from_slice(chunk));
     // As a client with a blocking command, it has no time limits.
     session.client.record.in_flight.set(1);
     session.client.record.runs_alone.set(true);

@@ -1,0 +1,134 @@
+//! The input of a client that writes a whole pipeline before it reads a reply.
+//!
+//! The session takes no requests while replies wait, and such a client reads none until it has written all requests. So when it has
+//! read nothing for [`PATIENCE`], its input is kept here, and later read like the socket. TCP still slows down a client that reads.
+//!
+//! Bounds: the bytes count for `session_output_bytes_max` and `proxy_max_offheap_size`.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf as _, BufMut, BytesMut};
+use net::Socket;
+use net::socket::InputWatch;
+use tokio::time::{Instant, Sleep, sleep};
+use tokio_util::io::poll_read_buf;
+
+use super::{Phase, SessionActor};
+use crate::message::client_error::CloseReason;
+
+const PATIENCE: Duration = Duration::from_millis(100);
+const CHUNK_BYTES: usize = 64 * 1024;
+/// The most reads before the other clients of the worker continue.
+const READS_PER_TURN: usize = 8;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Backlog(Option<Box<KeptInput>>);
+
+struct KeptInput {
+    /// None of them is empty.
+    chunks: VecDeque<BytesMut>,
+    bytes: usize,
+    /// The last progress of the client, and the end of the patience after it.
+    progress_ms: u64,
+    patience: Pin<Box<Sleep>>,
+}
+
+impl Backlog {
+    #[inline]
+    pub(super) fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |kept| kept.bytes)
+    }
+
+    /// Its content, in order.
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &[u8]> {
+        self.0.iter().flat_map(|kept| &kept.chunks).map(|chunk| &chunk[..])
+    }
+
+    /// Reads the next bytes of the client, from here or from its socket.
+    #[inline(always)]
+    pub(super) fn poll_read(
+        &mut self,
+        io: &mut Socket,
+        cx: &mut Context<'_>,
+        buffer: &mut impl BufMut,
+    ) -> Poll<io::Result<usize>> {
+        if self.0.is_some()
+            && let Some(count) = self.take_into(buffer)
+        {
+            return Poll::Ready(Ok(count));
+        }
+        poll_read_buf(Pin::new(io), cx, buffer)
+    }
+
+    #[cold]
+    fn take_into(&mut self, buffer: &mut impl BufMut) -> Option<usize> {
+        self.0.take_if(|kept| kept.bytes == 0);
+        let kept = self.0.as_mut()?;
+        let chunk = kept.chunks.front_mut()?;
+        let count = chunk.len().min(buffer.chunk_mut().len());
+        buffer.put((&mut *chunk).take(count));
+        if chunk.is_empty() {
+            kept.chunks.pop_front();
+        }
+        kept.bytes -= count;
+        Some(count)
+    }
+}
+
+/// Reads the input of a client whose socket takes no more replies.
+#[cold]
+pub(super) fn fill(session: &mut SessionActor, cx: &mut Context<'_>) -> Result<(), CloseReason> {
+    let (record, replies) = (&session.client.record, session.output_bytes());
+    // The next process has the socket of a subscriber that leaves.
+    let is_shared = session.phase == Phase::Replicating
+        || (session.phase == Phase::Leaving && record.topics.get().is_any());
+    if session.may_enter() || is_shared || !session.client.is_authenticated() {
+        return Ok(());
+    }
+    let progress_ms = record.write_ms.get();
+    let kept = session.input.backlog.0.get_or_insert_with(|| {
+        Box::new(KeptInput {
+            chunks: VecDeque::new(),
+            bytes: 0,
+            progress_ms,
+            patience: Box::pin(sleep(PATIENCE)),
+        })
+    });
+    if std::mem::replace(&mut kept.progress_ms, progress_ms) != progress_ms {
+        kept.patience.as_mut().reset(Instant::now() + PATIENCE);
+    }
+    if kept.patience.as_mut().poll(cx).is_pending() {
+        return Ok(());
+    }
+    session.input.watch = InputWatch::default();
+    for _ in 0..READS_PER_TURN {
+        let has_room = kept.chunks.back().is_some_and(|last| last.len() < last.capacity());
+        let mut chunk = has_room
+            .then(|| kept.chunks.pop_back())
+            .flatten()
+            .unwrap_or_else(|| BytesMut::with_capacity(CHUNK_BYTES));
+        let read = poll_read_buf(Pin::new(&mut session.io), cx, &mut chunk);
+        kept.chunks.extend((!chunk.is_empty()).then_some(chunk));
+        match read {
+            // The socket reports the end of the input again after the last request.
+            Poll::Pending | Poll::Ready(Ok(0)) => return Ok(()),
+            Poll::Ready(Ok(count)) => kept.bytes += count,
+            Poll::Ready(Err(_)) => return Err(CloseReason::ByClient),
+        }
+        if replies + kept.bytes > session.worker.settings.config.session_output_bytes_max {
+            return Err(CloseReason::OutputLimit);
+        }
+        if kept.chunks.back().is_some_and(|last| last.len() == last.capacity()) {
+            // A long pipeline may need more than `session_send_timeout`. A few bytes are no progress.
+            kept.progress_ms = session.worker.clock.now_ms();
+            record.write_ms.set(kept.progress_ms);
+        }
+    }
+    cx.waker().wake_by_ref();
+    Ok(())
+}
