@@ -1,4 +1,4 @@
-//! The scripts that clients have loaded with SCRIPT LOAD, for servers that do not have them.
+//! The scripts that clients have sent with SCRIPT LOAD or EVAL, for servers that do not have them.
 //!
 //! SCRIPT LOAD sends a script to all servers. A server that restarts, or that gets its first slots later,
 //! does not have it. So before the first EVALSHA for a script and a server, the session sends the script
@@ -13,7 +13,8 @@
 //!
 //! Other requests have no part in this.
 //!
-//! Bounds: [`SCRIPTS_BYTES_MAX`] for the scripts; the oldest ones are dropped. [`LOADED_MAX`] entries per
+//! Bounds: [`SCRIPTS_BYTES_MAX`] for the scripts; the oldest ones are dropped, those of EVAL first.
+//! [`LOADED_MAX`] entries per
 //! worker about servers.
 
 use std::cell::{Cell, RefCell};
@@ -22,12 +23,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
+use sha1::{Digest as _, Sha1};
 
 use crate::stats::slow_log::BackendId;
 
 /// The bytes of all scripts that the proxy keeps.
 const SCRIPTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// The number of scripts that only came with EVAL.
+const EVALUATED_MAX: usize = 4096;
+/// A worker recognizes so many scripts without their digests, up to this size.
+const RECENT_MAX: usize = 16;
+const RECENT_BYTES_MAX: usize = 64 * 1024;
 /// The number of entries about scripts on servers. At the limit, all are dropped: the scripts are then
 /// sent once more.
 const LOADED_MAX: usize = 64 * 1024;
@@ -46,6 +53,8 @@ pub(crate) struct ScriptStore {
     scripts: RwLock<Scripts>,
     /// The number of scripts.
     len: AtomicU64,
+    /// Changes when any script is removed.
+    removals: AtomicU64,
     /// Changes when all scripts are removed.
     generation: AtomicU64,
 }
@@ -55,6 +64,8 @@ struct Scripts {
     by_digest: HashMap<ScriptDigest, Bytes>,
     /// From the oldest to the newest.
     order: VecDeque<ScriptDigest>,
+    /// The same for those that only came with EVAL. Some clients generate a new one for each request.
+    evaluated: VecDeque<ScriptDigest>,
     bytes: usize,
 }
 
@@ -65,6 +76,8 @@ pub(crate) struct LoadedScripts {
     /// The generation of the store to which `loaded` belongs.
     generation: Cell<u64>,
     noted_ms: Cell<u64>,
+    /// The last scripts of EVAL, which the store had at this number of removals.
+    recent: RefCell<(u64, VecDeque<Box<[u8]>>)>,
 }
 
 /// What a worker knows about a script and a server.
@@ -103,23 +116,36 @@ impl ScriptStore {
 
     /// Keeps a script under the digest that a server has returned.
     pub(crate) fn insert(&self, digest: ScriptDigest, script: &[u8]) {
+        self.keep(digest, script, false);
+    }
+
+    fn keep(&self, digest: ScriptDigest, script: &[u8], is_evaluated: bool) {
         if script.len() > SCRIPTS_BYTES_MAX {
             return;
         }
         let mut scripts = self.scripts.write().unwrap_or_else(PoisonError::into_inner);
         if scripts.by_digest.contains_key(&digest) {
+            if !is_evaluated
+                && let Some(place) = scripts.evaluated.iter().position(|one| *one == digest)
+            {
+                scripts.evaluated.remove(place);
+                scripts.order.push_back(digest);
+            }
             return;
         }
         scripts.by_digest.insert(digest, Bytes::copy_from_slice(script));
-        scripts.order.push_back(digest);
+        let order = if is_evaluated { &mut scripts.evaluated } else { &mut scripts.order };
+        order.push_back(digest);
         scripts.bytes += script.len();
-        while scripts.bytes > SCRIPTS_BYTES_MAX
-            && let Some(oldest) = scripts.order.pop_front()
+        while (scripts.bytes > SCRIPTS_BYTES_MAX || scripts.evaluated.len() > EVALUATED_MAX)
+            && let Some(oldest) =
+                scripts.evaluated.pop_front().or_else(|| scripts.order.pop_front())
         {
+            self.removals.fetch_add(1, Ordering::Relaxed);
             let removed = scripts.by_digest.remove(&oldest);
             scripts.bytes -= removed.map_or(0, |script| script.len());
         }
-        self.len.store(scripts.order.len() as u64, Ordering::Relaxed);
+        self.len.store(scripts.by_digest.len() as u64, Ordering::Relaxed);
     }
 
     /// Removes all scripts, after SCRIPT FLUSH.
@@ -127,6 +153,7 @@ impl ScriptStore {
         let mut scripts = self.scripts.write().unwrap_or_else(PoisonError::into_inner);
         *scripts = Scripts::default();
         self.len.store(0, Ordering::Relaxed);
+        self.removals.fetch_add(1, Ordering::Relaxed);
         self.generation.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -141,6 +168,23 @@ impl ScriptStore {
 }
 
 impl LoadedScripts {
+    /// Keeps the script of an EVAL, which only one server gets.
+    pub(crate) fn note_evaluated(&self, store: &ScriptStore, script: &[u8]) {
+        let ((removals, recent), now) =
+            (&mut *self.recent.borrow_mut(), store.removals.load(Ordering::Relaxed));
+        if std::mem::replace(removals, now) != now {
+            recent.clear();
+        }
+        if recent.iter().any(|known| **known == *script) {
+            return;
+        }
+        store.keep(ScriptDigest(Sha1::digest(script).into()), script, true);
+        if script.len() <= RECENT_BYTES_MAX {
+            recent.truncate(RECENT_MAX - 1);
+            recent.push_front(script.into());
+        }
+    }
+
     /// What is known about the script of an EVALSHA for this server. If the server may not have it, the
     /// caller sends it first.
     pub(crate) fn check(
@@ -214,6 +258,20 @@ mod tests {
         assert_eq!(ScriptDigest::parse(&DIGEST.to_ascii_uppercase()), parsed);
         for wrong in [&b""[..], &DIGEST[1..], b"g0e1f9fabfc9d4800c877a703b823ac0578ff8db"] {
             assert_eq!(ScriptDigest::parse(wrong), None);
+        }
+    }
+
+    #[test]
+    fn generated_scripts_do_not_push_out_loaded_ones() {
+        let (store, scripts) = (ScriptStore::default(), LoadedScripts::default());
+        let get = || store.get(ScriptDigest::parse(DIGEST).unwrap());
+        store.insert(digest(0), b"loaded");
+        for _ in 0..2 {
+            scripts.note_evaluated(&store, b"return 1");
+            assert!(get().is_some());
+            (0..EVALUATED_MAX)
+                .for_each(|number| scripts.note_evaluated(&store, &number.to_be_bytes()));
+            assert!(get().is_none() && store.get(digest(0)).is_some());
         }
     }
 

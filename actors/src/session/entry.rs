@@ -80,6 +80,7 @@ stages! {
     refusals::SubscriberRefusal,
     queueing::TransactionRefusal,
     auditing::AuditTrail,
+    evalsha::ScriptKeeping,
     queueing::TransactionQueue,
     execution::Execution,
 }

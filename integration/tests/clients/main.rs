@@ -28,6 +28,7 @@ mod info;
 mod keyspace;
 mod libraries;
 mod library_sessions;
+mod like_one_server;
 mod modules;
 mod named_backends;
 mod newer_commands;

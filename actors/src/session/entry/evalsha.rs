@@ -10,11 +10,12 @@
 //!
 //! Bounds: a session keeps at most one EVALSHA, until the next replies arrive.
 
-use command::{Access, Args};
+use command::{Access, Args, Plan};
 
 use super::batch::Batch;
 use super::requests::as_u32;
 use super::state::Sent;
+use super::{Outcome, Request, Stage};
 use crate::message::reply::{Piece, ReplyBatch};
 use crate::message::route_batch::RouteRequest;
 use crate::scripts::{Known, load_request};
@@ -22,6 +23,31 @@ use crate::servers::Servers;
 use crate::session::SessionActor;
 use crate::session::commands::OnDisconnect;
 use crate::session::window::Tag;
+
+/// Keeps the script of EVAL. Libraries send it once, and then use EVALSHA for the keys of all servers.
+pub(super) struct ScriptKeeping;
+
+impl Stage for ScriptKeeping {
+    /// The keys of a script have no fixed place.
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if request
+            .planned
+            .command
+            .is_some_and(|it| it.runs_script() && matches!(it.name(), "eval" | "eval_ro"))
+            && !matches!(request.planned.plan, Plan::Reject(_))
+            && let Some(script) = request.args.get(1)
+        {
+            session.worker.servers.scripts.note_evaluated(&session.worker.shared.scripts, script);
+        }
+        Outcome::Continue
+    }
+}
 
 /// Sends the script before an EVALSHA that is about to be added to the batch, if the server may not have
 /// it. The client does not receive the reply.
