@@ -44,6 +44,7 @@ pub(crate) struct SentUnit {
     pub(crate) ticket: Ticket,
     pub(super) command: Option<CommandId>,
     pub(super) queue: Box<Queue>,
+    pub(super) slot: SlotId,
     /// It has had no effect, and waits for the replies to earlier requests.
     pub(super) is_due: bool,
 }

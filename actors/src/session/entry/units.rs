@@ -57,8 +57,21 @@ pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<
         return None;
     }
     let (queued_bytes, may_be_large) = (as_u32(queue.requests.len()), queue.may_have_large_reply());
-    let must_wait = worker.servers.is_cluster
-        && key_order::must_unit_wait(&mut session.stages, (worker, &session.window), slot, &keys);
+    // ORDER: a client may store data in one transaction, and announce it in the next.
+    let owner = |slot| worker.servers.slot_owners.of(slot);
+    let may_overtake = session
+        .stages
+        .sent_unit
+        .as_ref()
+        .is_some_and(|last| !session.window.is_empty() && owner(last.slot) != owner(slot));
+    let must_wait = may_overtake
+        || (worker.servers.is_cluster
+            && key_order::must_unit_wait(
+                &mut session.stages,
+                (worker, &session.window),
+                slot,
+                &keys,
+            ));
     Some((UnitPlan { slot, slots, queued_bytes, may_be_large }, must_wait))
 }
 
@@ -89,7 +102,8 @@ pub(super) fn send(session: &mut SessionActor, request: &mut Request<'_>, plan: 
     };
     session.route(&mut Batch { data, requests: SmallVec::from_buf([routed]) });
     let command = planned.command.map(Command::id);
-    session.stages.sent_unit = Some(Box::new(SentUnit { ticket, command, queue, is_due: false }));
+    session.stages.sent_unit =
+        Some(Box::new(SentUnit { ticket, command, queue, slot: plan.slot, is_due: false }));
 }
 
 /// Removes the reply to the last unit from a batch if the unit has to run again.
