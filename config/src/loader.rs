@@ -12,7 +12,7 @@
 //! contain the setting names of older proxies ([`crate::earlier`]). Names are case-insensitive, and `-`
 //! equals `_`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use toml::de::{DeTable, DeValue};
 
@@ -46,6 +46,14 @@ const IGNORED_VARIABLES: &[&str] = &[
 ];
 const IGNORED_VARIABLE_PREFIXES: &[&str] = &["dashboard_", "service_port_", "port_"];
 
+/// Settings of Redis that restrict access, and ours for the same purpose. Ignoring one would leave the proxy open.
+const REDIS_NAMES: [(&str, &str); 4] = [
+    ("requirepass", "session_auth"),
+    ("aclfile", "acl_file"),
+    ("tls_port", "tls_listen"),
+    ("tls_ca_cert_file", "tls_ca_file"),
+];
+
 /// Minimum similarity of a suggested name, from 0 to 1.
 const LIKENESS_MIN: f64 = 0.7;
 
@@ -71,6 +79,10 @@ pub struct Loader<C = Config> {
     problems: Vec<Problem>,
     warnings: Vec<Problem>,
     read_secret: Option<ReadSecret>,
+    /// The [`REDIS_NAMES`] that were given, by our setting.
+    redis_names: Vec<(&'static str, Problem)>,
+    /// The settings that were given with an empty text.
+    emptied: BTreeSet<&'static str>,
 }
 
 /// Reads the file with this path, which contains a secret.
@@ -226,6 +238,11 @@ impl<C: Table> Loader<C> {
                 }
             } else if is_setting::<C>(name) {
                 self.set(name, &Given::Word(value.as_ref()), origin);
+            } else if own_name::<C>(name).is_some()
+                && !value.as_ref().is_empty()
+                && !value.as_ref().starts_with("tcp://")
+            {
+                self.unknown(origin, name, None);
             } else if let Some(closest) = closest_setting::<C>(name).filter(|_| !is_ignored(name)) {
                 self.unknown(origin, name, Some(closest));
             }
@@ -247,6 +264,10 @@ impl<C: Table> Loader<C> {
     /// # Errors
     /// All errors in all sources.
     pub fn finish(mut self) -> Result<Loaded<C>, ConfigError> {
+        for (own, problem) in self.redis_names {
+            let is_set = self.origins.0.contains_key(own) && !self.emptied.contains(own);
+            if is_set { &mut self.warnings } else { &mut self.problems }.push(problem);
+        }
         let findings = self.config.check();
         self.problems.extend(self.origins.locate(findings.errors));
         self.warnings.extend(self.origins.locate(findings.warnings));
@@ -290,6 +311,11 @@ impl<C: Table> Loader<C> {
         match key.field.store(&mut self.config, given) {
             Ok(()) => {
                 self.origins.0.insert(key.name, origin);
+                if matches!(given, Given::Text("") | Given::Word("")) {
+                    self.emptied.insert(key.name);
+                } else {
+                    self.emptied.remove(key.name);
+                }
             }
             Err(text) => {
                 self.problems.push(Problem { origin, text: format!("`{}` {text}", key.name) });
@@ -314,6 +340,10 @@ impl<C: Table> Loader<C> {
     }
 
     fn unknown(&mut self, origin: Origin, name: &str, closest: Option<&str>) {
+        if let Some(own) = own_name::<C>(name) {
+            let text = format!("`{name}` is a setting of Redis, and has no effect: use `{own}`");
+            return self.redis_names.push((own, Problem { origin, text }));
+        }
         let is_in_file = matches!(origin, Origin::File { .. });
         let text = match closest {
             _ if is_in_file && table::key::<DashboardConfig>(name).is_some() => {
@@ -358,6 +388,14 @@ fn is_setting<C: Table>(name: &str) -> bool {
 fn secret_of<C: Table>(name: &str) -> Option<&'static str> {
     let key = table::key::<C>(name.strip_suffix("_file")?)?;
     key.field.may_be_secret().then_some(key.name)
+}
+
+/// Our setting for one of the [`REDIS_NAMES`].
+fn own_name<C: Table>(name: &str) -> Option<&'static str> {
+    REDIS_NAMES
+        .iter()
+        .find(|(of_redis, own)| *of_redis == name && is_setting::<C>(own))
+        .map(|(_, own)| *own)
 }
 
 fn setting_name(key: &str) -> String {

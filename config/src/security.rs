@@ -245,6 +245,9 @@ mod tests {
             ),
             ("tls_auth_clients_user = true", "requires `tls_auth_clients`"),
             ("proxy_addr = ''", "`proxy_addr`"),
+            ("requirepass = 'x'\nsession_auth = ''", "use `session_auth`"),
+            ("aclfile = 'x'", "use `acl_file`"),
+            ("tls-port = 1", "use `tls_listen`"),
             ("proxy_protocol_from = 'lb'", "not `lb`"),
             ("unix_socket_mode = 999", "octal"),
             ("user_max_requests = 'a=1, b'", "not `b`"),
@@ -260,6 +263,15 @@ mod tests {
             let config =
                 load(&format!("{IDENTITY}tls_listen = '7'\nproxy_addr = {plain}")).unwrap();
             assert_eq!((config.is_tls_only(), config.listen_addr()), (true, "127.0.0.1:7"));
+        }
+    }
+
+    #[test]
+    fn a_variable_of_redis_is_refused_unless_there_is_a_password() {
+        for password in ["", "x"] {
+            let mut loader = Loader::<Config>::new();
+            loader.environment([("KEYWAY_REQUIREPASS", "x"), ("KEYWAY_SESSION_AUTH", password)]);
+            assert_eq!(loader.finish().is_err(), password.is_empty());
         }
     }
 
