@@ -229,6 +229,15 @@ impl<C: Table> Loader<C> {
         // Short names first, so that the full name takes precedence.
         ours.sort_by_key(|(variable, name, _)| (full_name::<C>(name) == name, variable.clone()));
         for (variable, name, value) in &ours {
+            // The image sets it. KEYWAY_PROXY_ADDR can still open a port that the file has closed.
+            if name == "listen" && self.emptied.contains("proxy_addr") {
+                let text = "it is ignored, because the file closes the port without TLS: KEYWAY_PROXY_ADDR would open it".to_owned();
+                self.warnings.push(Problem {
+                    origin: Origin::Environment { variable: variable.clone() },
+                    text,
+                });
+                continue;
+            }
             let name = full_name::<C>(name);
             let origin = Origin::Environment { variable: variable.clone() };
             if let Some(key) = table::key::<C>(name) {

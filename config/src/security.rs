@@ -276,6 +276,16 @@ mod tests {
     }
 
     #[test]
+    fn the_variable_of_the_image_opens_no_closed_port() {
+        for (variable, is_closed) in [("KEYWAY_LISTEN", true), ("KEYWAY_PROXY_ADDR", false)] {
+            let mut loader = Loader::<Config>::new();
+            loader.file("proxy.toml", &format!("{IDENTITY}tls_listen = '7'\nproxy_addr = ''"));
+            loader.environment([(variable, "127.0.0.1:8")]);
+            assert_eq!(loader.finish().unwrap().config.is_tls_only(), is_closed);
+        }
+    }
+
+    #[test]
     fn a_user_has_its_own_limit_or_the_general_one() {
         let limits = ["a", "b", "c"].map(|user| user_limit("*=5, a=1, b=0", user));
         assert_eq!(limits, [Some(1), None, Some(5)]);
