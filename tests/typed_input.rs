@@ -22,7 +22,7 @@ fn files_of_codis_and_of_other_editors_are_valid() {
     let old: &[&str] = &["--topology", "codis1"];
     for (name, flags, content) in [
         ("zero.toml", &[][..], &b"proxy_max_offheap_size = \"0\"\n"[..]),
-        ("port.toml", &[], b"proxy_addr = \":24190\"\n"),
+        ("port.toml", &[], b"proxy_addr = \":24190\"\nsession_auth = \"secret\"\n"),
         ("codis30.toml", &[], b"session_max_timeout = 600\nsession_max_bufsize = 131072\n"),
         ("units.toml", &[], b"proxy_max_offheap_size = \"2GB\"\nfill_timeout = \"1m30s\"\n"),
         ("fs.toml", &["--dashboard"], b"coordinator_name = \"fs\"\ncoordinator_addr = \"a b\"\n"),

@@ -38,6 +38,9 @@ impl AclUser {
         let (mut user, mut number) = (Self::default(), 0);
         while let Some(word) = words.next() {
             number += 1;
+            if word == b"#" {
+                return Err("a comment needs a line of its own".to_owned());
+            }
             let mut rule = word.to_vec();
             while rule.starts_with(b"(") && !rule.ends_with(b")") {
                 rule.push(b' ');
@@ -70,7 +73,10 @@ impl UserFile {
     pub fn parse(text: &[u8]) -> Result<Self, String> {
         let mut users = BTreeMap::new();
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
-        for (index, line) in text.split(|byte| *byte == b'\n').enumerate() {
+        let lines = text
+            .split(|byte| *byte == b'\n')
+            .flat_map(|line| line.trim_ascii_end().split(|byte| *byte == b'\r'));
+        for (index, line) in lines.enumerate() {
             let invalid = |error: &str| format!("line {}: {error}", index + 1);
             let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
             let name = match (words.next(), words.next().map(str::from_utf8)) {
@@ -78,12 +84,23 @@ impl UserFile {
                 (Some(b"user"), Some(Ok(name))) if !name.contains(char::is_control) => name,
                 _ => return Err(invalid("it must begin with `user` and a name in UTF-8")),
             };
+            if name.starts_with(['"', '\'']) && name.trim_matches(['"', '\'']) == "default" {
+                return Err(invalid(
+                    "remove the quotes: unlike in redis.conf, they would be part of names, passwords and patterns",
+                ));
+            }
             let user = AclUser::parse(words).map_err(|error| invalid(&error))?;
             if users.insert(name.to_owned(), Arc::new(user)).is_some() {
                 return Err(invalid(&format!("there is another user `{name}`")));
             }
         }
         Ok(Self(users))
+    }
+
+    /// Whether it has no user.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The user with this name.

@@ -65,6 +65,7 @@ fn a_file_may_come_from_any_editor() {
             .unwrap();
     assert_eq!(file.get("a").unwrap().rules, [b"( ~a +get )"]);
     assert!(file.get("b").is_some());
+    assert!(UserFile::parse(b"# users\ruser default off\r").unwrap().get("default").is_some());
 }
 
 #[test]
@@ -77,6 +78,8 @@ fn errors_name_the_line_and_no_password() {
         ("user a #secret", "64 hex digits"),
         ("user a +@json", "category"),
         ("user a db=1", "no rule"),
+        ("user \"default\" off", "quotes"),
+        ("user a on # secret", "a comment needs"),
         ("user a ~* ~a", "no effect"),
         ("user a %X~a", "must begin with"),
         ("user a\nuser a", "line 2: there is another user"),

@@ -32,7 +32,17 @@ impl Security {
         let mut security = Self::of_tls(&config.tls())?;
         security.acl_file = AclFile::watch(config).map_err(anyhow::Error::msg)?;
         security.acl_file.iter().for_each(|users| security.files.add(users));
+        anyhow::ensure!(
+            !config.tls_auth_clients_user || security.restricts_clients(config),
+            "with `tls_auth_clients_user`, the certificate of a disabled or unknown user would have all rights: add `user default off` to `acl_file`, or set `session_auth`"
+        );
         Ok(security)
+    }
+
+    /// Whether the operator has decided what a client may do that does not log in.
+    pub(crate) fn restricts_clients(&self, config: &Config) -> bool {
+        !config.session_auth.is_empty()
+            || self.acl_file.as_ref().is_some_and(|file| file.get().has_default_user())
     }
 
     /// Reads the files of a dashboard.

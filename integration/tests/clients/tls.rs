@@ -96,6 +96,27 @@ fn a_certificate_can_name_the_user() {
 }
 
 #[test]
+fn open_access_is_reported_or_refused() {
+    let authority = Authority::make();
+    let certified = authority.issue("proxy").settings("tls")
+        + "tls_listen = '1'\ntls_auth_clients = 'required'\ntls_auth_clients_user = true";
+    fs::write(authority.dir().join("empty.acl"), "# none").expect("write the users");
+    for (text, flag, is_valid, expected) in [
+        (&*certified, None, false, "would have all rights"),
+        ("acl_file = 'empty.acl'", None, false, "it has no user"),
+        ("proxy_addr = '0.0.0.0:1'", None, true, "set `session_auth`"),
+        ("admin_addr = '0.0.0.0:1'", None, true, "set `admin_auth`"),
+        ("admin_addr = '0.0.0.0:1'", Some("--dashboard"), true, "set `users`"),
+    ] {
+        fs::write(authority.dir().join("own.toml"), text).expect("write the settings");
+        let (is_ok, printed) = output(
+            integration::proxy::command(authority.dir()).args(["check", "own.toml"]).args(flag),
+        );
+        assert!(is_ok == is_valid && printed.contains(expected), "{text}: {printed}");
+    }
+}
+
+#[test]
 fn a_client_on_the_wrong_port_is_explained() {
     let scene = Scene::start(|options, _| options);
     let mut plain = RawClient::connect(scene.proxy.tls_addr());

@@ -1,10 +1,11 @@
 //! `keyway check`: checks a configuration file.
 
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use config::{Config, DashboardConfig, Loader};
+use config::{ClientCertificates, Config, DashboardConfig, Loader};
 
 use crate::output::{self, Failure};
 use crate::security::Security;
@@ -21,35 +22,80 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
         Failure::Settings(error) => Failure::Other(error),
         other => other,
     })?;
+    let mut risks = Vec::new();
     let (warnings, has_secrets) = if is_dashboard {
         let mut loader = Loader::<DashboardConfig>::new().reading_secrets(settings::read_secret);
         loader.file(&name, &text);
         let loaded = loader.finish().inspect_err(settings::report_warnings)?;
         Security::of_dashboard(&loaded.config)?;
+        risks = risks_of_dashboard(&loaded.config);
         (loaded.warnings, config::has_secrets::<DashboardConfig>(&name, &text))
     } else if services::is_services_file(file) {
         (services::read(&name, &text).inspect_err(settings::report_warnings)?.1, false)
     } else {
         let loaded = settings::load_text(&name, &text, topology)?;
-        Security::of_proxy(&loaded.config)?;
+        risks = risks_of_proxy(&loaded.config, &Security::of_proxy(&loaded.config)?);
         (loaded.warnings, config::has_secrets::<Config>(&name, &text))
     };
     for warning in &warnings {
         output::report("warning", &warning.to_string());
     }
-    let is_exposed = has_secrets && is_readable_by_all(file);
-    if is_exposed {
-        let text =
-            format!("{name}: other users of this machine can read the passwords: chmod 600 {name}");
-        output::report("warning", &text);
+    if has_secrets && is_readable_by_all(file) {
+        risks.push(format!("other users of this machine can read the passwords: chmod 600 {name}"));
     }
-    let result = match warnings.len() + usize::from(is_exposed) {
+    for risk in &risks {
+        output::report("warning", &format!("{name}: {risk}"));
+    }
+    let result = match warnings.len() + risks.len() {
         0 => "ok".to_owned(),
         1 => "ok, with 1 warning".to_owned(),
         count => format!("ok, with {count} warnings"),
     };
     let line = format!("{name}: {result}\n");
     Ok(output::print(line.as_bytes())?)
+}
+
+fn risks_of_proxy(config: &Config, security: &Security) -> Vec<String> {
+    let has_login = security.restricts_clients(config);
+    let needs_certificate = |clients| clients == ClientCertificates::Required;
+    [
+        open_port(&config.proxy_addr, has_login, "session_auth"),
+        open_port(
+            &config.tls_listen,
+            has_login || needs_certificate(config.tls_auth_clients),
+            "session_auth",
+        ),
+        open_port(
+            &config.admin_addr,
+            !config.is_admin_open() || needs_certificate(config.admin_tls_auth_clients),
+            "admin_auth",
+        ),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+fn risks_of_dashboard(config: &DashboardConfig) -> Vec<String> {
+    let needs_certificate = config.admin_tls_auth_clients == ClientCertificates::Required;
+    // Proxies register without a user.
+    let has_secret = !config.product_auth.is_empty() || !config.proxy_auth.is_empty();
+    let port = |is_protected, setting| {
+        open_port(&config.admin_addr, needs_certificate || is_protected, setting)
+    };
+    port(!config.users.is_empty(), "users")
+        .or_else(|| port(has_secret, "proxy_auth"))
+        .into_iter()
+        .collect()
+}
+
+fn open_port(addr: &str, is_protected: bool, setting: &str) -> Option<String> {
+    let is_local = addr.is_empty()
+        || addr.starts_with('/')
+        || addr.starts_with("localhost:")
+        || addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback());
+    (!is_local && !is_protected)
+        .then(|| format!("other machines can use {addr} without a password: set `{setting}`"))
 }
 
 /// Whether other users can read the file. False for standard input.

@@ -15,6 +15,12 @@ pub struct AclFile(pub(crate) UserFile);
 impl Expiring for AclFile {}
 
 impl AclFile {
+    /// Whether it has rules for clients that do not log in.
+    #[must_use]
+    pub fn has_default_user(&self) -> bool {
+        self.0.get("default").is_some()
+    }
+
     /// Reads the file of the settings, if there is one.
     ///
     /// # Errors
@@ -33,7 +39,8 @@ impl AclFile {
                 (false, Some(_), None) => {
                     Err("without the user `default`, every client could do everything".to_owned())
                 }
-                _ => Ok(Self(new)),
+                (false, ..) if new.is_empty() => Err("it has no user, so every client could do everything: add `user default off`, or set `session_auth`".to_owned()),
+_ => Ok(Self(new)),
             }
         };
         config.acl_file.as_deref().map(|path| Watched::load("acl_file", &[path], parse)).transpose()
