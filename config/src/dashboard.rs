@@ -86,6 +86,8 @@ settings! {
     backend_tls_server_name: Text = String::new();
     /// Check the certificates of servers. Without this, anyone can pretend to be a server.
     backend_tls_verify: Switch = true;
+    /// Check their names, too. Off: any certificate of `backend_tls_ca_file` is accepted, as in Redis.
+    backend_tls_verify_name: Switch = true;
     /// Use TLS for ZooKeeper and etcd. An address of etcd can also begin with `https://`.
     coordinator_tls: Switch = false;
     /// The authorities for the certificates of coordinators. Empty: those of the system.

@@ -44,6 +44,8 @@ pub struct TlsSettings {
     pub backend_name: String,
     /// Whether every certificate of a server is accepted.
     pub trusts_all_backends: bool,
+    /// Whether a signed certificate of a server may have any name.
+    pub ignores_backend_names: bool,
     /// For ZooKeeper and etcd.
     pub coordinator: TlsFiles,
     /// Whether coordinators use TLS whose addresses do not say so.
@@ -71,6 +73,7 @@ macro_rules! tls_settings {
                     is_for_backends: self.backend_tls,
                     backend_name: self.backend_tls_server_name.clone(),
                     trusts_all_backends: !self.backend_tls_verify,
+                    ignores_backend_names: !self.backend_tls_verify_name,
                     coordinator: files(
                         "coordinator_tls",
                         [&self.coordinator_tls_ca_file, &self.coordinator_tls_cert_file, &self.coordinator_tls_key_file],
@@ -97,6 +100,7 @@ impl TlsSettings {
         }
         let keys = ("admin_tls", "admin_tls_auth_clients");
         self.check_port(keys, self.is_for_admin, self.admin_clients, findings);
+        findings.require(!self.ignores_backend_names || self.backend.ca.is_some(), "backend_tls_verify_name", || "can only be off with `backend_tls_ca_file`: anyone gets a certificate of a public authority".to_owned());
         findings.warn_if(self.trusts_all_backends, "backend_tls_verify", || {
             "is off: connections to the servers can be intercepted, read and changed".to_owned()
         });

@@ -86,6 +86,27 @@ impl Authority {
         self.files("ca")
     }
 
+    /// The results of common recipes: version 1, only a common name, and marked as an authority. All are signed by this one.
+    #[must_use]
+    pub fn home_made(&self) -> [PemFiles; 3] {
+        let mut options = ["", " -extfile leaf", " -extfile marked"].into_iter();
+        for (name, text) in
+            [("leaf", "basicConstraints=CA:FALSE"), ("marked", "basicConstraints=CA:TRUE")]
+        {
+            fs::write(self.dir().join(name), text).unwrap_or_else(|error| panic!("{error}"));
+        }
+        ["first", "nameless", "marked"].map(|name| {
+            self.openssl(&format!(
+                "req {NEW_KEY} -subj /CN={name} -keyout {name}.key -out {name}.csr"
+            ));
+            self.openssl(&format!(
+                "x509 -req -in {name}.csr -CA ca.crt -CAkey ca.key -out {name}.crt{}",
+                options.next().unwrap_or_default()
+            ));
+            self.files(name)
+        })
+    }
+
     fn make_root(&self, name: &str) {
         self.openssl(&format!(
             "req -x509 {NEW_KEY} -subj /CN={name} -addext subjectAltName={LOOPBACK} \

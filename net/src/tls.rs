@@ -48,7 +48,7 @@ impl Tls {
         let backend = TlsClient::load(&settings.backend, settings.is_for_backends, files)?;
         Ok(Self {
             admin: TlsClient::load(&settings.own, settings.is_for_admin, files)?,
-            backend: backend.checking(&settings.backend_name, settings.trusts_all_backends)?,
+            backend: backend.checking(settings)?,
             coordinator: TlsClient::load(
                 &settings.coordinator,
                 settings.is_for_coordinators,

@@ -163,3 +163,51 @@ fn a_certificate_that_signs_itself_is_trusted_only_for_its_names() {
     let options = options.config("backend_tls_server_name = \"other.test\"").allow_log("backend");
     options.start().log().wait_for("not valid for name");
 }
+
+#[test]
+fn home_made_certificates_work_if_they_are_pinned_or_unchecked() {
+    let authority = Authority::make();
+    for (identity, protocol) in
+        authority.home_made().iter().flat_map(|it| [(it, "TLSv1.2"), (it, "TLSv1.3")])
+    {
+        let (port, ca) = (free_port(), format!("{}.pinned", identity.cert));
+        let _server = RedisServer::options()
+            .tls_port(port, identity)
+            .option("tls-protocols", protocol)
+            .start();
+        let start = |options: ProxyOptions| {
+            options.argument(&format!("rediss://127.0.0.1:{port}")).allow_log("backend").start()
+        };
+        std::fs::write(
+            &ca,
+            "\u{feff}".to_owned() + &std::fs::read_to_string(&identity.cert).expect("read it"),
+        )
+        .expect("pin it");
+        for options in [
+            trusting(&PemFiles { ca, ..identity.clone() }),
+            trusting(identity).config("backend_tls_verify = false").allow_log("can be intercepted"),
+        ] {
+            check(&mut start(options).client(), "SET a 1", "+OK");
+        }
+        // The refusal names a setting.
+        start(trusting(identity)).log().wait_for("`backend_tls_");
+    }
+}
+
+#[test]
+fn the_authority_can_be_checked_without_the_name() {
+    let authority = Authority::make();
+    let own = authority.issue("proxy");
+    for ((identity, _), expected) in authority.faulty().iter().zip(["-ERR", "-ERR", "+OK"]) {
+        let port = free_port();
+        let _server = RedisServer::options().tls_port(port, identity).start();
+        let options = trusting(&own)
+            .config("backend_tls_verify_name = false\nbackend_tls_server_name = 'none.test'")
+            .allow_log("backend");
+        check(
+            &mut options.argument(&format!("rediss://127.0.0.1:{port}")).start().client(),
+            "SET a 1",
+            expected,
+        );
+    }
+}

@@ -6,14 +6,16 @@ use std::sync::{Arc, OnceLock};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
-use x509_cert::der::Decode as _;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore};
+use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::{Certificate, Version};
 
 use crate::watched::{Expiring, Watched};
@@ -46,18 +48,20 @@ impl Identity {
 
     fn parse(cert: &[u8], key: &[u8]) -> Result<Self, String> {
         let chain = certificates(cert)?;
-        chain.iter().take(1).try_for_each(check_version)?;
-        let private = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|_| "there is no private key in PEM format without a passphrase")?;
-        let certified =
-            CertifiedKey::from_der(chain, private, provider()).map_err(|error| match error {
-                Error::InconsistentKeys(_) => {
-                    "the private key does not belong to the first certificate".to_owned()
-                }
-                error => error.to_string(),
-            })?;
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        Ok(Self { key: Arc::new(certified), pem: (text(cert), text(key)) })
+
+        let private = PrivateKeyDer::from_pem_slice(plain_pem(key).as_bytes())
+            .map_err(|_| "there is no private key in PEM format without a passphrase: `openssl pkey` removes one")?;
+        let signer =
+            provider().key_provider.load_private_key(private).map_err(|error| error.to_string())?;
+        let public =
+            chain.first().and_then(public_key).ok_or("a certificate is damaged or incomplete")?;
+        if signer.public_key().is_some_and(|own| own != public) {
+            return Err("the private key does not belong to the first certificate".to_owned());
+        }
+        Ok(Self {
+            key: Arc::new(CertifiedKey::new(chain, signer)),
+            pem: (plain_pem(cert), plain_pem(key)),
+        })
     }
 }
 
@@ -123,7 +127,7 @@ impl Expiring for Authorities {
 /// The authorities of a setting, or those of the system.
 #[derive(Clone, Debug)]
 pub(super) struct Trust {
-    prefix: &'static str,
+    pub(super) prefix: &'static str,
     pub(super) file: Option<Arc<Watched<Authorities>>>,
 }
 
@@ -157,8 +161,9 @@ impl Trust {
     /// Adds the names of a certificate to the reason for its refusal.
     pub(super) fn explain(&self, error: Error, der: &CertificateDer<'_>) -> Error {
         use CertificateError::{BadSignature, Other, UnknownIssuer};
+        let pin = format!("add the certificate itself to `{}_ca_file`", self.prefix);
         if let Err(text) = check_version(der) {
-            return Error::General(text);
+            return Error::General(format!("{text}, or {pin}"));
         }
         let (Error::InvalidCertificate(UnknownIssuer | BadSignature | Other(_)), Ok(parsed)) =
             (&error, Certificate::from_der(der))
@@ -168,7 +173,9 @@ impl Trust {
         let (subject, issuer) =
             (parsed.tbs_certificate().subject(), parsed.tbs_certificate().issuer());
         if matches!(error, Error::InvalidCertificate(Other(_))) && subject != issuer {
-            return error;
+            return Error::General(format!(
+                "the certificate of `{subject}` is marked as an authority, or breaks another rule of X.509: sign it again with CA:FALSE, or {pin}"
+            ));
         }
         let place = match self.file {
             Some(_) => "is not in",
@@ -182,9 +189,71 @@ impl Trust {
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let all: Result<Vec<_>, _> =
+        CertificateDer::pem_slice_iter(plain_pem(pem).as_bytes()).collect();
     let all = all.map_err(|_| "a certificate is damaged or incomplete")?;
     if all.is_empty() { Err("there is no certificate in PEM format".to_owned()) } else { Ok(all) }
+}
+
+/// Without the byte order marks of some editors.
+fn plain_pem(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).replace('\u{feff}', "")
+}
+
+/// rustls only parses version 3, and `x509_cert` is stricter in other points.
+fn public_key(der: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
+    if let Ok(parsed) = rustls::server::ParsedCertificate::try_from(der) {
+        return Some(parsed.subject_public_key_info());
+    }
+    Some(
+        Certificate::from_der(der)
+            .ok()?
+            .tbs_certificate()
+            .subject_public_key_info()
+            .to_der()
+            .ok()?
+            .into(),
+    )
+}
+
+/// Whether a certificate says for which hosts it is.
+pub(super) fn has_names(der: &CertificateDer<'_>) -> bool {
+    !Certificate::from_der(der).is_ok_and(|parsed| {
+        matches!(parsed.tbs_certificate().get_extension::<SubjectAltName>(), Ok(None))
+    })
+}
+
+/// Checks that the peer has the key of its certificate. In TLS 1.2, a scheme stands for several algorithms.
+pub(super) fn verify_tls12(
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = public_key(cert).ok_or(CertificateError::BadEncoding)?;
+    let key =
+        webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+    let schemes = provider().signature_verification_algorithms.mapping.iter();
+    let mut algorithms =
+        schemes.filter(|(scheme, _)| *scheme == signed.scheme).flat_map(|(_, all)| *all);
+    match algorithms.any(|one| key.verify_signature(*one, message, signed.signature()).is_ok()) {
+        true => Ok(HandshakeSignatureValid::assertion()),
+        false => Err(CertificateError::BadSignature.into()),
+    }
+}
+
+/// The same for TLS 1.3.
+pub(super) fn verify_tls13(
+    message: &[u8],
+    cert: &CertificateDer<'_>,
+    signed: &DigitallySignedStruct,
+) -> Result<HandshakeSignatureValid, Error> {
+    let key = public_key(cert).ok_or(CertificateError::BadEncoding)?;
+    rustls::crypto::verify_tls13_signature_with_raw_key(
+        message,
+        &key,
+        signed,
+        &provider().signature_verification_algorithms,
+    )
 }
 
 fn check_version(der: &CertificateDer<'_>) -> Result<(), String> {
@@ -218,12 +287,7 @@ macro_rules! verify_signatures {
             cert: &CertificateDer<'_>,
             signed: &rustls::DigitallySignedStruct,
         ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
-            rustls::crypto::verify_tls12_signature(
-                message,
-                cert,
-                signed,
-                &provider().signature_verification_algorithms,
-            )
+            super::certificates::verify_tls12(message, cert, signed)
         }
 
         fn verify_tls13_signature(
@@ -232,12 +296,7 @@ macro_rules! verify_signatures {
             cert: &CertificateDer<'_>,
             signed: &rustls::DigitallySignedStruct,
         ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
-            rustls::crypto::verify_tls13_signature(
-                message,
-                cert,
-                signed,
-                &provider().signature_verification_algorithms,
-            )
+            super::certificates::verify_tls13(message, cert, signed)
         }
 
         fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {

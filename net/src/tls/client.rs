@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
-use config::TlsFiles;
+use config::{TlsFiles, TlsSettings};
+use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
 use rustls::client::{ResolvesClientCert, Resumption};
@@ -13,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, Error, SignatureScheme};
 use tokio::net::TcpStream;
 
-use super::certificates::{Identity, Trust, provider, verify_signatures};
+use super::certificates::{Identity, Trust, has_names, provider, verify_signatures};
 use super::stream::TlsStream;
 use crate::socket::Socket;
 use crate::watched::{Watched, WatchedFiles};
@@ -33,6 +34,8 @@ pub struct TlsClient {
 #[derive(Clone, Copy, Debug)]
 enum Accepted {
     Signed,
+    /// The same, whatever its names are.
+    AnyName,
     /// Also the own one, whatever its names are.
     Own,
     All,
@@ -62,13 +65,18 @@ impl TlsClient {
         Ok(client)
     }
 
-    /// Expects this name, unless it is empty.
-    pub(super) fn checking(self, name: &str, trusts_all: bool) -> Result<Self, String> {
+    /// Applies the settings for the certificates of servers.
+    pub(super) fn checking(self, settings: &TlsSettings) -> Result<Self, String> {
+        let name = &settings.backend_name;
         let name = (!name.is_empty()).then(|| server_name(name)).transpose();
         let name = name.map_err(|error| format!("`backend_tls_server_name`: {error}"))?;
         Ok(Self {
             name,
-            accepted: if trusts_all { Accepted::All } else { Accepted::Signed },
+            accepted: match (settings.trusts_all_backends, settings.ignores_backend_names) {
+                (true, _) => Accepted::All,
+                (false, true) => Accepted::AnyName,
+                (false, false) => Accepted::Signed,
+            },
             ..self
         })
     }
@@ -152,15 +160,36 @@ impl ServerCertVerifier for TlsClient {
         match self.accepted {
             Accepted::All => Ok(ServerCertVerified::assertion()),
             Accepted::Own if is_own() => Ok(ServerCertVerified::assertion()),
-            Accepted::Own | Accepted::Signed => {
+            Accepted::Own | Accepted::Signed | Accepted::AnyName => {
                 let authorities = self.trust.authorities()?;
-                if authorities.include(cert, now) {
-                    verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
-                    return Ok(ServerCertVerified::assertion());
+                let verified = match authorities.include(cert, now) {
+                    true if has_names(cert) => {
+                        verify_server_name(&ParsedCertificate::try_from(cert)?, name)
+                    }
+                    true => Ok(()),
+                    false => authorities
+                        .of_servers
+                        .verify_server_cert(cert, intermediates, name, ocsp, now)
+                        .map(drop),
+                };
+                match verified {
+                    // rustls checks the name last.
+                    Err(
+                        error @ Error::InvalidCertificate(
+                            NotValidForName | NotValidForNameContext { .. },
+                        ),
+                    ) => match self.accepted {
+                        Accepted::AnyName => Ok(ServerCertVerified::assertion()),
+                        _ if self.trust.prefix == "backend_tls" => Err(Error::General(format!(
+                            "{error}: set `backend_tls_server_name`, or `backend_tls_verify_name = false`"
+                        ))),
+                        _ => Err(Error::General(format!(
+                            "{error}: add the name to its subjectAltName"
+                        ))),
+                    },
+                    Err(error) => Err(self.trust.explain(error, cert)),
+                    Ok(()) => Ok(ServerCertVerified::assertion()),
                 }
-                let verifier = &authorities.of_servers;
-                let verified = verifier.verify_server_cert(cert, intermediates, name, ocsp, now);
-                verified.map_err(|error| self.trust.explain(error, cert))
             }
         }
     }
