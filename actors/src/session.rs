@@ -60,7 +60,9 @@ mod tracking;
 mod transaction;
 pub mod window;
 
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::Waker;
 
 use actix::prelude::*;
 use bytes::{Bytes, BytesMut};
@@ -68,6 +70,7 @@ use net::Socket;
 use net::socket::InputWatch;
 use resp::request::RequestFramer;
 use slog::{debug, info};
+use tokio::io::AsyncWrite as _;
 use tokio::task::AbortHandle;
 
 use crate::auth::logins::Logins;
@@ -256,6 +259,11 @@ impl Actor for SessionActor {
         worker.shared.buffered.change(record.held_bytes.replace(0), 0);
         if reason == CloseReason::Suspended {
             return;
+        }
+        if self.io.is_tls() {
+            // Strict clients report an end without close_notify as an error.
+            let _ = Pin::new(&mut self.io)
+                .poll_shutdown(&mut std::task::Context::from_waker(Waker::noop()));
         }
         if let Some(command) = self.cancellable.take() {
             command.abort();

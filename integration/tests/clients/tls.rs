@@ -117,6 +117,16 @@ fn open_access_is_reported_or_refused() {
 }
 
 #[test]
+fn a_killed_client_gets_the_end_of_tls() {
+    let scene = Scene::start(|options, _| options);
+    let mut client = scene.client();
+    let id = client.text(&["CLIENT", "ID"]);
+    check(&mut scene.client(), &format!("CLIENT KILL ID {}", id[1..].trim()), ":1");
+    let error = client.try_read_reply().expect_err("it is closed").to_string();
+    assert!(!error.contains("close_notify"), "{error}");
+}
+
+#[test]
 fn a_client_on_the_wrong_port_is_explained() {
     let scene = Scene::start(|options, _| options);
     let mut plain = RawClient::connect(scene.proxy.tls_addr());
