@@ -28,7 +28,11 @@ impl AclUser {
             _ if self.passwords.apply(rule)? => {}
             _ => {
                 self.permissions.apply(rule)?;
-                self.rules.push(rule.to_vec());
+                // On a server, a selector starts with the channels of `acl-pubsub-default`.
+                self.rules.push(match rule {
+                    [b'(', rest @ ..] => [b"(resetchannels ", rest.trim_ascii_start()].concat(),
+                    _ => rule.to_vec(),
+                });
             }
         }
         Ok(())

@@ -63,7 +63,7 @@ fn a_file_may_come_from_any_editor() {
     let file =
         UserFile::parse("\u{feff}# users\r\n\r\n user\ta  on >x ( ~a +get )\r\nuser b".as_bytes())
             .unwrap();
-    assert_eq!(file.get("a").unwrap().rules, [b"( ~a +get )"]);
+    assert_eq!(file.get("a").unwrap().rules, [b"(resetchannels ~a +get )"]);
     assert!(file.get("b").is_some());
     assert!(UserFile::parse(b"# users\ruser default off\r").unwrap().get("default").is_some());
 }

@@ -133,6 +133,17 @@ fn scripts_run_after_a_restart_of_their_server() {
 }
 
 #[test]
+fn selectors_of_scripts_inherit_no_channels() {
+    let servers = [RedisServer::options().option("acl-pubsub-default", "allchannels").start()];
+    let users = "user keys on >x (~b* +@all)\nuser news on >x ~b* +eval (&news +publish)";
+    let scene = Scene::start(&servers, "", users);
+    let publish = |channel| format!("EVAL return(redis.call('publish','{channel}',1)) 1 b");
+    check(&mut scene.log_in("keys"), &publish("news"), "-ERR");
+    check(&mut scene.log_in("news"), &publish("news"), ":0");
+    check(&mut scene.log_in("news"), &publish("other"), "-ERR");
+}
+
+#[test]
 fn bullmq_works_as_a_restricted_user() {
     let rules = "on >x ~bull:* +@all -@dangerous +info";
     let servers = [RedisServer::start()];
