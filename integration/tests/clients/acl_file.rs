@@ -144,6 +144,23 @@ fn selectors_of_scripts_inherit_no_channels() {
 }
 
 #[test]
+fn the_audit_log_has_no_mistyped_password_and_no_value() {
+    let (servers, log) = ([RedisServer::start()], NamedTempFile::new().expect("make a file"));
+    let settings = format!("operator_commands = true\naudit_log_file = '{}'", log.path().display());
+    let scene = Scene::start(&servers, &settings, "user all on >x ~* &* +@all");
+    let mut client = scene.log_in("all");
+    check(&mut client, "ACL SETUSER z on SECRET +SECRET", "-ERR");
+    check(&mut client, "ACL SETUSER z >SECRET #SECRET", "-ERR");
+    check(&mut client, "ACL DRYRUN default SET k SECRET", "+OK");
+    check(&mut client, "ACL SETUSER z on >SECRET (~last +get)", "+OK");
+    let text = wait_until("the last entry", DEADLINE, || {
+        let text = fs::read_to_string(log.path()).expect("read the log");
+        if text.contains(r#""on","(redacted)","(~last","+get)""#) { Ok(text) } else { Err(text) }
+    });
+    assert!(text.contains("dryrun") && !text.contains("SECRET"), "{text}");
+}
+
+#[test]
 fn bullmq_works_as_a_restricted_user() {
     let rules = "on >x ~bull:* +@all -@dangerous +info";
     let servers = [RedisServer::start()];

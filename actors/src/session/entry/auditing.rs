@@ -2,6 +2,7 @@
 //!
 //! Bounds: [`ARGS_MAX`] arguments of 256 bytes. Values of keys are never written.
 
+use acl::AclPermissions;
 use command::{Args, Command, Plan};
 
 use super::{Outcome, Request, Stage};
@@ -72,12 +73,29 @@ fn note(session: &mut SessionActor, request: &Request<'_>) {
 fn arguments(command: &Command, args: &Args<'_>) -> Vec<String> {
     let start = 1 + usize::from(command.name().contains('|'));
     let is_hidden = |index, arg: &[u8]| match command.name() {
-        "acl|setuser" => index > start && matches!(arg.first(), Some(b'>' | b'<' | b'#' | b'!')),
+        "acl|setuser" => index > start && !is_public_rule(arg),
+        // The user and the command are followed by keys and values.
+        "acl|dryrun" => index > start + 1,
         _ => command.hides_arguments() && is_secret(args, command, index),
     };
     let text =
         |(index, arg)| if is_hidden(index, arg) { "(redacted)".to_owned() } else { shown(arg) };
     args.iter().enumerate().skip(start).take(ARGS_MAX).map(text).collect()
+}
+
+/// Whether an argument of `ACL SETUSER` is a rule without a secret. Anything else may be a mistyped password.
+fn is_public_rule(arg: &[u8]) -> bool {
+    const FLAGS: &str =
+        "on off nopass reset resetpass resetdbs sanitize-payload skip-sanitize-payload";
+    // A selector may be one argument, or several.
+    arg.split(|byte| *byte == b' ').all(|word| {
+        let word = word.strip_prefix(b"(").unwrap_or(word);
+        let word = word.strip_suffix(b")").unwrap_or(word);
+        word.is_empty()
+            || word.starts_with(b"db=")
+            || FLAGS.split(' ').any(|flag| word.eq_ignore_ascii_case(flag.as_bytes()))
+            || AclPermissions::default().apply(word).is_ok()
+    })
 }
 
 /// Records a request that the rules of its user have not allowed, with its keys.
