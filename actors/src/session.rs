@@ -187,6 +187,14 @@ impl SessionActor {
         if !self.client.log_in_without_password(certified, &self.worker, &self.links.logins) {
             resp::encode::error(self.out.tail(), text::MAX_USER_CLIENTS);
             self.drain(CloseReason::AfterReply);
+        } else if self.client.is_authenticated()
+            && certified
+                .and_then(|name| self.worker.settings.file_user(name))
+                .is_some_and(|user| !user.passwords.is_enabled)
+        {
+            // It would have the rights of the user `default`, which may be more than it had.
+            resp::encode::error(self.out.tail(), text::CERTIFIED_USER_DISABLED);
+            self.drain(CloseReason::AfterReply);
         }
         let limits =
             authentication::request_limits(&self.worker.settings, self.client.is_authenticated());

@@ -350,6 +350,8 @@ pub(crate) mod text {
     pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
     pub(crate) const ACL_UNCHECKED: &str = "ERR the servers could not check the user with ACL \
          GETUSER and ACL DRYRUN, the request was not executed";
+    pub(crate) const CERTIFIED_USER_DISABLED: &str =
+        "WRONGPASS the user of this certificate is disabled";
     pub(crate) const MAX_USER_CLIENTS: &str = "ERR max number of clients reached for this user";
     pub(crate) const TLS_REQUIRED: &str = "ERR this port requires TLS";
     pub(crate) const ACL_REVOKED: &str = "NOPERM the login of this client is no longer valid";

@@ -76,17 +76,33 @@ fn certificates_of_clients_must_be_valid() {
     }
 }
 
-#[test]
-fn a_certificate_can_name_the_user() {
-    let scene = Scene::start(|options, authority| {
+fn with_certified_users(default_rules: &str) -> Scene {
+    Scene::start(|options, authority| {
         let users = authority.dir().join("users.acl");
-        let text = "user default off\nuser app on ~app:* +@all\nuser former off ~* +@all";
+        let text = format!(
+            "user default {default_rules}\nuser app on ~app:* +@all\nuser former off ~* +@all"
+        );
         fs::write(&users, text).expect("write the users");
         options.config(&format!(
             "acl_file = {:?}\ntls_auth_clients = \"required\"\ntls_auth_clients_user = true",
             users.display().to_string()
         ))
-    });
+    })
+}
+
+#[test]
+fn a_disabled_user_does_not_become_the_default_user() {
+    let scene = with_certified_users("on nopass ~* +@all");
+    let connect = |name| scene.proxy.tls_client(&scene.authority.issue(name));
+    let mut former = connect("former");
+    check(&mut former, "SET a 1", "-WRONGPASS the user of this certificate is disabled");
+    former.expect_closed();
+    check(&mut connect("unknown"), "GET a", "$-1");
+}
+
+#[test]
+fn a_certificate_can_name_the_user() {
+    let scene = with_certified_users("off");
     let mut client = scene.proxy.tls_client(&scene.authority.issue("app"));
     check(&mut client, "SET app:1 1", "+OK");
     check(&mut client, "GET other", "-NOPERM");
