@@ -36,6 +36,14 @@ impl Catalog {
         Self { ids, len: table.len() }
     }
 
+    /// The commands and subcommands with their names, without containers.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (&[u8], CommandId)> {
+        self.ids.iter().filter_map(|(name, ids)| match ids[..] {
+            [id] if !name.starts_with(b"@") => Some((&name[..], id)),
+            _ => None,
+        })
+    }
+
     /// The commands for a name in lower case.
     pub(crate) fn ids(&self, name: &[u8]) -> Option<&[CommandId]> {
         self.ids.get(name).map(Vec::as_slice)

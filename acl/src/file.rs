@@ -23,6 +23,10 @@ impl AclUser {
     fn apply(&mut self, rule: &[u8]) -> Result<(), &'static str> {
         match &rule.to_ascii_lowercase()[..] {
             b"reset" => *self = Self::default(),
+            b"clearselectors" => {
+                self.permissions.apply(rule)?;
+                self.rules.retain(|rule| !rule.starts_with(b"("));
+            }
             // The servers check payloads as for the user of the proxy.
             b"sanitize-payload" | b"skip-sanitize-payload" => {}
             _ if self.passwords.apply(rule)? => {}

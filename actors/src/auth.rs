@@ -5,7 +5,7 @@ pub(crate) mod failed_logins;
 pub(crate) mod grants;
 pub(crate) mod login;
 pub(crate) mod logins;
-mod script_user;
+pub(crate) mod script_user;
 pub(crate) mod secret_parameters;
 pub mod users;
 pub(crate) mod verdict;

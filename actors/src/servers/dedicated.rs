@@ -178,6 +178,22 @@ impl DedicatedConn {
             .map(|error| String::from_utf8_lossy(error.trim_ascii()).into_owned()))
     }
 
+    /// The reply to ACL GETUSER in RESP2. The caller sets the time limit.
+    pub(crate) async fn describe_user(&mut self, name: &str) -> Result<Bytes, ClientError> {
+        let (mode, mut request) = (self.key.1, Vec::new());
+        resp::encode::request(&mut request, &[b"ACL", b"GETUSER", name.as_bytes()]);
+        self.change_mode(ConnMode { protocol: Protocol::Resp2, ..mode }).await?;
+        self.send(&request).await?;
+        let reply = self.read().await?;
+        self.change_mode(mode).await?;
+        Ok(reply)
+    }
+
+    /// The rules of the proxy's own user, and when they were read on this connection.
+    pub(crate) fn own_rules(&mut self) -> &mut Option<(Instant, Vec<Vec<u8>>)> {
+        &mut self.conn.own_rules
+    }
+
     /// Changes the user of the connection, or returns the error of the server. The caller sets the time limit.
     pub(crate) async fn log_in_as(
         &mut self,
@@ -352,7 +368,7 @@ pub(super) async fn open_conn(
     match within(limit, opening).await {
         Ok((client, is_converting)) => {
             let client = client.with_reply_limit(config.session_output_bytes_max);
-            Ok(OpenConn { client, opened, is_converting, id: None })
+            Ok(OpenConn { client, opened, is_converting, id: None, own_rules: None })
         }
         Err(error) => {
             if let Some(failures) = worker.servers.idle_conns.record_failure(addr) {

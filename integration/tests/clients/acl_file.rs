@@ -161,6 +161,30 @@ fn the_audit_log_has_no_mistyped_password_and_no_value() {
 }
 
 #[test]
+fn scripts_cannot_use_commands_that_the_proxy_lacks() {
+    for own in [
+        "+@all -migrate -flushall -keys",
+        "+@all -@dangerous +info +role +acl +config",
+        "+@connection +@transaction +@scripting +@string +info +role +acl +config",
+    ] {
+        let servers = [RedisServer::start()];
+        check(&mut servers[0].client(), &format!("ACL SETUSER proxy on >p ~* &* {own}"), "+OK");
+        let users =
+            "user plain on >x ~a* +@all\nuser nested on >x (~* +@all) clearselectors (~a* +@all)";
+        let scene = Scene::start(&servers, "product_user = 'proxy'\nproduct_auth = 'p'", users);
+        for (user, protocol, nil) in [("plain", 2, "$-1"), ("nested", 3, "_")] {
+            let mut client = scene.log_in(user);
+            ask(&mut client, &format!("HELLO {protocol}"));
+            check(&mut client, "EVAL return(redis.call('get','absent')) 1 absent", nil);
+            check(&mut client, "EVAL return(redis.call('set','a',1)) 1 a", "+OK");
+            check(&mut client, "EVAL return(redis.call('get','b')) 1 a", "-ERR");
+            check(&mut client, "EVAL return(redis.call('flushall')) 1 a", "-ERR");
+            check(&mut client, "EVAL return(redis.call('get','a')) 1 a", "$1");
+        }
+    }
+}
+
+#[test]
 fn bullmq_works_as_a_restricted_user() {
     let rules = "on >x ~bull:* +@all -@dangerous +info";
     let servers = [RedisServer::start()];

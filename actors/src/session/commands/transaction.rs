@@ -24,6 +24,7 @@ use resp::value::Value;
 
 use super::dedicated::{move_keys, open, reserve, reserve_each};
 use super::{Call, OnDisconnect};
+use crate::auth::script_user::LoginFailure;
 use crate::backend_conn::discarded;
 use crate::message::client_error::{RequestFailure, text};
 use crate::message::unit::{EXEC, MULTI};
@@ -369,10 +370,13 @@ async fn begin(
 ) -> Result<Bytes, ClientError> {
     conn.change_mode(servers.mode()).await?;
     servers.load_missing(conn, &queue.scripts).await?;
-    if let Some(user) = &queue.script_user
-        && let Err(reason) = user.log_in(conn).await?
-    {
-        return Ok(script::refusal(&reason));
+    if let Some(user) = &queue.script_user {
+        match Box::pin(user.log_in(conn)).await {
+            Ok(()) => {}
+            Err(LoginFailure::Connection(error)) => return Err(error),
+            Err(LoginFailure::State(reply)) => return Ok(reply),
+            Err(LoginFailure::Refused(reason)) => return Ok(script::refusal(&reason)),
+        }
     }
     conn.send_asking().await?;
     conn.send(MULTI).await?;
