@@ -42,11 +42,23 @@ impl From<ClientError> for LoginFailure {
 impl ScriptUser {
     /// Logs a connection in. The caller sets the time limit.
     pub(crate) async fn log_in(&self, conn: &mut DedicatedConn) -> Result<(), LoginFailure> {
-        let Some(rules) = self.grants.as_ref().and_then(|grants| grants.rules_on(conn.server()))
-        else {
-            return Err(LoginFailure::Refused(
-                "the server has not reported the rules of the user".to_owned(),
-            ));
+        let user;
+        let rules = if let Some(rules) =
+            self.grants.as_ref().and_then(|grants| grants.rules_on(conn.server()))
+        {
+            rules
+        } else {
+            // The server is new since the rules were read.
+            let missing = || {
+                LoginFailure::Refused(
+                    "the server has not reported the rules of the user".to_owned(),
+                )
+            };
+            user = read_user(conn, &self.name)
+                .await?
+                .filter(|user| user.passwords.is_enabled)
+                .ok_or_else(missing)?;
+            &user.rules
         };
         let own_rules = own_rules(conn).await?;
         let script_user = self.credentials(rules, &own_rules, conn.own_credentials());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use integration::redis_cluster::RedisCluster;
 use integration::{DEADLINE, Deadline, KeywayProxy, RawClient, RedisServer, wait_until};
+use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::acl_users::{ask, check};
@@ -181,6 +182,26 @@ fn scripts_cannot_use_commands_that_the_proxy_lacks() {
             check(&mut client, "EVAL return(redis.call('flushall')) 1 a", "-ERR");
             check(&mut client, "EVAL return(redis.call('get','a')) 1 a", "$1");
         }
+    }
+}
+
+#[test]
+fn scripts_run_at_once_on_a_new_server() {
+    let servers = [(); 4].map(|()| RedisServer::start());
+    for server in &servers {
+        check(&mut server.client(), "ACL SETUSER app on >x ~a +@all", "+OK");
+    }
+    let slots = |server: &RedisServer| {
+        (0..1024).map(|id| json!({"id": id, "backend_addr": server.addr().to_string()})).collect()
+    };
+    let options = KeywayProxy::options().config("session_auth = 'outer'\nsession_acl_users = true");
+    let proxy = options.fill_slots(slots(&servers[0])).start();
+    let mut client = RawClient::connect(proxy.addr());
+    check(&mut client, "AUTH app x", "+OK");
+    for server in &servers {
+        proxy.admin().fill(&slots(server));
+        check(&mut client, "EVAL return(redis.call('incr','a')) 1 a", ":1");
+        check(&mut client, "EVAL return(redis.call('incr','b')) 1 a", "-ERR");
     }
 }
 
