@@ -22,7 +22,7 @@ fn files_of_codis_and_of_other_editors_are_valid() {
     let old: &[&str] = &["--topology", "codis1"];
     for (name, flags, content) in [
         ("zero.toml", &[][..], &b"proxy_max_offheap_size = \"0\"\n"[..]),
-        ("port.toml", &[], b"proxy_addr = \":24190\"\nsession_auth = \"secret\"\n"),
+        ("port.toml", &[], b"proxy_addr = \":24190\"\n"),
         ("codis30.toml", &[], b"session_max_timeout = 600\nsession_max_bufsize = 131072\n"),
         ("units.toml", &[], b"proxy_max_offheap_size = \"2GB\"\nfill_timeout = \"1m30s\"\n"),
         ("fs.toml", &["--dashboard"], b"coordinator_name = \"fs\"\ncoordinator_addr = \"a b\"\n"),
@@ -31,7 +31,19 @@ fn files_of_codis_and_of_other_editors_are_valid() {
     ] {
         let path = write_file(name, content);
         let result = run(&[&["check", &path], flags].concat());
-        assert_eq!(result, (Some(0), format!("{path}: ok\n")));
+        let open = |port, setting| {
+            format!(
+                "warning: {path}: other machines can use 0.0.0.0:{port} without a password: set `{setting}`\n"
+            )
+        };
+        let rest = match name {
+            "port.toml" => format!(", with 1 warning\n{}", open(24190, "session_auth")),
+            "gbk.ini" | "mac.ini" => {
+                format!(", with 2 warnings\n{}{}", open(1, "session_auth"), open(2, "admin_auth"))
+            }
+            _ => "\n".to_owned(),
+        };
+        assert_eq!(result, (Some(0), format!("{path}: ok{rest}")));
     }
 }
 
