@@ -12,11 +12,13 @@
 //! This crate uses no I/O and no clock.
 
 mod catalog;
+mod common;
 mod file;
 mod password;
 mod permissions;
 mod selector;
 
+pub use common::common_selectors;
 pub use file::{AclUser, UserFile};
 pub use password::{PasswordHash, Passwords};
 pub use permissions::{AclPermissions, Denial, UserScope};

@@ -2,7 +2,6 @@
 
 use command::{Args, Command, CommandId, CommandTable, KeyAccess};
 
-use crate::catalog::Catalog;
 use crate::selector::Selector;
 
 /// What a user may access without any restriction.
@@ -63,25 +62,6 @@ impl AclPermissions {
     pub fn of(rules: &[Vec<u8>]) -> Option<Self> {
         let mut permissions = Self::default();
         rules.iter().try_for_each(|rule| permissions.apply(rule)).ok().map(|()| permissions)
-    }
-
-    /// The rules that remove from another user the commands that `rules` do not allow.
-    ///
-    /// A command that is not in the table is only removed by the rules after the last one that adds commands.
-    #[must_use]
-    pub fn removals_of(rules: &[Vec<u8>]) -> Vec<Vec<u8>> {
-        let last_added = rules.iter().rposition(|rule| matches!(rule[..], [b'+' | b'(', ..]));
-        let (start, end) = rules.split_at(last_added.map_or(0, |index| index + 1));
-        let mut allowed = Self::default();
-        for rule in start {
-            // A rule that is not understood names no command of the table.
-            let _ = allowed.apply(rule);
-        }
-        let missing = Catalog::get()
-            .commands()
-            .filter(|(_, id)| !allowed.selectors().any(|selector| selector.has_command(*id)));
-        let last = end.iter().filter(|rule| rule.starts_with(b"-")).cloned();
-        missing.map(|(name, _)| [b"-", name].concat()).chain(last).collect()
     }
 
     /// What the user may access without any restriction.

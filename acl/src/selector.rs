@@ -6,14 +6,14 @@ use crate::catalog::Catalog;
 
 /// A glob pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Pattern {
+pub(crate) struct Pattern {
     text: Box<[u8]>,
     /// Its only special character is a star at its end, as in most patterns.
     is_prefix: bool,
 }
 
 impl Pattern {
-    fn parse(text: &[u8]) -> Result<Self, &'static str> {
+    pub(crate) fn parse(text: &[u8]) -> Result<Self, &'static str> {
         if text.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0xb)) {
             return Err("a pattern cannot contain spaces");
         }
@@ -25,6 +25,11 @@ impl Pattern {
             .strip_suffix(b"*")
             .is_some_and(|start| !start.iter().any(|byte| b"*?[\\".contains(byte)));
         Ok(Self { text: text.into(), is_prefix })
+    }
+
+    /// Whether it clearly matches all names that another pattern matches.
+    pub(crate) fn covers(&self, other: &[u8]) -> bool {
+        (self.is_prefix || !other.iter().any(|byte| b"*?[\\".contains(byte))) && self.matches(other)
     }
 
     #[inline]

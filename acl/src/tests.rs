@@ -89,3 +89,50 @@ fn errors_name_the_line_and_no_password() {
         assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
     }
 }
+
+#[test]
+fn common_rules_allow_what_both_users_allow() {
+    let table = CommandTable::load().unwrap();
+    let users = [
+        "+@all ~* &*",
+        "+@all -@dangerous +keys ~a* &news*",
+        "+@all -flushall -set %R~* %W~ab* &news",
+        "+@read +@pubsub +set ~ab* ~b allchannels",
+        "allcommands -get allkeys",
+        "+get ~b (+@write +flushall ~a*) (+publish &news1)",
+        "~* +@all nocommands +get +json.get",
+        "~* +set +json.get",
+    ]
+    .map(user);
+    for (first, second) in users.iter().flat_map(|first| users.iter().map(move |it| (first, it))) {
+        let selectors = common_selectors(&first.rules, &second.rules);
+        let text = String::from_iter(
+            selectors.iter().map(|it| format!("({}) ", it.join(&b' ').escape_ascii())),
+        );
+        let common = user(&text);
+        for request in "GET a,GET abc,GET b,SET a 1,SET abc 1,DEL abc,DEL b,KEYS *,FLUSHALL,PUBLISH news 1,PUBLISH news1 1,JSON.GET a".split(',') {
+            let [first, second, common] = [first, second, &common].map(|it| allows(&table, it, request));
+            assert!(common == (first && second) || (!common && request.starts_with("JSON")), "{request}: {text}");
+        }
+    }
+}
+
+#[test]
+fn common_rules_have_the_common_databases() {
+    for (own, limit, expected) in
+        [("db=0,1", "db=1,2", "db=1"), ("alldbs", "db=2", "db=2"), ("db=0", "db=2", "resetdbs")]
+    {
+        assert_eq!(
+            common_selectors(&[own.into()], &[limit.into()]),
+            [["resetchannels", expected].map(Vec::from)]
+        );
+    }
+}
+
+fn allows(table: &CommandTable, user: &AclUser, request: &str) -> bool {
+    let (mut frame, mut spans) = (Vec::new(), Vec::new());
+    resp::encode::request(&mut frame, &Vec::from_iter(request.split(' ').map(str::as_bytes)));
+    RequestFramer::new(RequestLimits::default()).next(&frame, &mut spans).unwrap();
+    let args = Args::new(&frame, &spans);
+    user.permissions.check(table, table.plan(&args).command, &args).is_ok()
+}

@@ -144,7 +144,9 @@ impl Workers {
         self.actors.len()
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    /// What all workers share.
+    #[must_use]
+    pub fn shared(&self) -> &Arc<Shared> {
         &self.shared
     }
 

@@ -327,6 +327,10 @@ impl Servers {
             }
             let read = ServerSettings { run_id, read: Instant::now(), fields: settings.clone() };
             self.contact(addr, |contact| contact.settings = Some(read));
+            // Proxies only do this on the servers that they use.
+            if known.is_none() && followed(&info).is_some() {
+                role::remove_script_users(client).await?;
+            }
         }
         for (name, value) in
             settings.into_iter().chain(followed(&info).map(|addr| ("master_addr".to_owned(), addr)))

@@ -14,6 +14,7 @@
 //! | [`probe`]  | reads the version and the role of a server                                      |
 //! | [`liveness`] | which servers answer                                                         |
 //! | [`sample`] | reads some keys of a server                                                     |
+//! | [`script_users`] | the users that proxies create on servers, and their removal                |
 //! | [`sentinel`] | how Sentinels describe the primaries that they monitor                        |
 //! | [`backoff`] | the delays between attempts to connect                                         |
 //!
@@ -34,6 +35,7 @@ pub mod pipe;
 pub mod probe;
 pub mod proxy_header;
 pub mod sample;
+pub mod script_users;
 pub mod sentinel;
 pub mod socket;
 pub mod tls;

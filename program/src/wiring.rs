@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 use actix_rt::Arbiter;
+use actors::auth::script_user_removal;
 use actors::listener::{ClientSocket, ListenerActor, OtherSockets, StopListening};
 use actors::stats::Workers;
 use actors::stats::server_info::ServerInfoActor;
@@ -153,7 +154,7 @@ impl Proxy {
         let topology = topology.saving(state.as_ref().map(State::save_slots)).after(predecessor);
         let topology = topology.start();
         let (mut arbiters, supervisors) = start_workers(&workers, table, &topology, log).await?;
-        watch_servers(&shared, &workers, table, &topology);
+        watch_servers(&shared, &workers, table, &topology, log);
         let cluster = watch_cluster(&shared, &topology, log);
         let sentinels = follow_sentinels(servers, &shared, &topology, log).await?;
         let journaled = state.as_ref().filter(|_| launch.has_mover);
@@ -313,6 +314,7 @@ impl Proxy {
             // Before the proxy leaves the product, no more requests may reach a server.
             end_workers(std::mem::take(&mut self.arbiters)).await;
         }
+        script_user_removal::finish(self.workers.shared()).await;
         self.coordination.leave().await;
         self.lease.leave().await;
         sign_off.await;
@@ -348,13 +350,15 @@ fn start_listener(
     Ok(listener)
 }
 
-/// Starts what reads INFO of the servers.
+/// Starts what reads INFO and the users of the servers.
 fn watch_servers(
     shared: &Arc<Shared>,
     workers: &Workers,
     table: &SlotTable,
     topology: &Addr<TopologyActor>,
+    log: &Logger,
 ) {
+    actix_rt::spawn(script_user_removal::run(Arc::clone(shared), topology.clone(), log.clone()));
     workers.set_server_info(ServerInfoActor::new(Arc::clone(shared), topology.clone()).start());
     if table.assignments().all(|(_, assignment)| assignment.is_offline()) {
         actix_rt::spawn(learn_version(Arc::clone(shared), topology.clone()));

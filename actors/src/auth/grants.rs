@@ -20,9 +20,6 @@ use crate::worker::Worker;
 /// How long the rules of the servers are used after they were asked for.
 const VALID_MS: u64 = 3000;
 
-/// The start of the names of all script users.
-pub(super) const SCRIPT_USER_PREFIX: &str = "keyway-scripts-";
-
 /// The rules of a user on each server that has answered.
 pub(crate) type RulesByServer = Vec<(BackendAddr, Vec<Vec<u8>>)>;
 

@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net::migrate::SOURCE_USER_PREFIX;
+use net::script_users::SCRIPT_USER_PREFIX;
 use routing::BackendAddr;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::grants::{Grants, Moment, RulesByServer, SCRIPT_USER_PREFIX, ServerGrants};
+use super::grants::{Grants, Moment, RulesByServer, ServerGrants};
 use super::login::{Answers, Login, LoginStatus, TOPIC_KINDS};
 use crate::auth::users::rules::UserRules;
 use crate::servers::Servers;

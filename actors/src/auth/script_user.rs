@@ -1,28 +1,31 @@
 //! Lets a server restrict the scripts of a user.
 //!
-//! Only the server sees what a script does. So the connection for the script is logged in as a *script user*, which has the rules of
-//! the client's user without the commands that the proxy's user lacks, and which the proxy creates where it is missing.
-//! Its name contains a hash of the rules, so that all proxies
-//! share it and none changes it. Its password follows from that of the proxy.
-//!
-//! Bounds: one script user per user and version of its rules, until the server restarts.
+//! Only the server sees what a script does. So the connection for the script is logged in as a *script user*, which may do what
+//! both the client's user and the proxy's user may do. The proxy creates it with a random password, and `script_user_removal.rs`
+//! deletes it.
 
 use std::time::Duration;
 
-use acl::{AclPermissions, PasswordHash, UserScope};
+use acl::{PasswordHash, UserScope, common_selectors};
 use bytes::Bytes;
+use net::script_users::new_user;
 use net::{ClientError, Credentials};
 use tokio::time::Instant;
 
-use super::grants::{SCRIPT_USER_PREFIX, ScriptUser};
-use super::users::rules::UserRules;
+use super::created_users::Purpose;
+use super::grants::ScriptUser;
+use super::users::rules::{UserRules, rules_of_redis_6};
 use crate::servers::DedicatedConn;
+use crate::worker::Shared;
 
 /// The commands around a script. Scripts cannot call them, or gain nothing by that.
 const ADDED_RULES: [&[u8]; 3] = [b"+multi", b"+exec", b"+asking"];
 
 /// How long the rules of the proxy's own user are used after they were read.
 const OWN_RULES_VALID: Duration = Duration::from_secs(1);
+
+/// How often a user is created for one script. Another proxy may take it for abandoned if connections have no names.
+const CREATIONS_MAX: usize = 3;
 
 /// Why a connection is not logged in as a script user.
 pub(crate) enum LoginFailure {
@@ -41,7 +44,11 @@ impl From<ClientError> for LoginFailure {
 
 impl ScriptUser {
     /// Logs a connection in. The caller sets the time limit.
-    pub(crate) async fn log_in(&self, conn: &mut DedicatedConn) -> Result<(), LoginFailure> {
+    pub(crate) async fn log_in(
+        &self,
+        conn: &mut DedicatedConn,
+        shared: &Shared,
+    ) -> Result<(), LoginFailure> {
         let user;
         let rules = if let Some(rules) =
             self.grants.as_ref().and_then(|grants| grants.rules_on(conn.server()))
@@ -54,49 +61,52 @@ impl ScriptUser {
                     "the server has not reported the rules of the user".to_owned(),
                 )
             };
-            user = read_user(conn, &self.name)
-                .await?
+            user = UserRules::parse(&read_user(conn, &self.name).await?)
                 .filter(|user| user.passwords.is_enabled)
                 .ok_or_else(missing)?;
             &user.rules
         };
         let own_rules = own_rules(conn).await?;
-        let script_user = self.credentials(rules, &own_rules, conn.own_credentials());
-        if conn.log_in_as(&script_user).await?.is_none() {
+        let (server, created) = (conn.server().clone(), &shared.users.created);
+        let purpose = Purpose {
+            server,
+            user: self.name.clone(),
+            rules: [rules.join(&b' '), own_rules.join(&b' ')],
+        };
+        if let Some(user) = created.current(&purpose)
+            && conn.log_in_as(&user).await?.is_none()
+        {
             return Ok(());
         }
-        let removals =
-            if own_rules.is_empty() { Vec::new() } else { AclPermissions::removals_of(&own_rules) };
-        create(conn, &script_user, rules.to_vec(), removals).await?;
-        conn.log_in_as(&script_user).await?.map_or(Ok(()), |error| Err(refused(&error)))
-    }
-
-    fn credentials(
-        &self,
-        rules: &[Vec<u8>],
-        own_rules: &[Vec<u8>],
-        own: &Credentials,
-    ) -> Credentials {
-        let version = PasswordHash::of(&[rules.join(&b' '), own_rules.join(&b'\n')].concat());
-        let user = format!("{SCRIPT_USER_PREFIX}{}-{:.16}", self.name, version.expose());
-        let password = PasswordHash::of([own.password.expose(), &user].join(" ").as_bytes());
-        Credentials { user, password: config::Secret::new(password.expose()) }
+        let mut error = String::new();
+        for _ in 0..CREATIONS_MAX {
+            let user =
+                new_user(&self.name, shared.connection_name.get()).map_err(ClientError::Io)?;
+            let user = created.add(&purpose.server, user);
+            if let Some(refusal) = create(conn, &user, common_selectors(rules, &own_rules)).await? {
+                created.forget(&user);
+                return Err(refused(&refusal));
+            }
+            let Some(refusal) = conn.log_in_as(&user).await? else {
+                created.make_current(purpose, user);
+                return Ok(());
+            };
+            error = refusal;
+        }
+        Err(refused(&error))
     }
 }
 
-/// Reads a user of the server. `None` if it does not exist, or if the server does not show users to the proxy.
-async fn read_user(
-    conn: &mut DedicatedConn,
-    name: &str,
-) -> Result<Option<UserRules>, LoginFailure> {
+/// The reply to ACL GETUSER, unless it is an error.
+async fn read_user(conn: &mut DedicatedConn, name: &str) -> Result<Bytes, LoginFailure> {
     let reply = conn.describe_user(name).await?;
-    if reply.starts_with(b"-") && !reply.starts_with(b"-NOPERM ") && !reply.starts_with(b"-ERR ") {
-        return Err(LoginFailure::State(reply));
+    match reply.strip_prefix(b"-") {
+        Some(error) => Err(refused(&String::from_utf8_lossy(error.trim_ascii()))),
+        None => Ok(reply),
     }
-    Ok(UserRules::parse(&reply).filter(|user| user.exists))
 }
 
-/// The rules of the proxy's user. Empty if it may do everything, or if they cannot be read.
+/// The rules of the proxy's user. Empty if it may do everything.
 async fn own_rules(conn: &mut DedicatedConn) -> Result<Vec<Vec<u8>>, LoginFailure> {
     if let Some((read, rules)) = conn.own_rules()
         && read.elapsed() < OWN_RULES_VALID
@@ -104,50 +114,65 @@ async fn own_rules(conn: &mut DedicatedConn) -> Result<Vec<Vec<u8>>, LoginFailur
         return Ok(rules.clone());
     }
     let name = conn.own_credentials().user_or_default().to_owned();
-    let user = read_user(conn, &name).await?.filter(|user| user.scope != UserScope::Everything);
-    let rules = user.unwrap_or_default().rules;
+    let reply = read_user(conn, &name).await?;
+    let rules = match UserRules::parse(&reply).filter(|user| user.exists) {
+        Some(user) if user.scope == UserScope::Everything => Vec::new(),
+        Some(user) => user.rules,
+        None => rules_of_redis_6(&reply).ok_or_else(|| {
+            LoginFailure::Refused(
+                "the server has not reported the rules of the proxy's user".to_owned(),
+            )
+        })?,
+    };
     *conn.own_rules() = Some((Instant::now(), rules.clone()));
     Ok(rules)
 }
 
-/// Creates a user with `rules`. The `removals` also apply to each of its selectors.
+/// Creates a user with these selectors, of which the first is its root. Returns the error of the server.
 async fn create(
     conn: &mut DedicatedConn,
     user: &Credentials,
-    mut rules: Vec<Vec<u8>>,
-    mut removals: Vec<Vec<u8>>,
-) -> Result<(), LoginFailure> {
+    mut selectors: Vec<Vec<Vec<u8>>>,
+) -> Result<Option<String>, ClientError> {
     let password = format!("#{}", PasswordHash::of(user.password.expose().as_bytes()).expose());
-    let start = ["ACL", "SETUSER", &user.user, "reset", "resetchannels", "on", &password];
+    let start = ["ACL", "SETUSER", &user.user, "reset", "on", &password].map(str::as_bytes);
+    let names_command =
+        |rule: &&Vec<u8>| matches!(rule[..], [b'+' | b'-', first, ..] if first != b'@');
     // Each round ends the loop, or removes a rule.
     loop {
-        // The selectors are last, because only the error for a rule outside of them names the unknown command.
-        let (selectors, others): (Vec<_>, Vec<_>) =
-            rules.iter().partition(|rule| rule.starts_with(b"("));
-        let narrowed = |selector: &Vec<u8>| {
-            [selector.strip_suffix(b")").unwrap_or(selector), b" ", &removals.join(&b' '), b")"]
-                .concat()
-        };
-        let selectors: Vec<_> = selectors.into_iter().map(narrowed).collect();
-        let all = others.into_iter().chain(&removals).chain(&selectors).map(Vec::as_slice);
-        let words: Vec<_> =
-            start.map(str::as_bytes).into_iter().chain(all).chain(ADDED_RULES).collect();
-        let Some(error) = conn.error_of(&words).await? else { return Ok(()) };
+        let others = selectors.iter().skip(1);
+        // Only the error for a rule of the root names an unknown command, so the root tries those of the others first.
+        let tried = Vec::from_iter(
+            others
+                .clone()
+                .flatten()
+                .filter(names_command)
+                .map(Vec::as_slice)
+                .chain([&b"-@all"[..]]),
+        );
+        let others =
+            Vec::from_iter(others.map(|rules| [&b"("[..], &rules.join(&b' '), b")"].concat()));
+        let rules = selectors.iter().take(1).flatten().chain(&others).map(Vec::as_slice);
+        let words = Vec::from_iter(start.into_iter().chain(tried).chain(rules).chain(ADDED_RULES));
+        let Some(error) = conn.error_of(&words).await? else { return Ok(None) };
         // A rule for a command of another version has no effect there.
+        let named =
+            error.split_once("': Unknown command").and_then(|(start, _)| start.rsplit('\'').next());
         let is_unknown = |rule: &Vec<u8>| {
-            matches!(rule[..], [b'+' | b'-', first, ..] if first != b'@')
-                && error.contains(&format!("'{}': Unknown command", rule.escape_ascii()))
+            names_command(&rule) && named.is_some_and(|named| named.as_bytes() == rule)
         };
-        if !rules.iter().chain(&removals).any(is_unknown) {
-            return Err(refused(&error));
+        if !selectors.iter().flatten().any(is_unknown) {
+            return Ok(Some(error));
         }
-        rules.retain(|rule| !is_unknown(rule));
-        removals.retain(|rule| !is_unknown(rule));
+        selectors.iter_mut().for_each(|rules| rules.retain(|rule| !is_unknown(rule)));
     }
 }
 
-/// The error for an unknown command repeats its arguments, which are left out.
 fn refused(error: &str) -> LoginFailure {
+    if !["NOPERM ", "ERR ", "WRONGPASS "].iter().any(|code| error.starts_with(code)) {
+        return LoginFailure::State(format!("-{error}\r\n").into());
+    }
+    // The error for an unknown command repeats its arguments.
     let error = error.split(", with args").next().unwrap_or_default();
     LoginFailure::Refused(format!("the server has answered `{error}`"))
 }

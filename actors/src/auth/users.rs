@@ -3,7 +3,7 @@
 //! The proxy has one user of its own (`session_user`), which may do everything. Clients can also log in as ACL
 //! users, of `acl_file` or of the servers: see `logins.rs`, `session/entry/permissions.rs` and ADR 13.
 //!
-//! Locks are only taken for a new connection, a login or a denied request.
+//! Locks are only taken for a new connection, a login, a restricted script or a denied request.
 
 pub(crate) mod acl_log;
 pub mod file;
@@ -16,6 +16,7 @@ use config::Secret;
 use serde::{Deserialize, Serialize};
 
 use super::accounts::Accounts;
+use super::created_users::CreatedUsers;
 use acl_log::AclLog;
 
 /// See the module.
@@ -27,6 +28,7 @@ pub struct ClientUsers {
     pub(crate) log: AclLog,
     /// The limits and counters of ACL users.
     pub accounts: Accounts,
+    pub(super) created: CreatedUsers,
     changes: AtomicU64,
 }
 
@@ -53,6 +55,7 @@ impl ClientUsers {
             password,
             log: AclLog::default(),
             accounts: Accounts::default(),
+            created: CreatedUsers::default(),
             changes: AtomicU64::new(0),
         }
     }

@@ -7,6 +7,7 @@
 //! Bounds: at most one connection per client.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,8 +50,8 @@ pub(crate) struct DedicatedConn {
     conn: OpenConn,
     /// The server has answered as a replica.
     is_demoted: bool,
-    /// It is logged in as another user than that of the proxy.
-    is_foreign: bool,
+    /// It may be logged in as this user instead of that of the proxy.
+    script_user: Option<Arc<Credentials>>,
     /// Kept as long as requests may be in flight.
     pub(crate) reservation: Reservation,
 }
@@ -85,7 +86,7 @@ impl DedicatedConn {
             Some(conn) => conn,
             None => open_conn(&worker, &key.0, key.1, limit).await?,
         };
-        Ok(Self { worker, key, conn, is_demoted: false, is_foreign: false, reservation })
+        Ok(Self { worker, key, conn, is_demoted: false, script_user: None, reservation })
     }
 
     /// The node of a Redis Cluster to which the reserved one has redirected a request or a transaction with ASK.
@@ -108,9 +109,9 @@ impl DedicatedConn {
 
     /// Releases this connection, and continues with one to the node that imports the reserved slot.
     pub(crate) async fn follow_ask(self, node: BackendAddr) -> Result<Self, RequestFailure> {
-        let Self { worker, key, conn, reservation, is_foreign, .. } = self;
+        let Self { worker, key, conn, reservation, script_user, .. } = self;
         let mode = key.1;
-        if !is_foreign {
+        if script_user.is_none() {
             worker.servers.idle_conns.put(key, conn);
         }
         Self::open_to(worker, (node, mode), reservation).await
@@ -197,15 +198,15 @@ impl DedicatedConn {
     /// Changes the user of the connection, or returns the error of the server. The caller sets the time limit.
     pub(crate) async fn log_in_as(
         &mut self,
-        user: &Credentials,
+        user: &Arc<Credentials>,
     ) -> Result<Option<String>, ClientError> {
-        self.is_foreign = true;
+        self.script_user = Some(Arc::clone(user));
         self.error_of(&[b"AUTH", user.user.as_bytes(), user.password.expose().as_bytes()]).await
     }
 
     /// Returns to the user of the proxy, if that is necessary. After the replies to earlier requests, [`Self::read_log_out`] follows.
     pub(crate) async fn send_log_out(&mut self) {
-        if self.is_foreign {
+        if self.script_user.is_some() {
             let (own, mut request) = (self.own_credentials(), Vec::new());
             resp::encode::request(
                 &mut request,
@@ -217,8 +218,10 @@ impl DedicatedConn {
     }
 
     pub(crate) async fn read_log_out(&mut self) {
-        if self.is_foreign {
-            self.is_foreign = !self.read().await.is_ok_and(|reply| reply.starts_with(b"+OK"));
+        if self.script_user.is_some()
+            && self.read().await.is_ok_and(|reply| reply.starts_with(b"+OK"))
+        {
+            self.script_user = None;
         }
     }
 
@@ -320,7 +323,7 @@ impl DedicatedConn {
     /// Returns the connection to the pool. Only for a connection without a transaction, without watched
     /// keys and without pending replies.
     pub(crate) fn release(self) {
-        if !self.is_demoted && !self.is_foreign {
+        if !self.is_demoted && self.script_user.is_none() {
             self.worker.servers.idle_conns.put(self.key, self.conn);
         }
     }

@@ -99,6 +99,7 @@ impl Servers {
         client.request(&[b"CLIENT", b"KILL", b"TYPE", b"normal"]).await?;
         if primary.is_some() {
             revoke_source_users(client).await?;
+            remove_script_users(client).await?;
         }
         Ok(client.request(&[b"CONFIG", b"REWRITE"]).await?.as_error().map(str::to_owned))
     }
@@ -170,4 +171,12 @@ async fn revoke_source_users(client: &mut RedisClient) -> Result<(), ClientError
         client.request(&[b"ACL", b"SETUSER", user.as_bytes(), b"-@all"]).await?;
     }
     Ok(())
+}
+
+/// Deletes the users that proxies have left on a former primary, as far as it permits that.
+pub(super) async fn remove_script_users(client: &mut RedisClient) -> Result<(), ClientError> {
+    match net::script_users::remove_abandoned(client, None, |_| false).await {
+        Err(ClientError::Refused { .. }) => Ok(()),
+        result => result,
+    }
 }

@@ -12,14 +12,14 @@ use crate::acl_users::{ask, check};
 use crate::programs::node;
 use crate::tls::output;
 
-struct Scene {
-    proxy: KeywayProxy,
-    users: NamedTempFile,
+pub(crate) struct Scene {
+    pub(crate) proxy: KeywayProxy,
+    pub(crate) users: NamedTempFile,
 }
 
 impl Scene {
     /// `users` follows a line that disables the user `default`.
-    fn start(servers: &[RedisServer], settings: &str, users: &str) -> Self {
+    pub(crate) fn start(servers: &[RedisServer], settings: &str, users: &str) -> Self {
         let file = NamedTempFile::new().expect("make a file");
         fs::write(file.path(), format!("user default off\n{users}")).expect("write the users");
         let options = KeywayProxy::options()
@@ -30,7 +30,7 @@ impl Scene {
         Self { proxy: options.over(servers).start(), users: file }
     }
 
-    fn log_in(&self, user: &str) -> RawClient {
+    pub(crate) fn log_in(&self, user: &str) -> RawClient {
         let mut client = self.proxy.client();
         check(&mut client, &format!("AUTH {user} x"), "+OK");
         client

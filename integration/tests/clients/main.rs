@@ -55,6 +55,7 @@ mod replicas;
 mod replication;
 mod resp3;
 mod samaritan;
+mod script_users;
 mod scripts;
 mod sentinels;
 mod service_discovery;

@@ -77,3 +77,40 @@ fn rules_of(fields: &[[Value; 2]]) -> Option<Vec<Vec<u8>>> {
     }
     Some(rules)
 }
+
+/// The permissions in a reply of Redis 6, which lists patterns without their signs.
+pub(crate) fn rules_of_redis_6(reply: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let (value, _) = Value::decode(reply).ok()??;
+    let mut rules = vec![b"resetchannels".to_vec()];
+    for [name, value] in value.as_array()?.as_chunks::<2>().0 {
+        let sign: &[u8] = match name.as_str()? {
+            "keys" => b"~",
+            "channels" => b"&",
+            "commands" => {
+                rules.extend(value.as_bytes()?.split(|byte| *byte == b' ').map(Vec::from));
+                continue;
+            }
+            _ => continue,
+        };
+        rules.extend(
+            value
+                .as_array()?
+                .iter()
+                .filter_map(Value::as_bytes)
+                .map(|pattern| [sign, pattern].concat()),
+        );
+    }
+    Some(rules)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_rules_of_redis_6_get_their_signs() {
+        let reply =
+            "*8,$5,flags,*0,$8,commands,$11,+@all -keys,$4,keys,*1,$2,a*,$8,channels,*1,$1,*,"
+                .replace(',', "\r\n");
+        let rules = super::rules_of_redis_6(reply.as_bytes()).unwrap();
+        assert_eq!(rules.join(&b' '), b"resetchannels +@all -keys ~a* &*");
+    }
+}

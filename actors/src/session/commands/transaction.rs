@@ -371,7 +371,7 @@ async fn begin(
     conn.change_mode(servers.mode()).await?;
     servers.load_missing(conn, &queue.scripts).await?;
     if let Some(user) = &queue.script_user {
-        match Box::pin(user.log_in(conn)).await {
+        match Box::pin(user.log_in(conn, &servers.worker().shared)).await {
             Ok(()) => {}
             Err(LoginFailure::Connection(error)) => return Err(error),
             Err(LoginFailure::State(reply)) => return Ok(reply),

@@ -54,7 +54,7 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
 /// The reply if a server cannot restrict the scripts of a user.
 pub(super) fn refusal(reason: &str) -> Bytes {
     let text = format!(
-        "NOPERM scripts of a restricted user need Redis 6 or later, and a proxy that may use ACL SETUSER there, but {reason}"
+        "NOPERM scripts of a restricted user need Redis 6 or later, and a proxy that may use ACL SETUSER and ACL GETUSER there, but {reason}"
     );
     let mut reply = Vec::new();
     resp::encode::error(&mut reply, &text);
