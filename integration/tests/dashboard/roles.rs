@@ -36,17 +36,26 @@ fn promote_replica(group: &Group<'_>) {
     group.wait_healthy();
 }
 
+/// Saves a primary, and keeps it from sending more to its replica: after a PING, the snapshot would be behind.
+fn pause_and_save(group: &Group<'_>, primary: usize) {
+    assert_eq!(
+        group.servers[primary].client().text(&["CLIENT", "PAUSE", "60000", "WRITE"]),
+        "+OK\r\n"
+    );
+    group.save(primary);
+}
+
 fn primary_restarts_as_a_replica(group: &mut Group<'_>) -> usize {
     promote_replica(group);
-    group.save(1);
+    pause_and_save(group, 1);
     group.restart_following(1, group.addrs[0]);
     1
 }
 
 fn both_restart_with_their_first_roles(group: &mut Group<'_>) -> usize {
     promote_replica(group);
+    pause_and_save(group, 1);
     group.save(0);
-    group.save(1);
     group.servers.iter_mut().for_each(RedisServer::kill);
     group.servers[0].restart();
     group.restart_following(1, group.addrs[0]);
