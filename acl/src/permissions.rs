@@ -101,7 +101,7 @@ impl AclPermissions {
         let (channels, are_patterns) =
             command.map(|command| command.needed_channels(args.len())).unwrap_or_default();
         let denial_of = |selector: &Selector| {
-            if !selector.allows_command(command, args) {
+            if !selector.allows_command(table, command, args) {
                 return Some(Denial::Command);
             }
             let key = match &keys {

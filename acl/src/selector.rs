@@ -1,6 +1,6 @@
 //! One set of permissions: commands, keys and channels. A request needs one selector that allows all of it.
 
-use command::{Args, Command, CommandId, KeyAccess, glob_matches};
+use command::{Args, Command, CommandId, CommandTable, KeyAccess, glob_matches};
 
 use crate::catalog::Catalog;
 
@@ -52,9 +52,9 @@ pub(crate) struct Selector {
     first_arguments: Vec<(CommandId, Box<[u8]>)>,
     /// No rule has removed a command since `+@all`.
     has_all_commands: bool,
-    /// For commands of modules, whose categories are unknown: no rule has removed a category since `+@all`.
+    /// For commands of modules: the last rule for all commands has allowed them.
     has_other_commands: bool,
-    /// The rules that name such commands, since the last one that may have removed them.
+    /// The later rules that name such a command or a category.
     other_commands: Vec<(Box<[u8]>, bool)>,
     pub(crate) has_all_keys: bool,
     keys: Vec<(Pattern, KeyAccess)>,
@@ -128,9 +128,8 @@ impl Selector {
                     .for_each(|allowed| *allowed = is_allowed);
             }
             self.first_arguments.retain(|(id, _)| !ids.contains(id));
-            if name.starts_with(b"@") && !is_allowed {
-                self.has_other_commands = false;
-                self.other_commands.clear();
+            if name.starts_with(b"@") {
+                self.other_commands.push((name.into(), is_allowed));
             }
             return Ok(());
         }
@@ -162,10 +161,22 @@ impl Selector {
     }
 
     /// Whether it allows the command of a request. `None`: it is not in the table.
-    pub(crate) fn allows_command(&self, command: Option<&Command>, args: &Args<'_>) -> bool {
+    pub(crate) fn allows_command(
+        &self,
+        table: &CommandTable,
+        command: Option<&Command>,
+        args: &Args<'_>,
+    ) -> bool {
         let Some(command) = command else {
             let name = args.get(0).unwrap_or_default().to_ascii_lowercase();
-            let named = self.other_commands.iter().rev().find(|(other, _)| **other == *name);
+            let categories = table.learned_categories(args);
+            let named =
+                self.other_commands.iter().rev().find(|(other, allows)| match &categories {
+                    _ if !other.starts_with(b"@") => **other == *name,
+                    Some(all) => all.iter().any(|one| *one.as_bytes() == **other),
+                    // It may be in any category that is removed.
+                    None => !allows,
+                });
             // A new subcommand of a known command.
             let is_known = Catalog::get().ids(&name).is_some();
             return self.has_all_commands

@@ -95,6 +95,16 @@ impl CommandTable {
             .then_some(name)
     }
 
+    /// The ACL categories, with their `@`, of a request whose command is not in the table. `None` if no server has named them.
+    #[must_use]
+    pub fn learned_categories(&self, args: &Args<'_>) -> Option<Vec<Box<str>>> {
+        let learned = Learned::of(self, args)?;
+        Some(
+            [learned.categories.as_deref()?, learned.called(args).ok()?.categories.as_deref()?]
+                .concat(),
+        )
+    }
+
     /// Stores what the servers have replied about a name. Without a reply, a command of the table is
     /// assumed to exist: a server that lacks it returns the error itself.
     pub fn learn(&self, name: &[u8], description: &Description, now_ms: u64) {
@@ -118,6 +128,8 @@ pub(crate) struct Learned {
     name: Box<str>,
     arity: i32,
     access: Access,
+    /// `None` before Redis 6.
+    categories: Option<Vec<Box<str>>>,
     /// Why it is never forwarded.
     refusal: Option<RefusalReason>,
     correction: Option<Correction>,
@@ -230,6 +242,7 @@ impl Learned {
             name: name.into(),
             arity: i32::try_from(number(1)?).ok()?,
             access: if flags.contains(&"readonly") { Access::Read } else { Access::Write },
+            categories: fields.get(6).map(|all| data::texts(all).map(Box::from).collect()),
             refusal,
             correction,
             key_specs,

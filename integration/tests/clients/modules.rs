@@ -80,3 +80,32 @@ fn undeclared_keys_are_read_on_their_own_servers() {
         assert!(reply.starts_with("-CROSSSLOT"), "{reply}");
     }
 }
+
+#[test]
+fn users_get_the_commands_of_modules_by_their_categories() {
+    let server = FakeServer::start(|request| match request {
+        [command, _, name] if command == "COMMAND" => {
+            let category = name.trim_start_matches("m.");
+            Some(format!(
+                "*1\r\n*7\r\n${}\r\n{name}\r\n:2\r\n*0\r\n:1\r\n:1\r\n:1\r\n*1\r\n+@{category}\r\n",
+                name.len()
+            ))
+        }
+        [command, _] if command.starts_with("m.") => Some("+OK\r\n".to_owned()),
+        _ => None,
+    });
+    let users = tempfile::NamedTempFile::new().expect("make a file");
+    let rules =
+        "user default off\nuser safe on >x ~a +@all -@dangerous\nuser reader on >x ~a +@read";
+    std::fs::write(users.path(), rules).expect("write the users");
+    let options =
+        KeywayProxy::options().config(&format!("acl_file = '{}'", users.path().display()));
+    let proxy = options.argument(&server.addr().to_string()).start();
+    for (user, expected) in [("safe", "++--"), ("reader", "+---")] {
+        let mut client = proxy.client();
+        assert_eq!(client.text(&["AUTH", user, "x"]), "+OK\r\n");
+        let replies = ["m.read a", "m.write a", "m.dangerous a", "m.read b"]
+            .map(|line| client.text(&words(line)));
+        assert_eq!(String::from_iter(replies.iter().map(|it| &it[..1])), expected, "{replies:?}");
+    }
+}
