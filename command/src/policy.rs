@@ -171,6 +171,8 @@ pub enum LocalCommand {
     Ping,
     /// `ECHO message`
     Echo,
+    /// `ACL WHOAMI`: the user of the client, not that of the proxy
+    WhoAmI,
     /// `QUIT`
     Quit,
     /// `RESET`

@@ -238,7 +238,7 @@ reply is that of the server. With several, the replies are merged:
 * `CONFIG RESETSTAT` also resets the statistics of commands and errors in the INFO of the proxy.
 * `CLIENT PAUSE` pauses the clients of this proxy, not those of the servers. CLIENT PAUSE and CLIENT UNPAUSE are never paused.
 * `ACL` changes the users of the servers. Clients can [log in as these users](../operating/security.md). If you change the password of `product_user`, the
-  proxy cannot connect any more. `ACL WHOAMI` returns the user of the client. `ACL LOG` begins with the entries of the proxy.
+  proxy cannot connect any more. `ACL WHOAMI` needs no setting, and returns the user of the client. `ACL LOG` begins with the entries of the proxy.
 * `MONITOR` also shows the commands that scripts execute on the primaries, including scripts of other proxies. For this, the proxy runs MONITOR on
   the servers, which slows them down. Commands of scripts that run in quick succession may appear together, after the last script. A server
   that does not answer for a second is omitted for up to five seconds.

@@ -103,6 +103,7 @@ pub(super) struct Call<'c> {
 pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     match command {
         LocalCommand::Ping => connection::ping(call, reply),
+        LocalCommand::WhoAmI => reply.bulk(call.client.record.user.borrow().as_bytes()),
         LocalCommand::Echo => connection::echo(call, reply),
         LocalCommand::Quit => connection::quit(call, reply),
         LocalCommand::Reset => connection::reset(call, reply),
@@ -143,14 +144,7 @@ pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyW
         LocalCommand::Tracking(TrackingCommand::Caching) => tracking::caching(call, reply),
         LocalCommand::Tracking(TrackingCommand::Redirection) => tracking::redirection(call, reply),
         LocalCommand::Tracking(TrackingCommand::Info) => tracking::info(call, reply),
-        LocalCommand::PubSub(command) => match command {
-            PubSubCommand::Subscribe(kind) => pubsub::subscribe(call, reply, kind),
-            PubSubCommand::Unsubscribe(kind) => pubsub::unsubscribe(call, reply, kind),
-            PubSubCommand::List(kind) => pubsub::list(call, reply, kind),
-            PubSubCommand::CountClients(kind) => pubsub::count_clients(call, reply, kind),
-            PubSubCommand::CountPatterns => pubsub::count_patterns(call, reply),
-            PubSubCommand::Help => server::help(call, reply),
-        },
+        LocalCommand::PubSub(command) => run_pubsub(command, call, reply),
         LocalCommand::SlowLog(SlowLogCommand::Get) => slowlog::get(call, reply),
         LocalCommand::SlowLog(SlowLogCommand::Len) => slowlog::len(call),
         LocalCommand::SlowLog(SlowLogCommand::Reset) => slowlog::reset(call),
@@ -168,6 +162,17 @@ pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyW
         | LocalCommand::Client(ClientCommand::Help)
         | LocalCommand::SlowLog(SlowLogCommand::Help)
         | LocalCommand::Latency(LatencyCommand::Help) => server::help(call, reply),
+    }
+}
+
+fn run_pubsub(command: PubSubCommand, call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
+    match command {
+        PubSubCommand::Subscribe(kind) => pubsub::subscribe(call, reply, kind),
+        PubSubCommand::Unsubscribe(kind) => pubsub::unsubscribe(call, reply, kind),
+        PubSubCommand::List(kind) => pubsub::list(call, reply, kind),
+        PubSubCommand::CountClients(kind) => pubsub::count_clients(call, reply, kind),
+        PubSubCommand::CountPatterns => pubsub::count_patterns(call, reply),
+        PubSubCommand::Help => server::help(call, reply),
     }
 }
 

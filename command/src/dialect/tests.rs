@@ -128,7 +128,7 @@ fn refused_commands_get_the_error_text_of_the_dialect() {
         // Refused by Keyway in all dialects.
         ("psync a 1", "PSYNC"),
         ("replconf a", "REPLCONF"),
-        ("acl whoami", "ACL"),
+        ("acl list", "ACL"),
         ("migrate h 1 k 0 1", "MIGRATE"),
     ] {
         check(Dialect::Reborn, line, &format!("-{name} not allowed\r\n"));

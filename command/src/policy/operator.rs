@@ -29,8 +29,6 @@ pub enum OperatorCommand {
     Replicate,
     /// `ACL LOG [count|RESET]`, for the servers and for the proxy
     AclLog,
-    /// `ACL WHOAMI`: the user of the client, not that of the proxy
-    WhoAmI,
     /// `CLIENT PAUSE ms [WRITE|ALL]`, for the clients of this proxy
     Pause,
     /// `CLIENT UNPAUSE`
@@ -68,7 +66,7 @@ impl OperatorCommand {
             | Self::ConfigSet
             | Self::ResetStat
             | Self::Replicate => true,
-            Self::WhoAmI | Self::Pause | Self::Unpause => false,
+            Self::Pause | Self::Unpause => false,
         }
     }
 }

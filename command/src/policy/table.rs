@@ -210,7 +210,7 @@ pub(crate) const POLICIES: &[(Policy, &str)] = &[
     (operator(OperatorCommand::AclLog), "acl|log"),
     (ALL_SERVERS, "acl|save acl|setuser acl|users"),
     (Operator(OperatorPolicy::AnyServer), "acl|cat acl|dryrun acl|genpass acl|help"),
-    (operator(OperatorCommand::WhoAmI), "acl|whoami"),
+    (Local(LocalCommand::WhoAmI), "acl|whoami"),
     // All servers should have the same modules.
     (AnyBackend, "module|help module|list"),
     (Refused(RefusalReason::OperatorOnly), "module|load module|loadex module|unload"),

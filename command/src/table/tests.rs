@@ -164,10 +164,9 @@ fn a_container_is_supported_if_one_of_its_subcommands_is() {
         b"script",
         b"slowlog",
         b"module",
+        b"acl",
     ] {
         assert_eq!(is_supported(name), Some(true));
     }
-    for name in [&b"acl"[..], b"cluster"] {
-        assert_eq!(is_supported(name), Some(false));
-    }
+    assert_eq!(is_supported(b"cluster"), Some(false));
 }

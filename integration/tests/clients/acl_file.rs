@@ -53,6 +53,7 @@ fn users_work_with_servers_that_know_none() {
     let mut client = scene.log_in("app");
     for (line, start) in [
         ("MSET a1 1 a2 2", "+OK"),
+        ("ACL WHOAMI", "$3\r\napp"),
         ("GET r", "$-1"),
         ("SET r 1", "-NOPERM"),
         ("MSET a1 3 b 3", "-NOPERM"),

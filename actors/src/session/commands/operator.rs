@@ -42,7 +42,6 @@ pub(super) fn run(command: OperatorCommand, call: &mut Call<'_>, reply: &mut Rep
         OperatorCommand::AclLog => acl::log(call),
         OperatorCommand::ResetStat => config::reset_stat(call),
         OperatorCommand::Replicate => replicate(call, reply),
-        OperatorCommand::WhoAmI => reply.bulk(call.client.record.user.borrow().as_bytes()),
         OperatorCommand::Pause => pause(call, reply),
         OperatorCommand::Unpause => {
             let ended = call.links.workers.ask(|worker| worker.worker().pause.end());
