@@ -4,7 +4,8 @@
 //! |------------------------------|-------------------------------------------|
 //! | with keys                    | the primaries of its keys                 |
 //! | a command for all servers    | all of them                               |
-//! | others                       | the first server that confirmed the login |
+//! | EXEC                         | those of its requests                     |
+//! | others                       | the first one that answers                |
 //!
 //! Both only see the arguments. Requests that can do more than they show need a [`UserScope`].
 //!
@@ -12,13 +13,15 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
 use acl::{AclPermissions, UserScope};
 use bytes::Bytes;
 use command::{Args, Command, CommandTable, LocalCommand, OperatorCommand, Policy};
 use resp::value::Value;
 use routing::BackendAddr;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 use super::secret_parameters::sets_password;
 use crate::auth::login::{Login, LoginStatus};
@@ -29,6 +32,9 @@ use crate::stats::slow_log::argv::is_secret;
 use crate::worker::Worker;
 
 const PLACEHOLDER: &[u8] = b"(redacted)";
+
+/// After this time, all servers are asked about a request without keys.
+const FIRST_SERVER_PATIENCE: Duration = Duration::from_millis(250);
 
 /// The options follow `MIGRATE host port key database timeout`.
 const MIGRATE_OPTIONS_START: usize = 6;
@@ -140,12 +146,20 @@ impl DryRun {
         Self { request, database, servers, command: shown(name), scope }
     }
 
+    /// Lets a server of a transaction check its requests without keys.
+    pub(crate) fn join(all: &mut [Self]) {
+        let server = all.iter().find_map(|one| one.servers.first().cloned());
+        all.iter_mut()
+            .filter(|one| one.servers.is_empty())
+            .for_each(|one| one.servers.extend(server.clone()));
+    }
+
     /// Succeeds only if all responsible servers allow the request.
     pub(crate) async fn ask(mut self, servers: &Servers, login: &Login) -> Result<(), Denial> {
-        if self.servers.is_empty() {
-            self.servers.extend(login.server.borrow().clone());
-        }
-        let replies = servers.ask_all(&self.servers, &self.request).await;
+        let replies = match self.servers.is_empty() {
+            true => Vec::from_iter(ask_any(servers, login, &self.request).await),
+            false => servers.ask_all(&self.servers, &self.request).await,
+        };
         if replies.is_empty() {
             return Err(Denial::unlogged(text::ACL_UNCHECKED));
         }
@@ -170,6 +184,38 @@ impl DryRun {
             return Ok(());
         }
         Err(Denial::of_scope(self.command, self.scope))
+    }
+}
+
+/// Asks the server of the login, and also the others if that one is slow or cannot decide.
+async fn ask_any(servers: &Servers, login: &Login, request: &Bytes) -> Option<Bytes> {
+    let mut running = JoinSet::new();
+    let ask = |addr: BackendAddr| {
+        let (servers, request) = (servers.clone(), request.clone());
+        async move { servers.ask(&addr, &request).await }
+    };
+    let decides = |reply: &Bytes| {
+        ["+", "$", "-ERR Command '", "-ERR User '"]
+            .iter()
+            .any(|start| reply.starts_with(start.as_bytes()))
+    };
+    let first = login.server.borrow().clone()?;
+    running.spawn_local(ask(first.clone()));
+    if let Ok(Some(Ok(reply))) = timeout(FIRST_SERVER_PATIENCE, running.join_next()).await
+        && decides(&reply)
+    {
+        return Some(reply);
+    }
+    for other in servers.worker().servers.with_slots.borrow().iter().filter(|addr| **addr != first)
+    {
+        running.spawn_local(ask(other.clone()));
+    }
+    loop {
+        if let Ok(reply) = running.join_next().await?
+            && decides(&reply)
+        {
+            return Some(reply);
+        }
     }
 }
 

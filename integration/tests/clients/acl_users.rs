@@ -388,3 +388,14 @@ fn a_client_can_leave_a_database_that_the_server_does_not_have() {
     check(&mut client, "SELECT 0", "+OK");
     check(&mut client, "GET a", "$-1");
 }
+
+#[test]
+fn a_hanging_server_does_not_fail_transactions_on_another_one() {
+    let mut scene = Scene::start(SETTINGS, "~* +@all");
+    let mut client = scene.log_in("alice secret");
+    scene.servers[0].freeze();
+    check(&mut client, "MULTI", "+OK");
+    check(&mut client, &format!("INCR {}", integration::groups::Group::Two.key("n")), "+QUEUED");
+    check(&mut client, "EXEC", "*1\r\n:1");
+    scene.servers[0].thaw();
+}

@@ -220,6 +220,7 @@ fn ask_servers(
         vec![dry_run(args, queued.and_then(|queue| queue.database_at(queue.requests_len)))];
     if planned.plan == EXEC {
         for_each_queued(session, |args, selected| dry_runs.push(dry_run(args, selected)));
+        DryRun::join(&mut dry_runs);
     }
     let (worker, links) = (Rc::clone(&session.worker), Rc::clone(&session.links));
     let command = planned.command.map(Command::id);
