@@ -8,7 +8,7 @@
 //! (`session_request_bytes_max`).
 
 pub(super) mod busy;
-mod ordinary;
+pub(super) mod executor;
 mod watched;
 
 use command::{
@@ -434,11 +434,6 @@ impl Queue {
                 Place::Proxy { runs_first: false }
             }
         })
-    }
-
-    /// Whether it runs as one transaction for each server of its keys.
-    pub(super) fn may_split(&self) -> bool {
-        self.splits && self.slots.len() > 1 && !self.has_select()
     }
 
     /// The encoded requests for the server.

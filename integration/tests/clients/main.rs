@@ -18,6 +18,7 @@ mod credentials;
 mod dialects;
 mod disorder;
 mod entry_paths;
+mod executors;
 mod failures;
 mod fan_out;
 mod first_start;

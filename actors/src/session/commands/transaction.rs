@@ -32,6 +32,7 @@ use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, faile
 use crate::session::client_state::ClientState;
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::busy::refusal_of_slot;
+use crate::session::transaction::executor::Executor;
 use crate::session::transaction::{LocalStep, Queue, Watched};
 use crate::subscribers::topic::Topic;
 use crate::worker::Worker;
@@ -100,7 +101,7 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (servers, format) = (call.servers(), call.format);
     // CLIENT CACHING within a transaction concerns its requests.
     call.client.is_marked = false;
-    if !is_tracked(&servers, &watched, &queue) {
+    if queue.executor(&watched, servers.is_tracking()) != Executor::Tracked {
         call.report_untracked(&queue.keys.names);
     }
     let (record, codec) = (Rc::clone(&call.client.record), call.worker.value_codec.clone());
@@ -185,18 +186,6 @@ enum Outcome {
     Executed { answer: Bytes, is_converting: bool },
 }
 
-/// Whether the transaction runs on the connection on which the server tracks the client.
-fn is_tracked(servers: &Servers, watched: &Watched, queue: &Queue) -> bool {
-    let has_room = queue.requests_len < usize::from(u16::MAX - 2);
-    let is_simple =
-        matches!(watched, Watched::Nothing) && queue.scripts.is_empty() && !queue.has_select();
-    servers.is_tracking()
-        && is_simple
-        && has_room
-        && queue.script_user.is_none()
-        && !queue.may_split()
-}
-
 /// Executes the requests for the server on the connection on which it tracks the client.
 async fn execute_tracked(servers: &Servers, queue: &Queue) -> Result<Outcome, RequestFailure> {
     let reservation = reserve(servers, &queue.keys).await?;
@@ -258,12 +247,20 @@ async fn execute(
     watched: Watched,
     queue: &Queue,
 ) -> Result<Outcome, RequestFailure> {
-    if is_tracked(servers, &watched, queue) {
-        return execute_tracked(servers, queue).await;
+    match queue.executor(&watched, servers.is_tracking()) {
+        Executor::Tracked => execute_tracked(servers, queue).await,
+        Executor::Split => execute_split(servers, queue).await,
+        Executor::Shared | Executor::Dedicated => execute_dedicated(servers, watched, queue).await,
     }
+}
+
+async fn execute_dedicated(
+    servers: &Servers,
+    watched: Watched,
+    queue: &Queue,
+) -> Result<Outcome, RequestFailure> {
     let (conn, watches) = match watched {
         Watched::Changed => return Ok(Outcome::Changed),
-        Watched::Nothing if queue.may_split() => return execute_split(servers, queue).await,
         Watched::Nothing => (open(servers, &queue.keys).await?, false),
         Watched::Keys { conn, keys } => match cover(servers, *conn, &keys, &queue.keys).await? {
             Some(conn) => (conn, true),

@@ -26,6 +26,7 @@ use crate::message::unit::{EXEC, MULTI, slots_of};
 use crate::servers::unit_check::accepts_units;
 use crate::session::commands::note_transaction_keys;
 use crate::session::transaction::Watched;
+use crate::session::transaction::executor::Executor;
 use crate::session::{SessionActor, key_order};
 
 /// A request that is sent as a unit.
@@ -42,13 +43,15 @@ pub(super) struct UnitPlan {
 #[inline(never)]
 pub(super) fn plan(session: &mut SessionActor, request: &Request<'_>) -> Option<(UnitPlan, bool)> {
     let (client, worker) = (&session.client, &session.worker);
-    if client.is_muted() || client.record.tracking.get().is_some() || !client.is_allowed() {
+    if !is_exec(&request.planned.plan) || client.is_muted() || !client.is_allowed() {
         return None;
     }
-    if !is_exec(&request.planned.plan) || !matches!(*client.watched.borrow(), Watched::Nothing) {
+    let queue = client.transaction.queued()?;
+    if queue.executor(&client.watched.borrow(), client.record.tracking.get().is_some())
+        != Executor::Shared
+    {
         return None;
     }
-    let queue = client.transaction.queued().filter(|it| it.is_ordinary())?;
     let mut keys: SmallVec<[&[u8]; 4]> = queue.keys.names.iter().map(|key| &**key).collect();
     keys.dedup();
     let (slot, slots) =

@@ -1,0 +1,62 @@
+//! Chooses how a transaction reaches its servers.
+
+use super::{Queue, Watched};
+
+/// A larger transaction gains little on a shared connection, and delays other clients.
+const REQUESTS_MAX: usize = 1024;
+const BYTES_MAX: usize = 256 * 1024;
+
+/// The most replies of a fixed size that are small together.
+const SMALL_REPLIES_MAX: usize = 64;
+
+/// The connection on which a transaction runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::session) enum Executor {
+    /// A shared one (`entry/units.rs`). A dedicated one steps in while that cannot take it.
+    Shared,
+    /// The one on which the server tracks the client.
+    Tracked,
+    /// A dedicated one for each server of its keys.
+    Split,
+    /// A dedicated one, which may already watch keys.
+    Dedicated,
+}
+
+impl Queue {
+    pub(in crate::session) fn executor(&self, watched: &Watched, is_tracking: bool) -> Executor {
+        match () {
+            () if !matches!(watched, Watched::Nothing) => Executor::Dedicated,
+            () if self.may_split() => Executor::Split,
+            () if is_tracking && self.needs_no_preparation() => Executor::Tracked,
+            () if !is_tracking && self.is_ordinary() => Executor::Shared,
+            () => Executor::Dedicated,
+        }
+    }
+
+    /// Whether its keys may be on several servers.
+    pub(super) fn may_split(&self) -> bool {
+        self.splits && self.slots.len() > 1 && !self.has_select()
+    }
+
+    /// Whether it is one write on a connection that keeps its user and its database.
+    fn needs_no_preparation(&self) -> bool {
+        self.scripts.is_empty()
+            && self.script_user.is_none()
+            && !self.has_select()
+            && self.requests_len < usize::from(u16::MAX - 2)
+    }
+
+    /// Whether one server executes all requests, they leave its connection unchanged, and the client gets its reply as it is.
+    fn is_ordinary(&self) -> bool {
+        let has_changes =
+            !self.locals.is_empty() || !self.published.is_empty() || !self.compressed.is_empty();
+        !(self.has_error || self.has_local || self.runs_script || has_changes)
+            && self.requests_len <= REQUESTS_MAX
+            && self.requests.len() <= BYTES_MAX
+    }
+
+    /// Whether the reply to EXEC may be large.
+    pub(in crate::session) fn may_have_large_reply(&self) -> bool {
+        self.reads_data || self.requests_len > SMALL_REPLIES_MAX
+    }
+}
