@@ -7,7 +7,17 @@ use integration::raw_client::encode;
 use integration::{KeywayProxy, RedisServer};
 
 /// Requests that can take the fast path. `#` is a small number.
-const PLAIN: [&str; 6] = ["GET k#", "GET k#", "SET k# #", "INCR k#", "LPUSH k# 1", "GET secret"];
+const PLAIN: [&str; 9] = [
+    "SET k# LONG",
+    "STRLEN k#",
+    "GETSET k# LONG",
+    "GET k#",
+    "GET k#",
+    "SET k# #",
+    "INCR k#",
+    "LPUSH k# 1",
+    "GET secret",
+];
 
 /// Requests that change what the stages do with later ones, and others that need a stage.
 const OTHERS: [&str; 22] = [
@@ -35,12 +45,20 @@ const OTHERS: [&str; 22] = [
     "PING",
 ];
 
+/// Features that the fast path has to apply, too. The rule gives most keys one slot.
+const FEATURES: [&str; 3] =
+    ["compression = 'zstd'", "user_max_requests = 'writer=2000,reader=2000'", "placement = ['k*']"];
+
 fn pipeline(random: &mut Random) -> Vec<String> {
     let mut requests = vec!["AUTH password".to_owned()];
     for _ in 0..random.below(40) {
         let request =
             if random.below(3) == 0 { *random.pick(&OTHERS) } else { *random.pick(&PLAIN) };
-        requests.push(request.replace('#', &random.below(3).to_string()));
+        requests.push(
+            request
+                .replace('#', &random.below(3).to_string())
+                .replace("LONG", &"long".repeat(1000)),
+        );
     }
     requests.push("QUIT".to_owned());
     requests
@@ -63,19 +81,31 @@ fn counts(proxy: &KeywayProxy) -> Vec<String> {
     lines.map(|line| line.split(',').filter(|field| !field.starts_with("usec")).collect()).collect()
 }
 
+/// The values as the servers have them, and how many writes each has got.
+fn stored(servers: &[RedisServer]) -> Vec<(Vec<u8>, u64)> {
+    servers
+        .iter()
+        .map(|it| (it.client().command(&["MGET", "k0", "k1", "k2"]), it.calls("set")))
+        .collect()
+}
+
 #[test]
 fn both_paths_give_the_same_replies_and_counts() {
     let users = tempfile::NamedTempFile::new().expect("make a file");
     let rules = "user writer on >word %W~k* %R~k1 +@all -incr";
     std::fs::write(users.path(), rules).expect("write the users");
-    for dialect in ["redis", "codis"] {
-        let servers = [(); 2].map(|()| RedisServer::start());
-        let [fast, staged] = servers.each_ref().map(|server| {
+    let all = FEATURES.join("\n");
+    let settings = FEATURES.into_iter().chain([&all, ""]).map(|features| ("redis", features));
+    for (dialect, features) in settings.chain([("codis", "")]) {
+        let count = 1 + usize::from(features.contains("placement"));
+        let servers = [(); 2].map(|()| Vec::from_iter((0..count).map(|_| RedisServer::start())));
+        let [fast, staged] = servers.each_ref().map(|servers| {
             let user =
                 ["ACL", "SETUSER", "reader", "on", ">word", "~k*", "+@read", "+@transaction"];
-            assert_eq!(server.client().text(&user), "+OK\r\n");
+            servers.iter().for_each(|server| assert_eq!(server.client().text(&user), "+OK\r\n"));
             let options = KeywayProxy::options()
-                .over([server])
+                .over(servers)
+                .config(features)
                 .workers(1)
                 .config(&format!("compat = \"{dialect}\""));
             options
@@ -99,9 +129,10 @@ fn both_paths_give_the_same_replies_and_counts() {
             assert_eq!(
                 replies(&fast, &requests),
                 replies(&staged, &requests),
-                "{dialect}: {requests:?}"
+                "{dialect}, {features}: seed {seed}"
             );
         }
+        assert_eq!(stored(&servers[0]), stored(&servers[1]), "{features}");
         // In the other dialect, the argument of INFO is a server.
         if dialect != "redis" {
             continue;
