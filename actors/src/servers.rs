@@ -26,6 +26,7 @@ mod conversation;
 mod dedicated;
 pub mod expected_primaries;
 pub(crate) mod idle_conns;
+pub(crate) mod processes;
 mod replicas;
 pub(crate) mod request_keys;
 mod scripts;

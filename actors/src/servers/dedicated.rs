@@ -18,6 +18,7 @@ use resp::value::Value;
 use routing::BackendAddr;
 use tokio::time::{Instant, sleep};
 
+use super::processes::{INFO_SERVER, is_host_name, run_id};
 use super::{REDIRECTED_PAUSE, Servers};
 use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
 use crate::message::client_error::RequestFailure;
@@ -237,8 +238,17 @@ impl DedicatedConn {
             Ok(Some((Value::Integer(id), _))) if unblocked.starts_with(b":") => Some(id),
             _ => None,
         };
+        if is_host_name(self.server()) && !self.is_importing() {
+            self.send(INFO_SERVER).await?;
+            self.conn.run_id = run_id(&self.read().await?);
+        }
         self.conn.id = Some(id);
         Ok(id)
+    }
+
+    /// The host name and the run id of the server, after [`Self::id`].
+    pub(crate) fn process(&self) -> Option<(BackendAddr, Box<str>)> {
+        self.conn.run_id.clone().map(|run_id| (self.key.0.clone(), run_id))
     }
 
     /// Asks the server to unblock the command of this connection, and returns the reply to the command.
@@ -371,7 +381,7 @@ pub(super) async fn open_conn(
     match within(limit, opening).await {
         Ok((client, is_converting)) => {
             let client = client.with_reply_limit(config.session_output_bytes_max);
-            Ok(OpenConn { client, opened, is_converting, id: None, own_rules: None })
+            Ok(OpenConn { client, opened, is_converting, id: None, run_id: None, own_rules: None })
         }
         Err(error) => {
             if let Some(failures) = worker.servers.idle_conns.record_failure(addr) {

@@ -42,6 +42,8 @@ pub(crate) struct OpenConn {
     /// Its id on the server, for CLIENT UNBLOCK, after the first query. The inner value is `None` if the
     /// server does not accept this command.
     pub(crate) id: Option<Option<i64>>,
+    /// That of a server with a host name. It is read with `id`.
+    pub(crate) run_id: Option<Box<str>>,
     /// See `DedicatedConn::own_rules`.
     pub(crate) own_rules: Option<(Instant, Vec<Vec<u8>>)>,
 }

@@ -15,6 +15,7 @@ use crate::message::expected_reply::FirstReplies;
 use crate::message::route_batch::RouteBatch;
 use crate::scripts::LoadedScripts;
 use crate::servers::idle_conns::IdleConns;
+use crate::servers::processes::Processes;
 use crate::servers::slot_owners::SlotOwners;
 use crate::servers::unit_support::UnitSupport;
 use crate::stats::readiness::Readiness;
@@ -59,6 +60,7 @@ pub(crate) struct WorkerServers {
     pub(crate) idle_conns: IdleConns,
     /// The servers that have slots. The router updates them.
     pub(crate) with_slots: watch::Sender<Vec<BackendAddr>>,
+    pub(crate) processes: Processes,
     pub(crate) scripts: LoadedScripts,
     pub(crate) units: UnitSupport,
     pub(crate) slot_owners: SlotOwners,

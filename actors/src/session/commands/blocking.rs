@@ -8,6 +8,7 @@
 //! | the slot gets another server                  | there, after CLIENT UNBLOCK       |
 //! | a node of a Redis Cluster redirects it        | on the node that has its keys     |
 //! | the server becomes a replica                  | on the new primary                |
+//! | the host name leads to another server         | there                             |
 //! | a new process replaces the proxy              | there: see `session/interruption.rs` |
 //!
 //! Bounds: one blocking command per client, and [`REDIRECTED_TRIES_MAX`] refusals in a row.
@@ -20,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use command::Protocol;
 use net::client::within;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::dedicated::open;
 use super::transaction::converted;
@@ -156,9 +157,13 @@ impl Blocking {
             () = interruption.requested(Cause::EndOfInput) => {}
             answer = self.exchange(conn, &mut is_sent) => return answer,
         }
-        let reply = if is_sent { conn.last_reply().await } else { None };
-        let reply = reply.unwrap_or_else(|| self.null());
-        Ok(Answer { reply, is_unblocked: true, is_by_client: false, may_be_early: true })
+        Ok(self.withdrawn(if is_sent { conn.last_reply().await } else { None }))
+    }
+
+    /// The answer after the proxy has closed its side.
+    fn withdrawn(&self, last_reply: Option<Bytes>) -> Answer {
+        let reply = last_reply.unwrap_or_else(|| self.null());
+        Answer { reply, is_unblocked: true, is_by_client: false, may_be_early: true }
     }
 
     /// The reply to a command that has taken nothing.
@@ -185,6 +190,7 @@ impl Blocking {
         *is_sent = true;
         self.blocked.record_blocked();
         let (recalled, cause) = (conn.reservation.recalled(Recall::Finish), self.least_cause());
+        let process = conn.process();
         let by_client = tokio::select! {
             biased;
             // ORDER: the read fails if the server is given up.
@@ -195,6 +201,10 @@ impl Blocking {
             }
             how = self.blocked.unblocked() => Some(how),
             () = self.interruption.requested(cause) => None,
+            () = self.servers.replaced(process) => {
+                let limit = self.servers.worker().settings.config.backend_connect_timeout;
+                return Ok(self.withdrawn(timeout(limit, conn.last_reply()).await.ok().flatten()));
+            }
         };
         let reply = match id {
             Some(id) => {

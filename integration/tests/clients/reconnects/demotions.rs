@@ -114,3 +114,21 @@ fn a_primary_that_stays_a_replica_is_reported() {
     wait_listed(&["ready"]);
     wait_reply(&proxy, &["SET", "a", "1"], "+OK\r\n", DEADLINE);
 }
+
+#[test]
+fn a_blocked_client_follows_the_name_of_a_hanging_server() {
+    let [mut old, new] = [(); 2].map(|()| RedisServer::start());
+    let gate = Gate::before(old.addr());
+    let options = KeywayProxy::options()
+        .config("backend_recv_timeout = '2s'\nbackend_connect_timeout = '2s'");
+    let proxy = options.argument(&format!("localhost:{}", gate.addr().port())).start();
+    let mut client = proxy.client();
+    client.send("GET key\r\nBLPOP q 0\r\n");
+    wait_until("the client waits", DEADLINE, || {
+        old.info("clients", "blocked_clients").filter(|it| it == "1").ok_or(())
+    });
+    old.freeze();
+    gate.lead_to(new.addr());
+    new.client().text(&["RPUSH", "q", "job"]);
+    assert_eq!(client.read_replies(2), b"$-1\r\n*2\r\n$1\r\nq\r\n$3\r\njob\r\n");
+}
