@@ -13,7 +13,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, 
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore};
+use rustls::{
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
+    SupportedCipherSuite,
+};
 use x509_cert::der::{Decode as _, Encode as _};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::{Certificate, Version};
@@ -21,10 +24,25 @@ use x509_cert::{Certificate, Version};
 use crate::watched::{Expiring, Watched};
 
 /// The cryptography that the program was built with.
+///
+/// TLS 1.2 cannot renew its keys, so rustls closes a connection with AES-GCM after 2^24 records. ChaCha20 has no such limit.
 #[expect(deprecated, reason = "it finds the provider that the features select")]
 pub(super) fn provider() -> &'static Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER.get_or_init(|| Arc::clone(ClientConfig::builder().crypto_provider()))
+    PROVIDER.get_or_init(|| {
+        let mut provider = CryptoProvider::clone(ClientConfig::builder().crypto_provider());
+        provider.cipher_suites.sort_by_key(|suite| matches!(suite, SupportedCipherSuite::Tls12(old) if old.common.confidentiality_limit < u64::MAX));
+        Arc::new(provider)
+    })
+}
+
+/// Enables TLS 1.2 and 1.3.
+pub(super) fn with_versions<S: rustls::ConfigSide>(
+    builder: ConfigBuilder<S, rustls::WantsVersions>,
+) -> ConfigBuilder<S, rustls::WantsVerifier> {
+    builder
+        .with_safe_default_protocol_versions()
+        .expect("the provider has all default cipher suites")
 }
 
 /// A certificate with its private key.

@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ClientConnection, Error, SignatureScheme};
 use tokio::net::TcpStream;
 
-use super::certificates::{Identity, Trust, has_names, provider, verify_signatures};
+use super::certificates::{Identity, Trust, has_names, provider, verify_signatures, with_versions};
 use super::stream::TlsStream;
 use crate::socket::Socket;
 use crate::watched::{Watched, WatchedFiles};
@@ -95,10 +95,9 @@ impl TlsClient {
 
     /// The same as a configuration of rustls.
     #[must_use]
-    #[expect(deprecated, reason = "as in `provider`, and the other builder can fail")]
     pub fn config(&self) -> Arc<ClientConfig> {
         let this = Arc::new(self.clone());
-        let builder = ClientConfig::builder()
+        let builder = with_versions(ClientConfig::builder_with_provider(Arc::clone(provider())))
             .dangerous()
             .with_custom_certificate_verifier(Arc::clone(&this) as _);
         let mut config = builder.with_client_cert_resolver(this);

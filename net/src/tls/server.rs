@@ -11,7 +11,9 @@ use rustls::sign::CertifiedKey;
 use rustls::{DistinguishedName, Error, ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
 
-use super::certificates::{Identity, Trust, common_name, provider, verify_signatures};
+use super::certificates::{
+    Identity, Trust, common_name, provider, verify_signatures, with_versions,
+};
 use super::stream::{PlainText, TlsStream};
 use crate::socket::Socket;
 use crate::watched::Watched;
@@ -28,18 +30,18 @@ struct Certificates {
 }
 
 impl TlsServer {
-    #[expect(deprecated, reason = "as in `provider`, and the other builder can fail")]
     pub(super) fn new(
         identity: Arc<Watched<Identity>>,
         trust: Trust,
         clients: ClientCertificates,
     ) -> Self {
         let certificates = Arc::new(Certificates { identity, trust, clients });
-        let builder =
-            ServerConfig::builder().with_client_cert_verifier(Arc::clone(&certificates) as _);
+        let builder = with_versions(ServerConfig::builder_with_provider(Arc::clone(provider())))
+            .with_client_cert_verifier(Arc::clone(&certificates) as _);
         let mut config = builder.with_cert_resolver(certificates);
         (config.session_storage, config.send_tls13_tickets) =
             (Arc::new(NoServerSessionStorage {}), 0);
+        config.ignore_client_order = true;
         Self(Arc::new(config))
     }
 

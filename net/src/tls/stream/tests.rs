@@ -1,16 +1,16 @@
 use std::process::Command;
+use std::sync::Arc;
 use std::task::Waker;
 
 use config::{ClientCertificates, TlsFiles, TlsSettings};
-use rustls::{ClientConnection, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::*;
 use crate::tls::Tls;
 use crate::watched::WatchedFiles;
 
-/// Both ends of a connection through a pipe of this size.
-async fn pair(room: usize) -> [TlsStream<DuplexStream>; 2] {
+fn configs() -> (Arc<ClientConfig>, Arc<ServerConfig>) {
     let dir = tempfile::tempdir().unwrap();
     let arguments = "req -x509 -newkey ed25519 -nodes -subj /CN=a -keyout key -out cert";
     assert!(
@@ -30,9 +30,20 @@ async fn pair(room: usize) -> [TlsStream<DuplexStream>; 2] {
     let tls =
         Tls::load(&TlsSettings { own, ..TlsSettings::default() }, &mut WatchedFiles::default())
             .unwrap();
-    let client =
-        ClientConnection::new(tls.admin.for_itself().config(), "a".try_into().unwrap()).unwrap();
-    let server = ServerConnection::new(tls.server(ClientCertificates::Off).unwrap().0).unwrap();
+    (tls.admin.for_itself().config(), tls.server(ClientCertificates::Off).unwrap().0)
+}
+
+/// Both ends of a connection through a pipe of this size.
+async fn pair(room: usize) -> [TlsStream<DuplexStream>; 2] {
+    connect(configs(), room).await
+}
+
+async fn connect(
+    (client, server): (Arc<ClientConfig>, Arc<ServerConfig>),
+    room: usize,
+) -> [TlsStream<DuplexStream>; 2] {
+    let client = ClientConnection::new(client, "a".try_into().unwrap()).unwrap();
+    let server = ServerConnection::new(server).unwrap();
     let (near, far) = duplex(room);
     let (mut near, mut far) =
         (TlsStream::new(near, client.into()), TlsStream::new(far, server.into()));
@@ -84,4 +95,27 @@ async fn a_peer_never_has_more_than_was_reported_as_written() {
     drop(near);
     let received = far.read_to_end(&mut Vec::new()).await.unwrap();
     assert_eq!((reported, received), (39_999, 16_384));
+}
+
+#[tokio::test]
+async fn version_1_2_gets_a_cipher_without_a_limit_of_records() {
+    // These peers prefer AES.
+    let (usual, versions) =
+        (Arc::new(rustls::crypto::aws_lc_rs::default_provider()), [&rustls::version::TLS12]);
+    let (client, server) = configs();
+    let trusting = TlsSettings { trusts_all_backends: true, ..TlsSettings::default() };
+    let verifier = Arc::new(Tls::load(&trusting, &mut WatchedFiles::default()).unwrap().backend);
+    let old = ClientConfig::builder_with_provider(Arc::clone(&usual))
+        .with_protocol_versions(&versions)
+        .unwrap();
+    let old_client =
+        old.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
+    let old = ServerConfig::builder_with_provider(usual).with_protocol_versions(&versions).unwrap();
+    let old_server =
+        old.with_no_client_auth().with_cert_resolver(Arc::clone(&server.cert_resolver));
+    for configs in [(Arc::new(old_client), server), (client, Arc::new(old_server))] {
+        let [near, _] = connect(configs, 4096).await;
+        let suite = near.tls.negotiated_cipher_suite().unwrap().suite();
+        assert_eq!(suite, rustls::CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256);
+    }
 }
