@@ -211,3 +211,26 @@ fn the_authority_can_be_checked_without_the_name() {
         );
     }
 }
+
+#[test]
+fn a_trusted_certificate_of_openssl_is_read_unless_it_has_trust_settings() {
+    let authority = Authority::make();
+    let own = authority.issue("proxy");
+    let files = PemFiles { ca: format!("{}.trusted", own.ca), ..own.clone() };
+    std::fs::write(authority.dir().join("proxy.toml"), files.settings("backend_tls"))
+        .expect("write the settings");
+    for (options, expected) in
+        [("-trustout", ": ok"), ("-addreject serverAuth", "`openssl x509 -in FILE`")]
+    {
+        assert!(
+            output(
+                Command::new("openssl")
+                    .args(["x509", "-in", &own.ca, "-out", &files.ca])
+                    .args(options.split(' '))
+            )
+            .0
+        );
+        let (_, text) = output(command(authority.dir()).args(["check", "proxy.toml"]));
+        assert!(text.contains(expected), "{text}");
+    }
+}

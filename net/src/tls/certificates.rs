@@ -17,7 +17,7 @@ use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
     SupportedCipherSuite,
 };
-use x509_cert::der::{Decode as _, Encode as _};
+use x509_cert::der::{AnyRef, Decode as _, Encode as _, ErrorKind};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::{Certificate, Version};
 
@@ -210,12 +210,20 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let all: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(plain_pem(pem).as_bytes()).collect();
     let all = all.map_err(|_| "a certificate is damaged or incomplete")?;
+    if all.iter().any(|der| {
+        AnyRef::from_der(der)
+            .is_err_and(|error| matches!(error.kind(), ErrorKind::TrailingData { .. }))
+    }) {
+        return Err("a certificate has trust settings of OpenSSL: `openssl x509 -in FILE` prints it without them".to_owned());
+    }
     if all.is_empty() { Err("there is no certificate in PEM format".to_owned()) } else { Ok(all) }
 }
 
-/// Without the byte order marks of some editors.
+/// Without the byte order marks of some editors, and with the usual label for the output of `openssl x509 -trustout`.
 fn plain_pem(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes).replace('\u{feff}', "")
+    String::from_utf8_lossy(bytes)
+        .replace('\u{feff}', "")
+        .replace(" TRUSTED CERTIFICATE-----", " CERTIFICATE-----")
 }
 
 /// rustls only parses version 3, and `x509_cert` is stricter in other points.
