@@ -75,6 +75,11 @@ impl Selector {
             (b"nocommands" | b"-@all", _) => self.reset_commands(false),
             // Valkey: as without a rule for databases.
             (b"alldbs", _) => {}
+            (b"resetdbs" | [b'd', b'b', b'=', ..], _) => {
+                return Err(
+                    "rules for databases need users of the servers: see `session_acl_users`",
+                );
+            }
             (_, [b'~' | b'%', ..]) => self.add_keys(rule)?,
             (_, [b'&', ..]) if self.has_all_channels => {
                 return Err("it follows `&*`, so it has no effect");

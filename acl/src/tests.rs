@@ -77,7 +77,7 @@ fn errors_name_the_line_and_no_password() {
         ("user a (+get", "has no `)`"),
         ("user a #secret", "64 hex digits"),
         ("user a +@json", "category"),
-        ("user a db=1", "no rule"),
+        ("user a db=1", "session_acl_users"),
         ("user \"default\" off", "quotes"),
         ("user a on # secret", "a comment needs"),
         ("user a ~* ~a", "no effect"),

@@ -50,7 +50,9 @@ pub enum BackendUrlError {
     #[error("invalid encoding in user or password, write special characters as %XX: `%40` for `@`")]
     Credentials,
     /// A user without a password.
-    #[error("a user name requires a password: `redis://user:password@host:port`")]
+    #[error(
+        "a user name requires a password: `redis://user:password@host:port`, or without a user `redis://:password@host:port`"
+    )]
     UserWithoutPassword,
     /// A user or password outside a `redis://` URL.
     #[error("user and password require a URL: `redis://user:password@host:port`")]

@@ -252,7 +252,9 @@ impl<C: Table> Loader<C> {
                 && !value.as_ref().starts_with("tcp://")
             {
                 self.unknown(origin, name, None);
-            } else if let Some(closest) = closest_setting::<C>(name).filter(|_| !is_ignored(name)) {
+            } else if let Some(closest) =
+                closest_setting::<C>(name).filter(|_| !is_ignored(name, value.as_ref()))
+            {
                 self.unknown(origin, name, Some(closest));
             }
         }
@@ -437,9 +439,14 @@ fn closest_to(name: &str, known: impl Iterator<Item = &'static str>) -> Option<&
         .map(|(_, closest)| closest)
 }
 
-fn is_ignored(name: &str) -> bool {
+fn is_ignored(name: &str, value: &str) -> bool {
     IGNORED_VARIABLES.contains(&name)
         || IGNORED_VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        // Kubernetes sets these for a service such as `keyway-proxy`.
+        || name.contains("_service_host")
+        || name.contains("_service_port")
+        || name.split_once("_port_").is_some_and(|(_, rest)| rest.starts_with(|it: char| it.is_ascii_digit()))
+        || (name.ends_with("_port") && value.starts_with("tcp://"))
 }
 
 #[cfg(test)]

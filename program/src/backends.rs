@@ -34,6 +34,9 @@ pub(crate) enum ProbeFailure {
     /// There is no valid response.
     #[error("does not respond: {0}")]
     NoResponse(String),
+    /// The user of the proxy may not execute INFO.
+    #[error("works, but refuses INFO: give `product_user` the rule +info")]
+    InfoRefused,
     /// The backend refuses the password of the proxy, or requires one.
     #[error("refuses the password of the proxy, check {setting}: {error}")]
     PasswordRefused {
@@ -55,6 +58,7 @@ async fn probe_all(settings: &Settings, backends: Vec<BackendAddr>) -> Vec<Probe
                 let report = probe(&addr, &credentials, PROBE_TIMEOUT).await;
                 let report = report.map_err(|error| match error.is_password_refused() {
                     true => ProbeFailure::PasswordRefused { setting, error: error.to_string() },
+                    false if matches!(&error, net::ClientError::Refused { reply, .. } if reply.starts_with("NOPERM")) => ProbeFailure::InfoRefused,
                     false => ProbeFailure::NoResponse(error.to_string()),
                 });
                 (addr, report)
@@ -138,6 +142,9 @@ fn log_report(
         Err(ProbeFailure::NoResponse(error)) => {
             warn!(log, "backend does not respond: requests to its slots will fail";
                 "backend" => %addr, "error" => error);
+        }
+        Err(ProbeFailure::InfoRefused) => {
+            warn!(log, "backend refuses INFO, so its version and role are unknown: give product_user the rule +info"; "backend" => %addr);
         }
         Err(ProbeFailure::PasswordRefused { setting, error }) => {
             warn!(log, "backend refuses the password of the proxy: requests to its slots will fail";

@@ -41,7 +41,7 @@ fn invalid_servers_are_refused_with_advice() {
     check_refused("redis://a:1/-1", "not a database");
     check_refused("redis://a:1/4294967296", "not a database");
     check_refused("redis://a:1/0?timeout=5", "options");
-    check_refused("redis://app@a:1", "requires a password");
+    check_refused("redis://app@a:1", "`redis://:password@");
     check_refused("redis://app:@a:1", "requires a password");
     check_refused("redis://:p%4@a:1", "%XX");
     check_refused("redis://:p%zz@a:1", "%XX");

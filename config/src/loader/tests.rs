@@ -347,6 +347,9 @@ fn the_environment_is_validated_like_a_file() {
         ("KEYWAY_WORKER", "1"),
         ("KEYWAY_SERVICE_HOST", "10.0.0.1"),
         ("KEYWAY_PORT_6379_TCP", "tcp://10.0.0.1:6379"),
+        ("KEYWAY_PROXY_SERVICE_HOST", "10.0.0.1"),
+        ("KEYWAY_PROXY_PORT", "tcp://10.0.0.1:6379"),
+        ("KEYWAY_PROXY_PORT_6379_TCP_PROTO", "tcp"),
         ("KEYWAY_CONFIG", "proxy.toml"),
         ("KEYWAY_BIN", "target/debug/keyway"),
     ]);

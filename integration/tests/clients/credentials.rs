@@ -291,3 +291,12 @@ fn the_documented_acl_restricts_scripts() {
     }
     assert_eq!(client.text(&["GET", "key"]), "$5\r\nvalue\r\n");
 }
+
+#[test]
+fn a_refusal_of_info_is_not_reported_as_an_outage() {
+    let server = RedisServer::start();
+    assert_eq!(server.client().text(&["ACL", "SETUSER", "default", "-info"]), "+OK\r\n");
+    let proxy = KeywayProxy::options().over([&server]).allow_log("refuses INFO").start();
+    proxy.log().wait_for("the rule +info");
+    assert_eq!(proxy.client().text(&["SET", "a", "1"]), "+OK\r\n");
+}
