@@ -479,3 +479,13 @@ static_services:
         &format!("error: --fillslots cannot be used with {path}, which contains several services"),
     );
 }
+
+#[test]
+fn an_open_dashboard_warns_at_its_start() {
+    // It ends because of its audit log, before it opens the port.
+    let mut dashboard = keyway(&["dashboard", "--listen", "0.0.0.0:0"]);
+    let output =
+        dashboard.env("KEYWAY_DASHBOARD_AUDIT_LOG_FILE", "/dev/null/audit").output().unwrap();
+    let log = [text(&output.stdout), text(&output.stderr)].concat();
+    assert!(log.contains("other machines can use 0.0.0.0:0 without a password"), "{log}");
+}

@@ -76,7 +76,7 @@ fn risks_of_proxy(config: &Config, security: &Security) -> Vec<String> {
     .collect()
 }
 
-fn risks_of_dashboard(config: &DashboardConfig) -> Vec<String> {
+pub(super) fn risks_of_dashboard(config: &DashboardConfig) -> Vec<String> {
     let needs_certificate = config.admin_tls_auth_clients == ClientCertificates::Required;
     // Proxies register without a user.
     let has_secret = !config.product_auth.is_empty() || !config.proxy_auth.is_empty();

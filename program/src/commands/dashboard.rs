@@ -25,6 +25,9 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
     for warning in &warnings {
         warn!(log, "configuration"; "problem" => %warning.text, "place" => %warning.origin);
     }
+    for risk in super::check::risks_of_dashboard(&config) {
+        warn!(log, "the dashboard is open"; "problem" => risk);
+    }
     if args.ncpu.is_some() {
         warn!(log, "--ncpu is ignored: a dashboard needs one thread");
     }
