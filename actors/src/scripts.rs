@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock};
 
 use bytes::Bytes;
+use resp::value::Value;
 use sha1::{Digest as _, Sha1};
 
 use crate::stats::slow_log::BackendId;
@@ -49,7 +50,7 @@ pub(crate) struct ScriptDigest([u8; 20]);
 
 /// The scripts, for all workers.
 #[derive(Debug, Default)]
-pub(crate) struct ScriptStore {
+pub struct ScriptStore {
     scripts: RwLock<Scripts>,
     /// The number of scripts.
     len: AtomicU64,
@@ -92,6 +93,10 @@ pub(crate) enum Known {
 }
 
 impl ScriptDigest {
+    pub(crate) fn of(script: &[u8]) -> Self {
+        Self(Sha1::digest(script).into())
+    }
+
     /// Parses 40 hex digits.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let mut digest = [0; 20];
@@ -148,6 +153,29 @@ impl ScriptStore {
         self.len.store(scripts.by_digest.len() as u64, Ordering::Relaxed);
     }
 
+    /// All scripts for the process that replaces this one: a RESP array for SCRIPT LOAD, and one for EVAL.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let (scripts, mut encoded) =
+            (self.scripts.read().unwrap_or_else(PoisonError::into_inner), Vec::new());
+        for order in [&scripts.order, &scripts.evaluated] {
+            let texts = order.iter().filter_map(|digest| Some(&scripts.by_digest.get(digest)?[..]));
+            resp::encode::request(&mut encoded, &Vec::from_iter(texts));
+        }
+        encoded
+    }
+
+    /// Keeps the scripts from [`Self::encode`]. Earlier versions send nothing.
+    pub fn inherit(&self, mut encoded: &[u8]) {
+        for is_evaluated in [false, true] {
+            let Ok(Some((Value::Array(texts), len))) = Value::decode(encoded) else { return };
+            for script in texts.iter().filter_map(Value::as_bytes) {
+                self.keep(ScriptDigest::of(script), script, is_evaluated);
+            }
+            encoded = encoded.get(len..).unwrap_or_default();
+        }
+    }
+
     /// Removes all scripts, after SCRIPT FLUSH.
     pub(crate) fn clear(&self) {
         let mut scripts = self.scripts.write().unwrap_or_else(PoisonError::into_inner);
@@ -178,7 +206,7 @@ impl LoadedScripts {
         if recent.iter().any(|known| **known == *script) {
             return;
         }
-        store.keep(ScriptDigest(Sha1::digest(script).into()), script, true);
+        store.keep(ScriptDigest::of(script), script, true);
         if script.len() <= RECENT_BYTES_MAX {
             recent.truncate(RECENT_MAX - 1);
             recent.push_front(script.into());

@@ -214,7 +214,8 @@ pub struct Shared {
     pub replica_leases: ReplicaLeases,
     /// The clients that have enabled tracking.
     pub(crate) tracking_clients: AtomicUsize,
-    pub(crate) scripts: ScriptStore,
+    /// The scripts of clients.
+    pub scripts: ScriptStore,
     /// The keys with the most requests.
     pub hot_keys: HotKeys,
     /// The limits of SLOWLOG and LATENCY.

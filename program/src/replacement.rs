@@ -98,19 +98,14 @@ enum Answer {
     Offer(Offer),
     /// The proxy cannot be replaced now.
     Refused(String),
+    /// With the scripts of clients.
     Slots(TakenSlots),
     /// With the socket of the client, and its unprocessed bytes.
     Client(HandedState),
     /// The same for a client to which the old process still writes.
-    Subscriber {
-        state: HandedState,
-        subscriptions: HandedSubscriptions,
-    },
+    Subscriber { state: HandedState, subscriptions: HandedSubscriptions },
     /// The old process writes no more to a subscriber, or keeps it.
-    Released {
-        id: u64,
-        is_released: bool,
-    },
+    Released { id: u64, is_released: bool },
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -160,3 +160,23 @@ fn scripts_cannot_be_loaded_if_they_are_disabled() {
         assert!(refused.contains("scripts are disabled"), "{refused}");
     }
 }
+
+#[test]
+fn scripts_survive_a_hot_restart() {
+    let (servers, home) =
+        ([(); 3].map(|()| RedisServer::start()), tempfile::tempdir().expect("make a folder"));
+    let [clients, admin] = [(); 2].map(|()| integration::ports::free_port());
+    let options =
+        KeywayProxy::options().over(&servers).state_home(home.path()).ports(clients, admin);
+    let mut old = options.clone().start();
+    let mut client = old.client();
+    assert_eq!(client.text(&["EVAL", "return 1", "0"]), ":1\r\n");
+    let _new = options.argument("--replace").start();
+    assert!(old.wait_exit(DEADLINE).success());
+    for key in keys() {
+        assert_eq!(
+            client.text(&["EVALSHA", "e0e1f9fabfc9d4800c877a703b823ac0578ff8db", "1", &key]),
+            ":1\r\n"
+        );
+    }
+}

@@ -117,13 +117,15 @@ impl OldProcess {
     ) -> anyhow::Result<Signals> {
         let asked = Instant::now();
         self.link.send(&Request::Take, b"", &[]).await?;
-        let Received { message: Answer::Slots(taken), .. } = answer(&mut self.link).await? else {
+        let Received { message: Answer::Slots(taken), data, .. } = answer(&mut self.link).await?
+        else {
             bail!("unexpected answer of the running proxy");
         };
         let TakenSlots {
             is_cluster, epoch, slots, next_client_id, sentinels, lease, password, ..
         } = taken;
         shared.earlier_script_calls.get_or_init(|| taken.script_calls);
+        shared.scripts.inherit(&data);
         shared.users.inherit(password.as_ref());
         if let Some(form) = taken.primaries {
             let expectation = web::primaries::expectation_of(form);

@@ -236,7 +236,7 @@ impl Replaceable {
             script_calls: self.shared.script_calls(),
             joined: self.registration.joined(),
         };
-        link.send(&Answer::Slots(taken), b"", &[]).await?;
+        link.send(&Answer::Slots(taken), &self.shared.scripts.encode(), &[]).await?;
         // Without a time limit: the new process may serve clients with this table at any time.
         let mut received = std::pin::pin!(link.receive());
         let answer = match timeout(SERVING_TIMEOUT, &mut received).await {
