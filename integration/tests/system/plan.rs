@@ -25,7 +25,7 @@ const SITE: &[&str] = &[
     "failover=advise failover=on failover=on",
     "reads=primary reads=primary reads=replicas",
     "tls=off tls=off tls=on",
-    "users=off users=off users=on",
+    "users=off users=off users=on-proxies users=on-servers",
     "rules=off rules=off rules=on",
     "compression=off compression=off compression=off compression=on",
 ];

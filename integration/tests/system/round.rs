@@ -98,7 +98,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         survivors.len()
     );
     judge_clients(&scene, findings, &before);
-    check_resources(scene.site);
+    check_resources(scene.site, number + 1);
     if may_lose_old_keys(&round.rows) {
         return ControlFlow::Break(());
     }
@@ -274,12 +274,17 @@ fn check_leftovers(site: &Site) -> ControlFlow<()> {
     })
 }
 
-fn check_resources(site: &Site) {
+fn check_resources(site: &Site, rounds: usize) {
     for server in &site.servers {
         let mut client = server.client();
         let replies = ["ACL USERS", "KEYS keyway*", "SELECT 15", "KEYS keyway*"]
             .map(|line| texts(&ask(&mut client, line)));
-        // The users for scripts stay until their server restarts.
+        // Each proxy has a user for scripts. That of a proxy which a round has killed can stay for a minute.
+        wait_until("Y-5: script users are deleted", DEADLINE, || {
+            let users = texts(&ask(&mut server.client(), "ACL USERS"));
+            let count = users.iter().filter(|name| name.starts_with("keyway-scripts-")).count();
+            if count <= site.proxies.len() + rounds { Ok(()) } else { Err(users) }
+        });
         let is_own =
             |name: &&String| name.starts_with("keyway") && !name.starts_with("keyway-scripts-");
         assert_eq!(replies.iter().flatten().find(is_own), None, "Y-5: on {}", server.addr());

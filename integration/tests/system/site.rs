@@ -18,8 +18,8 @@ use tempfile::TempDir;
 use crate::clients::{Entrance, ask};
 use crate::plan::{Plan, Rows};
 
-const USERS: &str =
-    "user default on nopass ~* &* +@all\nuser app on >app ~own:* &* +@all -@admin\n";
+/// The user of the clients. The reference server has it, too.
+const USER: &str = "app on >app ~own:* %R~read:* &own:* +@all -@admin -strlen";
 
 /// Gives the keys of a client one slot.
 const RULES: &str = "own:{*}:*";
@@ -79,7 +79,7 @@ impl Site {
                 () => Coordinator::None,
             },
             servers: Vec::new(),
-            reference: version(rows, 0).start(),
+            reference: version(rows, 0).option("user", USER).start(),
             down: BTreeSet::new(),
             proxy_ports: (0..rows.number("proxies="))
                 .map(|_| [(); 3].map(|()| free_port()))
@@ -128,7 +128,8 @@ impl Site {
                 .servers
                 .get(index - index % size)
                 .map(|it| format!("replicaof 127.0.0.1 {}\n", it.addr().port()));
-            fs::write(&file, role.unwrap_or_default()).unwrap();
+            let user = self.rows.has("users=on-servers").then(|| format!("user {USER}\n"));
+            fs::write(&file, String::from_iter(role.into_iter().chain(user))).unwrap();
             let mut options = version(&self.rows, first_version + index / size).file(&file);
             for (row, name, value) in [
                 ("", "enable-debug-command", "local"),
@@ -229,10 +230,18 @@ impl Site {
         if let Some((files, _)) = &self.tls {
             options = options.tls(tls, files);
         }
+        if self.rows.has("users=on-servers") {
+            options = options.config("session_acl_users = true");
+        }
         if self.rows.has("users=on") {
             let file = dir.join("users.acl");
             if !file.exists() {
-                fs::write(&file, USERS).unwrap();
+                let user = self.rows.has("users=on-proxies").then(|| format!("user {USER}"));
+                fs::write(
+                    &file,
+                    format!("user default on nopass ~* &* +@all\n{}", user.unwrap_or_default()),
+                )
+                .unwrap();
             }
             options = options.config(&format!("acl_file = '{}'", file.display()));
         }

@@ -15,10 +15,17 @@ const RESTING_MAX: usize = 8;
 
 const SCRIPT: &str = "return redis.call(unpack(ARGV))";
 
+/// Requests at the limits of the user.
+const RESTRICTED: &str =
+    "(GET other/GET read:1/SET read:1 %m/STRLEN $s/PUBLISH other %m/PUBLISH own:1 %m)";
+
 pub(super) fn run(client: &mut Client<'_>, has_large_values: bool) {
     let mut reference = RawClient::connect(client.reference);
     ask(&mut reference, &format!("SELECT {}", client.database));
     let rows = &client.round.rows;
+    if rows.has("users=on") {
+        ask(&mut reference, "AUTH app app");
+    }
     let generators = generators(rows.has("servers=redis8"), rows.has("servers=valkey"));
     let new = |client: &mut Client<'_>| Family::new(client.new_prefix(), client.database);
     let mut families =
@@ -78,6 +85,17 @@ fn is_random(request: &Request) -> bool {
 /// A request, a script that runs one, or a transaction.
 fn draw(client: &mut Client<'_>, family: &mut Family, generators: &[&str]) -> Vec<Request> {
     let random = &mut client.random;
+    if client.round.rows.has("users=on") && random.below(8) == 0 {
+        let request = family.request(RESTRICTED, random);
+        let script = as_script(family, request.clone());
+        return match random.below(3) {
+            0 if request[0] != b"STRLEN" || client.round.rows.has("compression=off") => {
+                vec![request]
+            }
+            1 => vec![words("MULTI"), family.request("INCR $n", random), script, words("EXEC")],
+            _ => vec![script],
+        };
+    }
     let [first, second] = [(); 2].map(|()| family.request(random.pick::<&str>(generators), random));
     // Redis 7.0 refuses BLOCK in a script, and later versions do not.
     if is_random(&first) || is_random(&second) || first[0] == b"XREADGROUP" {
@@ -85,18 +103,14 @@ fn draw(client: &mut Client<'_>, family: &mut Family, generators: &[&str]) -> Ve
     }
     match random.below(8) {
         0 => vec![words("MULTI"), first, second, words("EXEC")],
-        1 if first[0][0] != b'B' => {
-            vec![
-                [
-                    vec![b"EVAL".to_vec(), SCRIPT.into()],
-                    words(&format!("1 {}", family.prefix)),
-                    first,
-                ]
-                .concat(),
-            ]
-        }
+        1 if first[0][0] != b'B' => vec![as_script(family, first)],
         _ => vec![first],
     }
+}
+
+fn as_script(family: &Family, request: Request) -> Request {
+    [vec![b"EVAL".to_vec(), SCRIPT.into()], words(&format!("1 {}", family.prefix)), request]
+        .concat()
 }
 
 /// Lets the reference do the same. It gets the choices that the other server has made.
