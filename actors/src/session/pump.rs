@@ -308,6 +308,10 @@ impl SessionActor {
     /// its remaining input is discarded for a moment, because a reset could overtake the last reply.
     #[cold]
     fn finish(&mut self, cx: &mut TaskContext<'_>) -> Result<(), CloseReason> {
+        if self.close_reason == CloseReason::Shutdown && self.input.backlog.bytes() > 0 {
+            slog::warn!(self.worker.log, "a long pipeline was executed in part: its client did not read within shutdown_timeout";
+                "session" => self.client.record.id, "unread_bytes" => self.input.backlog.bytes());
+        }
         if self.input.is_half_closed && !self.io.is_tls() {
             return Err(CloseReason::ByClient);
         }
