@@ -76,14 +76,11 @@ impl<'r> Parts<'r> {
                     [false, true] => b"%W~",
                     [false, false] => return None,
                 };
-                Some([sign, narrower(first, second)?].concat())
+                storable(sign, narrower(first, second)?)
             })
         });
         let channels = self.channels.iter().flat_map(|first| {
-            limit
-                .channels
-                .iter()
-                .filter_map(|second| Some([b"&", narrower(first, second)?].concat()))
+            limit.channels.iter().filter_map(|second| storable(b"&", narrower(first, second)?))
         });
         let databases = self.databases.as_ref().or(limit.databases.as_ref()).map(|own| {
             let is_common =
@@ -108,6 +105,17 @@ impl<'r> Parts<'r> {
         );
         rules.extend(common_commands(&self.commands, &limit.commands));
         rules
+    }
+}
+
+/// A rule that a server can read again after `CONFIG REWRITE` and `ACL SAVE`. With quotes in it, or a parenthesis that ends a
+/// selector, the server would not start.
+fn storable(sign: &[u8], pattern: &[u8]) -> Option<Rule> {
+    match pattern.strip_suffix(b")") {
+        _ if pattern.iter().any(|byte| b"\"'".contains(byte)) => None,
+        Some(start) if start.contains(&b'[') || start.ends_with(b"\\") => None,
+        Some(start) => Some([sign, start, b"[)]"].concat()),
+        None => Some([sign, pattern].concat()),
     }
 }
 

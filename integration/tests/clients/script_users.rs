@@ -102,3 +102,19 @@ fn scripts_cannot_use_keys_and_channels_that_the_proxy_lacks() {
             .ok_or("allowed")
     });
 }
+
+#[test]
+fn a_server_that_has_stored_them_starts_again() {
+    let file = tempfile::NamedTempFile::new().expect("make a file");
+    let mut servers = [RedisServer::options().file(file.path()).start()];
+    check(&mut servers[0].client(), "ACL SETUSER proxy on >p ~* +@all -sort (~a* +sort)", "+OK");
+    let scene = Scene::start(
+        &servers,
+        "product_user = 'proxy'\nproduct_auth = 'p'",
+        "user app on >x ~a(x) ~a'b ~a +@all",
+    );
+    check(&mut scene.log_in("app"), "EVAL return(redis.call('incr','a(x)')) 1 a", ":1");
+    check(&mut servers[0].client(), "CONFIG REWRITE", "+OK");
+    servers[0].restart();
+    check(&mut servers[0].client(), "PING", "+PONG");
+}
