@@ -91,6 +91,8 @@ pub(super) struct Queue {
     pub(super) runs_script: bool,
     /// The user as which the server has to run the requests.
     pub(super) script_user: Option<ScriptUser>,
+    /// It is one script, which is sent without MULTI.
+    pub(super) is_bare: bool,
     /// Where each request for the server ends.
     ends: Vec<usize>,
     pub(super) keys: RequestKeys,

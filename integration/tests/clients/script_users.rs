@@ -118,3 +118,15 @@ fn a_server_that_has_stored_them_starts_again() {
     servers[0].restart();
     check(&mut servers[0].client(), "PING", "+PONG");
 }
+
+#[test]
+fn scripts_read_and_delete_on_a_full_server() {
+    let mut servers = [RedisServer::start()];
+    let scene = Scene::start(&servers, "", APP);
+    let mut client = scene.log_in("app");
+    check(&mut client, "SET a 1", "+OK");
+    servers[0].configure("maxmemory", "1");
+    for (command, reply) in [("get", "$1"), ("incr", "-OOM"), ("del", ":1")] {
+        check(&mut client, &format!("EVAL return(redis.call('{command}','a')) 1 a"), reply);
+    }
+}

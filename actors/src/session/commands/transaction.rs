@@ -371,9 +371,12 @@ async fn begin(
         match Box::pin(user.log_in(conn, &servers.worker().shared)).await {
             Ok(()) => {}
             Err(LoginFailure::Connection(error)) => return Err(error),
-            Err(LoginFailure::State(reply)) => return Ok(reply),
+            Err(LoginFailure::State(reply)) => return Ok(discarded(&reply)),
             Err(LoginFailure::Refused(reason)) => return Ok(script::refusal(&reason)),
         }
+    }
+    if queue.is_bare {
+        return Ok(Bytes::new());
     }
     conn.send_asking().await?;
     conn.send(MULTI).await?;
@@ -413,6 +416,12 @@ async fn run_queue(
 /// Sends the requests of a transaction, and returns the reply to EXEC.
 async fn execute_queue(conn: &mut DedicatedConn, queue: &Queue) -> Result<Bytes, ClientError> {
     conn.send(&queue.requests).await?;
+    if queue.is_bare {
+        conn.send_log_out().await;
+        let answer = conn.read().await?;
+        conn.read_log_out().await;
+        return Ok([b"*1\r\n", &answer[..]].concat().into());
+    }
     conn.send(EXEC).await?;
     conn.send_log_out().await;
     let mut refusal = None;

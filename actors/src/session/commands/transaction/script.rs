@@ -20,6 +20,8 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
     );
     queue.keys = commands.request_keys(call.args).into_iter().collect();
     queue.script_user = call.client.script_user();
+    // Without memory, Redis 7.0 refuses to queue any script. In a cluster, MULTI tells redirections from the errors of scripts.
+    queue.is_bare = !call.worker.servers.is_cluster;
     call.report_untracked(&queue.keys.names);
     let (servers, format) = (call.servers(), call.format);
     call.defer(OnDisconnect::Finish, async move {
@@ -54,7 +56,7 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
 /// The reply if a server cannot restrict the scripts of a user.
 pub(super) fn refusal(reason: &str) -> Bytes {
     let text = format!(
-        "NOPERM scripts of a restricted user need Redis 6 or later, and a proxy that may use ACL SETUSER and ACL GETUSER there, but {reason}"
+        "NOPERM scripts of a restricted user need Redis 6.2 or later, and a proxy that may use ACL SETUSER and ACL GETUSER there, but {reason}"
     );
     let mut reply = Vec::new();
     resp::encode::error(&mut reply, &text);
