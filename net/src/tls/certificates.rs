@@ -180,6 +180,11 @@ impl Trust {
     pub(super) fn explain(&self, error: Error, der: &CertificateDer<'_>) -> Error {
         use CertificateError::{BadSignature, Other, UnknownIssuer};
         let pin = format!("add the certificate itself to `{}_ca_file`", self.prefix);
+        if !matches!(error, Error::InvalidCertificate(CertificateError::ExpiredContext { .. }))
+            && expiry(der).is_some_and(|end| end < UnixTime::now().as_secs())
+        {
+            return Error::General("the certificate has expired: renew it".to_owned());
+        }
         if let Err(text) = check_version(der) {
             return Error::General(format!("{text}, or {pin}"));
         }
