@@ -74,7 +74,8 @@ fn replicated(options: &RedisOptions, rules: &str) -> (RedisServer, RedisServer,
     direct.text(&["SET", "key", "0"]);
     assert_eq!(direct.text(&["WAIT", "1", "0"]), ":1\r\n");
     let login = "product_user = \"proxy\"\nproduct_auth = \"secret\"";
-    let proxy = KeywayProxy::options().config(login).allow_log("NOPERM").over([&primary]).start();
+    let proxy =
+        KeywayProxy::options().config(login).allow_log("refuses INFO").over([&primary]).start();
     (primary, replica, proxy)
 }
 
