@@ -249,6 +249,7 @@ impl Handler<Tick> for RouterActor {
         }
         self.load.tick();
         self.check_lease();
+        self.end_wait_for_rules();
         self.fail_expired();
         if self.worker.servers.is_cluster {
             redirect::tick(self);
@@ -279,6 +280,9 @@ impl RouterActor {
         let must_follow = (!self.parking.is_empty() && self.parking.must_follow(session))
             || self.redirected.must_follow(session);
         match self.route_of(&request) {
+            SlotRoute::Offline if self.worker.waits_for_rules() => {
+                self.park_request(batch, request);
+            }
             SlotRoute::Offline => batch.fail(request.ticket, 0, self.offline_failure()),
             SlotRoute::Held => self.park_request(batch, request),
             _ if must_follow => self.park_request(batch, request),

@@ -46,7 +46,7 @@ const NOTE_PERIOD_MS: u64 = 1000;
 
 /// The SHA-1 digest of a script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct ScriptDigest([u8; 20]);
+pub(crate) struct ScriptDigest(pub(crate) [u8; 20]);
 
 /// The scripts, for all workers.
 #[derive(Debug, Default)]
@@ -78,8 +78,10 @@ pub(crate) struct LoadedScripts {
     generation: Cell<u64>,
     noted_ms: Cell<u64>,
     /// The last scripts of EVAL, which the store had at this number of removals.
-    recent: RefCell<(u64, VecDeque<Box<[u8]>>)>,
+    recent: RefCell<(u64, VecDeque<RecentScript>)>,
 }
+
+type RecentScript = (Box<[u8]>, ScriptDigest);
 
 /// What a worker knows about a script and a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,6 +198,17 @@ impl ScriptStore {
 }
 
 impl LoadedScripts {
+    pub(crate) fn digest_of(&self, script: &[u8]) -> ScriptDigest {
+        let known = self
+            .recent
+            .borrow()
+            .1
+            .iter()
+            .find(|(text, _)| **text == *script)
+            .map(|(_, digest)| *digest);
+        known.unwrap_or_else(|| ScriptDigest::of(script))
+    }
+
     /// Keeps the script of an EVAL, which only one server gets.
     pub(crate) fn note_evaluated(&self, store: &ScriptStore, script: &[u8]) {
         let ((removals, recent), now) =
@@ -203,13 +216,14 @@ impl LoadedScripts {
         if std::mem::replace(removals, now) != now {
             recent.clear();
         }
-        if recent.iter().any(|known| **known == *script) {
+        if recent.iter().any(|(known, _)| **known == *script) {
             return;
         }
-        store.keep(ScriptDigest::of(script), script, true);
+        let digest = ScriptDigest::of(script);
+        store.keep(digest, script, true);
         if script.len() <= RECENT_BYTES_MAX {
             recent.truncate(RECENT_MAX - 1);
-            recent.push_front(script.into());
+            recent.push_front((script.into(), digest));
         }
     }
 

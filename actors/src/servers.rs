@@ -203,6 +203,18 @@ impl Servers {
         self.until_not_held(|| QueryServers).await
     }
 
+    /// The same for a command over all keys, which would miss those that move for new placement rules.
+    pub(crate) async fn list_for_keys(&self) -> Result<ServerList, RequestFailure> {
+        loop {
+            let list = self.list().await?;
+            match self.worker.servers.rules_wait_end_ms.get() {
+                None => return Ok(list),
+                Some(_) if self.worker.waits_for_rules() => sleep(HELD_PAUSE).await,
+                Some(_) => return Err(RequestFailure::RulesChange),
+            }
+        }
+    }
+
     /// Sends an encoded request to some servers at the same time. Returns their encoded replies in the
     /// same order.
     pub(crate) async fn ask_all(&self, servers: &[BackendAddr], request: &Bytes) -> Vec<Bytes> {
@@ -345,12 +357,9 @@ impl Servers {
 
     /// The current slot of each key.
     pub(crate) fn slots_of(&self, keys: &RequestKeys) -> Vec<SlotId> {
-        let slot = |(index, key): (usize, &[u8])| {
-            let changes = keys.databases.partition_point(|(first, _)| *first <= index);
-            let selected = changes.checked_sub(1).and_then(|last| keys.databases.get(last));
-            self.worker.slot_of(selected.map_or(self.mode.database, |(_, database)| *database), key)
-        };
-        keys.names.iter().map(|key| &**key).enumerate().map(slot).collect()
+        keys.with_databases(self.mode.database)
+            .map(|(database, key)| self.worker.slot_of(database, key))
+            .collect()
     }
 
     /// Reserves the server of some keys, or each of their servers if the request `may_split`.
@@ -364,7 +373,12 @@ impl Servers {
     ) -> Result<Vec<Reservation>, RequestFailure> {
         let rule_changes = || Some(self.worker.servers.rule_changes.get());
         self.until_not_held(|| ReserveSlots {
-            slots: self.slots_of(keys),
+            slots: match keys.names.is_empty() {
+                true => vec![
+                    self.worker.with_slots(self.mode.database, |slots| slots.slot_without_key()),
+                ],
+                false => self.slots_of(keys),
+            },
             rule_changes: rule_changes(),
             may_split,
         })
@@ -403,7 +417,9 @@ impl Servers {
         let deadline = Instant::now() + HELD_TIMEOUT;
         loop {
             match self.router.send(message()).await {
-                Ok(Err(RequestFailure::SlotHeld)) if Instant::now() < deadline => {
+                Ok(Err(RequestFailure::SlotHeld))
+                    if Instant::now() < deadline || self.worker.waits_for_rules() =>
+                {
                     sleep(HELD_PAUSE).await;
                 }
                 Ok(Err(RequestFailure::SlotHeld)) => return Err(RequestFailure::HeldTooLong),

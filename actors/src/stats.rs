@@ -20,6 +20,7 @@ pub mod readiness;
 pub mod refusals;
 pub mod reject_reason;
 pub(crate) mod script_monitor;
+pub(crate) mod script_observer;
 pub mod server_info;
 pub mod slow_log;
 pub mod usage;
@@ -29,7 +30,6 @@ use std::time::Duration;
 
 use actix::{Addr, MailboxError};
 use hot_keys::{HotKeyRate, Window};
-use routing::placement::UsedKeys;
 use serde::Serialize;
 
 use crate::backend_conn::BackendStatus;
@@ -204,22 +204,6 @@ impl Workers {
         });
         let scripts = readiness::scripts(self.shared.script_calls());
         async move { readiness::joined(answers.await.into_iter().flatten().chain(scripts)) }
-    }
-
-    /// Samples of requests whose keys are in several slots.
-    pub fn key_uses(&self) -> impl Future<Output = Vec<UsedKeys>> + 'static {
-        let answers = self.ask(|supervisor| {
-            supervisor
-                .worker()
-                .stats
-                .readiness
-                .borrow()
-                .key_uses
-                .iter()
-                .cloned()
-                .collect::<Vec<_>>()
-        });
-        async move { answers.await.concat() }
     }
 
     /// Adds the requests until now to the hot keys.

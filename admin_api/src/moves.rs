@@ -155,6 +155,9 @@ pub struct MoveOptions {
     /// Start even if clients use scripts or functions. Only in requests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_scripts: bool,
+    /// Start even if a script is known to break. Only in requests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub allow_broken_scripts: bool,
     /// With [`StrayKeys::Delete`], also delete keys that the source does not have with the same value.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub allow_key_loss: bool,
@@ -180,6 +183,7 @@ impl Default for MoveOptions {
             stray: StrayKeys::Refuse,
             allow_eviction: false,
             allow_scripts: false,
+            allow_broken_scripts: false,
             allow_key_loss: false,
             allow_other_clients: false,
         }

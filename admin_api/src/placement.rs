@@ -1,6 +1,6 @@
 //! Placement rules in the admin APIs of proxies and dashboards.
 
-use routing::placement::{PlacementRule, RuleEdit, RuleSet, UsedKeys};
+use routing::placement::{Judgement, KeyUsage, PlacementRule, RuleEdit, RuleReplacement, RuleSet};
 use serde::{Deserialize, Serialize};
 
 use crate::readiness::{OtherClient, UnreadyCommand};
@@ -25,6 +25,42 @@ pub struct PlacementReport {
     pub uses: Vec<UsedKeys>,
     /// Whether it splits transactions.
     pub splits_transactions: bool,
+    /// All that it has recorded. `None` from earlier versions, which cannot take part if keys move for new rules.
+    pub usage: Option<KeyUsage>,
+}
+
+/// An example of keys that were used together.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UsedKeys {
+    /// The command; `exec` for a transaction.
+    pub command: String,
+    /// The database of the keys.
+    pub database: u32,
+    /// The keys.
+    pub keys: Vec<Vec<u8>>,
+    /// The number of such requests.
+    pub calls: u64,
+    /// It is a transaction that can be split.
+    pub can_split: bool,
+}
+
+/// What a change of the rules would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RuleChangePlan {
+    /// The rules afterwards.
+    pub rules: Vec<PlacementRule>,
+    /// The keys that move to another server.
+    pub keys: u64,
+    /// Only a part of all keys was searched.
+    pub is_estimate: bool,
+    /// How long requests for keys with another server will probably wait.
+    pub wait_ms: u64,
+    /// What the operator has to confirm.
+    pub risk: Option<String>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
 }
 
 /// A request to a proxy that changes the rules of several ones, or suggests rules for them.
@@ -36,19 +72,30 @@ pub struct PlacementRequest {
     pub edit: RuleEdit,
     /// The admin addresses of the other proxies.
     pub proxies: Vec<String>,
+    /// The operator accepts the [risk](RuleChangePlan::risk).
+    pub is_confirmed: bool,
 }
 
 /// What the clients of some proxies need in order to work with several servers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PlacementAdvice {
+    /// Whether they work with the suggested rules.
+    #[serde(flatten)]
+    pub judgement: Judgement,
+    /// The same for the current rules.
+    pub current: Judgement,
+    /// For how long all proxies have recorded their requests.
+    pub recorded_seconds: u64,
+    /// The change to the suggested rules. `None` if there is nothing to change, and from earlier versions, which only add.
+    pub replace: Option<RuleReplacement>,
     /// The commands that would fail, and scripts.
     pub commands: Vec<UnreadyCommand>,
     /// The rules to add.
     pub rules: Vec<AdvisedRule>,
     /// Whether transactions remain that need `cross_slot_transactions = "split"`.
     pub needs_split: bool,
-    /// Examples of requests for which no rule was found.
+    /// The requests for which there is no rule.
     pub unsolved: Vec<String>,
     /// The programs that use the servers without these proxies.
     pub other_clients: Vec<OtherClient>,

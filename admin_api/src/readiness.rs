@@ -36,6 +36,12 @@ pub struct ReadinessReport {
     /// The servers on which it may also have connections without this name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unnamed_on: Vec<String>,
+    /// A script that was seen to use undeclared keys of other slots.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub straying_script: Option<String>,
+    /// Scripts declare keys of several slots.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_cross_slot_scripts: bool,
 }
 
 /// The beginning of [`connection_name`].

@@ -22,6 +22,7 @@ use crate::CommandTable;
 use crate::Rejection;
 use crate::fan_out::FanOut;
 use crate::fan_out::FanOutRequest;
+use crate::joined_keys::key_in_other_database;
 use crate::keys;
 use crate::keys::KeyPosition;
 use crate::learned::Learned;
@@ -396,17 +397,9 @@ fn plan_of(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Pl
 
 /// Whether MOVE or COPY would write a key that has another slot in its new database.
 fn leaves_slot(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> bool {
-    let is_option =
-        |index: &usize| args.get(*index).is_some_and(|word| word.eq_ignore_ascii_case(b"db"));
-    let (new_key, database) = match command.name() {
-        "move" => (1, Some(2)),
-        "copy" => (2, (3..args.len()).rfind(is_option).map(|index| index + 1)),
-        _ => return false,
-    };
-    let database =
-        database.and_then(|index| std::str::from_utf8(args.get(index)?).ok()?.parse().ok());
-    let key = |index| args.get(index).unwrap_or_default();
-    database.is_some_and(|it| slots.in_database(it).slot_of(key(new_key)) != slots.slot_of(key(1)))
+    key_in_other_database(command, args).is_some_and(|(database, key)| {
+        slots.in_database(database).slot_of(key) != slots.slot_of(args.get(1).unwrap_or_default())
+    })
 }
 
 /// Runs a command that may block, if its keys are all in the same slot.
@@ -436,9 +429,9 @@ fn forward_slot(
     // 7.0 returns its own error text, before it executes anything.
     let _unfindable = keys::find(command, args, &mut positions);
     let keys = positions.iter().filter_map(|key| args.get(key.index));
-    let mut slots = keys.map(|key| slots.slot_of(key));
-    let slot = slots.next().unwrap_or(KEYLESS_SLOT);
-    if slots.any(|other| other != slot) {
+    let mut all = keys.map(|key| slots.slot_of(key));
+    let slot = all.next().unwrap_or_else(|| slots.slot_without_key());
+    if all.any(|other| other != slot) {
         return Err(Rejection::CrossSlot);
     }
     Ok(slot)

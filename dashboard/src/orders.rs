@@ -95,9 +95,11 @@ async fn execute(
             sentinels::remove(control, &addr, is_forced).await?;
         }
         Order::ResyncSentinels => sentinels::configure_all(control).await?,
-        Order::ChangePlacement { add, remove, before } => {
-            placement::change(control, &RuleEdit { add, remove, before }).await?;
+        Order::ChangePlacement { add, remove, before, replace } => {
+            let edit = RuleEdit { add, remove, before, replace };
+            return placement::change(control, &edit, Some(consent)).await;
         }
+        Order::PlanPlacement { edit } => return placement::change(control, &edit, None).await,
         Order::SuggestPlacement => return placement::advise(control).await,
         Order::SignOffProxy { .. } | Order::Backup => {
             return crate::proxies::proxy_orders::execute(control, order, consent).await;

@@ -90,6 +90,7 @@ pub(crate) async fn accept(
     }
     let batches = batches(&sources, &planned, request.options.slots_at_once);
     let warning = check_all(moves, planned, &request.options, &reports).await.map_err(unfit)?;
+    request.options.allow_broken_scripts = false;
     (request.options.allow_scripts, request.options.allow_other_clients) = (false, false);
     let group_there = tables.iter().flatten().find_map(|form| {
         let is_there = form.backend_addr == target.as_str();
@@ -144,6 +145,9 @@ async fn check_all(
 ) -> Result<Option<String>, String> {
     let new = planned.iter().filter(|one| !one.unmoved.is_empty() && !options.allow_other_clients);
     let sources = Vec::from_iter(new.map(|one| one.transfer.request().source.clone()));
+    if !options.allow_broken_scripts {
+        transfer::check_scripts(planned.iter().map(|one| one.unmoved.len()).sum(), 1, reports)?;
+    }
     let warning = check_transfers(planned, reports).await.map_err(|error| error.to_string())?;
     let others = OtherClients::find(sources, reports, &context(moves, "check")).await;
     match others.risk() {

@@ -191,6 +191,7 @@ impl Actor for MoverActor {
                 me.do_send(NextMove);
             }
         });
+        actix_rt::spawn(crate::placement::resume_changes(Rc::clone(&self.moves)));
         actix_rt::spawn(rejoin_after_suspension(Rc::clone(&self.moves)));
     }
 }
@@ -351,7 +352,8 @@ impl Handler<SuspendMoves> for MoverActor {
     type Result = Result<(), MoverError>;
 
     fn handle(&mut self, _: SuspendMoves, _ctx: &mut Self::Context) -> Self::Result {
-        if self.moves.runs().iter().any(|run| run.is_working()) {
+        let changes_rules = self.moves.has_reserved() && self.moves.rule_change.borrow().is_some();
+        if changes_rules || self.moves.runs().iter().any(|run| run.is_working()) {
             return Err(MoverError::Working);
         }
         self.moves.is_halted.set(true);

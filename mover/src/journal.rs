@@ -28,6 +28,8 @@ pub(crate) struct Saved {
     pub(crate) records: Vec<MoveRecord>,
     /// Admin addresses of proxies that an operator has declared lost.
     pub(crate) forgotten: Vec<String>,
+    /// The other proxies of a change of the placement rules that this one has not completed.
+    pub(crate) rule_change: Option<Vec<String>>,
 }
 
 #[derive(Serialize)]
@@ -36,6 +38,8 @@ struct Written<'a> {
     next_id: u64,
     moves: &'a [MoveRecord],
     forgotten: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rule_change: &'a Option<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -49,12 +53,13 @@ struct Read {
     moves: Vec<MoveRecord>,
     #[serde(default)]
     forgotten: Vec<String>,
+    rule_change: Option<Vec<String>>,
 }
 
 /// The text of the file.
 pub(crate) fn text(saved: &Saved) -> Result<Vec<u8>, String> {
-    let Saved { next_id, records: moves, forgotten } = saved;
-    let written = Written { format: FORMAT, next_id: *next_id, moves, forgotten };
+    let Saved { next_id, records: moves, forgotten, rule_change } = saved;
+    let written = Written { format: FORMAT, next_id: *next_id, moves, forgotten, rule_change };
     serde_json::to_vec_pretty(&written).map_err(|error| error.to_string())
 }
 
@@ -73,8 +78,8 @@ pub(crate) fn read(path: &Path) -> Result<Saved, StateError> {
         });
     }
     let read: Read = serde_json::from_slice(&bytes).map_err(|error| damaged(error.to_string()))?;
-    let Read { next_id, moves: records, forgotten } = read;
-    Ok(Saved { next_id, records, forgotten })
+    let Read { next_id, moves: records, forgotten, rule_change } = read;
+    Ok(Saved { next_id, records, forgotten, rule_change })
 }
 
 #[cfg(test)]
@@ -88,7 +93,12 @@ mod tests {
     use admin_api::moves::MoveRequest;
 
     fn saved() -> Saved {
-        Saved { next_id: 8, records: vec![record()], forgotten: vec!["p:2".to_owned()] }
+        Saved {
+            next_id: 8,
+            records: vec![record()],
+            forgotten: vec!["p:2".to_owned()],
+            rule_change: Some(Vec::new()),
+        }
     }
 
     fn record() -> MoveRecord {

@@ -64,6 +64,6 @@ pub use error::MoverError;
 pub use journal::FILE as JOURNAL_FILE;
 pub use moves::MoverDependencies;
 pub use options::{CONCURRENCY_MAX, PROXIES_MAX};
-pub use placement::{ChangeRules, SuggestRules};
+pub use placement::{ChangeRules, PlanRules, SuggestRules};
 pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};

@@ -89,6 +89,8 @@ pub(crate) struct Moves {
     pub(crate) peers: RefCell<Peers>,
     /// Proxies that an operator has declared lost, until they take part in a lock again.
     forgotten: RefCell<Vec<String>>,
+    /// See [`Saved::rule_change`].
+    pub(crate) rule_change: RefCell<Option<Vec<String>>>,
     /// The slot table is up to date: moves may run.
     is_ready: Cell<bool>,
     became_ready: Notify,
@@ -171,6 +173,7 @@ impl Moves {
             has_waiting: Notify::new(),
             peers: RefCell::new(peers),
             forgotten: RefCell::new(saved.forgotten),
+            rule_change: RefCell::new(saved.rule_change),
             is_ready: Cell::new(false),
             became_ready: Notify::new(),
         })
@@ -344,6 +347,7 @@ impl Moves {
             next_id: self.next_id.get(),
             records: self.runs().iter().map(|run| run.record_to_save()).collect(),
             forgotten: self.forgotten.borrow().clone(),
+            rule_change: self.rule_change.borrow().clone(),
         };
         let text = journal::text(&saved).map_err(|text| io(std::io::Error::other(text)))?;
         let path = self.path.clone();

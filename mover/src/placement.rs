@@ -1,15 +1,17 @@
 //! Changes the placement rules of proxies without a dashboard, and suggests rules for them.
 //!
-//! A change reserves all slots like a move, so that neither begins during the other. Nothing is journaled: after a crash,
-//! each proxy has the old, the pending or the new rules, which is safe, and the next request gives all the same ones.
+//! A change reserves all slots like a move, so that neither begins during the other. Its state is in the rules of the proxies. The
+//! journal only has their addresses, so that this proxy can continue after an error or a crash.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix::prelude::*;
 use admin_api::SlotSet;
-use admin_api::placement::{PlacementAdvice, PlacementReport, PlacementRequest};
+use admin_api::placement::{PlacementAdvice, PlacementRequest, RuleChangePlan};
 use routing::placement::{PlacementRule, RuleSet};
-use transfer::{SlotPrimaries, advise, change_rules};
+use slog::warn;
+use transfer::{ProxyReports, RuleChange, SlotPrimaries, advise};
 
 use crate::accept::check_movers;
 use crate::actor::MoverActor;
@@ -17,6 +19,14 @@ use crate::error::MoverError;
 use crate::moves::{Moves, Reserved};
 use crate::steps::{Named, ask_tables, proxies};
 use crate::work::context;
+
+/// The pause before an incomplete change is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns what [`ChangeRules`] would do.
+#[derive(Message)]
+#[rtype(result = "Result<RuleChangePlan, MoverError>")]
+pub struct PlanRules(pub PlacementRequest);
 
 /// Changes the placement rules of this proxy and others, and returns them.
 #[derive(Message)]
@@ -27,6 +37,18 @@ pub struct ChangeRules(pub PlacementRequest);
 #[derive(Message)]
 #[rtype(result = "Result<PlacementAdvice, MoverError>")]
 pub struct SuggestRules(pub Vec<String>);
+
+impl Handler<PlanRules> for MoverActor {
+    type Result = ResponseFuture<Result<RuleChangePlan, MoverError>>;
+
+    fn handle(&mut self, order: PlanRules, _ctx: &mut Self::Context) -> Self::Result {
+        let moves = Rc::clone(&self.moves);
+        Box::pin(async move {
+            let fleet = RuleFleet::meet(&moves, &order.0.proxies).await?;
+            fleet.edit(&fleet.own_rules().rules, &order.0, false).await.map_err(unfit)
+        })
+    }
+}
 
 impl Handler<ChangeRules> for MoverActor {
     type Result = ResponseFuture<Result<RuleSet, MoverError>>;
@@ -50,62 +72,168 @@ fn unfit(text: String) -> MoverError {
     MoverError::Unfit { text }
 }
 
+/// Completes the changes that an error or a crash has interrupted.
+pub(crate) async fn resume_changes(moves: Rc<Moves>) {
+    moves.ready().await;
+    let mut last = String::new();
+    loop {
+        let others = moves
+            .rule_change
+            .borrow()
+            .clone()
+            .filter(|_| !moves.is_halted.get() && !moves.has_reserved());
+        if let Some(mut proxies) = others {
+            proxies.retain(|addr| !moves.is_forgotten(addr));
+            let request =
+                PlacementRequest { proxies, is_confirmed: true, ..PlacementRequest::default() };
+            if let Err(error) = change(&moves, &request).await
+                && std::mem::replace(&mut last, error.to_string()) != last
+            {
+                warn!(moves.deps.log, "a change of the placement rules is not complete"; "error" => %error);
+            }
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
 /// Changes the rules of all named proxies, and returns them.
 async fn change(moves: &Rc<Moves>, request: &PlacementRequest) -> Result<RuleSet, MoverError> {
     let slots = SlotSet::of(moves.key_space.slots().collect());
     let _reserved = Reserved::take(moves, &slots)?;
-    let proxies = proxies(moves, &request.proxies);
-    check_movers(moves, &proxies, &slots).await?;
-    let tables = ask_tables(&proxies).await.map_err(unfit)?;
-    let addrs = |table: &[admin_api::SlotForm]| {
-        Vec::from_iter(table.iter().map(|it| it.backend_addr.clone()))
-    };
-    let own = tables.first().map(|table| addrs(table)).unwrap_or_default();
-    if tables.iter().flatten().any(|slot| slot.locked || !slot.migrate_from.is_empty()) {
-        return Err(unfit("slots migrate: change the rules afterwards".to_owned()));
-    }
-    if tables.iter().any(|table| addrs(table) != own) {
-        return Err(unfit(
-            "the proxies have different slots: give them the same ones first".to_owned(),
-        ));
-    }
-    let primaries = SlotPrimaries::of(own.iter().map(String::as_str));
-    let sets: Vec<RuleSet> = reports(&proxies).await?.into_iter().map(|it| it.placement).collect();
-    // With one server, no rule can hide a key.
-    let own_rules = sets.first().filter(|_| primaries.are_same()).map(|set| &set.rules[..]);
-    let old = settled(&sets).or(own_rules).ok_or_else(|| {
-        unfit("the proxies have different rules: stop the wrong ones, and copy the `slots.json` of another one to them".to_owned())
-    })?;
-    // After a crash, a rule to remove may be gone on some proxies, or only be pending.
-    let mut edit = request.edit.clone();
-    let is_known = |rule| {
-        sets.iter()
-            .any(|set| set.rules.iter().chain(set.next.iter().flatten()).any(|it| it == rule))
-    };
-    edit.remove = request
-        .edit
-        .remove
-        .iter()
-        .filter(|rule| old.contains(rule) || !is_known(*rule))
-        .cloned()
-        .collect();
-    let new = edit.applied_to(old).map_err(|error| unfit(error.to_string()))?;
-    let set = async |set: RuleSet| {
-        for (_, proxy) in &proxies {
-            proxy
-                .set_placement(set.clone())
-                .await
-                .map_err(|error| format!("{}: {error}", proxy.name()))?;
+    check_movers(moves, &proxies(moves, &request.proxies), &slots).await?;
+    let fleet = RuleFleet::meet(moves, &request.proxies).await?;
+    let old = Box::pin(fleet.settle(request.is_confirmed)).await.map_err(unfit)?;
+    Ok(RuleSet::of(Box::pin(fleet.edit(&old, request, true)).await.map_err(unfit)?.rules))
+}
+
+/// The proxies of a change, beginning with this one.
+struct RuleFleet<'f> {
+    moves: &'f Moves,
+    others: &'f [String],
+    proxies: Vec<Named>,
+    reports: Vec<ProxyReports>,
+    primaries: SlotPrimaries,
+}
+
+impl<'f> RuleFleet<'f> {
+    async fn meet(moves: &'f Moves, others: &'f [String]) -> Result<Self, MoverError> {
+        let proxies = proxies(moves, others);
+        let tables = ask_tables(&proxies).await.map_err(unfit)?;
+        if tables.iter().flatten().any(|slot| slot.locked || !slot.migrate_from.is_empty()) {
+            return Err(unfit("slots migrate: change the rules afterwards".to_owned()));
         }
-        Ok(())
-    };
-    if sets.iter().any(|set| set.next.is_some()) {
-        set(RuleSet::of(old.to_vec())).await.map_err(unfit)?;
+        let mut all = tables
+            .iter()
+            .map(|table| SlotPrimaries::of(table.iter().map(|slot| slot.backend_addr.as_str())));
+        let primaries = all.next().filter(|own| all.all(|other| other == *own));
+        let primaries = primaries.ok_or_else(|| {
+            unfit("the proxies have different slots: give them the same ones first".to_owned())
+        })?;
+        Ok(Self { moves, others, reports: reports(&proxies).await?, proxies, primaries })
     }
-    change_rules((old, &new), &primaries, &context(moves, "placement"), set)
-        .await
-        .map_err(unfit)?;
-    Ok(RuleSet::of(new))
+
+    fn own_rules(&self) -> RuleSet {
+        (self.moves.deps.rules)()
+    }
+
+    fn check_running(&self) -> Result<(), String> {
+        if self.moves.is_halted.get() { Err("the proxy stops".to_owned()) } else { Ok(()) }
+    }
+
+    /// Gives rules to all proxies. The journal has the change from before the first step until after the last one.
+    async fn set(&self, set: RuleSet) -> Result<(), String> {
+        let journal =
+            async |entry: Option<Vec<String>>| match self.moves.rule_change.replace(entry.clone())
+                == entry
+            {
+                true => Ok(()),
+                false => self.moves.save().await.map_err(|error| error.to_string()),
+            };
+        if set.next.is_some() {
+            self.check_running()?;
+            journal(Some(self.others.to_vec())).await?;
+        }
+        let mut result = Ok(());
+        for (_, proxy) in &self.proxies {
+            let answer = proxy.set_placement(set.clone()).await;
+            result = result.and(answer.map_err(|error| format!("{}: {error}", proxy.name())));
+        }
+        if set.next.is_none() && result.is_ok() { journal(None).await } else { result }
+    }
+
+    /// Ends an interrupted change, and returns the rules that all proxies have afterwards.
+    async fn settle(&self, is_confirmed: bool) -> Result<Vec<PlacementRule>, String> {
+        let (own, sets) = (
+            self.own_rules(),
+            Vec::from_iter(self.reports.iter().map(|(report, _)| report.placement.clone())),
+        );
+        // With one server, no rule can hide a key.
+        let mut rules = settled(&sets).or(self.primaries.are_same().then_some(&own.rules)).map(Vec::from).ok_or(
+            "the proxies have different rules: stop the wrong ones, and copy the `slots.json` of another one to them",
+        )?;
+        // Keys only move while the rules are pending on all proxies.
+        if let Some(new) = own
+            .next
+            .as_ref()
+            .filter(|_| own.wait_ms.is_some() && sets.iter().all(|set| *set == own))
+        {
+            let context = context(self.moves, "placement");
+            let change = RuleChange {
+                old: &own.rules,
+                new,
+                primaries: &self.primaries,
+                context: &context,
+                check_driver: &|| self.check_running(),
+            };
+            if !is_confirmed {
+                confirm(change.risk_of_other_clients(&self.reports).await.as_ref())?;
+            }
+            self.set(own.clone()).await?;
+            rules = change.resume().await?.rules;
+        }
+        if sets.iter().any(|set| set.next.is_some()) {
+            self.set(RuleSet::of(rules.clone())).await?;
+        }
+        Ok(rules)
+    }
+
+    /// Plans a change, and makes it if it `is_meant`.
+    async fn edit(
+        &self,
+        old: &[PlacementRule],
+        request: &PlacementRequest,
+        is_meant: bool,
+    ) -> Result<RuleChangePlan, String> {
+        // An interrupted change may have removed a rule already, or never have added it.
+        let known = self.reports.iter().flat_map(|(it, _)| {
+            it.placement.rules.iter().chain(it.placement.next.iter().flatten())
+        });
+        let mut edit = request.edit.clone();
+        edit.remove.retain(|rule| old.contains(rule) || known.clone().all(|other| other != rule));
+        let (new, context) = (
+            edit.applied_to(old).map_err(|error| error.to_string())?,
+            context(self.moves, "placement"),
+        );
+        let change = RuleChange {
+            old,
+            new: &new,
+            primaries: &self.primaries,
+            context: &context,
+            check_driver: &|| self.check_running(),
+        };
+        let plan = change.plan(&self.reports).await?;
+        if is_meant {
+            confirm(plan.risk.as_ref().filter(|_| !request.is_confirmed))?;
+            change.run(&plan, &self.reports, async |set| self.set(set).await).await?;
+        }
+        Ok(plan)
+    }
+}
+
+fn confirm(risk: Option<&String>) -> Result<(), String> {
+    risk.map_or(Ok(()), |risk| {
+        Err(format!("{risk}. To accept this, repeat the command with --yes"))
+    })
 }
 
 /// The rules that all proxies can get without a search. One without pending rules has not begun the last change, or has
@@ -117,24 +245,20 @@ fn settled(sets: &[RuleSet]) -> Option<&[PlacementRule]> {
 
 /// Suggests rules for the clients of all named proxies.
 async fn suggest(moves: &Moves, others: &[String]) -> Result<PlacementAdvice, MoverError> {
-    let proxies = proxies(moves, others);
-    let mut all = Vec::new();
-    for (report, (_, proxy)) in reports(&proxies).await?.into_iter().zip(&proxies) {
-        let readiness =
-            proxy.readiness().await.map_err(|error| unfit(format!("{}: {error}", proxy.name())))?;
-        all.push((report, readiness));
-    }
+    let all = reports(&proxies(moves, others)).await?;
     let table = moves.deps.fleet.own().slots().await.map_err(|error| unfit(error.to_string()))?;
     let primaries = SlotPrimaries::of(table.iter().map(|slot| slot.backend_addr.as_str()));
     Ok(advise(all, &(moves.deps.rules)().rules, &primaries, &context(moves, "placement")).await)
 }
 
-async fn reports(proxies: &[Named]) -> Result<Vec<PlacementReport>, MoverError> {
+async fn reports(proxies: &[Named]) -> Result<Vec<ProxyReports>, MoverError> {
     let mut reports = Vec::new();
     for (_, proxy) in proxies {
-        reports.push(
-            proxy.placement().await.map_err(|error| unfit(format!("{}: {error}", proxy.name())))?,
-        );
+        let failed = |error| unfit(format!("{}: {error}", proxy.name()));
+        reports.push((
+            proxy.placement().await.map_err(failed)?,
+            proxy.readiness().await.map_err(failed)?,
+        ));
     }
     Ok(reports)
 }

@@ -29,7 +29,7 @@ pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
 pub(crate) use backups::BackupCommand;
 pub(crate) use dashboard::{DashboardArgs, DashboardCommand, ImportArgs};
 pub(crate) use ha::HaArgs;
-pub(crate) use placement::PlacementCommand;
+pub(crate) use placement::{ChangeArgs, PlacementCommand};
 pub(crate) use product::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };

@@ -23,7 +23,6 @@ mod proxy;
 mod refused_commands;
 mod replacement;
 mod runtime;
-mod script_watch;
 mod security;
 mod services;
 mod settings;

@@ -146,6 +146,9 @@ struct TakenSlots {
     /// A migration needs a confirmation if clients run scripts.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     script_calls: BTreeMap<String, u64>,
+    /// The records for the advice about placement rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    key_usage: Option<Box<routing::placement::KeyUsage>>,
     /// The dashboard that it has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<admin_api::generation::Joined>,

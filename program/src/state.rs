@@ -251,7 +251,7 @@ fn file_text(table: &SlotTable) -> serde_json::Result<Vec<u8>> {
         #[serde(flatten)]
         state: SavedState,
     }
-    let format = if table.rules().is_empty() { PLAIN_FORMAT } else { SAVED_FORMAT };
+    let format = table.rules().stored_format();
     serde_json::to_vec_pretty(&SlotFile { format, state: SavedState::of(table) })
 }
 

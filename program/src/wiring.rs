@@ -402,20 +402,13 @@ async fn follow_sentinels(
     Ok(sentinels)
 }
 
-/// Follows the Redis Cluster, if the servers are one. Its nodes refuse the keys of scripts that other servers must be watched for.
+/// Follows the Redis Cluster, if the servers are one.
 fn watch_cluster(
     shared: &Arc<Shared>,
     topology: &Addr<TopologyActor>,
     log: &Logger,
 ) -> Option<ClusterWatch> {
     let is_cluster = !shared.settings.config.cluster.is_empty();
-    if !is_cluster {
-        actix_rt::spawn(crate::script_watch::run(
-            Arc::clone(shared),
-            topology.clone(),
-            log.clone(),
-        ));
-    }
     is_cluster.then(|| ClusterWatch::start(Arc::clone(shared), topology.clone(), log.clone()))
 }
 

@@ -6,25 +6,34 @@
 //! ```
 //!
 //! Rules change in two steps, so that no key is hidden. While the next rules are *pending*, keys that would get another
-//! server have the slot [`SlotId::UNPLACED`], and their requests fail. So if no such key exists afterwards, none can
-//! appear, and proxies with pending rules and with the next ones agree on all keys that they serve.
+//! server have the slot [`SlotId::UNPLACED`], and their requests wait or fail. So these keys can be moved, and proxies with
+//! pending rules and with the next ones agree on all keys that they serve.
+//!
+//! `links.rs` records which keys are used together, `link.rs` checks rules against that, and `suggestion.rs` finds rules.
 //!
 //! Pure. Bounds: [`RULES_MAX`] rules with [`TEXT_BYTES_MAX`] bytes together.
 
+mod link;
+mod links;
 mod matcher;
 mod presets;
 mod rule;
+mod shape;
 mod suggestion;
+mod usage;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::{KeySpace, SlotId};
+pub use link::{KeyLink, KeyPair, UseKind};
+pub use links::KeyLinks;
 use matcher::Matcher;
 pub use presets::{PRESETS, Preset};
 pub use rule::{PlacementRule, RuleError, escaped};
-pub use suggestion::{SuggestedRule, Suggestion, UsedKeys, common_id, shape_of, suggest};
+pub use suggestion::{StoredKey, SuggestedRule, suggest};
+pub use usage::{Judgement, KeyUsage, ScriptUse, UsageVerdict};
 
 /// The most rules: each is a bit of a word.
 pub const RULES_MAX: usize = 64;
@@ -41,6 +50,9 @@ pub struct RuleSet {
     /// Those that are pending.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next: Option<Vec<PlacementRule>>,
+    /// Set if keys may have moved for the pending rules: how long their requests wait before they fail, in milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u32>,
 }
 
 /// A change of rules.
@@ -54,13 +66,25 @@ pub struct RuleEdit {
     /// The new rules come before this one. Otherwise they come last, but before rules for all keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<PlacementRule>,
+    /// Replaces all rules, before the other changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replace: Option<RuleReplacement>,
+}
+
+/// All rules before and after a change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleReplacement {
+    /// The change is refused if these are not the current ones any more.
+    pub old: Vec<PlacementRule>,
+    /// The new ones.
+    pub new: Vec<PlacementRule>,
 }
 
 impl RuleSet {
     /// These rules, with none pending.
     #[must_use]
     pub fn of(rules: Vec<PlacementRule>) -> Self {
-        Self { rules, next: None }
+        Self { rules, ..Self::default() }
     }
 
     /// The rules of a setting or a command line, in the same order. `preset:NAME` stands for those of a preset.
@@ -79,6 +103,12 @@ impl RuleSet {
         Ok(Self::of(rules))
     }
 
+    /// The format of the files and products that store it. Earlier versions would end a change without moving its keys back.
+    #[must_use]
+    pub fn stored_format(&self) -> u64 {
+        1 + u64::from(!self.is_empty()) + u64::from(self.wait_ms.is_some())
+    }
+
     /// Whether all keys lie where their hash tags say.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -90,9 +120,17 @@ impl RuleEdit {
     /// The rules after the change.
     ///
     /// # Errors
-    /// A rule that it names does not exist, or there would be too many.
+    /// A rule that it names does not exist, a new one could never match, or there would be too many.
     pub fn applied_to(&self, rules: &[PlacementRule]) -> Result<Vec<PlacementRule>, RuleError> {
-        let mut new = rules.to_vec();
+        let mut new = match &self.replace {
+            Some(all) if all.old == rules || all.new == rules => all.new.clone(),
+            Some(_) => {
+                return Err(RuleError::new(
+                    "the rules have changed since the suggestion: ask for a new one".to_owned(),
+                ));
+            }
+            None => rules.to_vec(),
+        };
         let place_of = |rules: &[PlacementRule], rule: &PlacementRule| {
             let place = rules.iter().position(|one| one == rule);
             place.ok_or_else(|| RuleError::new(format!("there is no rule `{rule}`")))
@@ -107,6 +145,11 @@ impl RuleEdit {
                     Some(before) => place_of(&new, before)?,
                     None => new.iter().position(is_wider).unwrap_or(new.len()),
                 };
+                if let Some(earlier) = new.iter().take(place).find(|earlier| earlier.covers(rule)) {
+                    return Err(RuleError::new(format!(
+                        "`{rule}` would never match, because `{earlier}` comes first: add it with `--before '{earlier}'`"
+                    )));
+                }
                 new.insert(place, rule.clone());
             }
         }
@@ -117,7 +160,8 @@ impl RuleEdit {
 
 fn check_size(rules: &[PlacementRule]) -> Result<(), RuleError> {
     let bytes: usize = rules.iter().map(|rule| rule.to_string().len()).sum();
-    if rules.len() > RULES_MAX || bytes > TEXT_BYTES_MAX {
+    let is_too_long = |rule: &PlacementRule| rule.to_string().len() > rule::TEXT_BYTES_MAX;
+    if rules.len() > RULES_MAX || bytes > TEXT_BYTES_MAX || rules.iter().any(is_too_long) {
         let text = format!("there can be {RULES_MAX} rules, with {TEXT_BYTES_MAX} bytes together");
         return Err(RuleError::new(text));
     }
@@ -192,6 +236,10 @@ impl Placement {
         self.ruled.is_some()
     }
 
+    fn rules(&self) -> impl Iterator<Item = &PlacementRule> {
+        self.ruled.iter().flat_map(|ruled| ruled.current.rules())
+    }
+
     /// The slots of the keys of one database.
     #[must_use]
     #[inline]
@@ -230,6 +278,13 @@ impl<'p> KeySlots<'p> {
         }
     }
 
+    /// The slot of a script without keys: that of the rule for its whole database, or else 0.
+    #[must_use]
+    #[cold]
+    pub fn slot_without_key(self) -> SlotId {
+        self.slot_of(b"")
+    }
+
     /// The slot in which a key lies, also if pending rules would move it.
     #[must_use]
     pub fn current_slot_of(self, key: &[u8]) -> SlotId {
@@ -260,6 +315,15 @@ impl<'p> KeySlots<'p> {
     #[must_use]
     pub fn rule_of(self, key: &'p [u8]) -> Option<&'p PlacementRule> {
         Some(self.ruled?.current.find(Some(self.database), key)?.0)
+    }
+
+    /// The bytes that decide the slot of a key.
+    fn hashed(self, key: &'p [u8]) -> &'p [u8] {
+        let tag = self
+            .ruled
+            .and_then(|ruled| ruled.current.find(Some(self.database), key))
+            .map_or(key, |(_, tag)| tag);
+        self.key_space.hash_tag(tag).unwrap_or(tag)
     }
 
     /// The slot of all keys that begin like this. `None`: it may depend on the rest.

@@ -79,6 +79,35 @@ pub async fn check_clients(
     Ok(())
 }
 
+/// Refuses a move that is known to break a script. `slots`: how many move. `targets`: to how many servers.
+///
+/// # Errors
+/// The reason, and the way on.
+pub fn check_scripts(
+    slots: usize,
+    targets: usize,
+    proxies: &[ReadinessReport],
+) -> Result<(), String> {
+    let straying = proxies.iter().find_map(|report| report.straying_script.as_ref());
+    let effect = match straying {
+        _ if slots == 0 || (slots == routing::SLOTS && targets == 1) => return Ok(()),
+        Some(script) => format!(
+            "the script {script} uses undeclared keys of other slots. After the move it would miss them, without an error"
+        ),
+        None if proxies
+            .iter()
+            .any(|report| report.has_cross_slot_scripts && report.only_server.is_some()) =>
+        {
+            "scripts declare keys of several slots, and would get CROSSSLOT after the move"
+                .to_owned()
+        }
+        None => return Ok(()),
+    };
+    Err(format!(
+        "{effect}: run `keyway admin placement suggest --apply` first. If no application needs this any more, add `--allow-broken-scripts`"
+    ))
+}
+
 /// Checks the servers of transfers that an operator has requested. No server sends keys for this.
 ///
 /// # Errors

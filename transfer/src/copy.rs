@@ -41,10 +41,10 @@ mod proof;
 mod records;
 mod repair;
 mod replay;
-mod source;
+pub(crate) mod source;
 mod spool;
 mod target;
-mod values;
+pub(crate) mod values;
 mod verify;
 
 use std::collections::BTreeMap;

@@ -71,8 +71,8 @@ mod trial;
 pub use blocking::BlockingKeys;
 pub use census::{KeyCensus, KeyCount};
 pub use checks::{
-    check_batch, check_clients, check_migrate, check_request, one_way_reason, reason_to_turn,
-    rollback_refusal,
+    check_batch, check_clients, check_migrate, check_request, check_scripts, one_way_reason,
+    reason_to_turn, rollback_refusal,
 };
 pub use confirm::Replicas;
 pub use copy::SlotCopy;
@@ -84,7 +84,7 @@ pub use look::count_keys;
 pub use memory::{Obstacle, ObstacleKind, TransferNotes};
 pub use observer::{ComparedKey, TransferObserver};
 pub use other_clients::OtherClients;
-pub use placement::{SlotPrimaries, advise, change_rules, misplaced_write};
+pub use placement::{ProxyReports, RuleChange, SlotPrimaries, advise, usage_of};
 pub use prepare::{Method, check_servers};
 pub use rate_limiter::TransferLimits;
 pub use request::{Prepared, Remaining, TransferContext, TransferRequest, Transferred};

@@ -4,10 +4,9 @@
 
 use std::time::Duration;
 
-use command::Args;
+use command::monitor::{MonitorLine, parse};
 use net::client::within;
 use net::{ClientError, Connector, RedisClient};
-use resp::request::{Framed, RequestFramer, RequestLimits};
 use routing::BackendAddr;
 use tokio::time::{Instant, timeout_at};
 
@@ -16,14 +15,6 @@ use crate::request::TransferContext;
 const LINES_MAX: usize = 5000;
 const BYTES_MAX: usize = 4 << 20;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A request that a server has executed.
-pub(crate) struct MonitorLine<'a> {
-    pub(crate) database: u32,
-    /// The address of the client, or `lua`.
-    pub(crate) client: &'a str,
-    pub(crate) args: Args<'a>,
-}
 
 /// Opens a connection that receives the lines.
 pub(crate) async fn begin(
@@ -54,19 +45,4 @@ pub(crate) async fn read(
             break;
         }
     }
-}
-
-/// Reads a line such as `+1339518083.107412 [0 lua] "get" "k"`. The quotes are those of inline requests.
-pub(crate) fn parse<T>(line: &[u8], visit: impl FnOnce(&MonitorLine<'_>) -> T) -> Option<T> {
-    let mut words = line.splitn(4, |byte| *byte == b' ').skip(1);
-    let database = std::str::from_utf8(words.next()?.get(1..)?).ok()?.parse().ok()?;
-    let client = std::str::from_utf8(words.next()?).ok()?.strip_suffix(']')?;
-    let limits = RequestLimits { inline_bytes_max: BYTES_MAX, ..RequestLimits::default() };
-    let mut spans = Vec::new();
-    let Ok(Framed::Inline { encoded, .. }) =
-        RequestFramer::new(limits).next(words.next()?, &mut spans)
-    else {
-        return None;
-    };
-    Some(visit(&MonitorLine { database, client, args: Args::new(&encoded, &spans) }))
 }

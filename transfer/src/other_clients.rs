@@ -15,13 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_api::readiness::{OtherClient, PROXY_NAME_PREFIX, ReadinessReport};
+use command::monitor::MonitorLine;
 use net::ClientError;
 use routing::BackendAddr;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::copy::command_table;
-use crate::monitor::{self, MonitorLine};
+use crate::monitor;
 use crate::request::TransferContext;
 use crate::server::{ServerConn, ServerError};
 
@@ -300,8 +301,10 @@ mod tests {
             "short:1] incr k",
             "other:1] ping keyway-listed",
         ] {
-            monitor::parse(format!("+1.0 [0 {line}\r\n").as_bytes(), |line| seen.read_line(line))
-                .unwrap();
+            command::monitor::parse(format!("+1.0 [0 {line}\r\n").as_bytes(), |line| {
+                seen.read_line(line);
+            })
+            .unwrap();
         }
         assert_eq!(Vec::from_iter(others("s:1", seen, &[]).map(|one| one.addr)), ["short"]);
     }

@@ -1,36 +1,60 @@
-//! Changes placement rules, for both drivers: no key may be hidden by it.
+//! Changes placement rules, for both drivers, and moves the keys that get another server.
 //!
 //! ```text
-//! search the servers ─► all proxies: the rules are pending ─► search again ─► all proxies: the new rules
-//!                                                                  └─ keys found, or an error ─► the old rules
+//! plan ─► all proxies: the rules are pending ─► search ─► check ─► move ─► all proxies: the new rules
+//!                                                            └─ an error ─► move back ─► the old rules
 //! ```
 //!
-//! [`routing::placement`] describes pending rules. The first search only spares clients their errors.
+//! While rules are [pending](routing::placement), no client uses these keys, and each is on its old server, its new one or both. So
+//! the stored rules are all the state there is: after a crash, [`RuleChange::resume`] searches again.
 //!
-//! Bounds: [`SEARCH_TIME`] for each search. All servers are searched at the same time.
+//! | file          | content                                    |
+//! |---------------|--------------------------------------------|
+//! | `search.rs`   | finds the keys that are on a wrong server  |
+//! | `moving.rs`   | checks and moves them                      |
+//! | `advice.rs`   | suggests rules; `traffic.rs`               |
 
 mod advice;
+mod moving;
+mod search;
 mod traffic;
 
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::placement::{PlacementReport, RuleChangePlan};
+use admin_api::readiness::ReadinessReport;
 use routing::placement::{Placement, PlacementRule, RuleSet};
 use routing::{BackendAddr, SlotId};
+use slog::{info, warn};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
-use crate::error::key_text;
+use crate::other_clients::OtherClients;
 use crate::request::TransferContext;
-use crate::scan::Scan;
-use crate::server::{ServerConn, ServerError};
-pub use advice::{advise, misplaced_write};
+use crate::server::ServerError;
+pub use advice::{advise, usage_of};
+use moving::KeyMover;
+use search::{Goal, Misplaced};
 
-/// Both searches have to end before the request of the operator does.
-const SEARCH_TIME: Duration = Duration::from_secs(20);
+/// After this time, a plan is estimated from the keys that were seen.
+const PLAN_TIME: Duration = Duration::from_secs(2);
+
+/// How fast keys move, for the expected wait, and what the two updates of the proxies add to it.
+const KEYS_PER_MS: u64 = 20;
+const BYTES_PER_MS: u64 = 20_000;
+const UPDATES_MS: u64 = 100;
+
+/// A longer expected wait needs a confirmation.
+const WAIT_MS_MAX: u64 = 30_000;
+
+/// Requests wait for three times the expected time, within these limits.
+const PATIENCE_MS: [u32; 2] = [15_000, 90_000];
+
+/// What a proxy reports about its clients.
+pub type ProxyReports = (PlacementReport, ReadinessReport);
 
 /// The primary of each slot. No slot migrates.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotPrimaries(Rc<[Option<BackendAddr>]>);
 
 impl SlotPrimaries {
@@ -54,99 +78,192 @@ impl SlotPrimaries {
         self.0.iter().all(|server| Some(server) == self.0.first())
     }
 
-    fn is_on(&self, slot: SlotId, server: &BackendAddr) -> bool {
-        self.0.get(slot.index()).is_some_and(|own| own.as_ref() == Some(server))
+    fn get(&self, slot: SlotId) -> Option<&BackendAddr> {
+        self.0.get(slot.index())?.as_ref()
     }
 }
 
-/// Changes the rules from `old` to `new`. `set` stores rules, and returns when all proxies use them.
-///
-/// # Errors
-/// Why the rules were not changed, or not on all proxies.
-pub async fn change_rules(
-    (old, new): (&[PlacementRule], &[PlacementRule]),
-    primaries: &SlotPrimaries,
-    context: &TransferContext,
-    set: impl AsyncFn(RuleSet) -> Result<(), String>,
-) -> Result<(), String> {
-    let incomplete = |error| format!("{error}. The change is not complete: repeat the command");
-    if old != new {
-        let check = async || check_hidden_keys((old, new), primaries, context).await;
-        let checked = async {
-            check().await?;
-            set(RuleSet { rules: old.to_vec(), next: Some(new.to_vec()) }).await?;
-            check().await
+/// See the module.
+pub struct RuleChange<'c> {
+    /// The rules before.
+    pub old: &'c [PlacementRule],
+    /// The rules afterwards.
+    pub new: &'c [PlacementRule],
+    /// The servers.
+    pub primaries: &'c SlotPrimaries,
+    /// What the driver provides.
+    pub context: &'c TransferContext,
+    /// Fails if the driver is not responsible any more, or the servers have changed.
+    pub check_driver: &'c dyn Fn() -> Result<(), String>,
+}
+
+impl RuleChange<'_> {
+    fn placements(&self) -> [Placement; 2] {
+        [self.old, self.new].map(|rules| Placement::new(self.context.placement.key_space(), rules))
+    }
+
+    /// Finds out what the change would do, and changes nothing.
+    ///
+    /// # Errors
+    /// Why it would fail.
+    pub async fn plan(&self, proxies: &[ProxyReports]) -> Result<RuleChangePlan, String> {
+        let mut plan = RuleChangePlan {
+            rules: self.new.to_vec(),
+            warnings: self.warnings(proxies),
+            ..RuleChangePlan::default()
         };
-        if let Err(error) = checked.await {
-            return Err(match set(RuleSet::of(old.to_vec())).await {
-                Ok(()) => format!("{error}. The rules were not changed"),
-                Err(_) => incomplete(error),
-            });
+        if self.primaries.are_same() || self.old == self.new {
+            return Ok(plan);
         }
-    }
-    set(RuleSet::of(new.to_vec())).await.map_err(incomplete)
-}
-
-/// Fails if a server has keys that clients would no longer find.
-async fn check_hidden_keys(
-    (old, new): (&[PlacementRule], &[PlacementRule]),
-    primaries: &SlotPrimaries,
-    context: &TransferContext,
-) -> Result<(), String> {
-    if primaries.are_same() {
-        return Ok(());
-    }
-    let [old, new] = [old, new].map(|rules| Placement::new(context.placement.key_space(), rules));
-    let mut searches = JoinSet::new();
-    for server in primaries.servers() {
-        let (old, new, primaries, context) =
-            (old.clone(), new.clone(), primaries.clone(), context.clone());
-        searches.spawn_local(async move {
-            let (mut count, mut example) = (0_u64, None);
-            let visit = |database: u32, key: &[u8]| {
-                let is_here = |placement: &Placement| {
-                    primaries.is_on(placement.of(database).slot_of(key), &server)
-                };
-                if !is_here(&new) && is_here(&old) {
-                    count += 1;
-                    example.get_or_insert_with(|| key_text(key));
-                }
-            };
-            let failure = match timeout(SEARCH_TIME, visit_keys(&server, &context, visit)).await {
-                Ok(searched) => searched.err().map(|error| error.with_advice()),
-                Err(_) => {
-                    Some(format!("the keys of {server} cannot be searched within {SEARCH_TIME:?}"))
-                }
-            };
-            (count, example, failure)
+        let checked = async {
+            let found = self.search(Goal::New, Some(PLAN_TIME)).await?;
+            check_versions(&found, proxies)?;
+            Ok((KeyMover::connect(self, &found).await?.check(&found).await?, found))
+        };
+        let (bytes, found) = checked.await.map_err(|error: ServerError| error.with_advice())?;
+        (plan.keys, plan.is_estimate) = (found.expected_keys, found.is_partial);
+        let bytes = (bytes / found.len().max(1)).saturating_mul(plan.keys);
+        plan.wait_ms =
+            found.expected_ms + plan.keys / KEYS_PER_MS + bytes / BYTES_PER_MS + UPDATES_MS;
+        if plan.keys > 0 || plan.is_estimate {
+            plan.risk = self.risk_of_other_clients(proxies).await;
+        }
+        let wait = (plan.wait_ms > WAIT_MS_MAX).then(|| {
+            format!(
+                "requests for the keys of these rules will wait for about {} seconds, or fail",
+                plan.wait_ms / 1000
+            )
         });
+        plan.risk =
+            plan.risk.into_iter().chain(wait).reduce(|first, second| format!("{first}; {second}"));
+        Ok(plan)
     }
-    let found = searches.join_all().await;
-    let count: u64 = found.iter().map(|(count, ..)| count).sum();
-    let failure = found.iter().find_map(|(.., failure)| failure.clone());
-    let Some(example) = found.into_iter().find_map(|(_, example, _)| example) else {
-        return failure.map_or(Ok(()), Err);
-    };
-    let count = crate::KeyCount { keys: count, is_complete: failure.is_none() };
-    Err(format!(
-        "clients would not find {count}, such as `{example}`, because the new rules put them on other servers. \
-         Delete these keys, or move all slots to one server first"
-    ))
+
+    /// The programs that would look for keys on their old servers.
+    pub async fn risk_of_other_clients(&self, proxies: &[ProxyReports]) -> Option<String> {
+        let reports = Vec::from_iter(proxies.iter().map(|(_, report)| report.clone()));
+        OtherClients::find(self.primaries.servers(), &reports, self.context).await.risk()
+    }
+
+    fn warnings(&self, proxies: &[ProxyReports]) -> Vec<String> {
+        let ([old, new], usage) = (self.placements(), usage_of(proxies));
+        let broken = usage.links.iter().find(|link| link.is_apart(&new) && !link.is_apart(&old));
+        let shadowed = self.new.iter().enumerate().filter(|(_, rule)| !self.old.contains(rule)).filter_map(|(place, rule)| {
+            let is_alike = |earlier: &&PlacementRule| self.old.contains(earlier) && !rule.beginning().is_empty() && earlier.beginning() == rule.beginning();
+            let earlier = self.new.iter().take(place).find(is_alike)?;
+            Some(format!("`{earlier}` comes before `{rule}`, and keeps its keys: remove it if they are to follow the new rule"))
+        });
+        shadowed
+            .chain(broken.map(|link| {
+                format!("with these rules and several servers, {}", link.failure(&new))
+            }))
+            .collect()
+    }
+
+    /// Makes the change. `set` stores rules, and returns when all proxies use them.
+    ///
+    /// # Errors
+    /// Why the rules were not changed, or are still pending.
+    pub async fn run(
+        &self,
+        plan: &RuleChangePlan,
+        proxies: &[ProxyReports],
+        set: impl AsyncFn(RuleSet) -> Result<(), String>,
+    ) -> Result<(), String> {
+        if self.old == self.new {
+            return set(RuleSet::of(self.new.to_vec())).await;
+        }
+        let patience = u32::try_from(plan.wait_ms.saturating_mul(3))
+            .unwrap_or(u32::MAX)
+            .clamp(PATIENCE_MS[0], PATIENCE_MS[1]);
+        let wait_ms = proxies.iter().all(|(report, _)| report.usage.is_some()).then_some(patience);
+        let mut begun = Misplaced::default();
+        let moved = async {
+            set(RuleSet { rules: self.old.to_vec(), next: Some(self.new.to_vec()), wait_ms })
+                .await
+                .map_err(ServerError::Unfit)?;
+            let found = self.search(Goal::New, None).await?;
+            check_versions(&found, proxies)?;
+            self.move_keys(found, &mut begun).await
+        };
+        let Err(error) = moved.await.map_err(|error| error.with_advice()) else {
+            return set(RuleSet::of(self.new.to_vec())).await.map_err(|error| incomplete(&error));
+        };
+        if self.move_back(&begun.reversed()).await.is_ok()
+            && set(RuleSet::of(self.old.to_vec())).await.is_ok()
+        {
+            return Err(format!("{error}. The rules were not changed"));
+        }
+        Err(incomplete(&error))
+    }
+
+    /// Continues an interrupted change, whose rules are pending on all proxies, or else undoes it. Returns the rules that the
+    /// driver has to set.
+    ///
+    /// # Errors
+    /// Neither is possible now.
+    pub async fn resume(&self) -> Result<RuleSet, String> {
+        let resumed = async {
+            KeyMover::fence(self).await?;
+            let moved = async {
+                self.move_keys(self.search(Goal::New, None).await?, &mut Misplaced::default()).await
+            };
+            match moved.await {
+                Ok(()) => return Ok(self.new),
+                Err(error) => {
+                    warn!(self.context.log, "a change of the placement rules is undone"; "error" => %error);
+                }
+            }
+            KeyMover::fence(self).await?;
+            self.move_back(&self.search(Goal::Old, None).await?).await.map(|()| self.old)
+        };
+        let rules = resumed.await.map_err(|error| incomplete(&error.with_advice()))?;
+        (self.check_driver)().map(|()| RuleSet::of(rules.to_vec()))
+    }
+
+    /// `begun` gets the keys before the first one moves.
+    async fn move_keys(&self, found: Misplaced, begun: &mut Misplaced) -> Result<(), ServerError> {
+        let mut mover = KeyMover::connect(self, &found).await?;
+        mover.check(&found).await?;
+        *begun = found;
+        mover.move_all(begun, Goal::New).await?;
+        info!(self.context.log, "keys have moved for new placement rules"; "keys" => begun.len());
+        (self.check_driver)().map_err(ServerError::Unfit)
+    }
+
+    async fn move_back(&self, keys: &Misplaced) -> Result<(), ServerError> {
+        KeyMover::connect(self, keys).await?.move_all(keys, Goal::Old).await
+    }
 }
 
-/// Scans all databases of a server.
-async fn visit_keys(
-    server: &BackendAddr,
-    context: &TransferContext,
-    mut visit: impl FnMut(u32, &[u8]),
-) -> Result<(), ServerError> {
-    let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
-    for database in conn.databases().await? {
-        conn.select(database).await?;
-        let mut scan = Scan::new(&context.placement);
-        while !scan.is_over() {
-            scan.next_keys(&mut conn).await?.iter().for_each(|key| visit(database, key));
-        }
+fn incomplete(error: &str) -> String {
+    format!(
+        "{error}. The change is not complete, and continues by itself when that is possible: see `placement list`"
+    )
+}
+
+fn check_versions(found: &Misplaced, proxies: &[ProxyReports]) -> Result<(), ServerError> {
+    if found.len() > 0 && proxies.iter().any(|(report, _)| report.usage.is_none()) {
+        return Err(ServerError::Unfit(
+            "keys have to move, and a proxy has an earlier version: upgrade it first".to_owned(),
+        ));
     }
     Ok(())
+}
+
+/// Asks all servers at the same time.
+async fn on_each<T: 'static>(
+    primaries: &SlotPrimaries,
+    context: &TransferContext,
+    ask: impl AsyncFn(&BackendAddr, &TransferContext) -> T + Clone + 'static,
+) -> Vec<(BackendAddr, T)> {
+    let mut tasks = JoinSet::new();
+    for server in primaries.servers() {
+        let (ask, context) = (ask.clone(), context.clone());
+        tasks.spawn_local(async move {
+            let answer = ask(&server, &context).await;
+            (server, answer)
+        });
+    }
+    tasks.join_all().await
 }

@@ -13,7 +13,7 @@ use crate::server::{Questions, ServerConn, ServerError};
 use crate::trial::is_trial_key;
 
 /// Keys per SCAN. The server is busy with them for less than a millisecond.
-const SCAN_COUNT: &[u8] = b"1000";
+const SCAN_COUNT: u64 = 1000;
 
 /// The assumed size of an element, for servers that do not report sizes.
 const ELEMENT_BYTES: u64 = 64;
@@ -23,6 +23,7 @@ const ELEMENT_BYTES: u64 = 64;
 pub(crate) struct Scan {
     placement: Placement,
     cursor: Vec<u8>,
+    pattern: Option<Vec<u8>>,
     is_over: bool,
     /// The keys so far, of all slots.
     pub(crate) seen: u64,
@@ -30,7 +31,18 @@ pub(crate) struct Scan {
 
 impl Scan {
     pub(crate) fn new(placement: &Placement) -> Self {
-        Self { placement: placement.clone(), cursor: b"0".to_vec(), is_over: false, seen: 0 }
+        Self {
+            placement: placement.clone(),
+            cursor: b"0".to_vec(),
+            pattern: None,
+            is_over: false,
+            seen: 0,
+        }
+    }
+
+    /// Lets the server leave out the keys that do not match a glob pattern. [`Self::seen`] is then an estimate.
+    pub(crate) fn matching(self, pattern: Vec<u8>) -> Self {
+        Self { pattern: Some(pattern), ..self }
     }
 
     /// True at the end of the scan.
@@ -40,7 +52,10 @@ impl Scan {
 
     /// The next keys of all slots.
     pub(crate) async fn next(&mut self, conn: &mut ServerConn) -> Result<Vec<Value>, ServerError> {
-        let answer = conn.expect(&[b"SCAN", &self.cursor, b"COUNT", SCAN_COUNT]).await?;
+        let count = SCAN_COUNT.to_string();
+        let mut request: Vec<&[u8]> = vec![b"SCAN", &self.cursor, b"COUNT", count.as_bytes()];
+        request.extend(self.pattern.iter().flat_map(|pattern| [b"MATCH", &pattern[..]]));
+        let answer = conn.expect(&request).await?;
         let Value::Array(parts) = answer else {
             return Err(conn.odd("SCAN"));
         };
@@ -51,7 +66,7 @@ impl Scan {
         };
         self.is_over = cursor == b"0";
         self.cursor = cursor;
-        self.seen += keys.len() as u64;
+        self.seen += if self.pattern.is_some() { SCAN_COUNT } else { keys.len() as u64 };
         Ok(keys)
     }
 

@@ -44,6 +44,11 @@ const SET_WHEN_FULL: &[u8] =
 /// Errors that last until an operator changes a server.
 const LASTING: [&str; 5] = ["NOPERM", "OOM", "NOAUTH", "WRONGPASS", "unknown command"];
 
+/// A name under which a value is written before it gets its own. Searches ignore it like a trial key.
+pub(crate) fn staging_key(number: usize) -> Vec<u8> {
+    format!("{PREFIX}{number:0DIGITS$x}").into()
+}
+
 /// Whether a key is that of a trial.
 pub(crate) fn is_trial_key(key: &[u8]) -> bool {
     let digits = key.strip_prefix(PREFIX.as_bytes());

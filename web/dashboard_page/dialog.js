@@ -16,6 +16,7 @@ import { fixed, part, withCode } from "./texts.js";
  * @property {() => string} [effect] What will happen with the current values.
  * @property {() => ?Order} [order] Without it, the dialog only informs.
  * @property {() => ?Order} [check] An order that changes nothing, and is refused if `order` would be.
+ * @property {(result: unknown) => string} [checked] What the result of `check` adds to the effect.
  */
 
 /** The dashboard has refused an order until an operator accepts the risk in the message. */
@@ -24,6 +25,7 @@ export class Unconfirmed extends Error {}
 /** The risks that a refusal of a migration can name: by the option in its text, with the label of the consent. */
 const RISKS = [
   ["scripts", "`--yes`", "Migrate although clients use scripts"],
+  ["broken_scripts", "`--allow-broken-scripts`", "Migrate although a script will break"],
   ["eviction", "`--allow-eviction`", "This is a cache: the target may evict keys"],
 ];
 
@@ -50,7 +52,7 @@ const control = (name) => /** @type {?HTMLInputElement} */ (form.elements.namedI
 export const value = (name) => control(name)?.value.trim() ?? "";
 
 /** The accepted risks of a migration. */
-export const allowed = () => Object.fromEntries(RISKS.map(([name]) => [name, Boolean(control(name)?.checked)]));
+export const allowed = () => Object.fromEntries(RISKS.filter(([name]) => control(name)?.checked).map(([name]) => [name, true]));
 
 /**
  * @param {string} label
@@ -119,7 +121,8 @@ export function check() {
   if (!order) return;
   const number = (requests += 1);
   checking = checking.then(async () => {
-    if (number === requests) await send(order);
+    const result = number === requests ? await send(order) : null;
+    if (number === requests && open?.checked) fixed("dialog-effect").replaceChildren(...withCode(`${open.effect?.() ?? ""} ${open.checked(result)}`));
   }).catch((error) => {
     if (number === requests && !(error instanceof Unconfirmed)) showRefusal(error.message, order);
   });

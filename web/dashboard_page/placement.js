@@ -9,11 +9,34 @@ import { fixed } from "./texts.js";
  * @typedef {object} Advice
  * @property {{rule: string, framework: ?string, keys: number, requests: ?number}[]} rules
  * @property {boolean} needs_split
- * @property {string[]} unsolved
+ * @property {"ready" | "unknown" | "not_ready"} [verdict] A leader of an earlier version gives none.
+ * @property {string[]} [failing]
+ * @property {string[]} [unknown]
+ * @property {number} [recorded_seconds]
+ * @property {?{old: string[], new: string[]}} [replace]
  * @property {string[]} warnings
  */
 
-const CHECK = "With several groups, the change is refused if keys would be on the wrong server.";
+const VERDICTS = {
+  ready: ["Ready", "every recorded request works with several servers"],
+  unknown: ["Unknown", "no request is known to fail with several servers, but the records are incomplete"],
+  not_ready: ["Not ready", "requests fail with several servers"],
+};
+
+/**
+ * The parts of a dialog that plan and make a change.
+ * @param {() => object} edit
+ */
+const changing = (edit) => ({
+  order: () => ({ order: "change_placement", ...edit() }),
+  check: () => ({ order: "plan_placement", edit: edit() }),
+  /** @param {unknown} result */
+  checked(result) {
+    const plan = /** @type {{keys: number, is_estimate: boolean, wait_ms: number, warnings: string[]}} */ (result);
+    const moving = `Keys that move to another server: ${plan.is_estimate ? "about " : ""}${numbers.count(plan.keys)}. Requests for such keys wait for about ${(plan.wait_ms / 1000).toFixed(1)} s.`;
+    return [plan.wait_ms === 0 ? "No key moves." : moving, ...plan.warnings.map((text) => `Note: ${text}.`)].join(" ");
+  },
+});
 
 /** The rules of each framework. @type {Record<string, string[]>} */
 let presets = {};
@@ -38,8 +61,8 @@ export function addRules() {
     fields: [field("Rules, one per line", input("rules", "textarea", "", { required: false })), field("Framework", select("preset", options, ""))],
     effect: () => (rules().length === 0
       ? "`rq:*` keeps these keys together, `bull:{*}:*` those with the same part in braces, and `*@2` a database."
-      : `The keys of ${rules().map((rule) => `\`${rule}\``).join(", ")} get other slots. ${CHECK}`),
-    order: () => ({ order: "change_placement", add: rules() }),
+      : `The keys of ${rules().map((rule) => `\`${rule}\``).join(", ")} get other slots.`),
+    ...changing(() => ({ add: rules() })),
   });
 }
 
@@ -48,8 +71,8 @@ export function removeRule({ rule }) {
   ask({
     title: `Remove the rule ${rule}`,
     confirm: "Remove",
-    effect: () => `Commands that use several of its keys may fail afterwards. ${CHECK}`,
-    order: () => ({ order: "change_placement", remove: [rule] }),
+    effect: () => "Commands that use several of its keys may fail afterwards.",
+    ...changing(() => ({ remove: [rule] })),
   });
 }
 
@@ -59,19 +82,23 @@ export async function suggestRules(send) {
   const isShown = inform(title, "The servers are being watched for two seconds.");
   const advice = /** @type {Advice} */ (await send({ order: "suggest_placement" }));
   if (!isShown()) return undefined;
+  const [name, meaning] = VERDICTS[advice.verdict ?? "unknown"];
+  const replaced = advice.replace?.old.filter((rule) => !advice.replace?.new.includes(rule)) ?? [];
   const notes = [
-    ...advice.needs_split ? ['Other transactions need `cross_slot_transactions = "split"` on all proxies, and are then atomic per server only.'] : [],
-    ...advice.unsolved.map((text) => `No rule was found for ${text}.`),
+    ...replaced.map((rule) => `They replace \`${rule}\`.`),
+    `${name}${advice.rules.length > 0 ? " with these rules" : ""}: ${[meaning, ...advice.failing ?? [], ...advice.unknown ?? []].join("; ")}.`,
+    ...advice.needs_split ? ['These transactions need `cross_slot_transactions = "split"` on all proxies, and are then atomic per server only.'] : [],
+    `Minutes of records: ${numbers.count(Math.floor((advice.recorded_seconds ?? 0) / 60))}. A request or a branch of a script that never ran while it was observed is not covered.`,
     ...advice.warnings.map((text) => `Note: ${text}.`),
   ].join(" ");
-  if (advice.rules.length === 0) return inform(title, notes || "The requests so far need no further rule.");
+  if (advice.rules.length === 0) return inform(title, notes);
   const lines = advice.rules.map(({ rule, framework, keys, requests }) => element("li", element("code", rule),
     `${framework ? ` for ${framework}` : ""}: ${numbers.count(keys)} keys${requests === null ? "" : ` and ${Math.round(requests * 100)}% of the requests`} in one slot`));
   return ask({
     title,
     confirm: "Add these rules",
     fields: [element("ul", ...lines)],
-    effect: () => `${CHECK} ${notes}`,
-    order: () => ({ order: "change_placement", add: advice.rules.map(({ rule }) => rule) }),
+    effect: () => notes,
+    ...changing(() => (advice.replace ? { replace: advice.replace } : { add: advice.rules.map(({ rule }) => rule) })),
   });
 }

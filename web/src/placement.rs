@@ -3,11 +3,11 @@
 use actix_web::web::Payload;
 use actix_web::{HttpRequest, web};
 use actors::topology::SetRules;
-use admin_api::placement::{KNOWS_RULES_HEADER, PlacementReport, PlacementRequest};
+use admin_api::placement::{KNOWS_RULES_HEADER, PlacementReport, PlacementRequest, UsedKeys};
 use config::CrossSlotTransactions;
-use mover::{ChangeRules, SuggestRules};
+use mover::{ChangeRules, PlanRules, SuggestRules};
 use routing::KeySpace;
-use routing::placement::RuleSet;
+use routing::placement::{KeyLink, KeyUsage, Placement, RuleSet, UseKind};
 use serde::de::DeserializeOwned;
 
 use crate::admin::Admin;
@@ -24,11 +24,26 @@ const TOO_SLOW: &str = "timed out because of slow servers or proxies: see `place
 pub(crate) async fn report(request: HttpRequest, admin: AdminData) -> Response {
     check_xauth(&request, &admin)?;
     let setting = admin.shared.settings.config.cross_slot_transactions;
+    let usage = admin.shared.key_usage();
+    let example = |link: &KeyLink| UsedKeys {
+        command: link.command.clone(),
+        database: link.database(),
+        keys: link.example.to_vec(),
+        calls: link.calls,
+        can_split: link.kind == UseKind::Splittable,
+    };
     Ok(reply::compact_json(&PlacementReport {
         placement: admin.shared.placement.rules(),
-        uses: admin.workers.key_uses().await,
+        uses: separated_links(&admin, &usage).into_iter().map(example).collect(),
+        usage: Some(usage),
         splits_transactions: setting == CrossSlotTransactions::Split,
     }))
+}
+
+/// The recorded uses whose keys can be in several slots.
+pub(crate) fn separated_links<'u>(admin: &Admin, usage: &'u KeyUsage) -> Vec<&'u KeyLink> {
+    let placement = Placement::new(KeySpace::Codis, &admin.shared.placement.rules().rules);
+    usage.links.iter().filter(|link| link.is_apart(&placement)).collect()
 }
 
 /// `PUT placement`: a step of the change that a proxy runs. It does not look at the keys.
@@ -46,6 +61,14 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     check_fleet_proof(&request, &admin, &form.proxies)?;
     let changed = mover(&admin)?.send(ChangeRules(form)).timeout(FILL_TIMEOUT).await;
     Ok(reply::json(&changed.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
+}
+
+/// `POST placement/plan`: what such a change would do.
+pub(crate) async fn plan(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
+    let form: PlacementRequest = accepted(&request, &admin, body, "placement/plan").await?;
+    check_fleet_proof(&request, &admin, &form.proxies)?;
+    let plan = mover(&admin)?.send(PlanRules(form)).timeout(FILL_TIMEOUT).await;
+    Ok(reply::json(&plan.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
 }
 
 /// `POST placement/suggest`: what the clients of this proxy and others need.

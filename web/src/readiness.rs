@@ -4,6 +4,7 @@ use actix_web::{HttpRequest, web};
 use actors::stats::readiness::{Finding, Reason};
 use admin_api::readiness::{ReadinessReport, UnreadyCommand};
 use config::KeyNames;
+use routing::placement::UseKind;
 
 use crate::admin::Admin;
 use crate::queries::slot_table;
@@ -18,7 +19,14 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     let only_server = slot_table(&admin).await?.only_server().map(ToString::to_string);
     let databases = u32::try_from(admin.shared.settings.databases()).ok();
     let commands = commands(&admin).await;
+    let usage = admin.shared.key_usage();
+    let apart = crate::placement::separated_links(&admin, &usage);
     Ok(reply::json(&ReadinessReport {
+        straying_script: apart
+            .iter()
+            .find(|link| link.kind == UseKind::Undeclared)
+            .map(|link| link.command.clone()),
+        has_cross_slot_scripts: apart.iter().any(|link| link.kind == UseKind::Declared),
         only_server,
         commands,
         databases,

@@ -196,7 +196,7 @@ impl RequestFailure {
             Self::KeyMoving => "TRYAGAIN key is being moved, the request was not executed",
             Self::KeysApart => {
                 "CROSSSLOT Keys in request don't hash to the same slot, and they are on different \
-                 servers"
+                 servers: see `keyway admin placement suggest`"
             }
             Self::KeysMigrate => {
                 "TRYAGAIN Keys in request don't hash to the same slot, and some of their slots migrate"
@@ -348,6 +348,7 @@ pub(crate) mod text {
     pub(crate) const INVALID_CURSOR: &str = "ERR invalid cursor";
     pub(crate) const NOT_ONLINE: &str = "ERR router is not online";
     pub(crate) const MAX_CLIENTS: &str = "ERR max number of clients reached";
+    pub(crate) const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: see `keyway admin placement suggest`";
     pub(crate) const ACL_UNCHECKED: &str = "ERR the servers could not check the user with ACL \
          GETUSER and ACL DRYRUN, the request was not executed";
     pub(crate) const CERTIFIED_USER_DISABLED: &str =

@@ -6,6 +6,7 @@
 //! Invariant R-5: no request is sent with a slot of earlier rules.
 
 use command::{Args, Plan};
+use routing::SlotId;
 use routing::placement::{KeySlots, RuleSet};
 
 use super::parking::Waiting;
@@ -25,6 +26,15 @@ impl RouterActor {
         }
     }
 
+    /// Fails the requests that have waited for pending rules, once their time has ended.
+    pub(super) fn end_wait_for_rules(&mut self) {
+        let end = &self.worker.servers.rules_wait_end_ms;
+        if end.get().is_some_and(|end| end > 0) && !self.worker.waits_for_rules() {
+            end.set(Some(0));
+            self.release();
+        }
+    }
+
     /// Called before the table is compiled.
     pub(super) fn set_rules(&mut self, rules: &RuleSet) {
         take_batches(self);
@@ -34,7 +44,7 @@ impl RouterActor {
         if rules.next.is_none() {
             // Clients may have cached that a key is missing, and only its old server would tell them of a write.
             worker.tracking.invalidate_all();
-            worker.stats.readiness.borrow_mut().retain_apart(&worker.commands, &placement);
+            worker.stats.readiness.borrow_mut().retain_apart(&worker.key_uses().links, &placement);
         }
         for (parked, frame, waiting) in self.parking.entries_mut() {
             let slots = placement.of(parked.database);
@@ -45,8 +55,9 @@ impl RouterActor {
                 continue;
             }
             worker.with_args(frame, |args| {
-                // Requests without keys are meant for the server of their slot, which stays the same.
-                let Some(first) = worker.commands.request_keys(args).first().copied() else {
+                // Other requests without keys are meant for the server of their slot, which stays the same.
+                let follows_database = matches!(waiting, Waiting::Request(it) if it.is_script || it.slot == SlotId::UNPLACED);
+                let Some(first) = worker.commands.request_keys(args).first().copied().or(follows_database.then_some(b"")) else {
                     return;
                 };
                 match waiting {

@@ -31,12 +31,19 @@ impl Handler<QueryServers> for RouterActor {
 /// Updates what the sessions of the worker know about the table.
 pub(super) fn publish_table(router: &mut RouterActor) {
     let (worker, table) = (&router.worker, &router.table);
-    let servers = ServerList::new(table.epoch(), Layout::of_table(table), &[]);
+    // With other rules, keys have moved.
+    let rules = String::from_iter(table.rules().rules.iter().map(|rule| format!("{rule} ")));
+    let servers = ServerList::new(table.epoch(), Layout::of_table(table), rules.as_bytes());
     if servers.digest != router.server_list.digest {
         worker.tracking.invalidate_all();
     }
     router.server_list = servers;
     worker.servers.placement.replace(table.placement());
+    let wait_end_ms = || worker.clock.now_ms() + u64::from(table.rules().wait_ms.unwrap_or(0));
+    worker
+        .servers
+        .rules_wait_end_ms
+        .update(|end| table.rules().next.as_ref().map(|_| end.unwrap_or_else(wait_end_ms)));
     worker.shared.placement.set_rules(table.rules());
     // A node of a Redis Cluster refuses requests with several slots, even if it has all of them.
     let is_strict = worker.commands.is_strict() || worker.servers.is_cluster;

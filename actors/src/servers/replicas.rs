@@ -64,7 +64,7 @@ impl Servers {
                 reservation = self.reserve(slots) => reservation?,
                 () = reserved.recalled() => return Err(RequestFailure::HeldTooLong),
             };
-            if reservation.is_migrating() {
+            if reservation.is_migrating() || self.worker.servers.rules_wait_end_ms.get().is_some() {
                 return Err(RequestFailure::KeysMigrate);
             }
             reserved.recalls.spawn_local(reservation.recalled(Recall::Finish));

@@ -16,6 +16,15 @@ impl<K: Into<Box<[u8]>>> FromIterator<K> for RequestKeys {
 }
 
 impl RequestKeys {
+    /// Each key with its database, for a client that has selected this one.
+    pub(crate) fn with_databases(&self, own: u16) -> impl Iterator<Item = (u16, &[u8])> {
+        self.names.iter().enumerate().map(move |(index, key)| {
+            let changes = self.databases.partition_point(|(first, _)| *first <= index);
+            let selected = changes.checked_sub(1).and_then(|last| self.databases.get(last));
+            (selected.map_or(own, |(_, database)| *database), &**key)
+        })
+    }
+
     /// Adds keys of this database.
     pub(crate) fn append(&mut self, database: u16, other: &Self) {
         let start = self.names.len();

@@ -43,7 +43,7 @@ pub(crate) enum SurveyError {
 /// # Errors
 /// As [`survey`].
 pub(crate) async fn recent_survey(servers: &Servers) -> Result<ServerList, SurveyError> {
-    let table = servers.list().await.map_err(SurveyError::Proxy)?;
+    let table = servers.list_for_keys().await.map_err(SurveyError::Proxy)?;
     if !servers.worker.servers.is_cluster {
         return Ok(table);
     }
@@ -60,7 +60,7 @@ pub(crate) async fn recent_survey(servers: &Servers) -> Result<ServerList, Surve
 pub(crate) async fn survey(servers: &Servers) -> Result<ServerList, SurveyError> {
     let (redirects, mut pauses) = (&servers.worker.shared.redirects, 0);
     loop {
-        let table = servers.list().await.map_err(SurveyError::Proxy)?;
+        let table = servers.list_for_keys().await.map_err(SurveyError::Proxy)?;
         if !servers.worker.servers.is_cluster || table.primaries.is_empty() {
             return Ok(table);
         }
@@ -82,7 +82,7 @@ pub(crate) async fn survey(servers: &Servers) -> Result<ServerList, SurveyError>
             Err(error) if pauses == PAUSES_MAX => return Err(error),
             Err(SurveyError::UnknownNode) => redirects.suspect(),
             // The proxy disconnects from nodes without slots.
-            Err(_) if servers.list().await.is_ok_and(|now| now.epoch != table.epoch) => {}
+            Err(_) if servers.list_for_keys().await.is_ok_and(|now| now.epoch != table.epoch) => {}
             Err(error) => return Err(error),
         }
         pauses += 1;

@@ -55,7 +55,6 @@ use crate::worker::Worker;
 
 pub(super) use hello::login_of_hello;
 pub(super) use tracking::after_invalidations;
-pub(super) use transaction::note_transaction_keys;
 
 /// The time that other actors have to answer a query.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);

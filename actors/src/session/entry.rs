@@ -17,6 +17,7 @@ mod execution;
 pub(crate) mod forwarded_commands;
 mod forwarding;
 pub(super) mod holding;
+pub(super) mod key_uses;
 mod named_backend;
 mod permissions;
 mod planning;
@@ -68,6 +69,7 @@ stages! {
     permissions::ScriptRestriction,
     holding::ClientPause,
     holding::EarlierReplies,
+    key_uses::ScriptObservation,
     user_limits::RateLimit,
     permissions::PermissionCheck,
     // From here on, a request passes each stage once, and cannot wait.
@@ -81,6 +83,7 @@ stages! {
     queueing::TransactionRefusal,
     auditing::AuditTrail,
     evalsha::ScriptKeeping,
+    key_uses::KeyRecording,
     queueing::TransactionQueue,
     execution::Execution,
 }

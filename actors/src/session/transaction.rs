@@ -89,6 +89,8 @@ pub(super) struct Queue {
     pub(super) scripts: Vec<Box<[u8]>>,
     /// A request is a script or a function.
     pub(super) runs_script: bool,
+    /// A request adds to a list or a stream.
+    pub(super) feeds_queue: bool,
     /// The user as which the server has to run the requests.
     pub(super) script_user: Option<ScriptUser>,
     /// It is one script, which is sent without MULTI.
@@ -219,6 +221,7 @@ impl Transaction {
         queue.may_write |=
             planned.command.is_some_and(|command| command.request_may_replicate(args));
         queue.runs_script |= planned.command.is_some_and(Command::runs_script);
+        queue.feeds_queue |= planned.command.is_some_and(Command::feeds_queue);
         queue.has_local |= matches!(planned.plan, Plan::Local(_));
         queue.reads_data |= planned.command.is_none_or(|it| it.may_have_large_reply(args.len()));
         let added = if is_allowed {
@@ -341,7 +344,11 @@ impl Queue {
                 self.answer_later(StepAnswer::Error(rejection.clone()), false);
                 return Ok(None);
             }
-            Plan::Reject(rejection) => return Err(QueueError::Rejected(rejection.clone())),
+            Plan::Reject(rejection) => {
+                // For the advice about placement rules.
+                self.keys.names.extend(commands.request_keys(args).first().copied().map(Box::from));
+                return Err(QueueError::Rejected(rejection.clone()));
+            }
             Plan::NamedBackend => return Err(QueueError::Text(SEVERAL_SERVERS)),
             Plan::Local(local) => match self.place_of(*local, args, limits)? {
                 Place::Server(needs_one) => reason = needs_one,
@@ -373,7 +380,7 @@ impl Queue {
         }
         self.keys.names.extend(keys.into_iter().map(Box::from));
         self.splits = limits.splits;
-        if self.slots.len() > slots_before && !self.may_split() {
+        if self.slots.len() > slots_before && !self.may_split() && self.is_apart(limits.slots) {
             if !limits.has_one_server {
                 return Err(QueueError::Rejected(Rejection::CrossSlot));
             }

@@ -1,87 +1,207 @@
-//! Samples of the keys that requests use together, although they are in several slots. Placement rules are derived from them.
+//! Records which keys clients use together, and which scripts they run. Placement rules are derived from that, and checked against it.
 //!
-//! Pure. Bounds: [`SAMPLES_MAX`] samples, and as many of transactions that could be split. Each has [`KEYS_MAX`] keys of
-//! [`KEY_BYTES_MAX`] bytes.
+//! The proxy only sees the declared keys of a script, so it observes some calls on the server (`script_observer.rs`): the first ones,
+//! those with a new kind of argument, and one after each of a series of growing pauses. So a rare script is always observed.
+//!
+//! Each worker has its own record, whose lock only a report competes for.
+//!
+//! Bounds: those of [`KeyLinks`]; [`SCRIPTS_MAX`] scripts per record.
 
-use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use routing::placement::{Placement, UsedKeys, common_id, shape_of};
-use smallvec::SmallVec;
+use command::Args;
+use routing::placement::{KeyLinks, KeyUsage, ScriptUse};
 
-const SAMPLES_MAX: usize = 128;
+use crate::worker::{Shared, Worker};
 
-/// The most keys of a sample.
-pub(crate) const KEYS_MAX: usize = 16;
+/// Further workers share records.
+const RECORDS: usize = 32;
 
-const KEY_BYTES_MAX: usize = 128;
+const SCRIPTS_MAX: usize = 1024;
 
-/// The samples of one worker, by the shapes of their keys: first those that cannot be split.
+/// The first calls of a script are all observed.
+const FIRST_CALLS: u32 = 8;
+
+/// The pauses between later observations double from the first to the second, in milliseconds.
+const PAUSE_MS: [u64; 2] = [50, 600_000];
+
+/// The arguments whose kinds are compared, and the kinds of each that get an observation.
+const ARGUMENTS: usize = 6;
+const KINDS_MAX: u32 = 12;
+
+/// The bytes of an argument that decide its kind, and of a key that is shown.
+const ARGUMENT_BYTES_MAX: usize = 256;
+const KEY_BYTES_MAX: usize = 64;
+
+/// See the module.
 #[derive(Debug, Default)]
-pub(crate) struct KeyUses([BTreeMap<u64, UsedKeys>; 2]);
+pub(crate) struct KeyUses {
+    records: [Mutex<UseRecord>; RECORDS],
+    /// That of the processes which this one has replaced.
+    earlier: OnceLock<KeyUsage>,
+}
 
-impl KeyUses {
-    /// Counts a request.
-    pub(crate) fn note<'k>(
+/// The record of a worker.
+#[derive(Debug, Default)]
+pub(crate) struct UseRecord {
+    pub(crate) links: KeyLinks,
+    /// BOUND: two per command.
+    pub(crate) unsolvable: BTreeSet<String>,
+    scripts: BTreeMap<Box<[u8]>, Script>,
+}
+
+/// What a worker knows about a script.
+#[derive(Debug, Default)]
+pub(crate) struct Script {
+    /// Its text shows that it only uses declared keys.
+    is_plain: bool,
+    /// The first key of the first call that a client was permitted to send.
+    pub(crate) key: Option<String>,
+    pub(crate) is_observed: bool,
+    observations: u32,
+    due_ms: u64,
+    /// A bit for each kind of the first key, and of each argument.
+    kinds: [u64; 1 + ARGUMENTS],
+}
+
+impl UseRecord {
+    /// A script, which is added if it is new. `None` if it needs no observation, or there is no room.
+    pub(crate) fn with_script<T>(
         &mut self,
-        command: &str,
-        database: u16,
-        all: impl IntoIterator<Item = &'k [u8]>,
-        can_split: bool,
-    ) {
-        let mut keys: SmallVec<[&[u8]; KEYS_MAX]> = SmallVec::new();
-        for key in
-            all.into_iter().take(4 * KEYS_MAX).map(|key| key.get(..KEY_BYTES_MAX).unwrap_or(key))
-        {
-            if keys.len() < KEYS_MAX && !keys.contains(&key) {
-                keys.push(key);
-            }
+        name: &[u8],
+        is_plain: impl FnOnce() -> bool,
+        visit: impl FnOnce(&mut Script) -> T,
+    ) -> Option<T> {
+        if let Some(script) = self.scripts.get_mut(name) {
+            return (!script.is_plain).then(|| visit(script));
         }
-        let mut shapes: SmallVec<[u64; KEYS_MAX]> = keys.iter().map(|key| shape_of(key)).collect();
-        shapes.sort_unstable();
-        shapes.dedup();
-        let mut hasher = DefaultHasher::new();
-        (command, database, &shapes[..], common_id(&keys).is_some()).hash(&mut hasher);
-        let [whole, splittable] = &mut self.0;
-        let (samples, id) = (if can_split { splittable } else { whole }, hasher.finish());
-        if let Some(known) = samples.get_mut(&id) {
-            known.calls += 1;
-        } else if samples.len() < SAMPLES_MAX {
-            let (command, keys) =
-                (command.to_owned(), keys.iter().map(|key| key.to_vec()).collect());
-            samples.insert(
-                id,
-                UsedKeys { command, database: database.into(), keys, calls: 1, can_split },
-            );
+        let is_plain = is_plain();
+        // Clients that generate a script for each request must not take all room.
+        if self.scripts.len() >= SCRIPTS_MAX >> u8::from(is_plain) {
+            self.links.dropped += u64::from(!is_plain);
+            return None;
         }
+        let script =
+            self.scripts.entry(name.into()).or_insert(Script { is_plain, ..Script::default() });
+        (!is_plain).then(|| visit(script))
     }
 
-    /// Forgets the requests whose keys are now in one slot.
-    pub(crate) fn retain_apart(&mut self, placement: &Placement) {
-        for samples in &mut self.0 {
-            samples.retain(|_, sample| sample.is_apart(placement));
-        }
+    pub(crate) fn known_script(&mut self, name: &[u8]) -> Option<&mut Script> {
+        self.scripts.get_mut(name)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &UsedKeys> {
-        self.0.iter().flat_map(BTreeMap::values)
+    fn usage(&self) -> KeyUsage {
+        let scripts = self.scripts.iter().filter_map(|(name, script)| {
+            Some((
+                name.escape_ascii().to_string(),
+                ScriptUse { is_observed: script.is_observed, key: script.key.clone()? },
+            ))
+        });
+        let (links, unsolvable) = (self.links.iter().cloned().collect(), self.unsolvable.clone());
+        KeyUsage {
+            seconds: 0,
+            links,
+            scripts: scripts.collect(),
+            unsolvable,
+            dropped: self.links.dropped,
+        }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The number of keys in the call of a script, and the first one, which is empty if there is none.
+pub(crate) fn declared_keys<'a>(args: &Args<'a>) -> (usize, &'a [u8]) {
+    let count = args.get(2).and_then(|text| str::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
+    (count, args.get(3).filter(|_| count > 0).unwrap_or_default())
+}
 
-    #[test]
-    fn requests_that_differ_only_in_ids_share_a_sample_and_pipelines_displace_no_script() {
-        let mut uses = KeyUses::default();
-        for number in 0..1000 {
-            let name: String =
-                format!("{number:03}").bytes().map(|digit| char::from(digit + 55)).collect();
-            uses.note("exec", 0, [name.as_bytes(), b"other"], true);
-            uses.note("eval", 0, [format!("job:{number}").as_bytes(), b"queue"], false);
+impl Script {
+    pub(crate) fn note_sent(&mut self, args: &Args<'_>) {
+        let key = declared_keys(args).1;
+        self.key = Some(key.get(..KEY_BYTES_MAX).unwrap_or(key).escape_ascii().to_string());
+    }
+
+    /// Whether a call is to be observed.
+    pub(crate) fn is_due(&mut self, args: &Args<'_>, now_ms: u64) -> bool {
+        let has_new_kind = self.note_kinds(args);
+        if now_ms < self.due_ms {
+            return has_new_kind;
         }
-        assert_eq!(uses.iter().count(), SAMPLES_MAX + 1);
-        assert_eq!(uses.iter().next().map(|it| (&*it.command, it.calls)), Some(("eval", 1000)));
+        self.observations = self.observations.saturating_add(1);
+        if let Some(later) = self.observations.checked_sub(FIRST_CALLS) {
+            self.due_ms = now_ms + (PAUSE_MS[0] << later.min(20)).min(PAUSE_MS[1]);
+        }
+        true
+    }
+
+    /// Scripts choose their branches by words, and get undeclared keys as arguments. So the kind of an argument is its first word,
+    /// and how often it contains the beginning of the first key.
+    fn note_kinds(&mut self, args: &Args<'_>) -> bool {
+        let (count, key) = declared_keys(args);
+        let arguments = (count.saturating_add(3)..args.len()).filter_map(|index| args.get(index));
+        let mut has_new = false;
+        for (kinds, text) in self.kinds.iter_mut().zip(std::iter::once(key).chain(arguments)) {
+            if kinds.count_ones() >= KINDS_MAX {
+                continue;
+            }
+            let text = text.get(..ARGUMENT_BYTES_MAX).unwrap_or(text);
+            let mentions = key.first_chunk::<3>().map_or(0, |start| {
+                memchr::memchr_iter(start[0], text)
+                    .filter(|at| text.get(*at..).is_some_and(|rest| rest.starts_with(start)))
+                    .count()
+            });
+            let word = text.iter().take(8).take_while(|byte| byte.is_ascii_alphabetic());
+            let kind = word.fold(mentions + usize::from(text.is_empty()) * 32, |hash, byte| {
+                (hash * 29 + usize::from(*byte)) & 0xffff
+            });
+            has_new |= *kinds & 1 << (kind % 61) == 0;
+            *kinds |= 1 << (kind % 61);
+        }
+        has_new
+    }
+}
+
+fn locked(record: &Mutex<UseRecord>) -> MutexGuard<'_, UseRecord> {
+    record.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Worker {
+    /// Whether this proxy can have placement rules.
+    #[inline]
+    pub(crate) fn can_place_keys(&self) -> bool {
+        !self.servers.is_cluster && !self.settings.config.topology.is_in_coordinator()
+    }
+
+    pub(crate) fn key_uses(&self) -> MutexGuard<'_, UseRecord> {
+        let records = &self.shared.placement.uses.records;
+        locked(records.get(self.index % RECORDS).unwrap_or(&records[0]))
+    }
+}
+
+impl Shared {
+    /// What all workers and the replaced processes have recorded.
+    #[must_use]
+    pub fn key_usage(&self) -> KeyUsage {
+        let KeyUses { records, earlier } = &self.placement.uses;
+        let seconds = self
+            .started
+            .elapsed()
+            .as_secs()
+            .saturating_add(earlier.get().map_or(0, |usage| usage.seconds));
+        KeyUsage {
+            seconds,
+            ..KeyUsage::joined(
+                earlier
+                    .get()
+                    .cloned()
+                    .into_iter()
+                    .chain(records.iter().map(|it| locked(it).usage())),
+            )
+        }
+    }
+
+    /// Continues the records of the process that this one replaces.
+    pub fn inherit_key_usage(&self, usage: KeyUsage) {
+        self.placement.uses.earlier.get_or_init(|| usage);
     }
 }

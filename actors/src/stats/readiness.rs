@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use command::{Args, Command, CommandId, CommandTable, FanOutRequest, Plan, Rejection};
-use routing::placement::Placement;
+use routing::placement::{KeyLinks, Placement, UseKind};
 
-use super::key_uses::KeyUses;
+use crate::worker::Worker;
 
 /// The most keys in an example.
 const EXAMPLE_KEYS_MAX: usize = 4;
@@ -113,18 +113,33 @@ impl Name {
 #[derive(Debug, Default)]
 pub(crate) struct Readiness {
     entries: BTreeMap<(Name, Reason), Entry>,
-    pub(crate) key_uses: KeyUses,
+}
+
+impl Worker {
+    /// Counts a request that needs a single server.
+    pub(crate) fn note_unready(&self, command: Option<&Command>, reason: Reason, args: &Args<'_>) {
+        let is_first =
+            self.stats.readiness.borrow_mut().note(&self.commands, command, reason, args);
+        if is_first && matches!(reason, Reason::UnknownKeys | Reason::AllServers) {
+            let name = args.get(0).unwrap_or_default().to_ascii_uppercase();
+            self.key_uses().unsolvable.insert(format!(
+                "{} can get an error whatever the rules are, because {}",
+                name.escape_ascii(),
+                reason.text()
+            ));
+        }
+    }
 }
 
 impl Readiness {
-    /// Counts a request.
-    pub(crate) fn note(
+    /// Counts a request. Returns whether it is the first of its kind.
+    fn note(
         &mut self,
         commands: &CommandTable,
         command: Option<&Command>,
         reason: Reason,
         args: &Args<'_>,
-    ) {
+    ) -> bool {
         let given = || String::from_utf8_lossy(args.get(0).unwrap_or_default()).to_lowercase();
         let name = command.map_or_else(|| Name::Learned(given()), |it| Name::Listed(it.id()));
         let entry = self.entries.entry((name, reason)).or_insert_with_key(|(name, _)| Entry {
@@ -132,15 +147,19 @@ impl Readiness {
             example: example(commands, name.text(commands), args),
         });
         entry.calls += 1;
+        entry.calls == 1
     }
 
     /// Forgets what new placement rules have fixed.
-    pub(crate) fn retain_apart(&mut self, commands: &CommandTable, placement: &Placement) {
-        self.key_uses.retain_apart(placement);
-        let remains = |command: &str| self.key_uses.iter().any(|sample| sample.command == command);
-        self.entries.retain(|(name, reason), _| match (name, reason) {
-            (Name::Listed(_), Reason::Keys) => remains(name.text(commands)),
-            (_, Reason::Transaction) => remains("exec"),
+    pub(crate) fn retain_apart(&mut self, links: &KeyLinks, placement: &Placement) {
+        let apart = Vec::from_iter(
+            links.iter().filter(|link| link.is_apart(placement)).map(|link| link.kind),
+        );
+        let remains =
+            |other| links.dropped > 0 || apart.contains(&UseKind::Atomic) || apart.contains(&other);
+        self.entries.retain(|(_, reason), _| match reason {
+            Reason::Keys | Reason::Patterns => remains(UseKind::Declared),
+            Reason::Transaction => remains(UseKind::Splittable),
             _ => true,
         });
     }

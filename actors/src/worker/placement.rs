@@ -1,13 +1,25 @@
 //! The placement rules for the workers and for other threads, and the problems with them.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use routing::SlotId;
 use routing::placement::{KeySlots, RuleSet};
+use tokio::time::Instant;
 
 use super::Worker;
+use crate::stats::key_uses::KeyUses;
+
+/// A script may be rare, so its problem is shown for so long.
+const PROBLEM_TIME: Duration = Duration::from_secs(3600);
 
 impl Worker {
+    /// Whether requests wait for keys that move because of pending rules.
+    #[cold]
+    pub(crate) fn waits_for_rules(&self) -> bool {
+        self.servers.rules_wait_end_ms.get().is_some_and(|end| self.clock.now_ms() < end)
+    }
+
     /// Calls `read` with the slots of the keys of a database.
     #[inline]
     pub(crate) fn with_slots<T>(&self, database: u16, read: impl FnOnce(KeySlots<'_>) -> T) -> T {
@@ -31,7 +43,8 @@ pub struct SharedPlacement {
     rules: Mutex<RuleSet>,
     /// The last ones that a dashboard has sent.
     requested: Mutex<Option<RuleSet>>,
-    misplaced: Mutex<Option<String>>,
+    misplaced: Mutex<Option<(String, Instant)>>,
+    pub(crate) uses: KeyUses,
 }
 
 impl SharedPlacement {
@@ -56,17 +69,19 @@ impl SharedPlacement {
     }
 
     /// Sets the text about a script that writes keys on the wrong server.
-    pub fn set_misplaced(&self, text: Option<String>) {
-        *locked(&self.misplaced) = text;
+    pub(crate) fn set_misplaced(&self, text: Option<String>) {
+        *locked(&self.misplaced) = text.map(|text| (text, Instant::now()));
     }
 
     /// What an operator has to look at.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
-        let pending = "a change of the placement rules is not complete, so requests for some keys fail: if this stays, \
+        let pending = "a change of the placement rules is not complete, so requests for some keys wait or fail: if this stays, \
                        repeat the command";
         let is_pending = locked(&self.rules).next.is_some();
-        is_pending.then(|| pending.to_owned()).or_else(|| locked(&self.misplaced).clone())
+        let misplaced =
+            locked(&self.misplaced).clone().filter(|(_, time)| time.elapsed() < PROBLEM_TIME);
+        is_pending.then(|| pending.to_owned()).or(misplaced.map(|(text, _)| text))
     }
 }
 

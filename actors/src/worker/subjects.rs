@@ -19,6 +19,7 @@ use crate::servers::processes::Processes;
 use crate::servers::slot_owners::SlotOwners;
 use crate::servers::unit_support::UnitSupport;
 use crate::stats::readiness::Readiness;
+use crate::stats::script_observer::ScriptObservers;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 
 /// Buffers and queues.
@@ -68,4 +69,7 @@ pub(crate) struct WorkerServers {
     pub(crate) placement: RefCell<Placement>,
     /// How often the placement rules have changed.
     pub(crate) rule_changes: Cell<u64>,
+    /// Set while rules are pending: until when the requests for their keys wait.
+    pub(crate) rules_wait_end_ms: Cell<Option<u64>>,
+    pub(crate) observers: ScriptObservers,
 }

@@ -12,8 +12,8 @@ use routing::placement::RuleSet;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-/// The newest format that this version reads. Only files with placement rules have it.
-pub const SAVED_FORMAT: u64 = 2;
+/// The newest format that this version reads. See `RuleSet::stored_format`.
+pub const SAVED_FORMAT: u64 = 3;
 
 /// The fields that all formats have in common.
 #[derive(Default, Deserialize)]

@@ -107,6 +107,7 @@ impl Leader {
         control.spawn(sentinels::run(Rc::clone(&control), observer()));
         control.spawn(crate::proxies::expectations::run(Rc::clone(&control)));
         control.spawn(min_replicas::run(Rc::clone(&control)));
+        control.spawn(crate::orders::placement::run(Rc::clone(&control)));
         control.spawn(follow_dashboards(Rc::clone(&control)));
         Ok(leader)
     }

@@ -78,6 +78,10 @@ pub(crate) async fn check(
     let moved = transfers.iter().filter(|one| !one.is_copy());
     codis_proxies::check_sources(control, moved.map(|one| &one.request().source)).await?;
     let reports = ask_readiness(control).await;
+    if !allow.broken_scripts {
+        let targets = std::collections::BTreeSet::from_iter(slots.iter().map(|(_, target)| target));
+        transfer::check_scripts(slots.len(), targets.len(), &reports).map_err(Refusal::new)?;
+    }
     guard::check(
         consent,
         crate::orders::placement::risk_of_growth(control, slots.len(), &reports).await,

@@ -1,7 +1,7 @@
 //! The requests of operators, and their results. `orders.rs` executes them.
 
-use admin_api::placement::PlacementAdvice;
-use routing::placement::PlacementRule;
+use admin_api::placement::{PlacementAdvice, RuleChangePlan};
+use routing::placement::{PlacementRule, RuleEdit, RuleReplacement};
 use serde::{Deserialize, Serialize};
 
 use crate::product::{RebalancePlan, Share};
@@ -111,7 +111,7 @@ pub enum Order {
         #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
         allow: Allowed,
     },
-    /// Changes the placement rules, unless that would hide keys.
+    /// Changes the placement rules, and moves the keys that get another server.
     ChangePlacement {
         #[serde(default)]
         add: Vec<PlacementRule>,
@@ -119,7 +119,11 @@ pub enum Order {
         remove: Vec<PlacementRule>,
         #[serde(default)]
         before: Option<PlacementRule>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        replace: Option<RuleReplacement>,
     },
+    /// Returns what such a change would do. Changes nothing.
+    PlanPlacement { edit: RuleEdit },
     /// Returns the rules that the clients of all proxies need. Changes nothing.
     SuggestPlacement,
     /// Adds Sentinels, which monitor all groups from then on.
@@ -192,7 +196,9 @@ pub enum OrderResult {
     /// A message for the operator.
     Text(String),
     /// Suggested placement rules.
-    Advice(PlacementAdvice),
+    Advice(Box<PlacementAdvice>),
+    /// What a change of the placement rules would do.
+    RulePlan(RuleChangePlan),
 }
 
 /// The risks that an operator accepts for a migration.
@@ -203,6 +209,9 @@ pub struct Allowed {
     pub scripts: bool,
     /// A target evicts keys.
     pub eviction: bool,
+    /// A script is known to break. Omitted if false, like the whole value.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub broken_scripts: bool,
 }
 
 impl Allowed {

@@ -1,72 +1,150 @@
 //! The placement rules of a product. Each slot update of a proxy contains them.
 //!
-//! Pending rules are stored like others, and no slot changes its group meanwhile. A new leader returns to the old ones:
-//! no proxy gets the new rules before they are stored.
+//! Pending rules are stored like others, and no slot changes its group meanwhile. No proxy gets the new rules before they are stored.
+//! The leader completes a change that an error, a failover or the end of another leader has interrupted.
 
 use std::rc::Rc;
+use std::time::Duration;
 
-use admin_api::placement::PlacementReport;
 use admin_api::readiness::ReadinessReport;
 use coordinator::codis3::{ActionState, Proxy};
 use routing::placement::{RuleEdit, RuleSet, suggest};
+use slog::warn;
 use tokio::task::JoinSet;
-use transfer::{SlotPrimaries, change_rules};
+use transfer::{ProxyReports, RuleChange, SlotPrimaries, usage_of};
 
 use super::order::OrderResult;
 use crate::control::Control;
 use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::guard::{self, Consent};
 use crate::migrations::arrivals::context;
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Product, ProductChange, Refusal, is_promoting};
 
-/// Gives a new product the rules of the settings, and ends the change of an earlier leader.
+/// The pause before an incomplete change is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Gives a new product the rules of the settings.
 pub(crate) async fn begin(control: &Control) {
     let is_new = control.store.generations().current().number == 0
         && control.read(|it| it.groups().next().is_none());
-    let stored = control.read(|product| product.placement().clone());
-    let set =
-        if is_new { control.settings.placement.clone() } else { RuleSet::of(stored.rules.clone()) };
-    if set != stored {
+    let set = control.settings.placement.clone();
+    if is_new && control.read(|product| *product.placement() != set) {
         // After an error the leader has resigned. The proxies are updated when they are queried.
         let _ = control.change(|_| Ok(vec![ProductChange::Placement(set)])).await;
     }
 }
 
-pub(super) async fn change(control: &Control, edit: &RuleEdit) -> Result<(), DashboardError> {
-    let _turn = control
-        .placing
-        .try_lock()
-        .map_err(|_| Refusal::new("the rules are being changed: try again"))?;
+/// Completes interrupted changes while this dashboard leads.
+pub(crate) async fn run(control: Rc<Control>) {
+    let mut last = String::new();
+    loop {
+        if let Ok(_turn) = control.placing.try_lock()
+            && let Err(error) = resume(&control).await
+            && std::mem::replace(&mut last, error) != last
+        {
+            warn!(control.log, "a change of the placement rules is not complete"; "error" => &last);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn resume(control: &Control) -> Result<(), String> {
+    let pending = control.read(|product| product.placement().clone());
+    let Some(new) = &pending.next else { return Ok(()) };
+    let (before, context) = (control.read(Product::clone), context(control, 0, 0));
+    let mut rules = RuleSet::of(pending.rules.clone());
+    if pending.wait_ms.is_some() {
+        control.fill(&[]).await.map_err(|error| error.to_string())?;
+        let check_driver = &|| check_servers(control, &before);
+        let change = RuleChange {
+            old: &pending.rules,
+            new,
+            primaries: &primaries(&before),
+            context: &context,
+            check_driver,
+        };
+        rules = Box::pin(change.resume()).await?;
+    }
+    let verb = if rules.rules == *new { "complete" } else { "undo" };
+    set(control, &before, rules).await?;
+    control
+        .note(OWN_NAME, format!("{verb} an interrupted change of the placement rules"), None)
+        .await;
+    Ok(())
+}
+
+/// Changes the rules. Without any `consent`, only returns the plan.
+pub(super) async fn change(
+    control: &Control,
+    edit: &RuleEdit,
+    consent: Option<Consent>,
+) -> Result<OrderResult, DashboardError> {
+    let busy = |_| Refusal::new("the rules are being changed: try again");
+    let turn = consent.map(|_| control.placing.try_lock()).transpose().map_err(busy)?;
+    if turn.is_some() {
+        resume(control).await.map_err(Refusal::new)?;
+    }
     let before = control.read(Product::clone);
     check_idle(&before, &before)?;
-    let old = &before.placement().rules;
+    let (old, context) = (&before.placement().rules, context(control, 0, 0));
     let new = edit.applied_to(old).map_err(|error| Refusal::new(error.to_string()))?;
-    let set = async |set: RuleSet| {
-        if set.next.is_some() {
-            reports(control).await.map_err(|error| error.to_string())?;
-        }
-        let plan = |product: &Product| {
-            if set.next.is_some() {
-                check_idle(product, &before)?;
-            }
-            Ok(Vec::from_iter(
-                (*product.placement() != set).then(|| ProductChange::Placement(set.clone())),
-            ))
-        };
-        control.change(plan).await.map_err(|error| error.to_string())?;
-        control.fill(&[]).await.map_err(|error| error.to_string())?;
-        if set.next.is_none() {
-            return Ok(());
-        }
-        // One may have joined meanwhile, and those without a lease get no updates.
-        let reports = reports(control).await.map_err(|error| error.to_string())?;
-        match reports.iter().all(|(report, _)| report.placement == set) {
-            true => Ok(()),
-            false => Err("a proxy has missed the change: try again".to_owned()),
-        }
+    let check_driver = &|| check_servers(control, &before);
+    let change = RuleChange {
+        old,
+        new: &new,
+        primaries: &primaries(&before),
+        context: &context,
+        check_driver,
     };
-    let changed =
-        change_rules((old, &new), &primaries(&before), &context(control, 0, 0), set).await;
-    Ok(changed.map_err(Refusal::new)?)
+    let proxies = if new == *old { Vec::new() } else { reports(control).await? };
+    let plan = change.plan(&proxies).await.map_err(Refusal::new)?;
+    let Some(consent) = consent else { return Ok(OrderResult::RulePlan(plan)) };
+    guard::check(consent, plan.risk.clone())?;
+    Box::pin(change.run(&plan, &proxies, async |rules| set(control, &before, rules).await))
+        .await
+        .map_err(Refusal::new)?;
+    Ok(OrderResult::Done)
+}
+
+/// Stores a step of the change that began with `before`, and gives it to all proxies.
+async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), String> {
+    let plan = |product: &Product| {
+        if product.placement().rules != before.placement().rules {
+            return Err(Refusal::new("the product has got other rules"));
+        }
+        if set.next.is_some() {
+            check_idle(product, before)?;
+        }
+        Ok(Vec::from_iter(
+            (*product.placement() != set).then(|| ProductChange::Placement(set.clone())),
+        ))
+    };
+    control.change(plan).await.map_err(|error| error.to_string())?;
+    control.fill(&[]).await.map_err(|error| error.to_string())?;
+    if set.next.is_none() {
+        return Ok(());
+    }
+    // One may have joined meanwhile, and those without a lease get no updates.
+    let reports = reports(control).await.map_err(|error| error.to_string())?;
+    match reports.iter().all(|(report, _)| report.placement == set) {
+        true => Ok(()),
+        false => Err("a proxy has missed the change: try again".to_owned()),
+    }
+}
+
+/// Fails unless keys may move between the primaries of `before`.
+fn check_servers(control: &Control, before: &Product) -> Result<(), String> {
+    let is_same = |product: &Product| {
+        before
+            .used_groups()
+            .iter()
+            .all(|id| product.primary(*id) == before.primary(*id) && !is_promoting(product, *id))
+    };
+    match control.may_act() && control.read(is_same) {
+        true => Ok(()),
+        false => Err("a group gets another primary, or the product another leader".to_owned()),
+    }
 }
 
 /// Refuses a change of the rules unless all slots have the same servers as `before`, and keep them.
@@ -100,12 +178,12 @@ pub(super) async fn advise(control: &Control) -> Result<OrderResult, DashboardEr
     let (rules, primaries) =
         control.read(|product| (product.placement().rules.clone(), primaries(product)));
     Ok(OrderResult::Advice(
-        transfer::advise(reports, &rules, &primaries, &context(control, 0, 0)).await,
+        transfer::advise(reports, &rules, &primaries, &context(control, 0, 0)).await.into(),
     ))
 }
 
 /// Fails for a proxy that does not answer, or knows no rules.
-async fn reports(control: &Control) -> Result<Vec<(PlacementReport, ReadinessReport)>, Refusal> {
+async fn reports(control: &Control) -> Result<Vec<ProxyReports>, Refusal> {
     let mut questions = JoinSet::new();
     for proxy in control.read(|product| Vec::from_iter(product.proxies().into_iter().cloned())) {
         let client = Rc::clone(&control.proxies);
@@ -142,10 +220,11 @@ pub(crate) async fn risk_of_growth(
     {
         return None;
     }
-    let uses: Vec<_> =
-        reports(control).await.into_iter().flatten().flat_map(|(it, _)| it.uses).collect();
-    let rules = suggest(&product.placement().rules, &uses).rules;
-    let rules = Vec::from_iter(rules.iter().map(|one| format!("`{}`", one.rule))).join(", ");
+    let (current, usage) =
+        (&product.placement().rules, usage_of(&reports(control).await.unwrap_or_default()));
+    let rules =
+        suggest(current, &usage.links, &[]).into_iter().filter(|one| one.framework.is_some());
+    let rules = Vec::from_iter(rules.map(|one| format!("`{}`", one.rule))).join(", ");
     let offer =
         if rules.is_empty() { String::new() } else { format!(", such as the rules {rules}") };
     Some(format!(
@@ -157,6 +236,12 @@ pub(crate) async fn risk_of_growth(
 
 /// The risk of replacing rules without a search.
 pub(crate) fn risk_of_rules(old: &RuleSet, new: &RuleSet) -> Option<String> {
+    if old.wait_ms.is_some() && old != new {
+        return Some(
+            "keys were moving for new placement rules, so clients may not find some of them"
+                .to_owned(),
+        );
+    }
     let is_safe = old.rules == new.rules || old.next.as_ref() == Some(&new.rules);
     let text = |set: &RuleSet| Vec::from_iter(set.rules.iter().map(ToString::to_string)).join(" ");
     (!is_safe).then(|| {

@@ -26,6 +26,7 @@ impl Record {
         if let Order::Rebalance { is_confirmed: false, .. }
         | Order::CheckMigrations { .. }
         | Order::SuggestPlacement
+        | Order::PlanPlacement { .. }
         | Order::Backup = order
         {
             return None;
@@ -90,6 +91,7 @@ impl Record {
             _ => order.to_string(),
         };
         if let Some(allow) = order.clone().allowed_mut() {
+            text += if allow.broken_scripts { ", although a script breaks" } else { "" };
             text += if allow.scripts { ", although clients use scripts" } else { "" };
             text += if allow.eviction { ", with eviction allowed" } else { "" };
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use routing::placement::PlacementRule;
+use routing::placement::{PlacementRule, RuleReplacement};
 
 use super::order::{Order, RESTORE_TEXT};
 use crate::events::slots_text;
@@ -70,8 +70,9 @@ impl fmt::Display for Order {
             Self::RemoveSentinel { addr, .. } => write!(f, "remove the Sentinel {addr}"),
             Self::ResyncSentinels => write!(f, "configure all Sentinels"),
             Self::SignOffProxy { addr } => write!(f, "sign off the proxy {addr}"),
+            Self::ChangePlacement { replace: Some(all), .. } => f.write_str(&replaced(all)),
             Self::ChangePlacement { add, remove, .. } => f.write_str(&rules(add, remove)),
-            Self::SuggestPlacement => write!(f, "suggest placement rules"),
+            Self::SuggestPlacement | Self::PlanPlacement { .. } => write!(f, "examine the rules"),
             Self::Backup => write!(f, "save a backup"),
             Self::Restore { .. } => f.write_str(RESTORE_TEXT),
             Self::Recover { keeps_product: false } => write!(f, "take the state from the proxies"),
@@ -82,6 +83,13 @@ impl fmt::Display for Order {
 
 fn restore(group: u16, is_expected: bool) -> String {
     format!("expect {} restore of group {group}", if is_expected { "a" } else { "no" })
+}
+
+fn replaced(RuleReplacement { old, new }: &RuleReplacement) -> String {
+    let [add, remove] = [(new, old), (old, new)].map(|(all, others)| {
+        Vec::from_iter(all.iter().filter(|rule| !others.contains(rule)).cloned())
+    });
+    rules(&add, &remove)
 }
 
 fn rules(add: &[PlacementRule], remove: &[PlacementRule]) -> String {

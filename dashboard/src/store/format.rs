@@ -11,8 +11,8 @@ use super::plan::NewNode;
 use super::{Document, Store};
 use crate::product::ProductChange;
 
-/// The newest format that this version reads. Only a product with placement rules has it.
-const FORMAT: u64 = 2;
+/// The newest format that this version reads. See `RuleSet::stored_format`.
+const FORMAT: u64 = 3;
 
 /// Codis and release 08a45204 ignore the format. With rules, they find this text instead of a proxy, and cannot read the product.
 const NOTICE: &[u8] = br#""this product has placement rules, which need Keyway 0.2 or later""#;
@@ -23,9 +23,8 @@ struct FormatNode {
     format: u64,
 }
 
-fn encoded(has_rules: bool) -> Vec<u8> {
-    serde_json::to_vec(&FormatNode { format: if has_rules { FORMAT } else { 1 } })
-        .unwrap_or_default()
+fn encoded(format: u64) -> Vec<u8> {
+    serde_json::to_vec(&FormatNode { format }).unwrap_or_default()
 }
 
 /// Whether a node among those of the proxies is the notice.
@@ -39,20 +38,20 @@ impl Store {
         &self,
         changes: &[ProductChange],
     ) -> Result<Vec<NewNode>, CoordinatorError> {
-        let has_rules = changes.iter().rev().find_map(|change| match change {
-            ProductChange::Placement(rules) => Some(!rules.is_empty()),
+        let format = changes.iter().rev().find_map(|change| match change {
+            ProductChange::Placement(rules) => Some(rules.stored_format()),
             _ => None,
         });
-        let Some(has_rules) = has_rules else { return Ok(Vec::new()) };
-        let notice = (self.paths.proxy(NOTICE_TOKEN)?, has_rules.then(|| NOTICE.to_vec()));
-        Ok(vec![(self.document(Document::Format)?, Some(encoded(has_rules))), notice])
+        let Some(format) = format else { return Ok(Vec::new()) };
+        let notice = (self.paths.proxy(NOTICE_TOKEN)?, (format > 1).then(|| NOTICE.to_vec()));
+        Ok(vec![(self.document(Document::Format)?, Some(encoded(format))), notice])
     }
 
     /// Refuses a product with a newer format, and stores the format of a product without one.
     pub(super) async fn check_format(&self) -> Result<(), CoordinatorError> {
         let data = self.load_document(Document::Format).await?;
         if data.is_empty() {
-            return self.save_document(Document::Format, encoded(false)).await;
+            return self.save_document(Document::Format, encoded(1)).await;
         }
         let path = self.document(Document::Format)?;
         match serde_json::from_slice(&data) {

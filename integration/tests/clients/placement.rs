@@ -1,5 +1,8 @@
 //! Placement rules without a dashboard.
 
+mod advice;
+mod changes;
+
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -13,11 +16,15 @@ use tempfile::TempDir;
 const OK: &str = "+OK\r\n";
 const ONE: &str = "$1\r\n1\r\n";
 
-fn run(proxies: &[&KeywayProxy], line: &str) -> Output {
+pub(crate) fn run(proxies: &[&KeywayProxy], line: &str) -> Output {
+    command(proxies, line).output().expect("run the program")
+}
+
+fn command(proxies: &[&KeywayProxy], line: &str) -> Command {
     let addrs: Vec<_> = proxies.iter().map(|proxy| proxy.admin_addr().to_string()).collect();
     let mut command = Command::new(integration::proxy::program());
     command.env_clear().args(["admin", "--proxy", &addrs.join(",")]).args(line.split(' '));
-    command.output().expect("run the program")
+    command
 }
 
 /// The output of a command of `keyway admin` that must succeed.
@@ -92,6 +99,7 @@ fn rules_apply_to_all_kinds_of_requests() {
     fill(&mut other, "any:");
     check_found(&mut other, "any:");
     assert_eq!(other.text(&["RENAME", "any:1", "new"]), OK);
+    assert_eq!(other.text(&["EVAL", "return redis.call('get', ARGV[1])", "0", "any:2"]), ONE);
     // The second request could take the fast path.
     for _ in 0..2 {
         assert!(other.text(&["MOVE", "any:2", "0"]).starts_with("-CROSSSLOT"));
@@ -154,18 +162,29 @@ fn both_methods_move_the_keys_of_rules_and_a_restart_keeps_them() {
 }
 
 #[test]
-fn a_change_that_would_hide_keys_is_refused_with_their_number() {
-    let (_dir, _servers, [one, two]) = start("");
+fn a_change_shows_the_number_of_its_keys_and_moves_them() {
+    let (_dir, servers, [one, two]) = start("");
     let (both, mut client) = ([&one, &two], two.client());
     fill(&mut client, "job:");
-    let hidden: Vec<_> = names("job:").filter(|key| server_of(key) != server_of("job:")).collect();
-    check_refused(&both, "placement add job:*", &format!("would not find {} keys", hidden.len()));
-    check_found(&mut client, "job:");
-    hidden.iter().for_each(|key| assert_eq!(client.text(&["DEL", key]), ":1\r\n"));
-    printed(&both, "placement add job:*");
-    fill(&mut client, "job:");
-    check_found(&mut one.client(), "job:");
-    check_refused(&both, "placement remove job:*", "would not find");
+    let moving = names("job:").filter(|key| server_of(key) != server_of("job:")).count() as u64;
+    check_refused(&[&one], "placement add job:*", "does not take part");
+    for (line, count) in
+        [("add job:* --dry-run", 40 - moving), ("add job:*", 40), ("remove job:*", 40 - moving)]
+    {
+        let output = run(&both, &format!("placement {line}"));
+        assert!(
+            output.status.success()
+                && String::from_utf8_lossy(&output.stderr)
+                    .contains(&format!("plan: {moving} keys move")),
+            "{output:?}"
+        );
+        assert_eq!(
+            (keys(&servers[server_of("job:")]), servers.iter().map(keys).sum()),
+            (count, 40)
+        );
+        both.iter().for_each(|proxy| check_found(&mut proxy.client(), "job:"));
+    }
+    check_refused(&both, "placement add job:* job:1*", "would never match");
     check_refused(&both, "placement remove other", "there is no rule");
     check_refused(&both, "placement add a@b", "the number of a database");
 }
@@ -184,17 +203,11 @@ fn no_write_is_hidden_by_a_change_at_the_same_time() {
                     for (request, expected) in
                         [(&["SET", &key, "1"][..], OK), (&["DEL", &key], ":1\r\n")]
                     {
-                        let mut replies =
-                            std::iter::repeat_with(|| client.text(request)).take(1_000_000);
-                        assert_eq!(
-                            replies.find(|reply| !reply.starts_with("-TRYAGAIN")).as_deref(),
-                            Some(expected)
-                        );
+                        assert_eq!(client.text(request), expected);
                     }
                 }
             });
-            let added = (0..50)
-                .any(|_| run(&[&one, &two], &format!("placement add {prefix}*")).status.success());
+            let added = run(&[&one, &two], &format!("placement add {prefix}*")).status.success();
             has_ended.store(true, Ordering::Relaxed);
             assert!(added);
         });

@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 use integration::{KeywayProxy, RawClient, RedisServer};
 use tempfile::TempDir;
 
-const CROSSSLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
+const CROSSSLOT: &str = "-CROSSSLOT Keys in request don't hash to the same slot: see `keyway admin placement suggest`\r\n";
 
 fn admin(proxy: &KeywayProxy, arguments: &[&str]) -> Output {
     let mut command = Command::new(integration::proxy::program());

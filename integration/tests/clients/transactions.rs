@@ -69,8 +69,7 @@ fn keys_of_a_transaction_may_be_in_any_slots_of_a_single_server() {
     let several = KeywayProxy::options().over(&servers[1..]).start();
     let mut client = several.client();
     client.send(transaction);
-    let cross_slot = "-CROSSSLOT Keys in request don't hash to the same slot: add placement rules, or set \
-                      cross_slot_transactions to split\r\n";
+    let cross_slot = "-CROSSSLOT Keys in request don't hash to the same slot: see `keyway admin placement suggest`\r\n";
     assert_eq!(client.read_replies(3), format!("+OK\r\n+QUEUED\r\n{cross_slot}").as_bytes());
     assert!(client.read_reply().starts_with(b"-EXECABORT"));
 }

@@ -44,7 +44,11 @@ fn the_rules_for_all_proxies_are_offered_stored_and_restored() {
     scene.proxies.push(proxy_of(&scene.dashboard));
     scene.proxies.iter().for_each(work);
     assert_eq!(scene.servers.iter().map(keys).max(), Some(21));
-    check_refused(&scene, &admin(&scene, "placement remove rq:*"), "would not find");
+    for (line, is_spread) in [("placement remove rq:*", true), ("placement add rq:*", false)] {
+        printed(&scene, &admin(&scene, line));
+        assert_eq!(scene.servers.iter().all(|server| keys(server) > 0), is_spread);
+        assert!(scene.proxies[2].client().text(&["KEYS", "*"]).starts_with("*21\r\n"));
+    }
     check_refused(&scene, &admin(&scene, "restore without.json"), "--yes");
     printed(&scene, &admin(&scene, "backup with.json"));
 
@@ -95,6 +99,7 @@ fn the_page_suggests_adds_and_removes_rules() {
     browser.run("document.querySelector('[data-action=suggest-rules]').click()");
     browser
         .wait_for("the suggestion", &format!("return {confirm}.textContent === 'Add these rules'"));
+    browser.wait_for("the verdict and the plan", "return /Ready with these rules.*No key moves/.test(document.getElementById('dialog-effect').textContent)");
     browser.run(&format!("{confirm}.click()"));
     browser.wait_for("the rule", &shows("rq:*"));
     // A late suggestion does not replace the next dialog.
@@ -112,4 +117,48 @@ fn the_page_suggests_adds_and_removes_rules() {
         "document.querySelector('[data-action=remove-rule]').click(); {confirm}.click()"
     ));
     browser.wait_for("the others", &shows("<b>* arq:*"));
+}
+
+#[test]
+fn the_next_leader_completes_an_interrupted_change() {
+    let (dir, servers) =
+        (TempDir::new().expect("make a folder"), [(); 2].map(|()| RedisServer::start()));
+    let mut gates = servers.each_ref().map(|server| integration::gate::Gate::before(server.addr()));
+    let mut dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.expect(&json!({"order": "add_servers", "addrs": gates.each_ref().map(|gate| gate.addr().to_string())}));
+    let proxy = proxy_of(&dashboard);
+    let (mut client, requests) =
+        (proxy.client(), String::from_iter((0..2000).map(|id| format!("INCR job:{id}\r\n"))));
+    client.send(&requests);
+    assert_eq!(client.read_replies(2000), b":1\r\n".repeat(2000));
+    gates.iter().for_each(|gate| gate.hold_replies("UNLINK"));
+    let mut command = integration::proxy::command(dir.path());
+    command.args([
+        "admin",
+        "--dashboard",
+        &dashboard.addr().to_string(),
+        "placement",
+        "add",
+        "job:*",
+    ]);
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert!(!command.output().expect("run it").status.success()));
+        integration::wait_until("some keys have moved", DEADLINE, || {
+            servers.iter().any(|it| it.calls("unlink") > 0).then_some(()).ok_or(())
+        });
+        assert!(
+            dashboard
+                .order(&json!({"order": "backup"}))
+                .is_err_and(|text| text.contains("being changed"))
+        );
+        dashboard.kill();
+    });
+    gates.iter_mut().for_each(|gate| gate.pass());
+    dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.wait_product("it has the rule", DEADLINE, |it| {
+        it["placement"] == json!({"rules": ["job:*"]})
+    });
+    client.send(&requests);
+    assert_eq!(client.read_replies(2000), b":2\r\n".repeat(2000));
+    assert_eq!(servers.iter().map(keys).min(), Some(0));
 }

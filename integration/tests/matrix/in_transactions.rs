@@ -28,8 +28,7 @@ struct Difference {
 
 const DIFFERENCES: [Difference; 3] = [
     Difference {
-        error: "-CROSSSLOT Keys in request don't hash to the same slot: add placement rules, or set \
-                      cross_slot_transactions to split\r\n",
+        error: "-CROSSSLOT Keys in request don't hash to the same slot: see `keyway admin placement suggest`\r\n",
         reason: "a transaction runs on one server, which does not have all of these keys",
         with_one_server: false,
         is_expected: |command, request| {

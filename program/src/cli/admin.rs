@@ -245,6 +245,9 @@ pub(crate) struct MoveArgs {
     /// Move keys even if the target does not have room for them and evicts keys; only for caches
     #[arg(long)]
     pub(crate) allow_eviction: bool,
+    /// Move slots even if that is known to break a script; `placement suggest` shows how to avoid it
+    #[arg(long)]
+    pub(crate) allow_broken_scripts: bool,
     /// Start even if clients use commands that will fail because their keys are on several servers, or
     /// scripts, which can lose keys that they do not declare, or if other programs use the source; see
     /// `keyway admin readiness`. With

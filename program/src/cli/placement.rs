@@ -8,25 +8,53 @@ use routing::placement::{PlacementRule, Preset, RuleSet};
 pub(crate) enum PlacementCommand {
     /// Show the rules in their order
     List,
-    /// Add rules. With several servers, it is refused if keys would be on the wrong server
+    /// Add rules. Keys that get another server are moved, and their requests wait meanwhile
     Add {
         #[command(flatten)]
         rules: RuleArgs,
+        #[command(flatten)]
+        change: ChangeArgs,
         /// Put them before this rule [default: last, but before rules for all keys]
         #[arg(long, value_name = "RULE")]
         before: Option<PlacementRule>,
     },
-    /// Remove rules, with the same check
+    /// Remove rules, in the same way
     Remove {
         #[command(flatten)]
         rules: RuleArgs,
+        #[command(flatten)]
+        change: ChangeArgs,
     },
-    /// Find the rules that the requests of clients need; watches the servers for two seconds
+    /// Find and check the rules that the recorded requests need. Exit status with these rules: 0 ready, 3 unknown, 4 not ready
     Suggest {
         /// Add them
         #[arg(long)]
         apply: bool,
+        #[command(flatten)]
+        change: ChangeArgs,
     },
+}
+
+impl PlacementCommand {
+    pub(crate) fn is_confirmed(&self) -> bool {
+        match self {
+            Self::List => false,
+            Self::Add { change, .. }
+            | Self::Remove { change, .. }
+            | Self::Suggest { change, .. } => change.yes,
+        }
+    }
+}
+
+/// How rules are changed.
+#[derive(Args)]
+pub(crate) struct ChangeArgs {
+    /// Only show how many keys would move, and for how long their requests would wait
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Also if requests wait for more than 30 seconds, or if other programs use the servers
+    #[arg(long)]
+    pub(crate) yes: bool,
 }
 
 /// Some rules.

@@ -84,6 +84,9 @@ pub(crate) enum ProductCommand {
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
         #[arg(long)]
         allow_eviction: bool,
+        /// Move slots even if that is known to break a script; `placement suggest` shows how to avoid it
+        #[arg(long)]
+        allow_broken_scripts: bool,
     },
     /// Spread slots, keys, memory or load evenly over all groups
     Rebalance {
@@ -101,6 +104,9 @@ pub(crate) enum ProductCommand {
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
         #[arg(long)]
         allow_eviction: bool,
+        /// Move slots even if that is known to break a script; `placement suggest` shows how to avoid it
+        #[arg(long)]
+        allow_broken_scripts: bool,
     },
     /// Limit, pause or cancel migrations, or delete the keys that prevent one
     Migrations {
@@ -237,6 +243,9 @@ pub(crate) enum GroupCommand {
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
         #[arg(long)]
         allow_eviction: bool,
+        /// Move slots even if that is known to break a script; `placement suggest` shows how to avoid it
+        #[arg(long)]
+        allow_broken_scripts: bool,
     },
     /// Remove a server from its group
     RemoveServer {

@@ -110,12 +110,12 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
     }
     if let AdminCommand::Placement { command } = &args.command {
         let proxy = authenticate(&addr, args, config.as_ref()).await?;
-        return Ok(placement::run(
+        return placement::run(
             &Owner::Proxy(&proxy, super::slots::others(args)),
             command,
             args.json,
         )
-        .await?);
+        .await;
     }
     let text = if matches!(args.command, AdminCommand::Model) {
         let body = Client::new(&addr).model().await?;
@@ -163,7 +163,8 @@ async fn run_on_dashboard(
             product::slots::run(dashboard, command.as_ref(), args.json).await
         }
         AdminCommand::Placement { command } => {
-            Ok(placement::run(&Owner::Dashboard(dashboard), command, args.json).await?)
+            let dashboard = dashboard.with_confirmation(Some(("--yes", command.is_confirmed())));
+            placement::run(&Owner::Dashboard(dashboard), command, args.json).await
         }
         _ => Ok(placement::readiness(dashboard, args.json).await?),
     }

@@ -1,21 +1,34 @@
 //! `keyway admin placement` and `readiness`, for proxies with or without a dashboard.
 
-use admin_api::placement::{PLACEMENT_PATH, PlacementAdvice, PlacementReport, PlacementRequest};
+use std::time::Duration;
+
+use admin_api::placement::{
+    PLACEMENT_PATH, PlacementAdvice, PlacementReport, PlacementRequest, RuleChangePlan,
+};
 use admin_api::readiness::{OtherClient, READINESS_PATH, ReadinessReport};
-use admin_api::slots::SAVED_FORMAT;
 use anyhow::{Context as _, Result};
 use dashboard::Order;
-use routing::placement::{RuleEdit, RuleSet};
+use routing::placement::{RuleEdit, RuleSet, UsageVerdict};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
 use super::product;
 use super::slots::{print, warn};
 use crate::admin::client::Proxy;
 use crate::admin::text::printable;
 use crate::admin::{placement, tables};
-use crate::cli::PlacementCommand;
-use crate::output::has_colours;
+use crate::cli::{ChangeArgs, PlacementCommand};
+use crate::output::{self, Failure, has_colours};
+
+/// The exit status of `suggest` for each verdict but "ready".
+const STATUS_UNKNOWN: u8 = 3;
+const STATUS_NOT_READY: u8 = 4;
+
+/// A request that fails after this time has only timed out, and its change continues. It is then polled for up to an hour.
+const REQUEST_TIME: Duration = Duration::from_secs(50);
+const POLL_PAUSE: Duration = Duration::from_secs(1);
+const POLLS_MAX: usize = 3600;
 
 /// The process that has the rules.
 pub(super) enum Owner<'a> {
@@ -35,19 +48,60 @@ impl Owner<'_> {
     }
 
     pub(super) async fn advice(&self) -> Result<PlacementAdvice> {
-        read(&self.send(Order::SuggestPlacement, "suggest", RuleEdit::default()).await?)
+        read(&self.send(Order::SuggestPlacement, "suggest", RuleEdit::default(), false).await?)
     }
 
-    async fn change(&self, edit: RuleEdit) -> Result<()> {
-        let RuleEdit { add, remove, before } = edit.clone();
-        self.send(Order::ChangePlacement { add, remove, before }, "change", edit).await.map(drop)
+    /// Shows what a change will do.
+    async fn plan(&self, edit: &RuleEdit) -> Result<RuleChangePlan> {
+        let plan: RuleChangePlan = read(
+            &self
+                .send(Order::PlanPlacement { edit: edit.clone() }, "plan", edit.clone(), false)
+                .await?,
+        )?;
+        plan.warnings.iter().for_each(|text| warn(text));
+        output::report("plan", &placement::plan(&plan));
+        Ok(plan)
     }
 
-    async fn send(&self, order: Order, action: &str, edit: RuleEdit) -> Result<String> {
+    /// Makes a change, or only returns its plan.
+    async fn change(&self, edit: RuleEdit, args: &ChangeArgs) -> Result<Option<RuleChangePlan>> {
+        let plan = self.plan(&edit).await;
+        if args.dry_run {
+            return plan.inspect(|plan| plan.risk.iter().for_each(|text| warn(text))).map(Some);
+        }
+        // Earlier versions have no plans, and the change reports any other error again.
+        let (RuleEdit { add, remove, before, replace }, begun) = (edit.clone(), Instant::now());
+        let order = Order::ChangePlacement { add, remove, before, replace };
+        let Err(error) = self.send(order, "change", edit, args.yes).await else { return Ok(None) };
+        let Some(plan) = plan.ok().filter(|_| begun.elapsed() >= REQUEST_TIME) else {
+            return Err(error);
+        };
+        warn("the change takes long, and continues even if this command is stopped");
+        for _ in 0..POLLS_MAX {
+            match self.rules().await? {
+                now if now.next.is_some() => sleep(POLL_PAUSE).await,
+                now if now.rules == plan.rules => return Ok(None),
+                _ => break,
+            }
+        }
+        Err(error)
+    }
+
+    async fn send(
+        &self,
+        order: Order,
+        action: &str,
+        edit: RuleEdit,
+        is_confirmed: bool,
+    ) -> Result<String> {
         match self {
             Self::Dashboard(dashboard) => dashboard.order(&order).await,
             Self::Proxy(proxy, others) => {
-                let body = serde_json::to_vec(&PlacementRequest { edit, proxies: others.clone() })?;
+                let body = serde_json::to_vec(&PlacementRequest {
+                    edit,
+                    proxies: others.clone(),
+                    is_confirmed,
+                })?;
                 proxy.post(&format!("placement/{action}/{{xauth}}"), body, others).await
             }
         }
@@ -63,32 +117,58 @@ pub(super) async fn run(
     owner: &Owner<'_>,
     command: &PlacementCommand,
     is_json: bool,
-) -> Result<()> {
-    match command {
-        PlacementCommand::List => {}
-        PlacementCommand::Add { rules, before } => {
+) -> Result<(), Failure> {
+    let plan = match command {
+        PlacementCommand::List => None,
+        PlacementCommand::Add { rules, before, change } => {
             owner
-                .change(RuleEdit { add: rules.all(), remove: Vec::new(), before: before.clone() })
-                .await?;
+                .change(
+                    RuleEdit { add: rules.all(), before: before.clone(), ..RuleEdit::default() },
+                    change,
+                )
+                .await?
         }
-        PlacementCommand::Remove { rules } => {
-            owner.change(RuleEdit { remove: rules.all(), ..RuleEdit::default() }).await?;
+        PlacementCommand::Remove { rules, change } => {
+            owner.change(RuleEdit { remove: rules.all(), ..RuleEdit::default() }, change).await?
         }
-        PlacementCommand::Suggest { apply } => {
-            let advice = owner.advice().await?;
-            advice.warnings.iter().for_each(|text| warn(text));
-            let add: Vec<_> = advice.rules.iter().map(|one| one.rule.clone()).collect();
-            let changed = match *apply && !add.is_empty() {
-                true => owner.change(RuleEdit { add, ..RuleEdit::default() }).await,
-                false => Ok(()),
-            };
-            let text = placement::advice(&advice, *apply && changed.is_ok(), has_colours());
-            print(&if is_json { serde_json::to_string(&advice)? } else { text })?;
-            return changed;
+        PlacementCommand::Suggest { apply, change } => {
+            return suggest(owner, (*apply || change.dry_run).then_some(change), is_json).await;
         }
+    };
+    Ok(print(&match plan {
+        Some(plan) if is_json => serde_json::to_string(&plan)?,
+        Some(plan) => {
+            format!("the rules would be:\n{}", placement::rules(&RuleSet::of(plan.rules)))
+        }
+        None if is_json => serde_json::to_string(&owner.rules().await?)?,
+        None => placement::rules(&owner.rules().await?),
+    })?)
+}
+
+async fn suggest(
+    owner: &Owner<'_>,
+    change: Option<&ChangeArgs>,
+    is_json: bool,
+) -> Result<(), Failure> {
+    let mut advice = owner.advice().await?;
+    advice.warnings.iter().for_each(|text| warn(text));
+    let add = Vec::from_iter(advice.rules.iter().map(|one| one.rule.clone()));
+    let edit = RuleEdit { add, replace: advice.replace.clone(), ..RuleEdit::default() };
+    let is_applied = match change.filter(|_| edit != RuleEdit::default()) {
+        Some(args) => owner.change(edit, args).await.map(|plan| plan.is_none()),
+        None => Ok(false),
+    };
+    if matches!(is_applied, Ok(true)) {
+        advice.current = advice.judgement.clone();
     }
-    let rules = owner.rules().await?;
-    print(&if is_json { serde_json::to_string(&rules)? } else { placement::rules(&rules) })
+    let text = placement::advice(&advice, matches!(is_applied, Ok(true)), has_colours());
+    print(&if is_json { serde_json::to_string(&advice)? } else { text })?;
+    is_applied?;
+    match advice.judgement.verdict {
+        UsageVerdict::Ready => Ok(()),
+        UsageVerdict::Unknown => Err(Failure::Status(STATUS_UNKNOWN)),
+        UsageVerdict::NotReady => Err(Failure::Status(STATUS_NOT_READY)),
+    }
 }
 
 /// The slots of a proxy for `--fillslots`: their array, or an object that also has the rules if there are any.
@@ -101,7 +181,7 @@ pub(super) async fn slot_file(proxy: &Proxy, slots: String) -> Result<String> {
     }
     let slots: Value = read(&slots)?;
     Ok(serde_json::to_string_pretty(
-        &json!({"format": SAVED_FORMAT, "slots": slots, "placement": placement}),
+        &json!({"format": placement.stored_format(), "slots": slots, "placement": placement}),
     )?)
 }
 
@@ -109,7 +189,10 @@ pub(super) async fn slot_file(proxy: &Proxy, slots: String) -> Result<String> {
 pub(super) async fn readiness(dashboard: product::Client<'_>, is_json: bool) -> Result<()> {
     let advice = Owner::Dashboard(dashboard).advice().await?;
     if is_json {
-        return print(&serde_json::to_string(&advice)?);
+        return print(&serde_json::to_string(&PlacementAdvice {
+            judgement: advice.current.clone(),
+            ..advice
+        })?);
     }
     advice.warnings.iter().for_each(|text| warn(text));
     let table = (!advice.commands.is_empty())
@@ -139,10 +222,13 @@ pub(super) async fn readiness_of_proxy(
     if is_json {
         let mut report: serde_json::Map<String, Value> = read(&own)?;
         report.insert("other_clients".to_owned(), json!(clients));
+        if let Value::Object(judgement) = json!(advice.unwrap_or_default().current) {
+            report.extend(judgement);
+        }
         return Ok(serde_json::to_string_pretty(&report)?);
     }
     Ok(own
-        + &offer(&advice.unwrap_or_default(), has_colours())
+        + &advice.map(|advice| offer(&advice, has_colours())).unwrap_or_default()
         + &other_clients(&clients.unwrap_or_default()))
 }
 
@@ -157,11 +243,8 @@ fn other_clients(clients: &[OtherClient]) -> String {
     )
 }
 
-/// The rules that the commands of some proxies need; empty if there are none.
+/// The verdict for some proxies, and the rules that their clients need.
 pub(super) fn offer(advice: &PlacementAdvice, has_colours: bool) -> String {
     advice.warnings.iter().for_each(|text| warn(text));
-    if advice.rules.is_empty() && !advice.needs_split {
-        return String::new();
-    }
     format!("\n{}", placement::advice(advice, false, has_colours))
 }

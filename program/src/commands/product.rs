@@ -61,8 +61,15 @@ async fn execute(
                 parse(body.as_bytes()).map_err(|error| anyhow!("{}: {error}", dashboard.addr))?;
             Ok(product::events(&events, has_colours))
         }
-        ProductCommand::Rebalance { by, yes, allow_eviction, .. } => {
-            rebalance(dashboard, *by, *yes, *allow_eviction, is_json).await
+        ProductCommand::Rebalance { by, yes, allow_eviction, allow_broken_scripts, .. } => {
+            rebalance(
+                dashboard,
+                *by,
+                *yes,
+                orders::allowed(*allow_eviction, *allow_broken_scripts),
+                is_json,
+            )
+            .await
         }
         ProductCommand::Backups(crate::cli::BackupCommand::Backup { file }) => {
             super::backups::save(dashboard, file, is_json).await
@@ -145,10 +152,9 @@ async fn rebalance(
     dashboard: &Client<'_>,
     by: Share,
     is_confirmed: bool,
-    eviction: bool,
+    allow: Allowed,
     is_json: bool,
 ) -> Result<String> {
-    let allow = Allowed { eviction, scripts: false };
     let order = Order::Rebalance { is_confirmed, by, allow };
     let body = dashboard.migration_order(&order, is_confirmed).await?;
     let plan: BTreeMap<u16, u16> =

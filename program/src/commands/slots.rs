@@ -173,7 +173,9 @@ async fn check_readiness(proxy: &Proxy, others: &[String], args: &MoveArgs) -> R
         return Ok(());
     }
     let advice = super::placement::Owner::Proxy(proxy, others.to_vec()).advice().await;
-    show(&super::placement::offer(&advice.unwrap_or_default(), io::stderr().is_terminal()));
+    advice
+        .iter()
+        .for_each(|advice| show(&super::placement::offer(advice, io::stderr().is_terminal())));
     bail!(
         "these commands will fail, because their keys will be on several servers: add placement rules \
          (docs/clients/frameworks.md), or add --yes to move the slots anyway"
@@ -278,6 +280,7 @@ pub(super) fn options(args: &MoveArgs) -> MoveOptions {
         stray: args.stray,
         allow_eviction: args.allow_eviction,
         allow_scripts: false,
+        allow_broken_scripts: args.allow_broken_scripts,
         allow_key_loss: false,
         allow_other_clients: false,
     }

@@ -125,6 +125,7 @@ impl OldProcess {
             is_cluster, epoch, slots, next_client_id, sentinels, lease, password, ..
         } = taken;
         shared.earlier_script_calls.get_or_init(|| taken.script_calls);
+        shared.inherit_key_usage(*taken.key_usage.unwrap_or_default());
         shared.scripts.inherit(&data);
         shared.users.inherit(password.as_ref());
         if let Some(form) = taken.primaries {

@@ -234,6 +234,7 @@ impl Replaceable {
             primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),
+            key_usage: Some(self.shared.key_usage().into()),
             joined: self.registration.joined(),
         };
         link.send(&Answer::Slots(taken), &self.shared.scripts.encode(), &[]).await?;

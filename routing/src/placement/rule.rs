@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// The longest text of a rule.
-const TEXT_BYTES_MAX: usize = 512;
+pub(super) const TEXT_BYTES_MAX: usize = 512;
 
 /// Bytes with a meaning in rules, or in the lists of settings.
 const SPECIAL: &[u8] = br#"\*{}@=!,;"'[]"#;
@@ -124,7 +124,7 @@ impl PlacementRule {
 
     /// What all its keys begin with. If that is nothing, a byte that they all contain.
     pub(super) fn required_bytes(&self) -> (&[u8], Option<u8>) {
-        let beginning = self.literals.first().map_or(&[][..], Vec::as_slice);
+        let beginning = self.beginning();
         let later = self.literals.iter().flatten().next().filter(|_| beginning.is_empty());
         (beginning, later.copied())
     }
@@ -160,6 +160,49 @@ impl PlacementRule {
     /// The tag of all its keys, if they have the same one.
     pub(super) fn fixed_tag(&self) -> Option<&[u8]> {
         if let Tag::Fixed(tag) = &self.tag { Some(tag) } else { None }
+    }
+
+    /// The keys with a star between these literals lie together.
+    pub(super) fn together(literals: &[&[u8]]) -> Self {
+        Self::exception(literals).with_tag(&literals.concat())
+    }
+
+    /// They have the part of the first star as their tag.
+    pub(super) fn by_id(literals: &[&[u8]]) -> Self {
+        let rule = Self::exception(literals);
+        Self { tag: Tag::Part((0, rule.beginning().len()), (1, 0)), ..rule }
+    }
+
+    pub(super) fn exception(literals: &[&[u8]]) -> Self {
+        Self {
+            literals: literals.iter().map(|it| it.to_vec()).collect(),
+            database: None,
+            tag: Tag::Own,
+        }
+    }
+
+    pub(super) fn of_database(database: u32) -> Self {
+        let rule = Self { database: Some(database), ..Self::exception(&[b"", b""]) };
+        Self { tag: Tag::Fixed(rule.default_tag()), ..rule }
+    }
+
+    /// What all its keys begin with.
+    #[must_use]
+    pub fn beginning(&self) -> &[u8] {
+        self.literals.first().map_or(&[], Vec::as_slice)
+    }
+
+    /// Its key with this word for each star.
+    pub(super) fn example(&self, word: &[u8]) -> Vec<u8> {
+        self.literals.join(word)
+    }
+
+    /// Whether it matches all keys of another rule. Only a star matches a byte that its pattern lacks.
+    #[must_use]
+    pub fn covers(&self, other: &Self) -> bool {
+        let foreign = (0..=u8::MAX).find(|byte| !self.literals.iter().any(|it| it.contains(byte)));
+        foreign
+            .is_some_and(|byte| self.tag_of(other.database, &other.example(&[byte]), 0).is_some())
     }
 
     pub(super) fn with_tag(self, tag: &[u8]) -> Self {

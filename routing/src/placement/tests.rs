@@ -72,18 +72,27 @@ fn invalid_rules_name_their_fault() {
 #[test]
 fn new_rules_come_before_those_for_all_keys() {
     let edit = |add, remove, before: &str| {
-        let edit = RuleEdit { add: rules(add), remove: rules(remove), before: rules(before).pop() };
+        let edit = RuleEdit {
+            add: rules(add),
+            remove: rules(remove),
+            before: rules(before).pop(),
+            replace: None,
+        };
         edit.applied_to(&rules("a* b* *")).map(texts).map_err(|error| error.to_string())
     };
     assert_eq!(edit("*@1 !c* a*", "", "").unwrap(), "a* b* !c* *@1 *");
     assert_eq!(edit("b* d", "b*", "a*").unwrap(), "b* d a* *");
+    assert!(
+        edit("a{*}:*@1", "", "").unwrap_err().contains("never match, because `a*` comes first")
+    );
+    assert_eq!(edit("a{*}:* *b", "", "a*").unwrap(), "a{*}:* *b a* b* *");
     assert_eq!(edit("", "c*", "").unwrap_err(), "there is no rule `c*`");
 }
 
 #[test]
 fn pending_rules_stop_only_keys_that_would_get_another_server() {
     let mut table = SlotTable::spread(&["h:1", "h:2"].map(|addr| addr.parse().unwrap())).unwrap();
-    table.set_rules(RuleSet { rules: Vec::new(), next: Some(rules("k*=a")) });
+    table.set_rules(RuleSet { next: Some(rules("k*=a")), ..RuleSet::default() });
     let (placement, is_first) = (table.placement(), |slot: SlotId| slot.number() < 512);
     for key in (0..100).flat_map(|number| [format!("k{number}"), format!("x{number}")]) {
         let old = slot_of(key.as_bytes());
@@ -93,38 +102,6 @@ fn pending_rules_stop_only_keys_that_would_get_another_server() {
             if stays { old } else { SlotId::UNPLACED }
         );
     }
-}
-
-fn suggested(current: &str, requests: &[&str]) -> (String, usize) {
-    let key_use = |request: &&str| UsedKeys {
-        keys: request
-            .trim_start_matches('+')
-            .split(' ')
-            .map(|key| key.as_bytes().to_vec())
-            .collect(),
-        can_split: request.starts_with('+'),
-        ..UsedKeys::default()
-    };
-    let found = suggest(&rules(current), &Vec::from_iter(requests.iter().map(key_use)));
-    (texts(found.rules.into_iter().map(|one| one.rule)), found.apart.len())
-}
-
-#[test]
-fn few_rules_are_suggested() {
-    let check = |current, requests: &[&str], rules: &str, apart| {
-        assert_eq!(suggested(current, requests), (rules.to_owned(), apart), "{requests:?}");
-    };
-    check("", &["cart:7:items user:7", "user:8 cart:8:sum"], "cart:{*}:* user:{*}", 0);
-    check("", &["jobs:todo jobs:done", "jobs:3:log jobs:todo"], "jobs:*", 0);
-    check("", &["todo lock:3", "a b", "b todo"], "todo=a lock:*=a a b=a", 0);
-    check("", &["result-0a1b2c3d todo"], "result-* todo=result-", 0);
-    check("", &["1f3a9c00e2 todo"], "", 1);
-    check("", &["+:1:a :1:b"], "", 1);
-    check("", &["bull:a:wait bull:a:meta", "+rq:job:1 rq:queue:a"], "bull:{*}:* rq:*", 0);
-    check("preset:celery", &["mail mail\x06\x163 celery"], "mail=celery", 0);
-    check("a* b*", &["a b"], "", 1);
-    assert_eq!(shape_of(b"user:17:a"), shape_of(b"user:0a1b2c3d:a"));
-    assert_ne!(shape_of(b"user:17:a"), shape_of(b"user:17:b"));
 }
 
 proptest! {

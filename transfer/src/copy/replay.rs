@@ -8,6 +8,7 @@
 //! Bounds: [`REQUESTS_MAX`] and [`BYTES_MAX`] for a pipeline, [`WITHHELD_MAX`] deadlines, [`RECENT_MAX`] names.
 
 mod exactness;
+mod key_kind;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,9 +16,9 @@ use std::mem::take;
 use std::time::Duration;
 
 use resp::value::Value;
-use routing::placement::shape_of;
 use tokio::time::Instant;
 
+use self::key_kind::shape_of;
 use super::changes::{Change, Effect, Expiry};
 use super::choice::is_temporary;
 use super::expiry::{Expiring, ExpiringKeys, Suspects};

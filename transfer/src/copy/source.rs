@@ -27,20 +27,20 @@ const REPLICA_LAG_BYTES_MAX: u64 = 1 << 20;
 
 /// The version of a server.
 #[derive(Clone, Debug)]
-pub(super) struct ServerVersion {
+pub(crate) struct ServerVersion {
     /// The version of Redis whose commands it has.
     pub(super) redis: (u32, u32),
     pub(super) valkey: Option<String>,
 }
 
 impl ServerVersion {
-    pub(super) async fn of(conn: &mut ServerConn) -> Result<Self, ServerError> {
+    pub(crate) async fn of(conn: &mut ServerConn) -> Result<Self, ServerError> {
         let info = conn.info("server").await?;
         let redis = numbers(info_field(&info, "redis_version").unwrap_or_default());
         Ok(Self { redis, valkey: info_field(&info, "valkey_version").map(str::to_owned) })
     }
 
-    pub(super) fn format(&self) -> RdbFormat {
+    pub(crate) fn format(&self) -> RdbFormat {
         match &self.valkey {
             Some(version) => RdbFormat::of_valkey(numbers(version)),
             None => RdbFormat::of_redis(self.redis),
@@ -48,7 +48,7 @@ impl ServerVersion {
     }
 
     /// From Redis 7 on, changes have deadlines instead of times to live, and `PEXPIRETIME` exists.
-    pub(super) fn has_absolute_deadlines(&self) -> bool {
+    pub(crate) fn has_absolute_deadlines(&self) -> bool {
         self.redis >= (7, 0)
     }
 }
@@ -59,7 +59,7 @@ fn numbers(version: &str) -> (u32, u32) {
 }
 
 /// The clock of a server, in milliseconds since 1970.
-pub(super) async fn server_time(conn: &mut ServerConn) -> Result<u64, ServerError> {
+pub(crate) async fn server_time(conn: &mut ServerConn) -> Result<u64, ServerError> {
     let reply = conn.expect(&[b"TIME"]).await?;
     time_of(&reply).ok_or_else(|| conn.odd("TIME"))
 }

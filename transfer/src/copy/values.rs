@@ -179,6 +179,27 @@ impl Visitor for ValueWriter {
     }
 }
 
+/// The encoded requests that write the reply to `DUMP` to a new key, on a server with this format.
+pub(crate) fn requests_for(
+    key: &[u8],
+    payload: &[u8],
+    format: RdbFormat,
+) -> Result<Vec<Vec<u8>>, RdbError> {
+    let mut writer = ValueWriter::new(std::rc::Rc::new(move |_, _| Some((0, format))));
+    rdb::read_payload(
+        KeyHeader { name: key.to_vec(), ..KeyHeader::default() },
+        payload,
+        &mut writer,
+    )?;
+    let (records, mut requests) = (writer.take().records, Vec::new());
+    let mut rest = records.as_slice();
+    while let Ok((CopyRecord::Value(piece), len)) = CopyRecord::decode(rest) {
+        requests.extend(Some(piece.request.to_vec()).filter(|request| !request.is_empty()));
+        rest = rest.get(len..).unwrap_or_default();
+    }
+    Ok(requests)
+}
+
 /// The error for a snapshot or a value that cannot be converted.
 pub(super) fn refusal(transfer: &KeyTransfer, error: &RdbError) -> TransferError {
     let source = &transfer.request.source;

@@ -38,6 +38,7 @@ fn response(answer: OrderResult) -> HttpResponse {
     match answer {
         OrderResult::Done => reply::ok(),
         OrderResult::Text(text) => reply::json(&text),
+        OrderResult::RulePlan(plan) => reply::json(&plan),
         OrderResult::Advice(advice) => reply::json(&advice),
         OrderResult::Plan(plan) => {
             let plan = plan.into_iter().map(|(slot, group)| (slot.to_string(), json!(group)));

@@ -29,13 +29,12 @@ use crate::backend_conn::discarded;
 use crate::message::client_error::{RequestFailure, text};
 use crate::message::unit::{EXEC, MULTI};
 use crate::servers::{DedicatedConn, REDIRECTED_TRIES_MAX, Recall, Servers, failed};
-use crate::session::client_state::ClientState;
+use crate::session::entry::key_uses::note_transaction;
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::busy::refusal_of_slot;
 use crate::session::transaction::executor::Executor;
 use crate::session::transaction::{LocalStep, Queue, Watched};
 use crate::subscribers::topic::Topic;
-use crate::worker::Worker;
 use steps::{Changes, answer_step, insert_locals, run_first};
 
 pub(super) use script::script;
@@ -54,8 +53,17 @@ pub(super) fn multi(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 pub(super) fn discard(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
-    if call.client.transaction.take().is_none() {
+    let Some(queue) = call.client.transaction.take() else {
         return reply.error("ERR DISCARD without MULTI");
+    };
+    // Some libraries discard a transaction after CROSSSLOT.
+    if queue.has_error {
+        note_transaction(
+            call.worker,
+            call.client.record.database.get(),
+            &call.client.watched.borrow(),
+            &queue,
+        );
     }
     unwatch(call, reply);
 }
@@ -87,7 +95,7 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         return reply.error("ERR EXEC without MULTI");
     };
     let watched = call.client.watched.take();
-    note_transaction_keys(call.worker, call.client, &watched, &queue);
+    note_transaction(call.worker, call.client.record.database.get(), &watched, &queue);
     if queue.has_error {
         update_primary_reads(call);
         return match refusal_of_slot(call.worker, queue.slots.first()) {
@@ -151,31 +159,6 @@ pub(super) fn exec(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
         }
         encoded
     });
-}
-
-/// Records the keys of a transaction if they are in several slots.
-pub(in crate::session) fn note_transaction_keys(
-    worker: &Worker,
-    client: &ClientState,
-    watched: &Watched,
-    queue: &Queue,
-) {
-    let (watched, is_elsewhere) = match watched {
-        Watched::Keys { conn, keys } => {
-            let slots = conn.reservation.slots();
-            (
-                &keys.names[..],
-                slots.iter().chain(&queue.slots).any(|slot| Some(slot) != slots.first()),
-            )
-        }
-        Watched::Nothing => (&[][..], false),
-        Watched::Changed => return,
-    };
-    if (is_elsewhere || queue.slots.len() > 1) && !queue.has_select() {
-        let keys = watched.iter().chain(&queue.keys.names).map(|key| &**key);
-        let mut readiness = worker.stats.readiness.borrow_mut();
-        readiness.key_uses.note("exec", client.record.database.get(), keys, watched.is_empty());
-    }
 }
 
 /// The result of EXEC.

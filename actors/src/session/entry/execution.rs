@@ -3,7 +3,8 @@
 use std::mem::replace;
 
 use command::{
-    Access, Args, Command, CommandId, LocalCommand, Merge, Plan, PubSubCommand, TransactionCommand,
+    Access, Args, Command, CommandId, LocalCommand, Merge, Plan, PubSubCommand, Rejection,
+    TransactionCommand,
 };
 use resp::request::RequestFramer;
 
@@ -11,6 +12,7 @@ use super::planning::note_unready;
 use super::requests::as_u32;
 use super::{Outcome, Request, Stage, evalsha, named_backend, queueing, units};
 use crate::audit::replies::with_result;
+use crate::message::client_error::text;
 use crate::message::reply::Ticket;
 use crate::message::route_batch::RouteRequest;
 use crate::session::client_state::ClientState;
@@ -177,6 +179,9 @@ fn execute(session: &mut SessionActor, request: &mut Request<'_>) {
         Plan::Reject(ref rejection) => {
             session.client.refused.note_refused(planned, session.worker.clock.now_ms());
             session.worker.counters.count_rejected(rejection.into(), tag.command);
+            if *rejection == Rejection::CrossSlot && session.worker.can_place_keys() {
+                return session.reply(ticket, |reply| reply.error(text::CROSS_SLOT));
+            }
             let dialect = session.worker.commands.dialect();
             session.reply(ticket, |reply| rejection.encode_in(dialect, args, reply.buffer()));
         }

@@ -75,13 +75,6 @@ fn plan_again<'t>(
     let merges = session.worker.settings.config.cross_slot == CrossSlot::Merge;
     let is_merged = merges && commands.can_merge(&planned, args);
     let reason = Reason::of(&planned.plan).filter(|_| !is_merged);
-    if let Some((Reason::Keys, command)) = reason.zip(planned.command)
-        && session.client.is_allowed()
-    {
-        let (keys, mut readiness) =
-            (commands.request_keys(args), session.worker.stats.readiness.borrow_mut());
-        readiness.key_uses.note(command.name(), session.client.next_database(), keys, false);
-    }
     if !session.worker.servers.has_one_server.get() {
         return Some((if merges { commands.plan_merged(planned, args) } else { planned }, None));
     }
@@ -98,6 +91,6 @@ pub(in crate::session) fn note_unready(
 ) {
     let (worker, client) = (&session.worker, &session.client);
     if client.is_allowed() {
-        worker.stats.readiness.borrow_mut().note(&worker.commands, planned.command, reason, args);
+        worker.note_unready(planned.command, reason, args);
     }
 }

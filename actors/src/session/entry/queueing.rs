@@ -20,9 +20,6 @@ use crate::stats::reject_reason::RejectReason;
 
 const QUEUED: &[u8] = b"+QUEUED\r\n";
 
-const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: add placement rules, or set \
-                          cross_slot_transactions to split";
-
 /// Queues the requests between MULTI and EXEC.
 pub(super) struct TransactionQueue;
 
@@ -103,7 +100,7 @@ fn queue(
     }
     let queued = session.client.transaction.queue(commands, planned, args, frame, limits);
     if let Ok(Some(reason)) = &queued {
-        session.worker.stats.readiness.borrow_mut().note(commands, planned.command, *reason, args);
+        session.worker.note_unready(planned.command, *reason, args);
     }
     if queued.is_ok() {
         hot_keys::count_queued(session, planned, args, ticket, frame.len());
@@ -121,11 +118,13 @@ fn queue(
         };
         return session.reply_later(ticket, Box::pin(reply), OnDisconnect::Finish, Vec::new());
     }
-    let has_remedy = !session.worker.servers.is_cluster;
+    let has_remedy = session.worker.can_place_keys();
     session.reply(ticket, |reply| match queued {
         Ok(_) => reply.simple_string("QUEUED"),
         Err(QueueError::Text(text)) => reply.error(text),
-        Err(QueueError::Rejected(Rejection::CrossSlot)) if has_remedy => reply.error(CROSS_SLOT),
+        Err(QueueError::Rejected(Rejection::CrossSlot)) if has_remedy => {
+            reply.error(text::CROSS_SLOT);
+        }
         Err(QueueError::Rejected(rejection)) => {
             rejection.encode_in(commands.dialect(), args, reply.buffer());
         }

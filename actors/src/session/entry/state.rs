@@ -27,6 +27,8 @@ pub(crate) struct StageState {
     pub(crate) sent_unit: Option<Box<SentUnit>>,
     /// A blocking command in a pipeline. Earlier replies briefly wait for its reply, so that one write sends all.
     pub(crate) joined_with: Option<Ticket>,
+    /// The call of a script that is new, or whose observation has been prepared.
+    pub(crate) observed_script: Option<Ticket>,
     /// The entry of the audit log for the current request, without its result.
     pub(crate) audited: Option<Box<AuditEntry>>,
 }

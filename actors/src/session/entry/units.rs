@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use super::Request;
 use super::batch::Batch;
 use super::execution::{EXEC as EXEC_COMMAND, is_exec, run_local};
+use super::key_uses::note_transaction;
 use super::requests::as_u32;
 use super::state::SentUnit;
 use crate::backend_conn::DISCARDED;
@@ -24,7 +25,6 @@ use crate::message::reply::{Piece, ReplyBatch};
 use crate::message::route_batch::RouteRequest;
 use crate::message::unit::{EXEC, MULTI, slots_of};
 use crate::servers::unit_check::accepts_units;
-use crate::session::commands::note_transaction_keys;
 use crate::session::transaction::Watched;
 use crate::session::transaction::executor::Executor;
 use crate::session::{SessionActor, key_order};
@@ -84,7 +84,12 @@ pub(super) fn send(session: &mut SessionActor, request: &mut Request<'_>, plan: 
     let Request { ticket, tag, ref planned, .. } = *request;
     let queue = session.client.transaction.take().unwrap_or_default();
     let data = Bytes::from([MULTI, &queue.requests, EXEC].concat());
-    note_transaction_keys(&session.worker, &session.client, &Watched::Nothing, &queue);
+    note_transaction(
+        &session.worker,
+        session.client.record.database.get(),
+        &Watched::Nothing,
+        &queue,
+    );
     if plan.may_be_large {
         // The client gets the whole reply or an error, also if the connection is lost within it.
         session.window.plan_merge(ticket, Merge::of_one());

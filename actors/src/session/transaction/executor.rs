@@ -1,5 +1,7 @@
 //! Chooses how a transaction reaches its servers.
 
+use routing::placement::KeySlots;
+
 use super::{Queue, Watched};
 
 /// A larger transaction gains little on a shared connection, and delays other clients.
@@ -36,6 +38,18 @@ impl Queue {
     /// Whether its keys may be on several servers.
     pub(super) fn may_split(&self) -> bool {
         self.splits && self.slots.len() > 1 && !self.has_select()
+    }
+
+    /// Whether its keys are in several slots. The rules may have changed since the first ones were queued.
+    #[cold]
+    pub(super) fn is_apart(&mut self, slots: KeySlots<'_>) -> bool {
+        let last = self.slots.last().copied();
+        let is_apart =
+            self.has_select() || self.keys.names.iter().any(|key| Some(slots.slot_of(key)) != last);
+        if !is_apart {
+            self.slots = Vec::from_iter(last);
+        }
+        is_apart
     }
 
     /// Whether it is one write on a connection that keeps its user and its database.

@@ -37,6 +37,9 @@ pub(super) fn write(control: &Control) -> Result<String, Refusal> {
                 format!("group {} promotes a replica: try again when it has finished", group.id);
             return Err(Refusal::new(text));
         }
+        if product.placement().next.is_some() {
+            return Err(Refusal::new("the placement rules are being changed: try again"));
+        }
         let is_used = |slot: &&Slot| slot.group_id != 0 || slot.action.target_id != 0;
         Ok(Backup {
             format: if product.placement().rules.is_empty() { 1 } else { FORMAT },

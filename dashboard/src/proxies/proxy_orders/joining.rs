@@ -163,8 +163,9 @@ async fn brought_table(
             let risk = format!("the proxy {addr} has other slots than the product, so {loss}");
             guard::require(consent, risk)?;
         }
-        let risk =
-            control.read(|product| placement::risk_of_rules(&table.placement, product.placement()));
+        // It may have missed the end of a change.
+        let own = routing::placement::RuleSet { wait_ms: None, ..table.placement.clone() };
+        let risk = control.read(|product| placement::risk_of_rules(&own, product.placement()));
         guard::check(consent, risk.map(|risk| format!("on the proxy {addr}, {risk}")))?;
         return Ok(None);
     }

@@ -94,9 +94,10 @@ pub(super) async fn restore(
     }
     let plan = |product: &Product| {
         let is_busy = product.slots().iter().any(|slot| slot.action.state != ActionState::Nothing)
+            || product.placement().next.is_some()
             || product.groups().any(|group| is_promoting(product, group.id));
         if is_current && is_busy {
-            let text = "slots migrate, or a group promotes a replica: wait until that has ended";
+            let text = "slots migrate, rules change, or a group promotes a replica: wait until that has ended";
             return Err(Refusal::new(text));
         }
         Ok(product.changes_to(&new))

@@ -39,7 +39,7 @@ impl<'a> Client<'a> {
         Self { http: HttpClient::new(CONNECT_TIMEOUT), addr, login, confirmation: None }
     }
 
-    pub(super) fn with_confirmation(self, confirmation: Option<(&'static str, bool)>) -> Self {
+    pub(crate) fn with_confirmation(self, confirmation: Option<(&'static str, bool)>) -> Self {
         Self { confirmation, ..self }
     }
 

@@ -11,6 +11,11 @@ use crate::cli::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
 
+/// The risks that have their own options. That of scripts is only accepted after a refusal.
+pub(super) fn allowed(eviction: bool, broken_scripts: bool) -> Allowed {
+    Allowed { eviction, broken_scripts, scripts: false }
+}
+
 /// The order for a command.
 pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> Result<Order> {
     Ok(match command {
@@ -33,29 +38,33 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
             }
             Order::Assign { slots: slots.iter().map(|slot| (slot.number(), *to)).collect() }
         }
-        ProductCommand::Migrate { to, slots: Some(slots), allow_eviction, .. } => {
-            let allow = Allowed { eviction: *allow_eviction, scripts: false };
+        ProductCommand::Migrate {
+            to,
+            slots: Some(slots),
+            allow_eviction,
+            allow_broken_scripts,
+            ..
+        } => {
+            let allow = allowed(*allow_eviction, *allow_broken_scripts);
             Order::Migrate { slots: slots.iter().map(|slot| (slot.number(), *to)).collect(), allow }
         }
-        ProductCommand::Migrate { to, slots: None, from, count, allow_eviction, .. } => {
-            Order::MigrateSome {
-                source: from.unwrap_or_default(),
-                target: *to,
-                count: count.unwrap_or_default(),
-                allow: Allowed { eviction: *allow_eviction, scripts: false },
-            }
-        }
+        ProductCommand::Migrate {
+            to,
+            slots: None,
+            from,
+            count,
+            allow_eviction,
+            allow_broken_scripts,
+            ..
+        } => Order::MigrateSome {
+            source: from.unwrap_or_default(),
+            target: *to,
+            count: count.unwrap_or_default(),
+            allow: allowed(*allow_eviction, *allow_broken_scripts),
+        },
         ProductCommand::Migrations { command } => migrations_order(command),
         ProductCommand::Group { command } => group_order(dashboard, command).await?,
-        ProductCommand::Sentinels { command } => match command {
-            SentinelsCommand::Add { sentinels } => {
-                Order::AddSentinels { addrs: sentinels.iter().map(ToString::to_string).collect() }
-            }
-            SentinelsCommand::Resync => Order::ResyncSentinels,
-            SentinelsCommand::Remove { sentinel, force } => {
-                Order::RemoveSentinel { addr: sentinel.to_string(), is_forced: *force }
-            }
-        },
+        ProductCommand::Sentinels { command } => sentinels_order(command),
         ProductCommand::Proxies { command } => match command {
             ProxiesCommand::Add { proxy, .. } => {
                 Order::AddProxy { addr: proxy.to_string(), is_new: false }
@@ -72,6 +81,18 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
             }
         },
     })
+}
+
+fn sentinels_order(command: &SentinelsCommand) -> Order {
+    match command {
+        SentinelsCommand::Add { sentinels } => {
+            Order::AddSentinels { addrs: sentinels.iter().map(ToString::to_string).collect() }
+        }
+        SentinelsCommand::Resync => Order::ResyncSentinels,
+        SentinelsCommand::Remove { sentinel, force } => {
+            Order::RemoveSentinel { addr: sentinel.to_string(), is_forced: *force }
+        }
+    }
 }
 
 fn migrations_order(command: &MigrationsCommand) -> Order {
@@ -147,8 +168,8 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
             Order::RemoveServer { group, addr: server.to_string() }
         }
         GroupCommand::Drain { group, cancel: true, .. } => Order::CancelDrain { group: *group },
-        GroupCommand::Drain { group, allow_eviction, .. } => {
-            let allow = Allowed { eviction: *allow_eviction, scripts: false };
+        GroupCommand::Drain { group, allow_eviction, allow_broken_scripts, .. } => {
+            let allow = allowed(*allow_eviction, *allow_broken_scripts);
             Order::DrainGroup { group: *group, allow }
         }
         GroupCommand::ExpectRestore { group, cancel } => {

@@ -6,7 +6,7 @@ use admin_api::SlotSet;
 use admin_api::moves::MoveOptions;
 use admin_api::product::{GroupReport, ProductReport};
 use anyhow::{Context as _, Result, bail};
-use dashboard::{Allowed, Order};
+use dashboard::Order;
 use routing::SlotId;
 use serde_json::json;
 
@@ -67,7 +67,7 @@ async fn start(
     let slots: Vec<(u16, u16)> = new.map(|slot| (slot.number(), id)).collect();
     let mut state = if slots.is_empty() { "done" } else { "queued" };
     if !slots.is_empty() {
-        let allow = Allowed { eviction: args.allow_eviction, scripts: false };
+        let allow = super::orders::allowed(args.allow_eviction, args.allow_broken_scripts);
         dashboard.migration_order(&Order::Migrate { slots, allow }, args.yes).await?;
     }
     if args.wait {
@@ -96,10 +96,12 @@ fn check_options(args: &MoveArgs) -> Result<()> {
             "a dashboard runs this move, and has one rate for all: set it with `migrations limit`"
         );
     }
-    if (MoveOptions { allow_eviction: false, ..options(args) }) != MoveOptions::default() {
+    if (MoveOptions { allow_eviction: false, allow_broken_scripts: false, ..options(args) })
+        != MoveOptions::default()
+    {
         bail!(
             "a dashboard runs this move, so its settings apply: only --slots, --to, --group, --wait, \
-             --allow-eviction and --yes are possible"
+             --allow-eviction, --allow-broken-scripts and --yes are possible"
         );
     }
     Ok(())

@@ -12,8 +12,8 @@
 //! A part of a key can be a suspect by itself: a field that may have expired, or the count of a consumer group.
 
 use resp::value::Value;
-use routing::placement::shape_of;
 
+use super::key_kind::shape_of;
 use super::{RECENT_MAX, Replay};
 use crate::copy::KeyId;
 use crate::copy::changes::{Change, Effect};

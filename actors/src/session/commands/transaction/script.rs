@@ -20,7 +20,7 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
     );
     queue.keys = commands.request_keys(call.args).into_iter().collect();
     queue.script_user = call.client.script_user();
-    // Without memory, Redis 7.0 refuses to queue any script. In a cluster, MULTI tells redirections from the errors of scripts.
+    // Without memory, Redis 7.0 refuses to queue any script. In a cluster, MULTI distinguishes redirections from the errors of scripts.
     queue.is_bare = !call.worker.servers.is_cluster;
     call.report_untracked(&queue.keys.names);
     let (servers, format) = (call.servers(), call.format);

@@ -11,7 +11,6 @@ use crate::session::commands::dedicated::{open, reserve, serves, with_keys};
 use crate::session::commands::{Call, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::transaction::{Watched, WatchedKeys};
-use crate::stats::key_uses::KEYS_MAX;
 
 pub(in crate::session::commands) fn watch(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     if call.client.transaction.is_open() {
@@ -118,12 +117,14 @@ pub(super) async fn cover(
     Ok(Some(conn))
 }
 
-/// Keeps one key of each slot, and the first few of all.
+/// Keeps one key of each slot.
 fn shortened(servers: &Servers, keys: RequestKeys) -> RequestKeys {
     let mut seen = std::collections::BTreeSet::new();
-    let numbered = servers.slots_of(&keys).into_iter().zip(keys.names).enumerate();
-    numbered
-        .filter(|(index, (slot, _))| seen.insert(*slot) || *index < KEYS_MAX)
-        .map(|(_, (_, key))| key)
+    servers
+        .slots_of(&keys)
+        .into_iter()
+        .zip(keys.names)
+        .filter(|(slot, _)| seen.insert(*slot))
+        .map(|(_, key)| key)
         .collect()
 }

@@ -1,0 +1,178 @@
+//! The stages that record which keys a client uses together (`stats/key_uses.rs`).
+
+use command::monitor::{ScriptName, script_name};
+use command::{Args, Command, LocalCommand, Plan, Rejection, TransactionCommand};
+use config::CrossSlot;
+use routing::placement::{KeyPair, UseKind};
+
+use super::permissions::hold_briefly;
+use super::{Outcome, Request, Stage};
+use crate::scripts::ScriptDigest;
+use crate::session::SessionActor;
+use crate::session::transaction::{Queue, Watched};
+use crate::stats::key_uses::declared_keys;
+use crate::stats::script_observer::observe;
+use crate::worker::Worker;
+
+/// Holds some calls of a script until its server is watched.
+pub(super) struct ScriptObservation;
+
+impl Stage for ScriptObservation {
+    /// The keys of scripts have no fixed position.
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        let script = request.planned.command.filter(|command| command.runs_script());
+        Outcome::wait_if(
+            script.is_some_and(|command| hold_script(session, request, command).is_some()),
+        )
+    }
+}
+
+fn name_of(worker: &Worker, command: &Command, args: &Args<'_>) -> ScriptName {
+    script_name(command, args, |text| worker.servers.scripts.digest_of(text).0)
+}
+
+/// `None` if the call need not wait.
+#[inline(never)]
+fn hold_script(session: &mut SessionActor, request: &Request<'_>, command: &Command) -> Option<()> {
+    let (worker, args, plan) = (&session.worker, &request.args, &request.planned.plan);
+    let is_valid = !matches!(plan, Plan::Reject(rejection) if *rejection != Rejection::CrossSlot);
+    // A call that has waited passes this stage again.
+    if session.stages.observed_script == Some(request.ticket)
+        || !is_valid
+        || !worker.can_place_keys()
+        || !session.client.is_allowed()
+    {
+        return None;
+    }
+    let name = name_of(worker, command, args);
+    let is_plain = || match command.name() {
+        "eval" | "eval_ro" => {
+            args.get(1).is_some_and(|text| worker.commands.uses_only_declared_keys(text))
+        }
+        _ => ScriptDigest::parse(&name)
+            .and_then(|digest| worker.shared.scripts.get(digest))
+            .is_some_and(|text| worker.commands.uses_only_declared_keys(&text)),
+    };
+    let (is_due, is_new) = worker.key_uses().with_script(&name, is_plain, |script| {
+        (
+            !matches!(plan, Plan::Reject(_)) && script.is_due(args, worker.clock.now_ms()),
+            script.key.is_none(),
+        )
+    })?;
+    session.stages.observed_script = (is_due || is_new).then_some(request.ticket);
+    let key = is_due.then(|| declared_keys(args).1)?;
+    let owner = worker
+        .servers
+        .slot_owners
+        .of(worker.current_slot_of(session.client.next_database(), key))?;
+    let ready = observe(worker, &worker.stats.backends.addr_of(owner)?, name, key)?;
+    hold_briefly(session, ready);
+    Some(())
+}
+
+/// Records the keys of a request that needs all of them on one server, also if they are in one slot: a rule could separate them.
+pub(super) struct KeyRecording;
+
+impl Stage for KeyRecording {
+    #[inline]
+    fn may_skip(_: &SessionActor) -> bool {
+        true
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if request.planned.command.is_none_or(Command::may_join_keys)
+            && session.worker.can_place_keys()
+        {
+            record(session, request);
+        }
+        Outcome::Continue
+    }
+}
+
+#[inline(never)]
+fn record(session: &mut SessionActor, request: &Request<'_>) {
+    let (worker, Request { planned, args, commands, .. }) = (&session.worker, request);
+    if let Some(command) =
+        planned.command.filter(|_| session.stages.observed_script.take() == Some(request.ticket))
+    {
+        worker
+            .key_uses()
+            .known_script(&name_of(worker, command, args))
+            .into_iter()
+            .for_each(|script| script.note_sent(args));
+    }
+    let is_merged = || {
+        worker.settings.config.cross_slot == CrossSlot::Merge
+            && request.unready.is_none()
+            && !request.is_queued
+    };
+    let database = session.client.next_database().into();
+    match &planned.plan {
+        Plan::Reject(rejection) if !rejection.is_about_slots() => return,
+        Plan::FanOut(keys) if keys.kind().is_some() || is_merged() => return,
+        Plan::Local(LocalCommand::MergedKeys) if !request.is_queued => return,
+        Plan::Local(LocalCommand::Transaction(TransactionCommand::Watch)) => {
+            if let Watched::Keys { keys, .. } = &*session.client.watched.borrow() {
+                let keys = keys.names.first().map(|key| &**key).into_iter().chain(args.get(1));
+                note_together(worker, UseKind::Atomic, keys.map(|key| (database, key)));
+            }
+        }
+        _ => {}
+    }
+    let mut uses = None;
+    commands.joined_keys(planned.command, args, database, |pair| {
+        uses.get_or_insert_with(|| worker.key_uses()).links.note(pair);
+    });
+}
+
+/// Records the keys of a transaction that begins in this database.
+pub(in crate::session) fn note_transaction(
+    worker: &Worker,
+    database: u16,
+    watched: &Watched,
+    queue: &Queue,
+) {
+    let earlier = if let Watched::Keys { keys, .. } = watched { keys.names.first() } else { None };
+    let first = earlier.or(queue.keys.names.first());
+    if !worker.can_place_keys()
+        || (!queue.has_select() && queue.keys.names.iter().all(|key| Some(key) == first))
+    {
+        return;
+    }
+    let may_split = matches!(watched, Watched::Nothing)
+        && !(queue.runs_script || queue.feeds_queue || queue.has_select());
+    let keys = earlier
+        .map(|key| (database, &**key))
+        .into_iter()
+        .chain(queue.keys.with_databases(database));
+    note_together(
+        worker,
+        if may_split { UseKind::Splittable } else { UseKind::Atomic },
+        keys.map(|(database, key)| (database.into(), key)),
+    );
+}
+
+fn note_together<'k>(
+    worker: &Worker,
+    kind: UseKind,
+    mut keys: impl Iterator<Item = (u32, &'k [u8])>,
+) {
+    let Some(first) = keys.next() else { return };
+    let mut uses = worker.key_uses();
+    for (database, key) in keys.filter(|key| *key != first) {
+        uses.links.note(&KeyPair {
+            kind,
+            command: "exec",
+            databases: [first.0, database],
+            keys: [first.1, key],
+            is_pattern: false,
+        });
+    }
+}

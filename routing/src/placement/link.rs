@@ -1,0 +1,275 @@
+//! Two keys that requests need in one slot, or many such pairs, and the check whether rules give them that.
+//!
+//! The check does not guess. It compares the hashed bytes, so that no pair passes by chance, and it tries the varying parts with
+//! which each rule could separate a pair.
+//!
+//! Pure.
+
+use serde::{Deserialize, Serialize};
+
+use super::shape::{KEY_BYTES_MAX, KeyShape, Separators, common_len, halves, is_separator};
+use super::{Placement, PlacementRule};
+use crate::KeySpace;
+
+/// Words that no application and no rule uses.
+pub(super) const NEW_WORDS: [&[u8]; 2] = [b"Q7xZ3", b"J9wV5"];
+
+/// How keys are used together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UseKind {
+    /// A script uses the second key without declaring it. The first one is empty if it declares none.
+    Undeclared,
+    /// A script declares both.
+    Declared,
+    /// A command or a transaction needs both at once.
+    Atomic,
+    /// They are in a transaction that can run as one per server.
+    Splittable,
+}
+
+/// One use of two keys.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyPair<'k> {
+    /// How they are used.
+    pub kind: UseKind,
+    /// The command, `exec` for a transaction, or the name of the script that has undeclared keys.
+    pub command: &'k str,
+    /// The database of each key.
+    pub databases: [u32; 2],
+    /// The keys.
+    pub keys: [&'k [u8]; 2],
+    /// The second one stands for all keys that begin like it.
+    pub is_pattern: bool,
+}
+
+/// What the two keys of all pairs have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Bond {
+    /// Their varying parts are equal.
+    pub(super) is_same: bool,
+    /// They are equal from the beginning of these parts to the first of each of these separators, or to their end.
+    pub(super) until: Separators,
+    pub(super) has_hash_tag: bool,
+}
+
+impl Bond {
+    fn and(self, other: Self) -> Self {
+        Self {
+            is_same: self.is_same && other.is_same,
+            until: Separators(self.until.0 & other.until.0),
+            has_hash_tag: self.has_hash_tag && other.has_hash_tag,
+        }
+    }
+
+    /// That of two keys with these shapes. `None` if they have other ones.
+    #[inline]
+    fn of([one, other]: &[KeyShape; 2], [first, second]: [&[u8]; 2]) -> Option<Self> {
+        let is_same = other.middle_of(second)? == one.middle_of(first)?;
+        let has_hash_tag = KeySpace::Codis
+            .hash_tag(first)
+            .is_some_and(|tag| KeySpace::Codis.hash_tag(second) == Some(tag));
+        if one.middle.is_none() || other.middle.is_none() {
+            return Some(Self { is_same: false, until: Separators(0), has_hash_tag });
+        }
+        let (first, second) = (halves(first, one.head.len()).1, halves(second, other.head.len()).1);
+        let (len, longer) =
+            (common_len(first, second), if first.len() > second.len() { first } else { second });
+        let until = match len == longer.len() {
+            true => Separators::ALL,
+            false => Separators::of(
+                halves(longer, len + usize::from(len == first.len().min(second.len()))).0,
+            ),
+        };
+        Some(Self { is_same, until, has_hash_tag })
+    }
+}
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyLink {
+    /// How the keys are used.
+    pub kind: UseKind,
+    /// That of the first pair: see [`KeyPair::command`].
+    pub command: String,
+    /// One of the pairs. Long keys are shortened.
+    pub example: [Vec<u8>; 2],
+    /// How often they were seen.
+    pub calls: u64,
+    pub(super) shapes: [KeyShape; 2],
+    pub(super) bond: Bond,
+}
+
+impl KeyLink {
+    pub(super) fn new(pair: &KeyPair<'_>) -> Self {
+        let ([first, second], [one, other]) = (pair.keys, pair.databases);
+        let shapes =
+            [KeyShape::of(one, first, false), KeyShape::of(other, second, pair.is_pattern)];
+        let has_hash_tag = Bond::of(&shapes, pair.keys).is_some_and(|bond| bond.has_hash_tag);
+        let end: &[u8] = if pair.is_pattern { b"*" } else { b"" };
+        let [first, second] = pair.keys.map(|key| halves(key, KEY_BYTES_MAX).0);
+        Self {
+            kind: pair.kind,
+            command: pair.command.to_owned(),
+            example: [first.to_vec(), [second, end].concat()],
+            calls: 1,
+            shapes,
+            bond: Bond { is_same: false, until: Separators(0), has_hash_tag },
+        }
+    }
+
+    /// The database of the first key.
+    #[must_use]
+    pub fn database(&self) -> u32 {
+        self.shapes[0].database
+    }
+
+    pub(super) fn is_exact(&self) -> bool {
+        self.shapes.iter().all(|shape| shape.middle.is_none())
+    }
+
+    /// Its example.
+    pub(super) fn pair(&self) -> KeyPair<'_> {
+        let databases = self.shapes.each_ref().map(|shape| shape.database);
+        KeyPair {
+            kind: self.kind,
+            command: &self.command,
+            databases,
+            keys: self.example.each_ref().map(Vec::as_slice),
+            is_pattern: false,
+        }
+    }
+
+    /// Whether it stands for this pair, which is no pattern.
+    #[inline]
+    pub(super) fn covers(&self, pair: &KeyPair<'_>) -> bool {
+        self.kind == pair.kind
+            && [self.shapes[0].database, self.shapes[1].database] == pair.databases
+            && Bond::of(&self.shapes, pair.keys)
+                .is_some_and(|bond| bond.and(self.bond) == self.bond)
+    }
+
+    /// Lets it stand for all pairs with these wider shapes that have the same in common.
+    pub(super) fn widen(&mut self, shapes: [KeyShape; 2]) {
+        let none = Bond { is_same: false, until: Separators(0), has_hash_tag: false };
+        let bonds = self
+            .pairs(&[])
+            .into_iter()
+            .map(|[first, second]| Bond::of(&shapes, [&first, &second]).unwrap_or(none));
+        self.bond = Bond {
+            has_hash_tag: self.bond.has_hash_tag,
+            ..bonds.reduce(Bond::and).unwrap_or(none)
+        };
+        self.shapes = shapes;
+    }
+
+    /// Adds a link whose shapes have the same ends.
+    pub(super) fn merge(&mut self, other: Self) {
+        let bond = self.bond.and(other.bond);
+        if bond != self.bond {
+            (self.bond, self.example, self.command) = (bond, other.example, other.command);
+        }
+        self.calls = self.calls.saturating_add(other.calls);
+        for (own, other) in self.shapes.iter_mut().zip(other.shapes) {
+            if let Some((own, other)) = own.middle.as_mut().zip(other.middle) {
+                own.some.0 |= other.some.0;
+                own.all.0 &= other.all.0;
+            }
+        }
+    }
+
+    /// The separator that ends the id which both keys have.
+    pub(super) fn end_of_id(&self) -> Option<u8> {
+        let [one, other] = &self.shapes;
+        let usual = [one.head.last(), one.tail.first(), other.tail.first(), Some(&b':')]
+            .into_iter()
+            .flatten()
+            .copied();
+        usual.chain(self.bond.until.iter()).find(|byte| self.bond.until.has(*byte))
+    }
+
+    /// Pairs that stand for all of them under these rules.
+    fn pairs(&self, rules: &[&PlacementRule]) -> Vec<[Vec<u8>; 2]> {
+        let ([one, other], [word, other_word]) = (&self.shapes, NEW_WORDS);
+        let values = |shape: &KeyShape, word| shape.values(word, rules.iter().copied());
+        let key = |shape: &KeyShape, value: &[u8], word| {
+            shape.key(&shape.middle.map(|it| it.complete(value, word)).unwrap_or_default())
+        };
+        let common = || values(one, word).into_iter().chain(values(other, word));
+        if self.bond.is_same {
+            return common()
+                .map(|value| [key(one, &value, word), key(other, &value, word)])
+                .collect();
+        }
+        let Some(end) = self.end_of_id() else {
+            // If each key lies with one key of the other side, all lie together.
+            let firsts = values(one, word)
+                .into_iter()
+                .map(|value| [key(one, &value, word), key(other, other_word, other_word)]);
+            let seconds = values(other, other_word)
+                .into_iter()
+                .map(|value| [key(one, word, word), key(other, &value, other_word)]);
+            return firsts.chain(seconds).collect();
+        };
+        let middles = || self.shapes.iter().filter_map(|shape| shape.middle);
+        let mut pairs = Vec::new();
+        for value in common() {
+            let (id, rest) =
+                halves(&value, value.iter().position(|byte| *byte == end).unwrap_or(value.len()));
+            let fits = |byte: &u8| !is_separator(*byte) || middles().all(|it| it.some.has(*byte));
+            let id = middles()
+                .filter(|it| !it.all.has(end))
+                .fold(Vec::from_iter(id.iter().copied().filter(fits)), |id, it| {
+                    it.complete(&id, word)
+                });
+            let keys = |shape: &KeyShape, word: &'static [u8]| {
+                let ends = [Vec::new(), [&[end][..], word].concat(), rest.to_vec()].into_iter();
+                let ends = ends.filter(|more| {
+                    shape.middle.is_some_and(|it| {
+                        if more.is_empty() {
+                            !it.all.has(end)
+                        } else {
+                            it.some.has_all(Separators::of(more))
+                        }
+                    })
+                });
+                Vec::from_iter(ends.map(|more| key(shape, &[&id[..], &more].concat(), word)))
+            };
+            let seconds = keys(other, other_word);
+            pairs.extend(
+                keys(one, word)
+                    .iter()
+                    .flat_map(|first| seconds.iter().map(|second| [first.clone(), second.clone()])),
+            );
+        }
+        pairs
+    }
+
+    /// A pair that a placement does not keep together.
+    pub(super) fn separated(&self, placement: &Placement) -> Option<[Vec<u8>; 2]> {
+        let [one, other] = self.shapes.each_ref().map(|shape| placement.of(shape.database));
+        let is_apart = |[first, second]: &[Vec<u8>; 2]| {
+            let uses_hash_tags = || {
+                [one.rule_of(first), other.rule_of(second)]
+                    .into_iter()
+                    .flatten()
+                    .all(PlacementRule::is_exception)
+            };
+            one.hashed(first) != other.hashed(second)
+                && !(self.bond.has_hash_tag && uses_hash_tags())
+        };
+        if is_apart(&self.example) {
+            return Some(self.example.clone());
+        }
+        (!self.is_exact())
+            .then(|| self.pairs(&Vec::from_iter(placement.rules())))?
+            .into_iter()
+            .find(is_apart)
+    }
+
+    /// Whether a placement can put its keys into different slots.
+    #[must_use]
+    pub fn is_apart(&self, placement: &Placement) -> bool {
+        self.separated(placement).is_some()
+    }
+}

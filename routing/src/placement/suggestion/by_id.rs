@@ -1,0 +1,215 @@
+//! Gives each id its own slot, if keys are only used with others of the same id.
+//!
+//! An id is a word that both keys of a link have, and that differs between links or between stored keys.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::widening::namespace_of;
+use super::{Search, TRIES_MAX};
+use crate::placement::PlacementRule;
+use crate::placement::link::KeyLink;
+use crate::placement::shape::{common_len, first_word, halves, has_digit, is_separator, starts};
+
+/// The different words in links, or else in stored keys, that show an id.
+const USED_IDS_MIN: usize = 3;
+const STORED_IDS_MIN: usize = 16;
+
+/// What precedes the id in both keys.
+type Heads = [Vec<u8>; 2];
+
+/// The keys that may have the same ids.
+#[derive(Default)]
+struct Family {
+    /// What precedes and what follows the id.
+    ends: BTreeSet<(Vec<u8>, Vec<u8>)>,
+    /// The separators that may end it.
+    separators: BTreeSet<u8>,
+    /// An empty one stands for many.
+    ids: BTreeSet<Vec<u8>>,
+    /// Its links, by their places.
+    links: BTreeSet<usize>,
+}
+
+impl Family {
+    fn heads(&self) -> BTreeSet<&[u8]> {
+        self.ends.iter().map(|(head, _)| &head[..]).collect()
+    }
+
+    fn variety(&self) -> usize {
+        if self.ids.contains(&Vec::new()) { usize::MAX } else { self.ids.len() }
+    }
+
+    /// The lists of rules to try: the id is the rest of the key, ends at a separator, or ends before a known tail.
+    fn forms(&self) -> Vec<Vec<PlacementRule>> {
+        let rules = |separator: Option<u8>| {
+            let of_head = |head| {
+                separator
+                    .map(|it| PlacementRule::by_id(&[head, &[it], b""]))
+                    .into_iter()
+                    .chain([PlacementRule::by_id(&[head, b""])])
+            };
+            Vec::from_iter(self.heads().into_iter().rev().flat_map(of_head))
+        };
+        let mut ends = Vec::from_iter(&self.ends);
+        ends.sort_by_key(|(head, tail)| Reverse((head.len(), tail.len())));
+        let by_tails = ends.iter().all(|(_, tail)| !has_digit(tail) && self.variety() > ends.len());
+        let by_tails = by_tails.then(|| {
+            Vec::from_iter(ends.iter().map(|(head, tail)| PlacementRule::by_id(&[head, tail])))
+        });
+        if self.heads().contains(&[][..]) {
+            return Vec::from_iter(
+                by_tails.filter(|rules| rules.iter().all(|rule| rule.width() == 0)),
+            );
+        }
+        let separators = self.separators.iter().copied().filter(|_| self.separators.len() == 1);
+        let usual = self.ends.iter().find_map(|(head, _)| {
+            head.last().copied().filter(|byte| self.separators.contains(byte))
+        });
+        [None]
+            .into_iter()
+            .chain(usual.into_iter().chain(separators).take(1).map(Some))
+            .map(rules)
+            .chain(by_tails)
+            .collect()
+    }
+}
+
+/// Adds each place at which both keys of a link have the same word.
+fn note_ids(families: &mut BTreeMap<Heads, Family>, place: usize, link: &KeyLink) {
+    let [one, other] = &link.shapes;
+    let mut note = |heads: [&[u8]; 2], tails: [&[u8]; 2], id: &[u8], separator: Option<u8>| {
+        let family = families.entry(heads.map(Vec::from)).or_default();
+        family.ends.extend(
+            heads.into_iter().zip(tails).map(|(head, tail)| (head.to_vec(), tail.to_vec())),
+        );
+        family
+            .separators
+            .extend(tails.into_iter().filter_map(|tail| tail.first().copied()).chain(separator));
+        family.ids.insert(id.to_vec());
+        family.links.insert(place);
+    };
+    if link.bond.is_same || link.end_of_id().is_some() {
+        note(
+            [&one.head, &other.head],
+            [&one.tail, &other.tail],
+            b"",
+            link.end_of_id().filter(|_| !link.bond.is_same),
+        );
+    }
+    for (head, rest) in starts(&one.head).skip(1).map(|at| halves(&one.head, at)) {
+        for (other_head, other_rest) in
+            starts(&other.head).skip(1).map(|at| halves(&other.head, at))
+        {
+            if !first_word(rest).is_empty() && first_word(rest) == first_word(other_rest) {
+                let is_end = |at: &usize| {
+                    [rest, other_rest]
+                        .iter()
+                        .all(|it| it.get(*at).is_none_or(|byte| is_separator(*byte)))
+                };
+                let len = (0..=common_len(rest, other_rest)).rfind(is_end).unwrap_or(0);
+                note(
+                    [head, other_head],
+                    [rest, other_rest].map(|it| halves(it, len).1),
+                    first_word(rest),
+                    None,
+                );
+            }
+        }
+    }
+}
+
+impl Search<'_> {
+    pub(super) fn spread_by_id(&mut self) {
+        for family in self.families().into_iter().take(TRIES_MAX) {
+            if family
+                .links
+                .iter()
+                .filter_map(|at| self.links.get(*at))
+                .any(|link| self.is_in_free_zone(link))
+            {
+                family.forms().iter().any(|rules| self.try_before(rules));
+            }
+        }
+        for place in (0..self.rules.len()).rev() {
+            let mut others = self.rules.clone();
+            let last = others.remove(place);
+            // The number in `day:29:user:{*}` may still change, and the rule for `day:*` then takes over.
+            let is_doubtful = |head: &[u8]| {
+                head.starts_with(last.rule.beginning())
+                    && namespace_of(head).is_some_and(|it| has_digit(halves(head, it.len()).1))
+            };
+            let is_reserve = last.rule.fixed_tag().is_some()
+                && others.iter().any(|one| one.is_free && is_doubtful(one.rule.beginning()));
+            // `user_{*}_*` is needed as soon as an id has this separator.
+            let cuts_ids = last.rule.fixed_tag().is_none()
+                && others
+                    .iter()
+                    .any(|one| one.rule.fixed_tag().is_none() && one.rule.covers(&last.rule));
+            let leaves_keys = || {
+                self.links.iter().any(|link| {
+                    !link.bond.has_hash_tag
+                        && link.example.iter().any(|key| {
+                            self.rule_of(link.database(), key).is_some_and(|it| it.0 == place)
+                        })
+                })
+            };
+            if last.is_free && !is_reserve && !cuts_ids && !leaves_keys() {
+                self.try_rules(others);
+            }
+        }
+    }
+
+    fn is_in_free_zone(&self, link: &KeyLink) -> bool {
+        self.rule_of(link.database(), &link.example[0])
+            .is_some_and(|(_, one)| one.is_free && one.rule.fixed_tag().is_some())
+    }
+
+    /// Those with the most ids first.
+    fn families(&self) -> Vec<Family> {
+        let mut parts = BTreeMap::new();
+        for (place, link) in
+            self.links.iter().enumerate().filter(|(_, link)| self.is_in_free_zone(link))
+        {
+            note_ids(&mut parts, place, link);
+        }
+        let mut stored: BTreeMap<&[u8], BTreeSet<&[u8]>> = BTreeMap::new();
+        for (head, rest) in
+            self.stored.iter().flat_map(|(_, key)| starts(key).map(|at| halves(key, at)))
+        {
+            stored.entry(head).or_default().insert(first_word(rest));
+        }
+        let varying = BTreeSet::from_iter(
+            parts
+                .iter()
+                .filter(|(_, part)| part.variety() >= USED_IDS_MIN)
+                .flat_map(|(heads, _)| heads.clone()),
+        );
+        let mut families: Vec<Family> = Vec::new();
+        for (heads, mut part) in parts {
+            // A word that the same beginning always has, such as `jobs` in `app:jobs:a` and `app:jobs:b`, is a name.
+            let is_stored = |head: &Vec<u8>| {
+                heads[0] != heads[1]
+                    && stored.get(&head[..]).is_some_and(|words| words.len() >= STORED_IDS_MIN)
+            };
+            let is_rare =
+                part.links.iter().filter_map(|at| self.links.get(*at)).all(|link| link.is_exact());
+            if !(heads.iter().any(|head| varying.contains(head))
+                || (is_rare && heads.iter().all(is_stored)))
+            {
+                continue;
+            }
+            for other in families
+                .extract_if(.., |other| other.ends.iter().any(|(head, _)| heads.contains(head)))
+            {
+                part.ends.extend(other.ends);
+                part.separators.extend(other.separators);
+                part.ids.extend(other.ids);
+                part.links.extend(other.links);
+            }
+            families.push(part);
+        }
+        families.sort_by_key(|family| Reverse((family.variety(), family.links.len())));
+        families
+    }
+}

@@ -1,0 +1,401 @@
+//! Moves keys that no client uses from one server to another, and never overwrites one.
+//!
+//! ```text
+//! source: DUMP ─► target: write under a staging name, RENAMENX ─► its replicas have it ─► source: UNLINK
+//! ```
+//!
+//! So a key only appears whole, and after a crash both servers may have equal copies. Values are converted like those of a copy, so
+//! the servers may have different versions, and need no connection to each other.
+//!
+//! Bounds: [`BATCH_KEYS_MAX`] keys and about [`BATCH_BYTES`] at a time; [`KEY_BYTES_MAX`] for a key.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use net::migrate::ServerMemory;
+use net::probe::listed_replicas;
+use resp::value::Value;
+use routing::BackendAddr;
+
+use super::RuleChange;
+use super::search::{Goal, Misplaced, Route};
+use crate::compare::fingerprints;
+use crate::copy::source::{ServerVersion, server_time};
+use crate::copy::values::requests_for;
+use crate::error::key_text;
+use crate::scan::sizes;
+use crate::server::{Questions, ServerConn, ServerError};
+use crate::trial::staging_key;
+
+const BATCH_KEYS_MAX: usize = 500;
+const BATCH_BYTES: usize = 2 << 20;
+
+/// DUMP of a larger key would block its server for seconds.
+const KEY_BYTES_MAX: u64 = 200 << 20;
+
+/// How long a server waits for its replicas, in milliseconds.
+const WAIT_MS: &[u8] = b"5000";
+
+/// The name of the connections that write. It is the same for all drivers, so that each ends those of an earlier one.
+const WRITER_NAME: &str = "keyway-placement";
+
+/// See the module.
+pub(super) struct KeyMover<'m> {
+    change: &'m RuleChange<'m>,
+    servers: Vec<Server>,
+}
+
+struct Server {
+    conn: ServerConn,
+    version: ServerVersion,
+    /// Its connected replicas. Each may take over, or serve reads.
+    replicas: usize,
+}
+
+/// A key that the target has under a staging name.
+struct Staged<'k> {
+    key: &'k Vec<u8>,
+    deadline: Option<u64>,
+}
+
+impl<'m> KeyMover<'m> {
+    /// Makes sure that no server executes a request of an earlier attempt later.
+    pub(super) async fn fence(change: &RuleChange<'_>) -> Result<(), ServerError> {
+        for addr in change.primaries.servers().iter().filter(|_| !change.primaries.are_same()) {
+            ServerConn::connect(addr, &(change.context.credentials_of)(addr), None)
+                .await?
+                .fence(WRITER_NAME)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Connects to the servers of some keys.
+    pub(super) async fn connect(
+        change: &'m RuleChange<'m>,
+        keys: &Misplaced,
+    ) -> Result<Self, ServerError> {
+        let mut servers = Vec::new();
+        for addr in BTreeSet::from_iter(keys.routes.keys().flat_map(|(from, to, _)| [from, to])) {
+            let mut conn =
+                ServerConn::connect(addr, &(change.context.credentials_of)(addr), None).await?;
+            let replicas = listed_replicas(&conn.info("replication").await?)
+                .filter(|replica| replica.is_online)
+                .count();
+            servers.push(Server { version: ServerVersion::of(&mut conn).await?, conn, replicas });
+        }
+        Ok(Self { change, servers })
+    }
+
+    async fn ends(
+        &mut self,
+        (from, to, database): &Route,
+    ) -> Result<[&mut Server; 2], ServerError> {
+        let places = [from, to].map(|addr| {
+            self.servers.iter().position(|server| server.conn.addr() == addr).unwrap_or(usize::MAX)
+        });
+        let mut ends = self
+            .servers
+            .get_disjoint_mut(places)
+            .map_err(|error| ServerError::Unfit(error.to_string()))?;
+        for server in &mut ends {
+            server.conn.select(*database).await?;
+        }
+        Ok(ends)
+    }
+
+    /// Checks that the keys can move, and returns their size.
+    pub(super) async fn check(&mut self, found: &Misplaced) -> Result<u64, ServerError> {
+        let mut needed: BTreeMap<&BackendAddr, u64> = BTreeMap::new();
+        for (route, keys) in &found.routes {
+            for (other, theirs) in found
+                .routes
+                .range(..route.clone())
+                .filter(|(other, _)| (&other.1, other.2) == (&route.1, route.2))
+            {
+                if let Some(key) = keys.iter().find(|key| theirs.binary_search(key).is_ok()) {
+                    return Err(conflict(key, [&route.0, &other.0], route.2));
+                }
+            }
+            let [source, target] = self.ends(route).await?;
+            for keys in keys.chunks(BATCH_KEYS_MAX) {
+                let (own, other) =
+                    (sizes(&mut source.conn, keys).await?, sizes(&mut target.conn, keys).await?);
+                for (key, size, exists) in keys
+                    .iter()
+                    .zip(own)
+                    .zip(other)
+                    .filter_map(|((key, own), other)| Some((key, own?, other.is_some())))
+                {
+                    if size > KEY_BYTES_MAX {
+                        return Err(ServerError::Unfit(format!(
+                            "the key `{}` has more than {} MB: first move its new slot to {}, so that it can stay there",
+                            key_text(key),
+                            KEY_BYTES_MAX >> 20,
+                            route.0
+                        )));
+                    }
+                    if exists && !source.has_only_copy_of(target, key).await? {
+                        return Err(conflict(key, [&route.0, &route.1], route.2));
+                    }
+                    *needed.entry(&route.1).or_default() += size;
+                }
+            }
+        }
+        for server in &mut self.servers {
+            if let Some(bytes) = needed.get(server.conn.addr()) {
+                server.check_room(*bytes).await?;
+            }
+            server.wait_for_replicas().await?;
+        }
+        Ok(needed.values().sum())
+    }
+
+    /// Moves the keys that exist. On the way back, one that differs from a key of its target stays where it is.
+    pub(super) async fn move_all(
+        &mut self,
+        found: &Misplaced,
+        goal: Goal,
+    ) -> Result<(), ServerError> {
+        let check_driver = self.change.check_driver;
+        for Server { conn, .. } in &mut self.servers {
+            check_driver().map_err(ServerError::Unfit)?;
+            conn.fence(WRITER_NAME).await?;
+            conn.expect(&[b"CLIENT", b"SETNAME", WRITER_NAME.as_bytes()]).await?;
+        }
+        for (route, keys) in &found.routes {
+            let [source, target] = self.ends(route).await?;
+            source.discard_staged().await?;
+            target.discard_staged().await?;
+            for mut keys in keys.chunks(BATCH_KEYS_MAX) {
+                let mut sizes = sizes(&mut source.conn, keys).await?.into_iter();
+                while !keys.is_empty() {
+                    let mut bytes = 0;
+                    let last = sizes.position(|size| {
+                        bytes += size.unwrap_or(0);
+                        bytes >= BATCH_BYTES as u64
+                    });
+                    let batch = keys
+                        .split_off(..last.map_or(keys.len(), |last| last + 1))
+                        .unwrap_or_default();
+                    if goal == Goal::New {
+                        target.check_room(bytes).await?;
+                    }
+                    check_driver().map_err(ServerError::Unfit)?;
+                    let copied = source.copy_to(target, batch, goal).await?;
+                    if !copied.is_empty() {
+                        target.wait_for_replicas().await?;
+                        check_driver().map_err(ServerError::Unfit)?;
+                        source.conn.delete(&copied).await?;
+                    }
+                }
+            }
+            if goal == Goal::New {
+                source.wait_for_replicas().await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Server {
+    /// Sends requests that must all succeed.
+    async fn expect_all(
+        &mut self,
+        questions: &Questions,
+        command: &[u8],
+    ) -> Result<Vec<Value>, ServerError> {
+        let replies = self.conn.ask_all(questions).await?;
+        match replies.iter().find_map(Value::as_error) {
+            Some(error) => Err(self.conn.refused(&[command], error)),
+            None => Ok(replies),
+        }
+    }
+
+    /// Writes only if there is something to delete: a server that refuses writes must not prevent the way back.
+    async fn discard_staged(&mut self) -> Result<(), ServerError> {
+        let names = Vec::from_iter((0..BATCH_KEYS_MAX).map(staging_key));
+        let request =
+            Vec::from_iter([&b"EXISTS"[..]].into_iter().chain(names.iter().map(Vec::as_slice)));
+        match self.conn.expect(&request).await?.as_integer() {
+            Some(0) => Ok(()),
+            _ => self.conn.delete(&names).await,
+        }
+    }
+
+    async fn check_room(&mut self, bytes: u64) -> Result<(), ServerError> {
+        match ServerMemory::parse(&self.conn.info("memory").await?).room() {
+            Some(room) if room < bytes => Err(ServerError::Unfit(format!(
+                "{} has no room for {} MB of keys: raise its `maxmemory`, or move slots away from it",
+                self.conn.addr(),
+                bytes.div_ceil(1 << 20)
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn wait_for_replicas(&mut self) -> Result<(), ServerError> {
+        if self.replicas == 0 {
+            return Ok(());
+        }
+        // WAIT is about the last command of its connection that was replicated. PUBLISH is, and changes nothing.
+        self.conn.expect(&[b"PUBLISH", b"keyway:moved", b""]).await?;
+        let count = self
+            .conn
+            .expect(&[b"WAIT", self.replicas.to_string().as_bytes(), WAIT_MS])
+            .await?
+            .as_integer();
+        match count.and_then(|count| usize::try_from(count).ok()) >= Some(self.replicas) {
+            true => Ok(()),
+            false => Err(ServerError::Unfit(format!(
+                "a replica of {} does not confirm its writes: repair or stop it",
+                self.conn.addr()
+            ))),
+        }
+    }
+
+    /// Returns the keys that this server may delete afterwards. It writes none that the target has, so keys can return to a server
+    /// that has refused to delete them.
+    async fn copy_to(
+        &mut self,
+        target: &mut Self,
+        keys: &[Vec<u8>],
+        goal: Goal,
+    ) -> Result<Vec<Vec<u8>>, ServerError> {
+        let (mut questions, mut missing, mut copied) =
+            (Questions::new("EXISTS"), Vec::new(), Vec::new());
+        keys.iter().for_each(|key| questions.push(&[b"EXISTS", key]));
+        let own = self.expect_all(&questions, b"EXISTS").await?;
+        for ((key, own), other) in
+            keys.iter().zip(own).zip(target.expect_all(&questions, b"EXISTS").await?)
+        {
+            match [own, other].map(|reply| reply.as_integer() != Some(0)) {
+                [false, _] => {}
+                [true, false] => missing.push(key.clone()),
+                _ if self.has_only_copy_of(target, key).await? => copied.push(key.clone()),
+                _ if goal == Goal::Old => {}
+                _ => {
+                    return Err(conflict(
+                        key,
+                        [self.conn.addr(), target.conn.addr()],
+                        self.conn.database(),
+                    ));
+                }
+            }
+        }
+        let staged = self.stage(target, &missing).await?;
+        copied.extend(self.rename(target, &staged).await?);
+        Ok(copied)
+    }
+
+    /// Writes the keys that exist to the target, each under the staging name of its place in the result.
+    async fn stage<'k>(
+        &mut self,
+        target: &mut Self,
+        keys: &'k [Vec<u8>],
+    ) -> Result<Vec<Staged<'k>>, ServerError> {
+        let is_absolute = self.version.has_absolute_deadlines();
+        let now = if is_absolute { 0 } else { server_time(&mut self.conn).await? };
+        let mut reads = Questions::new("DUMP");
+        for key in keys {
+            // ORDER: a key that expires in between must not lose its deadline.
+            reads.push(&[if is_absolute { b"PEXPIRETIME" } else { b"PTTL" }, key]);
+            reads.push(&[b"DUMP", key]);
+        }
+        let (replies, mut writes, mut staged) =
+            (self.expect_all(&reads, b"DUMP").await?, Questions::new("RESTORE"), Vec::new());
+        for (key, [expiry, value]) in keys.iter().zip(replies.as_chunks().0) {
+            let (name, Some(payload)) = (staging_key(staged.len()), value.as_bytes()) else {
+                continue;
+            };
+            let unfit = |error| {
+                ServerError::Unfit(format!(
+                    "the key `{}` cannot move to {}: {error}",
+                    key_text(key),
+                    target.conn.addr()
+                ))
+            };
+            for request in requests_for(&name, payload, target.version.format()).map_err(unfit)? {
+                writes.push_encoded(&request);
+                if writes.bytes() >= BATCH_BYTES {
+                    target
+                        .expect_all(
+                            &std::mem::replace(&mut writes, Questions::new("RESTORE")),
+                            b"RESTORE",
+                        )
+                        .await?;
+                }
+            }
+            let deadline = expiry
+                .as_integer()
+                .and_then(|time| u64::try_from(time).ok())
+                .map(|time| time.saturating_add(now));
+            deadline.inspect(|deadline| {
+                writes.push(&[b"PEXPIREAT", &name, deadline.to_string().as_bytes()]);
+            });
+            staged.push(Staged { key, deadline });
+        }
+        target.expect_all(&writes, b"RESTORE").await.map(|_| staged)
+    }
+
+    /// Gives staged keys their names. Returns those that this server may delete.
+    async fn rename(
+        &mut self,
+        target: &mut Self,
+        staged: &[Staged<'_>],
+    ) -> Result<Vec<Vec<u8>>, ServerError> {
+        let (mut renames, mut copied) = (Questions::new("RENAMENX"), Vec::new());
+        staged
+            .iter()
+            .enumerate()
+            .for_each(|(place, one)| renames.push(&[b"RENAMENX", &staging_key(place), one.key]));
+        let replies = target.conn.ask_all(&renames).await?;
+        target.discard_staged().await?;
+        let now = server_time(&mut target.conn).await?;
+        for (Staged { key, deadline }, reply) in staged.iter().zip(replies) {
+            let has_expired = deadline.is_some_and(|deadline| deadline <= now);
+            if reply.as_integer() == Some(1)
+                || has_expired
+                || self.has_only_copy_of(target, key).await?
+            {
+                copied.push((*key).clone());
+            } else if let Some(error) = reply.as_error() {
+                return Err(target.conn.refused(&[b"RENAMENX"], error));
+            } else {
+                return Err(conflict(
+                    key,
+                    [self.conn.addr(), target.conn.addr()],
+                    self.conn.database(),
+                ));
+            }
+        }
+        Ok(copied)
+    }
+
+    /// Whether deleting a key here loses nothing, because the other server has the same value, or the key has expired.
+    async fn has_only_copy_of(
+        &mut self,
+        other: &mut Self,
+        key: &[u8],
+    ) -> Result<bool, ServerError> {
+        let theirs = fingerprints(&mut other.conn, &[key]).await?;
+        let is_alike = fingerprints(&mut self.conn, &[key]).await? == theirs;
+        // A fingerprint leaves out the content of a HyperLogLog, and of types of modules.
+        let command: &[u8] = match self.conn.expect(&[b"TYPE", key]).await?.as_str() {
+            Some("none") => return Ok(true),
+            Some("hash" | "list" | "set" | "zset" | "stream") => return Ok(is_alike),
+            Some("string") => b"GET",
+            _ => b"DUMP",
+        };
+        Ok(is_alike
+            && self.conn.expect(&[command, key]).await?
+                == other.conn.expect(&[command, key]).await?)
+    }
+}
+
+fn conflict(key: &[u8], [one, other]: [&BackendAddr; 2], database: u32) -> ServerError {
+    ServerError::Unfit(format!(
+        "the key `{}` of database {database} exists on both {one} and {other}, and Keyway overwrites neither. Both may have accepted \
+         data: merge them into one, and delete the other on its server",
+        key_text(key)
+    ))
+}

@@ -1,0 +1,229 @@
+//! Finds the keys that a change of the rules has to move.
+//!
+//! These are the keys that get another slot, and are not on its server. That includes those which a script has written on a wrong
+//! server: the new rules are meant to bring them to that script.
+//!
+//! Bounds: [`NAME_BYTES_MAX`] for the names of the keys. All servers are searched at the same time.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use net::client::info_field;
+use routing::BackendAddr;
+use routing::placement::{Placement, PlacementRule};
+use tokio::time::Instant;
+
+use super::{RuleChange, SlotPrimaries, on_each};
+use crate::error::key_text;
+use crate::request::TransferContext;
+use crate::scan::{Scan, extrapolate};
+use crate::server::{ServerConn, ServerError};
+
+/// The memory for names, each with [`NAME_OVERHEAD`]: enough for some million keys.
+const NAME_BYTES_MAX: usize = 384 << 20;
+const NAME_OVERHEAD: usize = 48;
+
+/// A search with a time limit also ends after so many keys of a server.
+const SAMPLE_KEYS_MAX: u64 = 20_000;
+
+/// The rules under which clients must find the keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    New,
+    Old,
+}
+
+/// The server that has some keys, the one that needs them, and their database.
+pub(super) type Route = (BackendAddr, BackendAddr, u32);
+
+/// The result of a search.
+#[derive(Default)]
+pub(super) struct Misplaced {
+    /// Each list is sorted.
+    pub(super) routes: BTreeMap<Route, Vec<Vec<u8>>>,
+    pub(super) is_partial: bool,
+    /// The keys and the time of a whole search.
+    pub(super) expected_keys: u64,
+    pub(super) expected_ms: u64,
+}
+
+impl Misplaced {
+    pub(super) fn len(&self) -> u64 {
+        self.routes.values().map(|keys| keys.len() as u64).sum()
+    }
+
+    pub(super) fn reversed(self) -> Self {
+        Self {
+            routes: self
+                .routes
+                .into_iter()
+                .map(|((from, to, database), keys)| ((to, from, database), keys))
+                .collect(),
+            ..self
+        }
+    }
+}
+
+struct Search {
+    goal: Goal,
+    placements: [Placement; 2],
+    primaries: SlotPrimaries,
+    pattern: Vec<u8>,
+    limit: Option<Duration>,
+    name_bytes: Cell<usize>,
+}
+
+impl RuleChange<'_> {
+    pub(super) async fn search(
+        &self,
+        goal: Goal,
+        limit: Option<Duration>,
+    ) -> Result<Misplaced, ServerError> {
+        let mut all = Misplaced::default();
+        if self.primaries.are_same() {
+            return Ok(all);
+        }
+        let (placements, primaries, pattern) =
+            (self.placements(), self.primaries.clone(), pattern(self.old, self.new));
+        let search = Rc::new(Search {
+            goal,
+            placements,
+            primaries,
+            pattern,
+            limit,
+            name_bytes: Cell::new(0),
+        });
+        for (_, found) in on_each(self.primaries, self.context, async move |server, context| {
+            search.on(server, context).await
+        })
+        .await
+        {
+            let found = found?;
+            all.routes.extend(found.routes);
+            all.is_partial |= found.is_partial;
+            all.expected_keys = all.expected_keys.saturating_add(found.expected_keys);
+            all.expected_ms = all.expected_ms.max(found.expected_ms);
+        }
+        Ok(all)
+    }
+}
+
+impl Search {
+    async fn on(
+        &self,
+        server: &BackendAddr,
+        context: &TransferContext,
+    ) -> Result<Misplaced, ServerError> {
+        let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
+        let info = conn.info("default").await?;
+        // A server that loads its data lists only some of its databases.
+        if info_field(&info, "role") != Some("master") || info_field(&info, "loading") == Some("1")
+        {
+            return Err(ServerError::Unfit(format!(
+                "{server} is a replica, or loads its data: try again later"
+            )));
+        }
+        let (databases, mut found) = (net::probe::databases(&info), Misplaced::default());
+        let limit = self
+            .limit
+            .map(|limit| limit / u32::try_from(databases.len().max(1)).unwrap_or(u32::MAX));
+        for database in databases {
+            let (begun, mut count) = (Instant::now(), 0);
+            let mut scan = Scan::new(&context.placement).matching(self.pattern.clone());
+            conn.select(database.index).await?;
+            while !scan.is_over()
+                && limit.is_none_or(|limit| {
+                    scan.seen == 0 || (begun.elapsed() < limit && count < SAMPLE_KEYS_MAX)
+                })
+            {
+                for key in scan.next_keys(&mut conn).await? {
+                    if let Some(target) = self.target(server, database.index, &key)? {
+                        found
+                            .routes
+                            .entry((server.clone(), target.clone(), database.index))
+                            .or_default()
+                            .push(key);
+                        count += 1;
+                    }
+                }
+            }
+            let whole = |part| {
+                if scan.is_over() { part } else { extrapolate(part, scan.seen, &[database]) }
+            };
+            found.is_partial |= !scan.is_over();
+            found.expected_keys += whole(count);
+            found.expected_ms += whole(u64::try_from(begun.elapsed().as_millis()).unwrap_or(0));
+        }
+        for keys in found.routes.values_mut() {
+            keys.sort_unstable();
+            keys.dedup();
+        }
+        Ok(found)
+    }
+
+    /// Where a key of a server has to go.
+    fn target(
+        &self,
+        server: &BackendAddr,
+        database: u32,
+        key: &[u8],
+    ) -> Result<Option<&BackendAddr>, ServerError> {
+        let slots = self.placements.each_ref().map(|placement| placement.of(database).slot_of(key));
+        let [old, new] = slots.map(|slot| self.primaries.get(slot));
+        let target = match self.goal {
+            Goal::New if slots[0] != slots[1] && new != Some(server) => new,
+            Goal::Old if new == Some(server) && old != new && old.is_some() => old,
+            _ => return Ok(None),
+        };
+        self.name_bytes.update(|bytes| bytes + key.len() + NAME_OVERHEAD);
+        if self.name_bytes.get() > NAME_BYTES_MAX {
+            let text = "more than some million keys would move: change fewer rules at once, or move all slots to one server first";
+            return Err(ServerError::Unfit(text.to_owned()));
+        }
+        target.map(Some).ok_or_else(|| {
+            ServerError::Unfit(format!(
+                "the key `{}` would get a slot without a server: assign all slots first",
+                key_text(key)
+            ))
+        })
+    }
+}
+
+/// A glob pattern for at least the keys that can get another rule. With it, servers need not send the names of all others.
+fn pattern(old: &[PlacementRule], new: &[PlacementRule]) -> Vec<u8> {
+    let is_kept = |rule: &&PlacementRule| old.contains(rule) && new.contains(rule);
+    let has_same_order = old.iter().filter(is_kept).eq(new.iter().filter(is_kept));
+    let changed =
+        Vec::from_iter(old.iter().chain(new).filter(|rule| !(has_same_order && is_kept(rule))));
+    let mut pattern = Vec::new();
+    for at in 0..changed.iter().map(|rule| rule.beginning().len()).min().unwrap_or(0) {
+        let bytes = BTreeSet::from_iter(
+            changed.iter().filter_map(|rule| rule.beginning().get(at).copied()),
+        );
+        match bytes.iter().all(u8::is_ascii_alphanumeric) {
+            true => pattern.extend([b'['].into_iter().chain(bytes).chain([b']'])),
+            false => pattern.push(b'?'),
+        }
+    }
+    pattern.push(b'*');
+    pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use routing::placement::RuleSet;
+
+    #[test]
+    fn the_pattern_covers_the_rules_that_differ() {
+        for (old, new, expected) in [
+            ("a* rq:*", "a* job*", "[jr][oq]?*"),
+            ("a* ab*", "ab* a*", "[a]*"),
+            ("a*", "a* *@1", "*"),
+        ] {
+            let [old, new] = [old, new].map(|text| RuleSet::parse(text.split(' ')).unwrap().rules);
+            assert_eq!(super::pattern(&old, &new), expected.as_bytes());
+        }
+    }
+}
