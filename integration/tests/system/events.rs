@@ -19,6 +19,7 @@ use crate::site::{Coordinator, Site, Victim};
 pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("move", 30, |it| it.move_slots()),
     ("promotion", 6, |it| it.promote()),
+    ("placement", 10, |it| it.add_rules()),
     ("hot-restart", 4, |it| it.replace_proxy()),
     ("primary:kill", 6, |it| it.kill(it.primary(), false)),
     ("primary:kill-twice", 2, |it| it.kill_twice()),
@@ -61,6 +62,9 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("refusal:masterdown", 1, |it| it.demote("no")),
 ];
 
+/// They move about half of the old keys and of those of the clients, in both directions.
+const NEW_RULES: &str = "old:1*=a own:*=xa";
+
 type Begin = fn(&mut Scene<'_>);
 type Repair = Box<dyn FnOnce(&mut Site)>;
 
@@ -94,6 +98,8 @@ pub(crate) struct Scene<'a> {
     leader: usize,
     member: usize,
     repairs: Vec<Repair>,
+    /// The command that adds [`NEW_RULES`].
+    placing: Option<std::process::Child>,
 }
 
 impl<'a> Scene<'a> {
@@ -113,6 +119,7 @@ impl<'a> Scene<'a> {
             member: below(3),
             moved: (slots, target),
             repairs: Vec::new(),
+            placing: None,
             site,
             round,
             owners,
@@ -167,6 +174,39 @@ impl<'a> Scene<'a> {
                 assert!(end.remaining().is_some(), "Y-3: the move makes no progress");
                 integration::wait::let_pass(Duration::from_millis(1));
             }
+        }
+    }
+
+    /// Returns when keys move, or the command has ended.
+    fn add_rules(&mut self) {
+        let place = if self.round.rows.has("rules=on") {
+            format!(" --before {}", crate::site::RULES)
+        } else {
+            String::new()
+        };
+        self.placing =
+            self.site.start_admin(&format!("placement add {NEW_RULES} --yes{place}")).ok();
+        let Some(child) = self.placing.as_mut().filter(|_| self.repairs.is_empty()) else { return };
+        let reads = || {
+            self.primaries.iter().map(|at| self.site.servers[*at].calls("pexpiretime")).sum::<u64>()
+        };
+        let before = reads();
+        wait_until("keys move", DEADLINE, || {
+            (reads() > before || child.try_wait().unwrap().is_some()).then_some(()).ok_or(())
+        });
+    }
+
+    /// Returns to the rules of the site, after it has recovered.
+    pub(crate) fn remove_rules(&mut self) {
+        let Some(child) = self.placing.take() else { return };
+        let added = self.site.finish_admin("placement add", child);
+        assert!(added.is_ok() || self.round.events.len() > 1, "Y-3: {added:?}");
+        self.site.recover();
+        if self.site.admin("placement list").unwrap().contains("old:1*") {
+            wait_until("the rules are removed", DEADLINE, || {
+                self.site.admin(&format!("placement remove {NEW_RULES} --yes"))
+            });
+            self.site.recover();
         }
     }
 

@@ -81,6 +81,11 @@ fn a_primary_restarts_without_its_data() {
     run_first_with("store=etcd replicas=1 failover=on events=1 primary:wipe");
 }
 
+#[test]
+fn new_rules_move_keys() {
+    run_first_with("store=directory groups=3 events=1 placement client:commands client:queue");
+}
+
 fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} has the wrong value `{text}`")))

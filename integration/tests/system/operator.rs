@@ -1,6 +1,7 @@
 //! What an operator sees and does: `keyway admin`, the problems of `status`, and their remedies.
 
 use std::collections::BTreeMap;
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use integration::proxy::program;
@@ -32,12 +33,20 @@ impl Site {
 
     /// Runs `keyway admin`. Returns all its output, as an error if it fails.
     pub(crate) fn admin(&self, line: &str) -> Result<String, String> {
+        self.finish_admin(line, self.start_admin(line)?)
+    }
+
+    pub(crate) fn start_admin(&self, line: &str) -> Result<Child, String> {
         let mut command = std::process::Command::new(program());
         command.env_clear().env("KEYWAY_PRODUCT_AUTH", self.password()).arg("admin");
         match self.live_dashboard() {
             Some(_) => command.arg(self.dashboard_argument()),
             None if self.dashboards.is_empty() && !self.down.contains(&Victim::Proxy(0)) => {
-                let count = if line.starts_with("slots move") { self.proxies.len() } else { 1 };
+                let count = if line.starts_with("slots move") || line.starts_with("placement") {
+                    self.proxies.len()
+                } else {
+                    1
+                };
                 command.args(
                     self.proxies[..count]
                         .iter()
@@ -46,7 +55,16 @@ impl Site {
             }
             None => return Err("nobody could execute it".to_owned()),
         };
-        let output = command.args(line.split(' ')).output().unwrap();
+        Ok(command
+            .args(line.split(' '))
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap())
+    }
+
+    pub(crate) fn finish_admin(&self, line: &str, child: Child) -> Result<String, String> {
+        let output = child.wait_with_output().unwrap();
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         self.note(&format!("keyway admin {line}: {}", text.trim()));
         if output.status.success() { Ok(text) } else { Err(text) }
@@ -194,6 +212,9 @@ impl Site {
 /// Each connection of a proxy has its own delay before it connects again.
 fn check_connections(proxy: &integration::KeywayProxy) -> Result<(), String> {
     let live = integration::AdminClient::anonymous(proxy.admin_addr()).get("/keyway/live").json();
+    if let Some(problem) = live["placement_problem"].as_str() {
+        return Err(problem.to_owned());
+    }
     let is_open = |backend: &&Value| backend["state"] == "down" || backend["state"] == "connecting";
     live["backends"]
         .as_array()

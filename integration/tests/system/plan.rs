@@ -50,7 +50,8 @@ const MACHINES: [[&str; 4]; 3] = [
 const IMPOSSIBLE: &[&str] = &[
     "store=own dashboards=1|dashboards=2|dashboards=3|failover=on|reads=replicas",
     "store=own promotion|dashboard:|proxy:wipe",
-    "store=own move hot-restart",
+    "store=own move|placement hot-restart",
+    "placement move",
     "store=directory|store=etcd|store=zookeeper dashboards=0",
     "store=directory dashboards=2|dashboards=3",
     "store=own|store=directory member:",
@@ -138,8 +139,9 @@ impl Round {
             events.extend(rows.add_one_of(&names, random));
         }
         // A hot restart needs working processes. The move comes first unless it begins at the same time.
-        events
-            .sort_by_key(|name| (*name != "move" || rows.has("at=start"), *name != "hot-restart"));
+        events.sort_by_key(|name| {
+            (!["move", "placement"].contains(name) || rows.has("at=start"), *name != "hot-restart")
+        });
         for (name, percent, _) in CLIENTS {
             if random.below(100) < *percent {
                 rows.add(name);

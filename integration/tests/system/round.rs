@@ -89,6 +89,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         }
         scene.repair();
         scene.site.recover();
+        scene.remove_rules();
     });
     let destroyed = survivors.difference(&sample_of_old_keys(scene.site, None)).count();
     let allowed = if round.rows.has("move") { BATCH_SAMPLE_MAX } else { 0 };
@@ -216,6 +217,10 @@ fn judge_clients(scene: &Scene<'_>, mut findings: Findings, before: &serde_json:
     };
     let mut losers = Vec::from_iter(new("failovers").iter().map(group_of));
     losers.extend(restarts_with_less(&round.rows).then_some(scene.group));
+    // The keys of all clients were in this slot for a while.
+    if round.rows.has("placement") && losers.contains(&now[routing::slot_of(b"xa").index()]) {
+        findings.differences.clear();
+    }
     findings
         .differences
         .retain(|(slot, _)| !losers.contains(&owners[*slot]) && !losers.contains(&now[*slot]));

@@ -22,7 +22,7 @@ use crate::plan::{Plan, Rows};
 const USER: &str = "app on >app ~own:* %R~read:* &own:* +@all -@admin -strlen";
 
 /// Gives the keys of a client one slot.
-const RULES: &str = "own:{*}:*";
+pub(crate) const RULES: &str = "own:{*}:*";
 
 pub(crate) enum Coordinator {
     None,

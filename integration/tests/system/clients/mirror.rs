@@ -89,6 +89,8 @@ fn draw(client: &mut Client<'_>, family: &mut Family, generators: &[&str]) -> Ve
         let request = family.request(RESTRICTED, random);
         let script = as_script(family, request.clone());
         return match random.below(3) {
+            // In a script, this key would be on another server.
+            _ if request == words("GET read:1") => vec![request],
             0 if request[0] != b"STRLEN" || client.round.rows.has("compression=off") => {
                 vec![request]
             }
