@@ -4,7 +4,7 @@ import django
 from django.conf import settings
 from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import caches
-from events import URL, run
+from events import FIRST, URL, run
 
 BACKENDS = {"default": "django.core.cache.backends.redis.RedisCache", "other": "django_redis.cache.RedisCache"}
 
@@ -15,8 +15,8 @@ def send(number, data):
         values = {f"{name}:{kind}:{number}": data for kind in ["user", "page", "cart", "old", "older"]}
         cache.set_many(values)
         assert cache.get_many(values) == values
-        first = f"{name}:user:0"
-        assert cache.get(first) == "data-0"
+        first = f"{name}:user:{FIRST}"
+        assert cache.get(first) == f"data-{FIRST}"
     caches["other"].delete_pattern(f"other:old*:{number}")
     assert sorted(key.split(":")[1] for key in caches["other"].get_many(values)) == ["cart", "page", "user"]
     session = SessionStore()

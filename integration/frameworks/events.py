@@ -6,6 +6,7 @@ import sys
 import time
 
 PORT = int(os.environ["PORT"])
+FIRST = int(os.environ["FIRST"])
 URL = f"redis://127.0.0.1:{PORT}/0"
 
 
@@ -15,7 +16,7 @@ def note(*words):
 
 
 def numbers():
-    for number in itertools.count():
+    for number in itertools.count(FIRST):
         if os.path.exists("stop"):
             return
         yield number

@@ -21,6 +21,32 @@ const apps = {
     const queues = names.map((queue) => new Queue(queue, { connection }));
     return (number, data) => queues[number % 2].add("job", { number, data }, number % 5 === 0 ? { delay: 50 } : {});
   },
+  // A parent gets its data from children in two other queues.
+  async flows() {
+    const { FlowProducer, Worker } = await import("bullmq");
+    const work = (queue, run) => role === "work" && new Worker(queue, run, { connection }).on("error", console.error);
+    work("orders", async (job) => note("done", job.data.number, Object.values(await job.getChildrenValues()).sort().reverse().join("-")));
+    const [queues, flows] = [["mail", "video"], new FlowProducer({ connection })];
+    queues.forEach((queue) => work(queue, async (job) => job.data.part));
+    return (number, data) => {
+      const children = data.split("-").map((part, index) => ({ name: "child", queueName: queues[index], data: { part } }));
+      return flows.add({ name: "parent", queueName: "orders", data: { number }, children });
+    };
+  },
+  async bee() {
+    const queue = new (await import("bee-queue")).default("mail", { redis: connection, isWorker: role === "work", activateDelayedJobs: true }).on("error", console.error);
+    if (role === "work") queue.process(async (job) => note("done", job.data.number, job.data.data));
+    return (number, data) => queue.createJob({ number, data }).delayUntil(Date.now() + (number % 5 === 0 ? 50 : 0)).save();
+  },
+  async bottleneck() {
+    const { Group } = (await import("bottleneck")).default;
+    const group = new Group({ id: `api${process.env.FIRST}`, datastore: "ioredis", clientOptions: connection, reservoir: 1000 });
+    return async (number, data) => {
+      const limiter = group.key(`user${Math.floor(number / 4)}`);
+      await limiter.schedule(async () => note("done", number, data));
+      assert.equal(await limiter.currentReservoir(), 999 - number % 4);
+    };
+  },
   async bull() {
     const queue = new (await import("bull")).default("mail", { redis: connection }).on("error", console.error);
     if (role === "work") queue.process(async (job) => note("done", job.data.number, job.data.data));
@@ -70,7 +96,7 @@ const apps = {
 
 const send = await apps[name]();
 if (role === "send") {
-  for (let number = 0; !existsSync("stop"); number++) {
+  for (let number = Number(process.env.FIRST); !existsSync("stop"); number++) {
     await send(number, `data-${number}`);
     note("sent", number);
     await setTimeout(30);

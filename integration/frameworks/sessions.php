@@ -5,7 +5,7 @@ ini_set("session.save_handler", "redis");
 ini_set("session.save_path", "tcp://127.0.0.1:" . getenv("PORT"));
 ini_set("redis.session.locking_enabled", "1");
 
-for ($number = 0; !file_exists("stop"); $number++) {
+for ($number = (int) getenv("FIRST"); !file_exists("stop"); $number++) {
     session_id("session$number");
     session_start();
     $_SESSION["data"] = "data-$number";

@@ -15,7 +15,7 @@ end
 return if Sidekiq.server?
 
 exec("sidekiq", "-r", File.expand_path(__FILE__), "-q", "critical", "-q", "default") if ARGV[0] == "work"
-(0..).each do |number|
+(Integer(ENV.fetch("FIRST"))..).each do |number|
   break if File.exist?("stop")
 
   Job.set(queue: number.even? ? "critical" : "default").perform_async(number, "data-#{number}")
