@@ -293,7 +293,8 @@ impl Bulk<'_> {
             Value::Simple(text) if text == "NOKEY" => Ok(Migrated::Gone),
             Value::Error(reply) => {
                 let refusal = self.source.refused(&[b"MIGRATE"], reply);
-                if reply.starts_with("IOERR") {
+                // A target closes the connection after a value that is too long. The source may read its error first.
+                if reply.starts_with("IOERR") || reply.contains("Protocol error") {
                     let (source, limit) = (&mut self.source, self.key_limit);
                     let found =
                         memory::find_refused_key(self.transfer, source, database, batch, limit)
