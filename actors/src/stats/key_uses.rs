@@ -1,18 +1,19 @@
 //! Records which keys clients use together, and which scripts they run. Placement rules are derived from that, and checked against it.
 //!
 //! The proxy only sees the declared keys of a script, so it observes some calls on the server (`script_observer.rs`): the first ones,
-//! those with a new kind of argument, and one after each of a series of growing pauses. So a rare script is always observed.
+//! those with a new kind of key or argument, and one after each of a series of growing pauses. So a rare script is always observed.
 //!
 //! Each worker has its own record, whose lock only a report competes for.
 //!
 //! Bounds: those of [`KeyLinks`]; [`SCRIPTS_MAX`] scripts per record.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use command::Args;
 use routing::placement::{KeyLinks, KeyUsage, ScriptUse};
 
+use crate::scripts::ScriptDigest;
 use crate::worker::{Shared, Worker};
 
 /// Further workers share records.
@@ -30,6 +31,11 @@ const PAUSE_MS: [u64; 2] = [50, 600_000];
 const ARGUMENTS: usize = 6;
 const KINDS_MAX: u32 = 12;
 
+/// The words of the first key that are compared. At each of them, so many beginnings of keys get an observation: first those that
+/// end with a name, then those that end with a word with digits. Further ones are probably ids.
+const KEY_WORDS: usize = 6;
+const BEGINNINGS_MAX: [usize; 2] = [64, 16];
+
 /// The bytes of an argument that decide its kind, and of a key that is shown.
 const ARGUMENT_BYTES_MAX: usize = 256;
 const KEY_BYTES_MAX: usize = 64;
@@ -40,6 +46,32 @@ pub(crate) struct KeyUses {
     records: [Mutex<UseRecord>; RECORDS],
     /// That of the processes which this one has replaced.
     earlier: OnceLock<KeyUsage>,
+    /// The requests that have changed functions. BOUND: [`SCRIPTS_MAX`].
+    libraries: Mutex<HashSet<ScriptDigest>>,
+}
+
+impl KeyUses {
+    /// Has functions observed like new ones, unless this request only loads the same code again.
+    pub(crate) fn note_library(&self, request: &[u8]) {
+        let mut known = locked(&self.libraries);
+        if known.len() >= SCRIPTS_MAX {
+            known.clear();
+        }
+        if !known.insert(ScriptDigest::of(request)) {
+            return;
+        }
+        for record in &self.records {
+            for (name, script) in &mut locked(record).scripts {
+                if ScriptDigest::parse(name).is_none() {
+                    *script = Script {
+                        key: script.key.take(),
+                        is_observed: script.is_observed,
+                        ..Script::default()
+                    };
+                }
+            }
+        }
+    }
 }
 
 /// The record of a worker.
@@ -61,8 +93,10 @@ pub(crate) struct Script {
     pub(crate) is_observed: bool,
     observations: u32,
     due_ms: u64,
-    /// A bit for each kind of the first key, and of each argument.
-    kinds: [u64; 1 + ARGUMENTS],
+    /// A bit for each kind of each argument.
+    kinds: [u64; ARGUMENTS],
+    /// Their hashes: see [`BEGINNINGS_MAX`].
+    beginnings: [[Vec<u32>; 2]; KEY_WORDS],
 }
 
 impl UseRecord {
@@ -122,8 +156,8 @@ impl Script {
     }
 
     /// Whether a call is to be observed.
-    pub(crate) fn is_due(&mut self, args: &Args<'_>, now_ms: u64) -> bool {
-        let has_new_kind = self.note_kinds(args);
+    pub(crate) fn is_due(&mut self, database: u16, args: &Args<'_>, now_ms: u64) -> bool {
+        let has_new_kind = self.note_kinds(args) | self.note_key(database, declared_keys(args).1);
         if now_ms < self.due_ms {
             return has_new_kind;
         }
@@ -134,13 +168,35 @@ impl Script {
         true
     }
 
+    /// Whether the first key has a new beginning or database, which may need another rule.
+    fn note_key(&mut self, database: u16, key: &[u8]) -> bool {
+        let words = key.get(..ARGUMENT_BYTES_MAX).unwrap_or(key).split(u8::is_ascii_punctuation);
+        let (mut names, mut has_new) = (u32::from(database), false);
+        for ([named, numbered], word) in self.beginnings.iter_mut().zip(words) {
+            let hash = word
+                .iter()
+                .fold(names, |hash, byte| hash.wrapping_mul(16_777_619) ^ u32::from(*byte));
+            let (known, max) = if word.iter().any(u8::is_ascii_digit) {
+                (numbered, BEGINNINGS_MAX[1])
+            } else {
+                names = hash;
+                (named, BEGINNINGS_MAX[0])
+            };
+            if known.len() < max && !known.contains(&hash) {
+                known.push(hash);
+                has_new = true;
+            }
+        }
+        has_new
+    }
+
     /// Scripts choose their branches by words, and get undeclared keys as arguments. So the kind of an argument is its first word,
     /// and how often it contains the beginning of the first key.
     fn note_kinds(&mut self, args: &Args<'_>) -> bool {
         let (count, key) = declared_keys(args);
         let arguments = (count.saturating_add(3)..args.len()).filter_map(|index| args.get(index));
         let mut has_new = false;
-        for (kinds, text) in self.kinds.iter_mut().zip(std::iter::once(key).chain(arguments)) {
+        for (kinds, text) in self.kinds.iter_mut().zip(arguments) {
             if kinds.count_ones() >= KINDS_MAX {
                 continue;
             }
@@ -161,7 +217,7 @@ impl Script {
     }
 }
 
-fn locked(record: &Mutex<UseRecord>) -> MutexGuard<'_, UseRecord> {
+fn locked<T>(record: &Mutex<T>) -> MutexGuard<'_, T> {
     record.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -182,7 +238,7 @@ impl Shared {
     /// What all workers and the replaced processes have recorded.
     #[must_use]
     pub fn key_usage(&self) -> KeyUsage {
-        let KeyUses { records, earlier } = &self.placement.uses;
+        let KeyUses { records, earlier, .. } = &self.placement.uses;
         let seconds = self
             .started
             .elapsed()
@@ -203,5 +259,19 @@ impl Shared {
     /// Continues the records of the process that this one replaces.
     pub fn inherit_key_usage(&self, usage: KeyUsage) {
         self.placement.uses.earlier.get_or_init(|| usage);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn new_ids_stop_counting_as_new_keys_but_prefixes_and_databases_do_not() {
+        let mut script = super::Script::default();
+        let new =
+            (0..1000).filter(|id| script.note_key(0, format!("app:rl:login:{id}").as_bytes()));
+        assert_eq!(new.count(), 16);
+        for (database, key) in [(0, "app:rl:mail:1"), (3, "app:rl:login:1"), (0, ""), (3, "")] {
+            assert_eq!([(); 2].map(|()| script.note_key(database, key.as_bytes())), [true, false]);
+        }
     }
 }

@@ -61,7 +61,8 @@ fn hold_script(session: &mut SessionActor, request: &Request<'_>, command: &Comm
     };
     let (is_due, is_new) = worker.key_uses().with_script(&name, is_plain, |script| {
         (
-            !matches!(plan, Plan::Reject(_)) && script.is_due(args, worker.clock.now_ms()),
+            !matches!(plan, Plan::Reject(_))
+                && script.is_due(session.client.next_database(), args, worker.clock.now_ms()),
             script.key.is_none(),
         )
     })?;

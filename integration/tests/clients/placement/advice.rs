@@ -124,3 +124,24 @@ fn scripts_without_keys_get_a_rule_for_their_database() {
         ":2\r\n+OK\r\n+QUEUED\r\n*1\r\n:3\r\n:4\r\n"
     );
 }
+
+#[test]
+fn a_busy_function_is_observed_with_a_new_prefix_database_or_code() {
+    let (_dir, _servers, [proxy]) = start("");
+    let mut client = proxy.client();
+    let load = |key: &str| {
+        let code = format!(
+            "#!lua name=l\nredis.register_function('f', function(k) return redis.call('del', {key}) end)"
+        );
+        assert_eq!(proxy.client().text(&["FUNCTION", "LOAD", "REPLACE", &code]), "$1\r\nl\r\n");
+    };
+    load("k[1] .. ':ts'");
+    (0..2000).for_each(|id| check(&mut client, &format!("FCALL f 1 app:rl:login:{id}"), ":0"));
+    check(&mut client, "FCALL f 1 app:rl:mail:1", ":0");
+    pipeline(&mut client, "SELECT 3, FCALL f 1 app:rl:login:1, SELECT 0");
+    load("'other'");
+    check(&mut client, "FCALL f 1 app:rl:login:1", ":0");
+    check_verdict(&proxy, "--apply", 0, &["\nother"]);
+    check(&mut client, "RPOPLPUSH app:rl:mail:2 app:rl:mail:2:ts", "$-1");
+    check_verdict(&proxy, "", 0, &["need no further rule"]);
+}

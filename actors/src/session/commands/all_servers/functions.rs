@@ -53,6 +53,7 @@ fn change(call: &mut Call<'_>, others: Bytes, is_harmless: fn(&[u8]) -> bool) {
             let is_outdated = decided.is_some()
                 && has_changed(&servers, &list).await.map_err(|_| Failure::Text(SLOTS_CHANGE))?;
             if !is_outdated && !follow_failover(&servers, &list, &merged).await {
+                servers.worker().shared.placement.uses.note_library(&request);
                 return merged;
             }
         }
