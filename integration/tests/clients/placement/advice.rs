@@ -145,3 +145,16 @@ fn a_busy_function_is_observed_with_a_new_prefix_database_or_code() {
     check(&mut client, "RPOPLPUSH app:rl:mail:2 app:rl:mail:2:ts", "$-1");
     check_verdict(&proxy, "", 0, &["need no further rule"]);
 }
+
+#[test]
+fn a_few_ids_do_not_become_rules() {
+    let (_dir, _servers, [proxy]) = start("");
+    let send = |id: u32| {
+        let [old, new] = [0x9e37_79b9, 0x85eb_ca6b].map(|factor| id.wrapping_mul(factor));
+        pipeline(&mut proxy.client(), &format!("RPOPLPUSH {old:x} {new:x}, MOVE {new:x} 2"))
+    };
+    (1..13).for_each(|id| drop(send(id)));
+    check_verdict(&proxy, "--apply", 0, &["were added"]);
+    (13..30).for_each(|id| assert_eq!(send(id), "$-1\r\n:0\r\n"));
+    check_verdict(&proxy, "", 0, &["need no further rule"]);
+}

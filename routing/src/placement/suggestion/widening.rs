@@ -3,14 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Search, SuggestedRule, fit, look_of, placed, without_unreachable};
-use crate::placement::PlacementRule;
 use crate::placement::links::widen;
 use crate::placement::shape::{
     KeyShape, common_len, first_word, halves, has_digit, is_separator, starts,
 };
+use crate::placement::{KeyLink, PlacementRule};
 
 /// With more namespaces than this, they are probably ids.
 const NAMESPACES_MAX: usize = 24;
+
+/// If more rules than this were needed only once each, the next request probably needs another one.
+const SINGLE_USE_RULES_MAX: usize = 7;
 
 /// Each step adds, widens or joins a rule, so far fewer are needed.
 const STEPS_MAX: usize = 512;
@@ -119,7 +122,7 @@ impl Search<'_> {
         let zones: [fn(&KeyShape) -> PlacementRule; 2] =
             [zone_of, |shape| PlacementRule::of_database(shape.database)];
         for zone in zones {
-            if self.widen_with(zone).is_some() {
+            if self.widen_with(zone).is_some() && self.single_use_rules() <= SINGLE_USE_RULES_MAX {
                 return;
             }
             self.rules.clone_from(&first);
@@ -128,6 +131,22 @@ impl Search<'_> {
             is_free: false,
             ..SuggestedRule::free(PlacementRule::together(&[b"", b""]))
         }];
+    }
+
+    fn single_use_rules(&self) -> usize {
+        let has_single_use = |one: &&SuggestedRule| {
+            let needs_it = |link: &&KeyLink| {
+                link.shapes
+                    .iter()
+                    .zip(&link.example)
+                    .any(|(shape, key)| one.rule.matches(shape.database, key))
+            };
+            one.is_free
+                && !one.rule.beginning().is_empty()
+                && self.links.iter().filter(needs_it).all(|link| link.calls <= 1)
+                && self.links.iter().filter(needs_it).count() <= 2
+        };
+        self.rules.iter().filter(has_single_use).count()
     }
 
     fn widen_with(&mut self, zone: fn(&KeyShape) -> PlacementRule) -> Option<()> {
