@@ -209,13 +209,21 @@ impl Replaceable {
         }
         let table = timeout(FREEZE_TIMEOUT, self.freeze()).await;
         let table = table.context("slots are still being updated: try again")??;
-        if table.locks().iter().any(routing::SlotLock::is_open) {
-            let text = "a slot migration has locked slots: try again in a few seconds";
-            link.send(&Answer::Refused(text.to_owned()), b"", &[]).await?;
-            return Ok(false);
-        }
-        if !table.rules().is_empty() && !format.has_rules() {
-            let text = "the proxy has placement rules, which the new version does not know: remove them first";
+        let refusals = [
+            (
+                table.locks().iter().any(routing::SlotLock::is_open),
+                "a slot migration has locked slots: try again in a few seconds",
+            ),
+            (
+                table.rules().wait_ms.is_some(),
+                "the placement rules are changing: try again when `placement list` shows no pending rules",
+            ),
+            (
+                !table.rules().is_empty() && !format.has_rules(),
+                "the proxy has placement rules, which the new version does not know: remove them first",
+            ),
+        ];
+        if let Some((_, text)) = refusals.into_iter().find(|(applies, _)| *applies) {
             link.send(&Answer::Refused(text.to_owned()), b"", &[]).await?;
             return Ok(false);
         }
@@ -255,13 +263,14 @@ impl Replaceable {
         }
     }
 
-    /// Ends the updates of slots, if possible while no dashboard has locked any. Clients that wait for such slots could
+    /// Ends the updates of slots, if possible while no dashboard has locked any and no rules are pending. Clients that wait for that could
     /// not be handed over, and the update that unlocks them would end this process.
     async fn freeze(&self) -> Result<SlotTable, MailboxError> {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         let must_wait = |table: &SlotTable| {
             Instant::now() < deadline
-                && table.assignments().any(|(_, slot)| slot.is_locked && !slot.has_lease)
+                && (table.rules().wait_ms.is_some()
+                    || table.assignments().any(|(_, slot)| slot.is_locked && !slot.has_lease))
         };
         loop {
             while must_wait(&self.topology.send(QuerySlots).await?) {
