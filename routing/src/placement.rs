@@ -252,6 +252,9 @@ impl Placement {
     }
 }
 
+/// The start of the temporary keys that Keyway itself writes to servers.
+pub const OWN_KEY_PREFIX: &str = "keyway:trial-key:";
+
 /// The slots of the keys of one database.
 #[derive(Clone, Copy, Debug)]
 pub struct KeySlots<'p> {
@@ -309,6 +312,24 @@ impl<'p> KeySlots<'p> {
     pub fn slot_of_notification(self, channel: &[u8], message: &[u8]) -> Option<SlotId> {
         let (database, key) = crate::key_space::notified_key(channel, message)?;
         Some(self.in_database(database).current_slot_of(key))
+    }
+
+    /// Whether clients get a keyspace notification, if it is about a temporary key, or about a key that moves for pending rules.
+    /// Clients cannot use such a key meanwhile, so only its move deletes or renames it.
+    #[must_use]
+    pub fn shows_event_of_move(
+        self,
+        channel: &[u8],
+        message: &[u8],
+        is_pending: bool,
+    ) -> Option<bool> {
+        let (database, key) = crate::key_space::notified_key(channel, message)?;
+        if key.starts_with(OWN_KEY_PREFIX.as_bytes()) {
+            return Some(false);
+        }
+        let event = if channel.starts_with(b"__keyevent@") { channel } else { message };
+        (is_pending && self.in_database(database).slot_of(key) == SlotId::UNPLACED)
+            .then(|| event.ends_with(b"expired") || event.ends_with(b"evicted"))
     }
 
     /// The rule that decides the slot of a key.

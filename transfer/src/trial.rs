@@ -9,6 +9,7 @@
 //!
 //! A trial key is deleted at once. After an error it expires, and scans ignore it until then.
 
+use routing::placement::OWN_KEY_PREFIX;
 use std::time::Duration;
 
 use net::Credentials;
@@ -17,8 +18,7 @@ use resp::value::Value;
 
 use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn, ServerError};
 
-/// The start of a trial key. [`DIGITS`] hex digits follow.
-const PREFIX: &str = "keyway:trial-key:";
+/// The hex digits after the prefix of a trial key.
 const DIGITS: usize = 16;
 
 /// The database of a trial key, so that the usual clients do not see it in SCAN, KEYS, DBSIZE and notifications.
@@ -46,12 +46,12 @@ const LASTING: [&str; 5] = ["NOPERM", "OOM", "NOAUTH", "WRONGPASS", "unknown com
 
 /// A name under which a value is written before it gets its own. Searches ignore it like a trial key.
 pub(crate) fn staging_key(number: usize) -> Vec<u8> {
-    format!("{PREFIX}{number:0DIGITS$x}").into()
+    format!("{OWN_KEY_PREFIX}{number:0DIGITS$x}").into()
 }
 
 /// Whether a key is that of a trial.
 pub(crate) fn is_trial_key(key: &[u8]) -> bool {
-    let digits = key.strip_prefix(PREFIX.as_bytes());
+    let digits = key.strip_prefix(OWN_KEY_PREFIX.as_bytes());
     digits.is_some_and(|digits| digits.len() == DIGITS && digits.iter().all(u8::is_ascii_hexdigit))
 }
 
@@ -146,7 +146,7 @@ async fn select_database(
 }
 
 fn new_key() -> Vec<u8> {
-    format!("{PREFIX}{:0DIGITS$x}", fastrand::u64(..)).into_bytes()
+    format!("{OWN_KEY_PREFIX}{:0DIGITS$x}", fastrand::u64(..)).into_bytes()
 }
 
 /// Writes a trial key.

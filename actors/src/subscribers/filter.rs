@@ -34,6 +34,8 @@ pub(super) struct Filter<'s> {
     id: BackendId,
     /// The slots at the time at which the server has sent the next message.
     layout: Layout,
+    /// Placement rules were pending at this time.
+    has_pending_rules: bool,
     /// Set if the server had been replaced at this time.
     replaced_in: Option<Rc<Succession>>,
     /// The replaced server is known to be a replica.
@@ -56,6 +58,7 @@ impl<'s> Filter<'s> {
             id: worker.stats.backends.id_of(addr),
             layout: worker.servers.slot_owners.layout(),
             replaced_in: link.replaced_in.borrow().clone(),
+            has_pending_rules: worker.servers.rules_wait_end_ms.get().is_some(),
             is_replica: false,
             view: None,
             is_view_current: false,
@@ -66,6 +69,7 @@ impl<'s> Filter<'s> {
     /// All messages from before an update of the slots have arrived.
     pub(super) fn advance(&mut self, layout: Layout) {
         self.layout = layout;
+        self.has_pending_rules = self.subscribers.worker.servers.rules_wait_end_ms.get().is_some();
         self.replaced_in.clone_from(&self.link.replaced_in.borrow());
         self.is_replica &= self.replaced_in.is_some();
         self.is_view_current = false;
@@ -119,6 +123,13 @@ impl<'s> Filter<'s> {
                 (Some(_), None) => self.link.has_slots.get(),
                 (None, _) => self.subscribers.is_source_of(message.topic.kind, self.id),
             };
+        }
+        if slot.is_some()
+            && let Some(is_shown) = worker.with_slots(0, |slots| {
+                slots.shows_event_of_move(message.channel, message.text, self.has_pending_rules)
+            })
+        {
+            return is_shown;
         }
         if let Some(succession) = self.replaced_in.as_ref().filter(|_| self.is_replica()) {
             let successors = &succession.successors;

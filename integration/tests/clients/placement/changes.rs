@@ -147,3 +147,20 @@ fn an_open_scan_and_an_open_transaction_survive_a_change() {
     check(&mut queueing, "INCR job:{a}2", "+QUEUED");
     check(&mut queueing, "EXEC", "*2\r\n:1\r\n:1");
 }
+
+#[test]
+fn subscribers_are_not_notified_of_a_deletion_when_keys_move() {
+    let (_dir, servers, [proxy]) = start("");
+    let (mut client, mut subscriber) = (proxy.client(), proxy.client());
+    fill(&mut client, "job:");
+    servers
+        .iter()
+        .for_each(|it| check(&mut it.client(), "CONFIG SET notify-keyspace-events EA", "+OK"));
+    check(&mut subscriber, "PSUBSCRIBE __keyevent@0__:[ds]e?", "*3");
+    printed(&[&proxy], "placement add job:*");
+    fill(&mut client, "last:");
+    for _ in 0..40 {
+        let message = subscriber.read_reply().escape_ascii().to_string();
+        assert!(message.contains("last:"), "{message}");
+    }
+}
