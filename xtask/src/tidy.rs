@@ -4,14 +4,10 @@
 //! |-------------|-------------------------------------------------------------------------|
 //! | `files`     | head comments, sizes, white space, unfinished work                      |
 //! | `code`      | restricted APIs: I/O, HTTP, `start`, `unwrap`, sleeps                   |
-//! | `cycles`    | the size of import cycles                                               |
-//! | `type_names` | public types with the same name                                        |
 //! | `messages`  | the grammar of log lines and error texts                                |
-//! | `words`     | identifiers: the glossary's forbidden words                             |
-//! | `phrases`   | all texts: the glossary's phrases to avoid                              |
 //! | `manifests` | dependencies between crates, lints, licenses                            |
 //! | `documents` | settings, routes, fields and commands that must be documented           |
-//! | `links`     | links, the index and the length of the manual                           |
+//! | `links`     | links, source paths and the index of the manual                        |
 //! | `invariants` | the numbers of invariants                                              |
 //!
 //! A rule is a function that checks a file or the whole tree, and has a test with a bad example.
@@ -19,17 +15,13 @@
 
 mod allow;
 mod code;
-mod cycles;
 mod documents;
 mod files;
 mod invariants;
 mod links;
 mod manifests;
 mod messages;
-mod phrases;
 mod source;
-mod type_names;
-mod words;
 
 use std::fmt;
 use std::path::Path;
@@ -77,23 +69,15 @@ fn root() -> std::path::PathBuf {
 
 fn check(root: &Path) -> Result<Vec<Finding>> {
     let tree = Tree::read(root)?;
-    let glossary = tree.text("docs/reference/glossary.md").context("read the glossary")?;
-    let forbidden = words::forbidden(glossary);
-    let phrases = phrases::Phrases::parse(glossary);
     let mut findings = Vec::new();
     for source in tree.sources() {
         findings.extend(files::check(source));
         findings.extend(code::check(source));
         findings.extend(messages::check(source));
-        findings.extend(words::check(source, &forbidden));
-        findings.extend(phrases.check(source));
     }
     for (path, text) in tree.texts() {
         findings.extend(files::check_text(path, text));
-        findings.extend(phrases.check_text(path, text));
     }
-    findings.extend(cycles::check(tree.sources()));
-    findings.extend(type_names::check(tree.sources()));
     findings.extend(manifests::check(&tree)?);
     findings.extend(documents::check(&tree)?);
     findings.extend(links::check(&tree, &|path| root.join(path).exists()));

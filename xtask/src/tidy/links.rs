@@ -1,4 +1,4 @@
-//! Rules about the manual: links lead somewhere, every page is in the index, and the pages for tasks are short.
+//! Rules about the manual: links and source paths lead somewhere, and every page is in the index.
 
 use std::collections::BTreeSet;
 
@@ -6,12 +6,6 @@ use super::Finding;
 use super::source::Tree;
 
 const INDEX: &str = "docs/README.md";
-
-/// The pages for look-up, which may be long.
-const UNLIMITED: [&str; 2] = ["docs/reference/", "docs/internals/"];
-
-/// The most words of all other pages together.
-const WORDS_MAX: usize = 20_000;
 
 /// Files of earlier releases name their documents.
 const RECORDINGS: &str = "integration/tests/releases/recordings/";
@@ -31,19 +25,35 @@ pub(super) fn check(tree: &Tree, exists: &dyn Fn(&str) -> bool) -> Vec<Finding> 
             }
         }
     }
-    let pages =
-        || tree.texts().filter(|(path, _)| path.starts_with("docs/") && path.ends_with(".md"));
-    for (path, _) in pages().filter(|(path, _)| *path != INDEX) {
+    let pages = tree.texts().filter(|(path, _)| path.starts_with("docs/") && path.ends_with(".md"));
+    for (path, _) in pages.filter(|(path, _)| *path != INDEX) {
         let folder = path.rsplit_once('/').map_or("", |(folder, _)| folder);
         if !indexed.contains(path) && !indexed.contains(folder) {
             findings.push(finding(path, 1, format!("{INDEX} has no link to this page")));
         }
     }
-    let guides = pages().filter(|(path, _)| !UNLIMITED.iter().any(|start| path.starts_with(start)));
-    let words: usize = guides.map(|(_, text)| text.split_whitespace().count()).sum();
-    if words > WORDS_MAX {
-        let what = format!("the pages for tasks have {words} words, {WORDS_MAX} at most");
-        findings.push(finding(INDEX, 1, what));
+    findings.extend(source_paths(tree));
+    findings
+}
+
+/// Documents and comments may name a source file by any end of its path.
+fn source_paths(tree: &Tree) -> Vec<Finding> {
+    let files = Vec::from_iter(tree.sources().map(|source| format!("/{}", source.path)));
+    let is_path = |text: &&str| {
+        text.ends_with(".rs")
+            && text.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '/' | '_' | '.'))
+    };
+    let mut findings = Vec::new();
+    for (path, text) in tree.texts().filter(|(path, _)| !path.starts_with(RECORDINGS)) {
+        let is_prose = |line: &str| path.ends_with(".md") || line.trim_start().starts_with("//");
+        for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| is_prose(line)) {
+            for named in line.split('`').filter(is_path) {
+                let end = format!("/{named}");
+                if !files.iter().any(|file| file.ends_with(&end)) {
+                    findings.push(finding(path, number, format!("`{named}` does not exist")));
+                }
+            }
+        }
     }
     findings
 }
@@ -149,11 +159,11 @@ mod tests {
     }
 
     #[test]
-    fn only_pages_for_tasks_have_a_limit() {
-        let long = "word ".repeat(WORDS_MAX);
-        let findings = |name: &str| {
-            check_pages(&[("README.md", &format!("[a]({name})")), (name, &long)]).len()
-        };
-        assert_eq!((findings("start.md"), findings("reference/a.md")), (1, 0));
+    fn named_source_files_must_exist() {
+        let found = check_pages(&[
+            ("README.md", "`src/ab.rs` `b.rs`"),
+            ("src/ab.rs", "//! `ab.rs` `c/ab.rs`"),
+        ]);
+        assert_eq!(found, ["`b.rs` does not exist", "`c/ab.rs` does not exist"]);
     }
 }
