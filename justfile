@@ -50,9 +50,9 @@ disturbances minutes="60":
 
 # Run each fuzz target for this many seconds.
 fuzz-smoke seconds="10":
-    fuzz/smoke {{seconds}}
+    integration/fuzz/smoke {{seconds}}
 
-# Compare with nutcracker, haproxy and direct Redis; see bench/README.md.
+# Compare with nutcracker, haproxy and direct Redis; see tools/bench/README.md.
 bench *args:
     cargo build --release --package keyway --package keyway-bench && target/release/bench {{args}}
 

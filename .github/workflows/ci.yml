@@ -30,7 +30,7 @@ jobs:
           key: ${{ github.event_name == 'schedule' && 'full' || 'default' }}
           workspaces: |
             .
-            fuzz
+            integration/fuzz
       - if: github.event_name != 'schedule' && github.ref_type != 'tag'
         run: .ci/run
       - if: github.ref_type == 'tag'

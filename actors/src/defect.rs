@@ -1,4 +1,4 @@
-//! Defects that a simulation (`sim/`) can add, to prove that it finds them. This module exists only with the
+//! Defects that a simulation (`integration/sim/`) can add, to prove that it finds them. This module exists only with the
 //! feature `sim`, which no release of the proxy has.
 
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! Hooks for the simulation (`sim/`). This module exists only with the feature `sim`, which no release
+//! Hooks for the simulation (`integration/sim/`). This module exists only with the feature `sim`, which no release
 //! of the proxy has.
 //!
 //! A simulation runs many proxies on one thread, with connections in memory (`net::memory`). It gives

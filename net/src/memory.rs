@@ -1,4 +1,4 @@
-//! Connections in memory, for the simulation (`sim/`). This module exists only with the feature
+//! Connections in memory, for the simulation (`integration/sim/`). This module exists only with the feature
 //! `sim`, which no release of the proxy has.
 //!
 //! A simulation runs many proxies on one thread. It sets the [`MemoryConnector`] of that thread, which then

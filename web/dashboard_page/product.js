@@ -1,4 +1,4 @@
-// The state of the product, as `/api/keyway/product` reports it. `admin_api/src/product.rs` describes the fields.
+// The state of the product, as `/api/keyway/product` reports it. `control/admin_api/src/product.rs` describes the fields.
 
 import { slotNumbers } from "./ranges.js";
 

@@ -1,1 +1,1 @@
-../../../discovery/src/services/messages/wire.rs
+../../../control/discovery/src/services/messages/wire.rs

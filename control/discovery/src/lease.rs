@@ -1,0 +1,345 @@
+//! The lease of a proxy whose dashboards replace dead primaries.
+//!
+//! Before a replica takes over, no proxy may send requests to the old primary any more. A proxy that the dashboard
+//! cannot reach must notice that by itself. So it has a lease: a node in the coordinator that belongs to its session.
+//!
+//! ```text
+//! /codis3/PRODUCT/leases/TOKEN           exists while the proxy may have a lease; the dashboard creates it when the
+//!                                        slots of the proxy are current
+//! /codis3/PRODUCT/leases/TOKEN/NUMBER    a lease; belongs to a session of the proxy
+//! ```
+//!
+//! To revoke the lease, the dashboard deletes the first node. A coordinator refuses that while the second one exists.
+//! Afterwards, the proxy gets no new lease. So no clocks are compared, and all dashboards may be lost in between.
+//!
+//! While the coordinator does not answer, a majority of the dashboards extends the lease (`lease/grants.rs`). Before it
+//! counts as revoked, the leader checks that they do not (docs/internals/decisions/0016).
+//!
+//! Without an order of a dashboard, the proxy has no lease and needs no coordinator.
+//!
+//! Invariants:
+//! E-1 without a grant, the workers send no requests after the session has ended by the clock of this process, which is
+//!     never later than in the coordinator (C-1 in `control/coordinator/src/session.rs`, R-4 in `worker/lease.rs`).
+//! E-2 a session is only given up after the lease has stopped relying on it.
+//!
+//! Supervision: one task, which runs as long as the proxy.
+//!
+//! Bounds: one session and one call at a time.
+
+mod grants;
+mod tenure;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::worker::Shared;
+use admin_api::lease::{Grantors, LeaseForm};
+use coordinator::{Coordinator, CoordinatorError, Kind, Lifetime, NodePath, Permissions, Timeouts};
+use slog::{Logger, info};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::coordination::connect_by;
+use tenure::Tenure;
+
+/// The delay after a failed attempt to get a lease.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// How often the lease is extended. Every answer of the coordinator extends the session.
+const EXTENSION_PERIOD: Duration = Duration::from_millis(200);
+
+/// The timeout for the end of the session when the proxy stops.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A shorter session would end during normal delays.
+const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+/// The most dashboards that a proxy asks.
+const DASHBOARDS_MAX: usize = 64;
+
+/// Where a proxy gets its lease.
+#[derive(Clone, Debug)]
+pub struct LeaseTerms {
+    /// The coordinator.
+    pub source: LeaseSource,
+    /// The dashboards that extend it.
+    pub grantors: Option<Grantors>,
+    /// The end of their last grant, for the process that replaces this one.
+    pub granted_until: Option<Instant>,
+}
+
+/// The coordinator that gives a lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseSource {
+    /// The kind of the coordinator.
+    pub kind: Kind,
+    /// Its addresses.
+    pub addrs: String,
+    /// The node below which the lease is created.
+    pub directory: NodePath,
+    /// The lease ends after this time without contact.
+    pub session_timeout: Duration,
+}
+
+impl LeaseTerms {
+    /// The terms in a request.
+    ///
+    /// # Errors
+    /// The coordinator, the path or the dashboards are invalid.
+    pub fn of_form(form: &LeaseForm) -> Result<Self, String> {
+        let kinds = [Kind::ZooKeeper, Kind::Etcd];
+        let kind = kinds.into_iter().find(|known| known.to_string() == form.kind);
+        let source = LeaseSource {
+            kind: kind.ok_or("the coordinator is neither `zookeeper` nor `etcd`")?,
+            addrs: form.addrs.clone(),
+            directory: NodePath::new(&form.directory).map_err(|error| error.to_string())?,
+            session_timeout: Duration::from_millis(form.session_timeout_ms)
+                .max(SESSION_TIMEOUT_MIN),
+        };
+        if form.grantors.as_ref().is_some_and(|one| one.dashboards.len() > DASHBOARDS_MAX) {
+            return Err(format!("more than {DASHBOARDS_MAX} dashboards"));
+        }
+        Ok(Self { source, grantors: form.grantors.clone(), granted_until: None })
+    }
+
+    /// Their JSON form.
+    #[must_use]
+    pub fn form(&self) -> LeaseForm {
+        let LeaseSource { kind, addrs, directory, session_timeout } = &self.source;
+        LeaseForm {
+            kind: kind.to_string(),
+            addrs: addrs.clone(),
+            directory: directory.to_string(),
+            session_timeout_ms: u64::try_from(session_timeout.as_millis()).unwrap_or(u64::MAX),
+            grantors: self.grantors.clone(),
+        }
+    }
+}
+
+/// What a dashboard has ordered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Order {
+    /// The proxy needs no lease.
+    Free,
+    /// It needs one.
+    Hold(LeaseSource),
+    /// The proxy stops.
+    Leave,
+}
+
+/// The state of the lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseState {
+    /// None is needed.
+    Free,
+    /// The proxy needs one and has none, with the reason. If it has had one, it sends no requests.
+    Missing(String),
+    /// The proxy has one.
+    Held,
+    /// It has no session, and the dashboards extend its lease.
+    Granted,
+    /// The proxy has stopped.
+    Ended,
+}
+
+/// The handle to the task that keeps the lease.
+#[derive(Clone)]
+pub struct ProxyLease {
+    order: Arc<watch::Sender<Order>>,
+    tenure: Arc<Tenure>,
+}
+
+impl ProxyLease {
+    /// Starts the task. `terms`: those of the process that this one replaces; it sends no requests without a lease.
+    #[must_use]
+    pub fn start(shared: &Arc<Shared>, terms: Option<LeaseTerms>, log: Logger) -> Self {
+        let tenure = Arc::new(Tenure::new(Arc::clone(shared), log.clone()));
+        let (order, orders) = watch::channel(terms.map_or(Order::Free, |terms| {
+            tenure.inherit(terms.grantors, terms.granted_until);
+            Order::Hold(terms.source)
+        }));
+        let task =
+            LeaseTask { shared: Arc::clone(shared), orders, tenure: Arc::clone(&tenure), log };
+        actix_rt::spawn(task.run());
+        Self { order: Arc::new(order), tenure }
+    }
+
+    /// The state of the lease.
+    #[must_use]
+    pub fn state(&self) -> LeaseState {
+        self.tenure.states.borrow().clone()
+    }
+
+    /// Where the proxy gets its lease; `None` if it needs none.
+    #[must_use]
+    pub fn terms(&self) -> Option<LeaseTerms> {
+        match &*self.order.borrow() {
+            Order::Hold(source) => {
+                let (grantors, granted_until) = self.tenure.grant();
+                Some(LeaseTerms { source: source.clone(), grantors, granted_until })
+            }
+            Order::Free | Order::Leave => None,
+        }
+    }
+
+    /// From now on, the proxy needs a lease. Returns when it has one, and asks no other dashboards than these.
+    ///
+    /// # Errors
+    /// The reason why it has none yet. It still tries to get one.
+    pub async fn hold(&self, terms: LeaseTerms, limit: Duration) -> Result<(), String> {
+        let order = Order::Hold(terms.source);
+        self.order.send_if_modified(|old| {
+            let is_new = *old != order && *old != Order::Leave;
+            if is_new {
+                old.clone_from(&order);
+            }
+            is_new
+        });
+        let mut state = self.tenure.states.subscribe();
+        let adopted = async {
+            while !self.tenure.adopt(terms.grantors.as_ref())? {
+                // The sender lives as long as this handle.
+                let _ = state.changed().await;
+            }
+            Ok(())
+        };
+        timeout(limit, adopted).await.unwrap_or_else(|_| match self.state() {
+            LeaseState::Missing(reason) => Err(reason),
+            _ => Err("the coordinator does not answer".to_owned()),
+        })
+    }
+
+    /// From now on, the proxy needs no lease.
+    pub fn free(&self) {
+        self.order.send_if_modified(|old| {
+            let is_new = matches!(old, Order::Hold(_));
+            if is_new {
+                *old = Order::Free;
+            }
+            is_new
+        });
+    }
+
+    /// Gives the lease up, after the last request. The proxy sends no more.
+    pub async fn leave(&self) {
+        self.order.send_replace(Order::Leave);
+        let mut state = self.tenure.states.subscribe();
+        let _ = timeout(CLOSE_TIMEOUT, state.wait_for(|state| *state == LeaseState::Ended)).await;
+    }
+}
+
+struct LeaseTask {
+    shared: Arc<Shared>,
+    orders: watch::Receiver<Order>,
+    tenure: Arc<Tenure>,
+    log: Logger,
+}
+
+/// Ends the lease before its session is given up (INVARIANT E-2).
+struct Holding<'l>(&'l Tenure);
+
+impl Drop for Holding<'_> {
+    fn drop(&mut self) {
+        self.0.end_session();
+    }
+}
+
+impl LeaseTask {
+    async fn run(self) {
+        let mut orders = self.orders.clone();
+        loop {
+            let order = orders.borrow_and_update().clone();
+            match order {
+                Order::Free => {
+                    self.shared.lease.set_endless();
+                    self.tenure.states.send_replace(LeaseState::Free);
+                    if orders.changed().await.is_err() {
+                        return;
+                    }
+                }
+                Order::Hold(source) => {
+                    tokio::select! {
+                        biased;
+                        () = self.hold(&source, &mut orders) => {}
+                        () = grants::extend(&self.tenure) => {}
+                    }
+                    self.tenure.end_grant();
+                }
+                Order::Leave => {
+                    self.tenure.states.send_replace(LeaseState::Ended);
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Keeps a lease until the order changes.
+    async fn hold(&self, source: &LeaseSource, orders: &mut watch::Receiver<Order>) {
+        info!(self.log, "the proxy needs a lease: its dashboards replace dead primaries";
+            "coordinator" => &source.addrs);
+        loop {
+            let session = tokio::select! {
+                biased;
+                session = self.connect(source) => session,
+                _ = orders.changed() => return,
+            };
+            let is_changed = tokio::select! {
+                biased;
+                () = self.follow(&*session, source) => false,
+                _ = orders.changed() => true,
+            };
+            // The node disappears at once, not after the timeout.
+            let _ = timeout(CLOSE_TIMEOUT, session.close()).await;
+            if is_changed {
+                return;
+            }
+            // A new session may end at once.
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    async fn connect(&self, source: &LeaseSource) -> Arc<dyn Coordinator> {
+        let config = &self.shared.settings.config;
+        let auth = match config.jodis_auth.is_empty() {
+            true => config.coordinator_auth.clone(),
+            false => config.jodis_auth.clone(),
+        };
+        let session = source.session_timeout;
+        let timeouts = Timeouts { connect: session, call: session / 2, session };
+        let connect = connect_by(source.kind, source.addrs.clone(), auth, timeouts);
+        loop {
+            match connect().await {
+                Ok(session) => return session,
+                Err(error) => self.tenure.note_missing(error.to_string()),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Creates the lease and extends it until the session ends.
+    async fn follow(&self, session: &dyn Coordinator, source: &LeaseSource) {
+        let mut events = session.session();
+        loop {
+            let (lifetime, permissions) = (Lifetime::Session, Permissions::File);
+            let created =
+                session.create_sequential(&source.directory, "", "", lifetime, permissions).await;
+            match created {
+                Ok(_) => break,
+                Err(CoordinatorError::SessionOver) => return,
+                Err(CoordinatorError::NoNode { .. }) => {
+                    let reason = "the lease was revoked: a dashboard has to update the slots first";
+                    self.tenure.note_missing(reason.to_owned());
+                }
+                Err(error) => self.tenure.note_missing(error.to_string()),
+            }
+            sleep(RETRY_DELAY).await;
+        }
+        let _holding = Holding(&self.tenure);
+        while !events.state().is_over() {
+            self.tenure.note_session(&events);
+            let _ = timeout(EXTENSION_PERIOD, events.changed()).await;
+        }
+        self.tenure.end_session();
+        self.tenure.note_missing("the session with the coordinator has ended".to_owned());
+    }
+}

@@ -1,0 +1,36 @@
+//! Self-checks and generators of the repository: `cargo run -p keyway-xtask -- <task>`.
+//!
+//! Each task is a module with one entry point.
+
+mod gen_commands;
+mod gen_docs;
+mod tidy;
+
+use clap::Parser;
+use clap::Subcommand;
+
+/// Self-checks and generators of the repository.
+#[derive(Parser)]
+#[command(name = "xtask")]
+struct Cli {
+    #[command(subcommand)]
+    task: Task,
+}
+
+#[derive(Subcommand)]
+enum Task {
+    /// Queries the commands of Redis and Valkey servers and writes them to `core/command/data`.
+    GenCommands(gen_commands::Options),
+    /// Writes `docs/reference/commands.md` from the command table.
+    GenDocs(gen_docs::Options),
+    /// Checks the repository's own rules, which other tools do not check.
+    Tidy,
+}
+
+fn main() -> anyhow::Result<()> {
+    match Cli::parse().task {
+        Task::GenCommands(options) => gen_commands::run(&options),
+        Task::GenDocs(options) => gen_docs::run(&options),
+        Task::Tidy => tidy::run(),
+    }
+}

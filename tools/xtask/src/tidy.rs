@@ -1,0 +1,90 @@
+//! `xtask tidy`: checks the repository's own rules, which other tools do not check.
+//!
+//! | module      | rules about                                                             |
+//! |-------------|-------------------------------------------------------------------------|
+//! | `files`     | head comments, sizes, white space, unfinished work                      |
+//! | `code`      | restricted APIs: I/O, HTTP, `start`, `unwrap`, sleeps                   |
+//! | `messages`  | the grammar of log lines and error texts                                |
+//! | `manifests` | dependencies between crates, lints, licenses                            |
+//! | `documents` | settings, routes, fields and commands that must be documented           |
+//! | `links`     | links, source paths and the index of the manual                        |
+//! | `invariants` | the numbers of invariants                                              |
+//!
+//! A rule is a function that checks a file or the whole tree, and has a test with a bad example.
+//! `tidy-allow.txt` lists exceptions (`allow`), and may only shrink.
+
+mod allow;
+mod code;
+mod documents;
+mod files;
+mod invariants;
+mod links;
+mod manifests;
+mod messages;
+mod source;
+
+use std::fmt;
+use std::path::Path;
+
+use anyhow::Context;
+use anyhow::Result;
+use anyhow::bail;
+
+use source::Tree;
+
+/// A violation of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    path: String,
+    line: usize,
+    rule: &'static str,
+    what: String,
+    /// How much it counts towards the number in `tidy-allow.txt`: 1, or a size in lines.
+    weight: usize,
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { path, line, rule, what, .. } = self;
+        write!(f, "{path}:{line}: {rule}: {what}")
+    }
+}
+
+/// Prints all findings. Fails if there are any.
+#[expect(clippy::print_stdout, reason = "the findings are its output")]
+pub(crate) fn run() -> Result<()> {
+    let findings = check(&root())?;
+    for finding in &findings {
+        println!("{finding}");
+    }
+    match findings.len() {
+        0 => Ok(()),
+        count => bail!("{count} findings"),
+    }
+}
+
+fn root() -> std::path::PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn check(root: &Path) -> Result<Vec<Finding>> {
+    let tree = Tree::read(root)?;
+    let mut findings = Vec::new();
+    for source in tree.sources() {
+        findings.extend(files::check(source));
+        findings.extend(code::check(source));
+        findings.extend(messages::check(source));
+    }
+    for (path, text) in tree.texts() {
+        findings.extend(files::check_text(path, text));
+    }
+    findings.extend(manifests::check(&tree)?);
+    findings.extend(documents::check(&tree)?);
+    findings.extend(links::check(&tree, &|path| root.join(path).exists()));
+    findings.extend(invariants::check(tree.texts()));
+    let allowed = tree.text(allow::PATH).context("read the allow list")?;
+    Ok(allow::apply(allowed, findings))
+}
+
+#[cfg(test)]
+mod tests;
