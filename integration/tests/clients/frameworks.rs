@@ -2,6 +2,8 @@
 //!
 //! The programs are in `integration/frameworks/`. Each test runs its first framework, and all with `KEYWAY_FRAMEWORKS=all`.
 
+#![cfg(test)]
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;

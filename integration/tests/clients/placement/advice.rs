@@ -56,7 +56,7 @@ fn a_busy_script_is_observed_rarely_but_with_each_new_kind_of_argument() {
     let (_dir, servers, [proxy]) = start("");
     let mut client = proxy.client();
     (0..3000).for_each(|id| {
-        check(&mut client, &format!("{DELETE} job:{{{id}}} job:{{{id}}}:log"), ":0")
+        check(&mut client, &format!("{DELETE} job:{{{id}}} job:{{{id}}}:log"), ":0");
     });
     assert!(servers.iter().map(|server| server.calls("monitor")).sum::<u64>() < 25);
     check(&mut client, &format!("{DELETE} job:{{1}} parent:2"), ":0");
@@ -82,7 +82,7 @@ fn what_was_not_observed_is_unknown() {
     check(&mut client, &format!("EVALSHA {digest} 1 index item"), ":0");
     check_verdict(&proxy, "", 3, &["unknown: ", digest, "`index`"]);
     (0..1100).for_each(|id| {
-        check(&mut client, &format!("EVAL return(redis.call('del','{id}')) 0"), ":0")
+        check(&mut client, &format!("EVAL return(redis.call('del','{id}')) 0"), ":0");
     });
     check_verdict(&proxy, "--json", 3, &[r#""verdict":"unknown""#, "samples were dropped"]);
 }

@@ -49,7 +49,7 @@ fn no_key_is_overwritten_and_a_failed_change_is_undone() {
     let (_dir, servers, [proxy]) = start("");
     let (mut client, target) = (proxy.client(), &servers[server_of("job:")]);
     let (source, on) = (&servers[1 - server_of("job:")], |server: &RedisServer, line: &str| {
-        check(&mut server.client(), line, "+OK")
+        check(&mut server.client(), line, "+OK");
     });
     fill(&mut client, "job:");
     let key = names("job:").find(|key| server_of(key) != server_of("job:")).expect("a key");
