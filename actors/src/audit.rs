@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::Serialize;
 use time::OffsetDateTime;
 
-use crate::worker::log_limit::LinesPerSecond;
+use crate::stats::log_limit::LinesPerSecond;
 
 const REFUSALS_PER_SECOND: u32 = 100;
 const QUEUED_MAX: usize = 4096;

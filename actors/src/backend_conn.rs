@@ -16,7 +16,7 @@
 //! Supervision: the router starts it on first use; it runs as long as its worker. When the
 //! connection is lost, requests that were written fail, except reads of a replica, which are sent to
 //! the primary. Requests that were not written are sent on the next connection. A connection that may lead to a
-//! former primary (`redirects/demotions.rs`) finishes its requests in flight and is replaced; new ones wait.
+//! former primary (`backend_conn/demotions.rs`) finishes its requests in flight and is replaced; new ones wait.
 //!
 //! Bounds: `backend_max_pipeline` requests in flight, `backend_waiting_bytes_max` unwritten bytes,
 //! and a budget of expected reply bytes ([`admission`]). Beyond these limits, up to
@@ -30,6 +30,7 @@ mod admission;
 mod attempt;
 pub(crate) mod connect;
 mod conversion;
+pub(crate) mod demotions;
 mod failing;
 pub(crate) mod fence;
 mod in_flight;
@@ -38,7 +39,6 @@ mod misses;
 mod redirection;
 mod refused;
 mod replies;
-pub(crate) mod request;
 mod scripts;
 mod status;
 mod tracking;
@@ -58,12 +58,12 @@ use smallvec::smallvec;
 use tokio::time::Instant;
 
 pub use crate::message::conn_mode::ConnMode;
+pub(crate) use crate::message::request::Before;
+pub use crate::message::request::{ForwardBatch, ForwardRequest};
 pub(crate) use failing::RetryBatch;
 pub use redirection::Redirection;
 pub(crate) use redirection::{ASKING, Elsewhere, Refusal, ScriptError, exists_request};
 pub(crate) use refused::Overtaken;
-pub(crate) use request::Before;
-pub use request::{ForwardBatch, ForwardRequest};
 pub(crate) use scripts::{DISCARDED, discarded};
 pub use status::{BackendRole, BackendStatus, ConnState, Target};
 pub(crate) use tracking::ChangeTracking;
@@ -72,7 +72,8 @@ use crate::io::OutBuffer;
 use crate::io::local_queue::LocalQueue;
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::ReplyTo;
-use crate::servers::busy_servers;
+use crate::message::request;
+use crate::server_state::busy_servers;
 use crate::stats::slow_log::BackendId;
 use crate::worker::{Tick, Worker};
 use admission::Admission;

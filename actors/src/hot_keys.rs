@@ -38,7 +38,7 @@ impl HotKeys {
     }
 
     /// The keys with the most requests, the hottest first. The requests of the last second may be missing, see
-    /// [`Workers::hot_keys`](crate::stats::Workers::hot_keys).
+    /// [`Workers::hot_keys`](crate::queries::Workers::hot_keys).
     pub fn top(&self, count: usize, window: Window) -> Vec<HotKeyRate> {
         let now_ms = self.now_ms();
         self.state().windows.top(count, window, now_ms)

@@ -12,7 +12,14 @@
 //! `ForwardBatch` are sent through queues of their own (`local_queue`). A request passes
 //! through [`listener`] (its connection), [`session`], [`router`], [`backend_conn`] and [`session`]
 //! again. [`supervisor`] starts the actors of a worker, updates its clock and enforces client limits.
-//! [`stats`] sends questions of sessions and of the admin server to all workers.
+//!
+//! | layer            | modules                                                                                      |
+//! |------------------|----------------------------------------------------------------------------------------------|
+//! | clients          | [`listener`], [`supervisor`], [`session`]                                                    |
+//! | what they use    | [`auth`], [`queries`] to all workers, `replication`, `subscribers`, requests to [`servers`]  |
+//! | routing          | [`topology`], [`router`], [`migrator`], [`backend_conn`]                                     |
+//! | shared state     | [`worker`], which holds [`client`], [`server_state`], [`users`], [`redirects`] and the others |
+//! | basics           | [`message`], `io`, and the counters of [`stats`]                                             |
 //!
 //! Bounds: a session accepts requests only while its window has room (`session::window`), so the sum
 //! of all windows bounds the number of messages, and the mailboxes need no limit of their own. Every
@@ -21,6 +28,7 @@
 pub mod audit;
 pub mod auth;
 pub mod backend_conn;
+pub mod client;
 #[cfg(feature = "sim")]
 pub mod defect;
 pub mod hot_keys;
@@ -28,10 +36,12 @@ mod io;
 pub mod listener;
 pub mod message;
 pub mod migrator;
+pub mod queries;
 pub mod redirects;
 mod replication;
 pub mod router;
 mod scripts;
+pub mod server_state;
 pub mod servers;
 pub mod session;
 #[cfg(feature = "sim")]
@@ -41,5 +51,6 @@ mod subscribers;
 pub mod supervisor;
 pub mod topology;
 mod tracking;
+pub mod users;
 mod value_codec;
 pub mod worker;

@@ -35,10 +35,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use self::admission::{Admission, Admitted, Port};
+use crate::client::handed_client::{Arrival, HandedClient};
+use crate::stats::log_limit::LogLimit;
 use crate::supervisor::SupervisorActor;
-use crate::supervisor::handed_client::{Arrival, HandedClient};
 use crate::worker::Shared;
-use crate::worker::log_limit::LogLimit;
 
 /// How long running handshakes may delay the end of the actor.
 const LAST_HANDSHAKES_TIMEOUT: Duration = Duration::from_secs(1);

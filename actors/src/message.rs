@@ -4,5 +4,7 @@ pub mod client_error;
 pub(crate) mod conn_mode;
 pub(crate) mod expected_reply;
 pub mod reply;
+pub(crate) mod request;
+pub(crate) mod request_keys;
 pub(crate) mod route_batch;
 pub mod unit;

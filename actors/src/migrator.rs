@@ -35,7 +35,6 @@ mod migration;
 mod queues;
 mod source;
 mod target;
-mod turns;
 mod wire;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -51,17 +50,16 @@ use smallvec::smallvec;
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::{Piece, RepliesFailed, Reply, ReplySpan, ReplyTo};
+use crate::server_state::turns::TurnFreed;
 use crate::stats::slow_log::Stamps;
 use crate::worker::{Tick, Worker};
 use lane::{LaneId, Lanes};
 use queues::{EntryId, Key, KeyQueues, Keys};
 use source::{Source, SourceCommand};
-use turns::TurnFreed;
 use wire::MoveMethod;
 
 pub(crate) use messages::{DrainSlots, ForwardFor, MoveKeys, MoveRequest, Side, SlotsDrained};
 pub(crate) use migration::Migration;
-pub(crate) use turns::MoveTurns;
 
 /// Released keys that each worker remembers.
 const RELEASED_KEYS_MAX: usize = 32 * 1024;

@@ -7,8 +7,7 @@
 //!
 //! Bounds: the nodes of one cluster.
 
-mod demoted;
-pub(crate) mod demotions;
+pub(crate) mod demoted;
 pub(crate) mod node_view;
 
 use std::collections::BTreeMap;
@@ -20,7 +19,7 @@ use routing::BackendAddr;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::servers::slot_owners::ServerList;
+use crate::server_state::slot_owners::ServerList;
 use demoted::Demotions;
 
 /// How long the result of a survey is used for further calls of SCAN.

@@ -18,7 +18,6 @@
 //! data is not read keeps it, so its output limit for replicas applies. All waits up to the end of the snapshot have
 //! a deadline. After it, a server may have nothing to send, and the replica may load the snapshot for any time.
 
-pub(crate) mod connected;
 mod merge;
 mod own_keys;
 mod snapshot;

@@ -70,7 +70,7 @@ use crate::message::expected_reply::ReplyClass;
 use crate::message::reply::{Reply, ReplyTo};
 use crate::message::route_batch::{RouteBatch, RouteRequest};
 use crate::migrator::{MigratorActor, MoveRequest};
-use crate::servers::slot_owners::ServerList;
+use crate::server_state::slot_owners::ServerList;
 use crate::stats::slow_log::Stamps;
 use crate::worker::{Settings, Tick, Worker};
 use backends::{Backends, Conn};

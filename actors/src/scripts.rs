@@ -284,7 +284,7 @@ mod tests {
     use routing::{BackendAddr, SlotId};
 
     use super::*;
-    use crate::servers::slot_owners::SlotOwners;
+    use crate::server_state::slot_owners::SlotOwners;
     use crate::stats::slow_log::BackendNames;
 
     const DIGEST: &[u8] = b"e0e1f9fabfc9d4800c877a703b823ac0578ff8db";

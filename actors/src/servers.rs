@@ -20,21 +20,16 @@
 
 mod answers;
 mod apart;
-pub(crate) mod busy_servers;
-pub mod connection_name;
 mod conversation;
 mod dedicated;
-pub mod expected_primaries;
-pub(crate) mod idle_conns;
 pub(crate) mod processes;
 mod replicas;
-pub(crate) mod request_keys;
+pub(crate) mod script_monitor;
+pub(crate) mod script_observer;
 mod scripts;
-pub(crate) mod slot_owners;
 pub(crate) mod survey;
 mod unchecked_conns;
 pub(crate) mod unit_check;
-pub(crate) mod unit_support;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -52,6 +47,7 @@ use crate::backend_conn::{ASKING, ConnMode, DISCARDED};
 use crate::message::client_error::RequestFailure;
 use crate::message::expected_reply::ExpectedReply;
 use crate::message::reply::Ticket;
+pub(crate) use crate::message::request_keys::RequestKeys;
 use crate::message::route_batch::{RouteBatch, RouteRequest};
 use crate::router::RouterActor;
 use crate::router::named::AskBackend;
@@ -62,10 +58,9 @@ use answers::{AnswerLimits, Answers};
 pub(crate) use conversation::Conversation;
 pub(crate) use dedicated::DedicatedConn;
 pub(crate) use replicas::ReservedServers;
-pub(crate) use request_keys::RequestKeys;
 
 pub(crate) use crate::router::reservations::{Recall, Reservation};
-pub(crate) use crate::servers::slot_owners::ServerList;
+pub(crate) use crate::server_state::slot_owners::ServerList;
 
 /// The pause before the router is asked again for a slot that is held.
 const HELD_PAUSE: Duration = Duration::from_millis(5);

@@ -34,7 +34,6 @@
 pub(crate) mod address;
 mod authentication;
 mod backlog;
-pub(crate) mod blocked_clients;
 mod client_state;
 mod closing;
 mod commands;
@@ -48,7 +47,6 @@ mod key_order;
 mod large_requests;
 mod pump;
 mod pushes;
-pub(crate) mod record;
 mod refused_transaction;
 pub(crate) mod replica_link;
 mod replica_reads;
@@ -58,7 +56,6 @@ mod reply_writer;
 mod suspension;
 mod tracking;
 mod transaction;
-pub mod window;
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -74,10 +71,12 @@ use tokio::io::AsyncWrite as _;
 use tokio::task::AbortHandle;
 
 use crate::auth::logins::Logins;
+use crate::client::record::ClientRecord;
+use crate::client::window::ReplyWindow;
 use crate::io::OutBuffer;
 use crate::message::client_error::{CloseReason, text};
+use crate::queries::Workers;
 use crate::router::RouterActor;
-use crate::stats::Workers;
 use crate::subscribers::Subscribers;
 use crate::supervisor::{SessionEnded, SupervisorActor};
 use crate::worker::{BufferGauge, ClientSlot, Worker};
@@ -86,9 +85,7 @@ use entry::state::StageState;
 use joined_replies::JoinedReplies;
 use large_requests::LargeRequests;
 use pushes::Pushes;
-use record::ClientRecord;
 use reply_sizes::ReplySizes;
-use window::ReplyWindow;
 
 /// Closes a client at once, unless a blocking command may have taken an element for it.
 #[derive(Message)]

@@ -18,7 +18,6 @@
 //!
 //! Bounds: `proxy_max_clients`, which the listener checks before it sends a client.
 
-pub mod handed_client;
 pub(crate) mod idle_clients;
 mod sweep;
 
@@ -35,19 +34,19 @@ use slog::{Logger, debug, o};
 use tokio::sync::oneshot;
 
 use crate::auth::logins::Logins;
+use crate::client::handed_client::{Arrival, ClientReceiver};
+use crate::client::record::{ClientFilter, ClientRecord};
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::ConnMode;
 use crate::message::reply::ReplyTo;
+use crate::queries::Workers;
 use crate::router::RouterActor;
 use crate::servers::Servers;
 use crate::session::address::SessionAddr;
 use crate::session::handover::HandOver;
-use crate::session::record::{ClientFilter, ClientRecord};
 use crate::session::{CloseSession, DrainSession, Links, SessionActor};
-use crate::stats::Workers;
 use crate::stats::slow_log::SlowLog;
 use crate::subscribers::Subscribers;
-use crate::supervisor::handed_client::{Arrival, ClientReceiver};
 use crate::supervisor::idle_clients::{ClientActive, ClientIdle, IdleClient};
 use crate::worker::load::CpuMeter;
 use crate::worker::{ClientSlot, TICK, Tick, Worker};

@@ -9,13 +9,15 @@
 mod buffer_gauge;
 mod command_counts;
 mod counters;
+pub(crate) mod forwarded_commands;
+pub(crate) mod key_uses;
 pub(crate) mod lease;
 mod lifecycle;
 pub(crate) mod load;
-pub(crate) mod log_limit;
 mod pause;
 mod placement;
 mod replica_leases;
+mod settings;
 mod spares;
 mod subjects;
 mod thresholds;
@@ -28,41 +30,34 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
-use acl::AclUser;
 use actix::Message;
 use command::{Args, CommandRules, CommandTable};
 use config::{Compression, Config, CrossSlot};
-use net::Credentials;
-use net::watched::{Watched, WatchedFiles};
-use resp::request::{Framed, RequestFramer, RequestLimits};
+use resp::request::{Framed, RequestFramer};
+use routing::KeySpace;
 use routing::placement::Placement;
-use routing::{BackendAddr, KeySpace};
 use slog::Logger;
 use tokio::time::Instant;
 
-use crate::audit::AuditLog;
-use crate::auth::failed_logins::FailedLogins;
-use crate::auth::users::ClientUsers;
-use crate::auth::users::file::AclFile;
+use crate::client::blocked_clients::BlockedClients;
+use crate::client::monitors::Monitors;
+use crate::client::replicas::Replicas;
 use crate::hot_keys::HotKeys;
-use crate::migrator::MoveTurns;
+use crate::message::request_keys::RequestKeys;
 use crate::redirects::Redirects;
-use crate::replication::connected::Replicas;
 use crate::scripts::ScriptStore;
-use crate::servers::busy_servers::BusyServers;
-use crate::servers::connection_name::ConnectionName;
-use crate::servers::expected_primaries::ExpectedPrimaries;
-use crate::servers::request_keys::RequestKeys;
-use crate::session::blocked_clients::BlockedClients;
-use crate::session::dialect_rules::dialect_of;
-use crate::session::entry::forwarded_commands::ForwardedCommands;
-use crate::session::window::WindowLimits;
-use crate::stats::monitors::Monitors;
+use crate::server_state::busy_servers::BusyServers;
+use crate::server_state::connection_name::ConnectionName;
+use crate::server_state::expected_primaries::ExpectedPrimaries;
+use crate::server_state::turns::MoveTurns;
 use crate::stats::refusals::Refusals;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 use crate::subscribers::totals::Totals;
 use crate::tracking::TrackingClients;
+use crate::users::ClientUsers;
+use crate::users::failed_logins::FailedLogins;
 use crate::value_codec::ValueCodec;
+use crate::worker::forwarded_commands::ForwardedCommands;
 
 pub use self::buffer_gauge::BufferGauge;
 pub use self::command_counts::CommandCounts;
@@ -71,6 +66,8 @@ pub use self::lifecycle::Lifecycle;
 pub(crate) use self::pause::{Pause, PauseOrder};
 pub use self::placement::SharedPlacement;
 pub use self::replica_leases::ReplicaLeases;
+pub use self::settings::Settings;
+use self::settings::dialect_of;
 use self::subjects::{WorkerIo, WorkerServers, WorkerStats};
 pub use self::thresholds::Thresholds;
 pub use crate::worker::lease::Lease;
@@ -85,82 +82,6 @@ pub struct Tick;
 
 /// A worker's spare output buffers.
 pub(crate) type OutPool = Vec<Vec<u8>>;
-
-/// The configuration of the actors.
-#[derive(Clone, Debug, Default)]
-pub struct Settings {
-    /// The credentials that clients must send.
-    pub session_credentials: Credentials,
-    /// The credentials for backends without an entry in `backend_credentials`.
-    pub product_credentials: Credentials,
-    /// The credentials for single backends.
-    pub backend_credentials: Vec<(BackendAddr, Credentials)>,
-    /// The database of a new session.
-    pub database_initial: u16,
-    /// The Redis version that INFO and HELLO report: the lowest one of the backends.
-    pub redis_version: String,
-    /// Whether replicas serve no reads.
-    pub is_primary_only: bool,
-    /// The number of databases of a Redis Cluster, once a node has answered. Clones share it.
-    pub cluster_databases: Arc<OnceLock<usize>>,
-    /// The users of `acl_file`.
-    pub acl_file: Option<Arc<Watched<AclFile>>>,
-    /// All files that are read again when they change.
-    pub files: WatchedFiles,
-    /// The log of `audit_log_file`.
-    pub audit: Option<Arc<AuditLog>>,
-    /// The whole configuration, for limits and time limits.
-    pub config: Config,
-}
-
-impl Settings {
-    /// A user of `acl_file`.
-    pub(crate) fn file_user(&self, name: &str) -> Option<Arc<AclUser>> {
-        self.acl_file.as_ref()?.get().0.get(name).cloned()
-    }
-
-    /// The user of `acl_file` that replaces the user of the proxy.
-    #[must_use]
-    pub fn default_user(&self) -> Option<Arc<AclUser>> {
-        self.file_user("default").filter(|_| self.session_credentials.password.is_empty())
-    }
-
-    /// The limits of request framing for an authenticated client.
-    #[must_use]
-    pub fn request_limits(&self) -> RequestLimits {
-        RequestLimits {
-            bulk_bytes_max: self.config.session_bulk_bytes_max,
-            elements_max: self.config.session_elements_max,
-            inline_bytes_max: self.config.session_inline_bytes_max,
-            request_bytes_max: self.config.session_request_bytes_max,
-        }
-    }
-
-    /// The number of databases that clients can select.
-    #[must_use]
-    pub fn databases(&self) -> usize {
-        // While a cluster has not answered, a refused SELECT would let the next requests of a pipeline use database 0.
-        self.cluster_databases.get().copied().unwrap_or(self.config.backend_number_databases)
-    }
-
-    /// The limits of a session's window.
-    #[must_use]
-    pub fn window_limits(&self) -> WindowLimits {
-        WindowLimits {
-            requests_max: self.config.session_max_pipeline,
-            bytes_max: self.config.session_window_bytes_max,
-        }
-    }
-
-    /// The credentials for a backend.
-    #[must_use]
-    pub fn credentials_of(&self, addr: &BackendAddr) -> &Credentials {
-        self.backend_credentials
-            .iter()
-            .find_map(|(known, credentials)| (known == addr).then_some(credentials))
-            .unwrap_or(&self.product_credentials)
-    }
-}
 
 /// The state that all threads of the proxy share.
 #[derive(Debug)]

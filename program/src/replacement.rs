@@ -44,8 +44,8 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr as UnixAddr;
 use std::path::PathBuf;
 
-use actors::auth::users::ChangedPassword;
-use actors::supervisor::handed_client::{HandedState, HandedSubscriptions};
+use actors::client::handed_client::{HandedState, HandedSubscriptions};
+use actors::users::ChangedPassword;
 use admin_api::lease::LeaseForm;
 use admin_api::primaries::PrimariesForm;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::audit::AuditLog;
-use actors::auth::users::file::AclFile;
+use actors::users::file::AclFile;
 use anyhow::{Context as _, anyhow};
 use config::{Config, DashboardConfig, TlsSettings};
 use net::tls::Tls;

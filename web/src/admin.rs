@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Addr, MailboxError};
-use actors::stats::Workers;
+use actors::queries::Workers;
 use actors::topology::TopologyActor;
 use actors::worker::Shared;
 use config::LogLevel;

@@ -20,7 +20,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
-use actors::auth::accounts::UserCounts;
+use actors::users::accounts::UserCounts;
 use discovery::coordination::{CoordinatorReport, MembershipState};
 
 use self::exposition::{Exposition, seconds};

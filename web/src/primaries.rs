@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Payload};
-use actors::servers::expected_primaries::Expectation;
+use actors::server_state::expected_primaries::Expectation;
 use admin_api::primaries::PrimariesForm;
 use routing::RoutingError;
 use tokio::time::Instant;

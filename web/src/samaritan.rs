@@ -27,7 +27,7 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use actix_web::{HttpRequest, HttpResponse, web};
-use actors::stats::Workers;
+use actors::queries::Workers;
 use actors::worker::Shared;
 use config::{Config, Secret};
 use slog::{Logger, info, o};

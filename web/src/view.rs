@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
 use ::hot_keys::Window;
-use actors::auth::accounts::UserCounts;
 use actors::message::client_error::RequestFailure;
-use actors::stats::ProxyOverview;
+use actors::queries::ProxyOverview;
 use actors::stats::counter::Counter;
 use actors::stats::latency::{RequestClass, Snapshot};
 use actors::stats::reject_reason::RejectReason;
 use actors::stats::slow_log::LatencyEvent;
 use actors::stats::usage::Usage;
 use actors::topology::{QueryFills, QuerySlots};
+use actors::users::accounts::UserCounts;
 use actors::worker::{CommandCounts, Shared};
 use admin_api::hot_keys::HotKeyLine;
 use admin_api::moves::MoverReport;

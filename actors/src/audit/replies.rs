@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use super::{AuditEntry, AuditLog, RefusalKind};
-use crate::auth::users::acl_log::shown;
+use crate::users::acl_log::shown;
 
 type DeferredReply = Pin<Box<dyn Future<Output = Vec<u8>>>>;
 

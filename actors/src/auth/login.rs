@@ -9,11 +9,11 @@ use command::TopicKind;
 use routing::BackendAddr;
 use tokio::time::Instant;
 
-use super::accounts::{Account, UserConnection};
 use super::grants::Grants;
-use crate::auth::users::rules::UserRules;
-use crate::session::record::ClientRecord;
+use crate::client::record::ClientRecord;
 use crate::subscribers::client_topics::ClientTopics;
+use crate::users::accounts::{Account, UserConnection};
+use crate::users::rules::UserRules;
 use crate::worker::Worker;
 
 pub(super) const TOPIC_KINDS: [TopicKind; 3] =

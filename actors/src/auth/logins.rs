@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::grants::{Grants, Moment, RulesByServer, ServerGrants};
 use super::login::{Answers, Login, LoginStatus, TOPIC_KINDS};
-use crate::auth::users::rules::UserRules;
 use crate::servers::Servers;
+use crate::users::rules::UserRules;
 use crate::worker::{Settings, Worker};
 
 /// The pause between two checks of all logins.

@@ -12,10 +12,10 @@ use net::script_users::new_user;
 use net::{ClientError, Credentials};
 use tokio::time::Instant;
 
-use super::created_users::Purpose;
 use super::grants::ScriptUser;
-use super::users::rules::{UserRules, rules_of_redis_6};
 use crate::servers::DedicatedConn;
+use crate::users::created_users::Purpose;
+use crate::users::rules::{UserRules, rules_of_redis_6};
 use crate::worker::Shared;
 
 /// The commands around a script. Scripts cannot call them, or gain nothing by that.

@@ -25,10 +25,10 @@ use tokio::time::{Instant, timeout};
 
 use super::secret_parameters::sets_password;
 use crate::auth::login::{Login, LoginStatus};
-use crate::auth::users::acl_log::shown;
 use crate::message::client_error::text;
 use crate::servers::Servers;
 use crate::stats::slow_log::argv::is_secret;
+use crate::users::acl_log::shown;
 use crate::worker::Worker;
 
 const PLACEHOLDER: &[u8] = b"(redacted)";

@@ -6,8 +6,8 @@
 //!
 //! Pure.
 
-use super::request::ForwardBatch;
 use crate::message::expected_reply::ReplyClass;
+use crate::message::request::ForwardBatch;
 
 /// The limit of expected reply bytes on a shared connection, not counting small replies. A small reply
 /// waits at most for this many bytes: 34 ms on a network of 1 Gbit/s.

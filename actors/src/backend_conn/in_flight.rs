@@ -27,8 +27,8 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::fence::FenceToken;
-use super::request::ForwardRequest;
 use super::scripts::TRANSACTION_BYTES;
+use crate::message::request::ForwardRequest;
 
 /// The requests of one batch.
 #[derive(Debug)]

@@ -27,8 +27,8 @@ use super::scripts::{self, DISCARDED, Next, Origin, Stage, Support};
 use super::{
     BackendConnActor, BackendRole, Before, ConnStatus, ForwardBatch, ForwardRequest, PING, Run,
 };
+use crate::backend_conn::demotions;
 use crate::message::reply::{Piece, ReplyTo};
-use crate::redirects::demotions;
 use crate::scripts::{Known, load_request};
 use crate::stats::refusals::state_error;
 use crate::worker::Worker;

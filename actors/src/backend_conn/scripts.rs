@@ -18,8 +18,9 @@
 use bytes::Bytes;
 
 use super::loss::Loss;
-use super::request::{self, ForwardRequest};
 use crate::io::OutBuffer;
+use crate::message::request;
+use crate::message::request::ForwardRequest;
 use crate::message::unit::{EXEC, MULTI};
 
 /// The bytes that a transaction adds to a script.

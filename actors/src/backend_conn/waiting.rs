@@ -11,8 +11,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::fence::FenceToken;
-use super::request::ForwardBatch;
 use crate::io::WAITING_COPY_BYTES_MAX;
+use crate::message::request::ForwardBatch;
 
 /// An entry of a queue.
 pub(super) enum Waiter {

@@ -32,11 +32,11 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::audit::{AuditEntry, RefusalKind};
+use crate::client::handed_client::Arrival;
 use crate::message::client_error::text;
-use crate::supervisor::handed_client::Arrival;
+use crate::stats::log_limit::{LinesPerSecond, LogLimit};
 use crate::supervisor::{NewClient, SupervisorActor};
 use crate::worker::load::least_loaded;
-use crate::worker::log_limit::{LinesPerSecond, LogLimit};
 use crate::worker::{ClientSlot, Shared};
 
 const HANDSHAKES_MAX: usize = 1024;

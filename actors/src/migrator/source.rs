@@ -12,7 +12,6 @@ use smallvec::smallvec;
 
 use super::lane::{MOVE_PAUSE_MS, TargetState};
 use super::queues::{EntryId, Key, KeyState, Keys};
-use super::turns::{MoveTurn, TurnFreed};
 use super::wire::{self, Capabilities, MoveMethod, MoveReply};
 use super::{
     LaneId, Migration, MigratorActor, RELEASED_KEYS_MAX, REMEMBERED_KEY_BYTES_MAX, Side, Waiting,
@@ -21,6 +20,7 @@ use super::{
 use crate::backend_conn::{Before, ConnMode, ForwardBatch, ForwardRequest};
 use crate::message::client_error::RequestFailure;
 use crate::message::reply::Ticket;
+use crate::server_state::turns::{MoveTurn, TurnFreed};
 use crate::stats::slow_log::Stamps;
 use crate::worker::Settings;
 

@@ -22,8 +22,8 @@ pub(crate) struct Demotion {
     /// New connections reach a replica, too.
     pub(crate) is_replica: bool,
     /// When a new connection has last reached a primary after a refusal.
-    pub(super) replaced: Option<Instant>,
-    pub(super) is_checking: bool,
+    pub(crate) replaced: Option<Instant>,
+    pub(crate) is_checking: bool,
 }
 
 impl Demotion {
@@ -47,7 +47,7 @@ impl Demotions {
         self.change(addr, |it| it.replaced = Some(Instant::now()));
     }
 
-    pub(super) fn change<T>(
+    pub(crate) fn change<T>(
         &self,
         addr: &BackendAddr,
         change: impl FnOnce(&mut Demotion) -> T,

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use resp::value::Value;
 use routing::{BackendAddr, KeySpace, SlotId};
 
-use crate::servers::slot_owners::{Layout, SlotServers};
+use crate::server_state::slot_owners::{Layout, SlotServers};
 
 /// The encoded request.
 pub(crate) const CLUSTER_NODES: Bytes =

@@ -6,7 +6,7 @@
 use command::Args;
 use routing::BackendAddr;
 
-use crate::servers::slot_owners::ServerList;
+use crate::server_state::slot_owners::ServerList;
 use crate::worker::Worker;
 
 /// A server, and the slots of all servers. They are reserved, so they do not change.

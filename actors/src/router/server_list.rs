@@ -6,7 +6,7 @@ use actix::prelude::*;
 
 use super::RouterActor;
 use crate::message::client_error::RequestFailure;
-use crate::servers::slot_owners::{Layout, ServerList};
+use crate::server_state::slot_owners::{Layout, ServerList};
 
 /// Returns the servers of all slots. Refused with `SlotHeld` while any slot is held.
 #[derive(Message)]

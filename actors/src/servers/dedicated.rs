@@ -20,12 +20,12 @@ use tokio::time::{Instant, sleep};
 
 use super::processes::{INFO_SERVER, is_host_name, run_id};
 use super::{REDIRECTED_PAUSE, Servers};
+use crate::backend_conn::demotions;
 use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
+use crate::client::blocked_clients::Unblock;
 use crate::message::client_error::RequestFailure;
-use crate::redirects::demotions;
 use crate::router::reservations::{Recall, Reservation};
-use crate::servers::idle_conns::{ConnKey, OpenConn};
-use crate::session::blocked_clients::Unblock;
+use crate::server_state::idle_conns::{ConnKey, OpenConn};
 use crate::worker::{Shared, Worker};
 
 const CLIENT_ID: &[u8] = b"*2\r\n$6\r\nCLIENT\r\n$2\r\nID\r\n";

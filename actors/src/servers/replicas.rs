@@ -10,29 +10,9 @@ use super::dedicated::open_conn;
 use super::{Recall, Reservation, Servers};
 use crate::backend_conn::ConnMode;
 use crate::message::client_error::RequestFailure;
-use crate::replication;
-use crate::session::replica_link::ReplicaLink;
 use crate::stats::slow_log::BackendId;
 
 impl Servers {
-    /// Connects a replica to the only server, or to a task that merges the data of several. `request` is its
-    /// first one, encoded.
-    pub(crate) async fn connect_replica(
-        &self,
-        request: &[u8],
-    ) -> Result<ReplicaLink, RequestFailure> {
-        let list = self.list().await?;
-        if let [only] = &list.primaries[..]
-            && !list.is_migrating()
-        {
-            let reserved = self.reserve_all().await?;
-            let server = self.connect_once(only).await?.into_socket();
-            return Ok(ReplicaLink::new(Box::new(server), Some(reserved), request));
-        }
-        let merged = replication::start(self.clone(), self.worker.log.clone());
-        Ok(ReplicaLink::new(Box::new(merged), None, request))
-    }
-
     /// Opens a connection that is not used for anything else.
     pub(crate) async fn connect_once(
         &self,

@@ -9,7 +9,7 @@ use net::client::within;
 use net::{ClientError, Connector};
 use routing::BackendAddr;
 
-use super::expected_primaries::Expectation;
+use crate::server_state::expected_primaries::Expectation;
 use crate::worker::Shared;
 
 /// The limit for the reply to INFO.

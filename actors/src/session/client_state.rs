@@ -12,7 +12,6 @@ use command::{Access, Protocol};
 use config::ReplicaReads;
 
 use super::interruption::Interruption;
-use super::record::ClientRecord;
 use super::refused_transaction::RefusedTransaction;
 use super::replica_link::NewLink;
 use super::reply_writer::ReplyFormat;
@@ -22,10 +21,11 @@ use crate::auth::login::{Login, LoginStatus};
 use crate::auth::logins::{Logins, is_server_user};
 use crate::auth::verdict::{PendingVerdict, Verdict};
 use crate::backend_conn::ConnMode;
+use crate::client::handed_client::HandedReplies;
+use crate::client::record::ClientRecord;
 use crate::message::reply::ReplyReceiver;
 use crate::subscribers::Subscribers;
 use crate::subscribers::client_topics::ClientTopics;
-use crate::supervisor::handed_client::HandedReplies;
 use crate::worker::{Settings, Worker};
 
 /// Which replies a client receives, as set by CLIENT REPLY.

@@ -223,7 +223,7 @@ impl Call<'_> {
         }
     }
 
-    /// Replies with answers of [`Workers`](crate::stats::Workers), which omit busy workers.
+    /// Replies with answers of [`Workers`](crate::queries::Workers), which omit busy workers.
     fn ask_workers<T: 'static>(
         &mut self,
         answers: impl Future<Output = T> + 'static,

@@ -4,7 +4,6 @@
 //! `command::Dialect`. docs/reference/dialects.md describes all of it in one table.
 
 use command::Dialect;
-use config::{Compat, Config};
 
 /// What PING does with an argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,18 +121,5 @@ impl DialectRules {
             Dialect::Reborn => &REBORN,
             Dialect::Samaritan => &SAMARITAN,
         }
-    }
-}
-
-/// The dialect that the setting `compat` selects.
-pub(crate) fn dialect_of(config: &Config) -> Dialect {
-    match config.compat {
-        // Loading the settings replaces `auto`.
-        Compat::Auto | Compat::Redis => Dialect::Redis,
-        Compat::Codis => Dialect::Codis3,
-        Compat::Codis1 => Dialect::Codis1,
-        Compat::Codis2 => Dialect::Codis2,
-        Compat::Reborn => Dialect::Reborn,
-        Compat::Samaritan => Dialect::Samaritan,
     }
 }

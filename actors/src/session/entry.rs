@@ -14,7 +14,6 @@ pub(super) mod batch;
 pub(super) mod compression;
 pub(super) mod evalsha;
 mod execution;
-pub(crate) mod forwarded_commands;
 mod forwarding;
 pub(super) mod holding;
 pub(super) mod key_uses;
@@ -36,7 +35,7 @@ use command::{Args, CommandTable, Plan, Planned};
 use resp::request::Span;
 
 use super::SessionActor;
-use super::window::Tag;
+use crate::client::window::Tag;
 use crate::message::reply::Ticket;
 use crate::stats::readiness::Reason;
 use batch::Batch;

@@ -32,18 +32,18 @@ use super::authentication::request_limits;
 use super::client_state::ClientState;
 use super::closing::interrupt;
 use super::interruption::Cause;
-use super::record::Library;
 use super::transaction::Watched;
 use super::{Phase, SessionActor};
 use crate::auth::login::{Login, LoginStatus};
 use crate::auth::logins::is_acl_user;
+use crate::client::handed_client::{
+    Arrival, ClientReceiver, HandedClient, HandedState, HandedSubscriber,
+};
+use crate::client::record::Library;
 use crate::message::client_error::CloseReason;
 use crate::message::conn_mode::ConnMode;
 use crate::servers::Servers;
 use crate::subscribers::client_topics::switch::{self, Switch};
-use crate::supervisor::handed_client::{
-    Arrival, ClientReceiver, HandedClient, HandedState, HandedSubscriber,
-};
 use crate::worker::Settings;
 
 /// Passes the client on as soon as possible.

@@ -18,8 +18,8 @@ use command::{Args, CommandTable, Plan, Planned};
 use routing::SlotId;
 
 use super::entry::state::{KeysInFlight, StageState};
-use super::window::ReplyWindow;
 use super::{SessionActor, replica_reads};
+use crate::client::window::ReplyWindow;
 use crate::worker::Worker;
 
 /// The most keys of a client that are tracked.

@@ -15,11 +15,11 @@ use tokio_util::io::poll_read_buf;
 
 use super::entry::units;
 use super::large_requests::{LARGE_REQUEST_BYTES, take_read};
-use super::record::ClientRecord;
-use super::window::{
+use super::{Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
+use crate::client::record::ClientRecord;
+use crate::client::window::{
     SlowRecorder, continue_expanding, is_within_read, take_largest_expanded, waits_for_client,
 };
-use super::{Phase, SessionActor, backlog, handover, replica_link, replies, tracking};
 use crate::message::client_error::CloseReason;
 use crate::stats::slow_log;
 use crate::stats::slow_log::{Parts, Slow, wrapped};

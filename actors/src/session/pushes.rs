@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use command::{LocalCommand, Plan, Planned, Protocol, PubSubCommand};
 
-use super::record::ClientRecord;
+use crate::client::record::ClientRecord;
 use crate::io::OutBuffer;
 use crate::message::client_error::text;
 use crate::message::reply::Ticket;

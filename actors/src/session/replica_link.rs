@@ -26,8 +26,9 @@ use resp::request::{Framed, RequestFramer, RequestLimits, Span};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::io::{poll_read_buf, poll_write_buf};
 
-use crate::message::client_error::CloseReason;
-use crate::servers::ReservedServers;
+use crate::message::client_error::{CloseReason, RequestFailure};
+use crate::replication;
+use crate::servers::{ReservedServers, Servers};
 use transfer::Transfer;
 
 /// The most bytes in each direction that the other side has not accepted yet.
@@ -61,6 +62,21 @@ pub(crate) struct ReplicaLink {
 }
 
 impl ReplicaLink {
+    /// Connects a replica to the only server, or to a task that merges the data of several. `request` is its
+    /// first one, encoded.
+    pub(crate) async fn connect(servers: &Servers, request: &[u8]) -> Result<Self, RequestFailure> {
+        let list = servers.list().await?;
+        if let [only] = &list.primaries[..]
+            && !list.is_migrating()
+        {
+            let reserved = servers.reserve_all().await?;
+            let server = servers.connect_once(only).await?.into_socket();
+            return Ok(Self::new(Box::new(server), Some(reserved), request));
+        }
+        let merged = replication::start(servers.clone(), servers.worker().log.clone());
+        Ok(Self::new(Box::new(merged), None, request))
+    }
+
     /// A link over a new connection, on which `request` is sent first.
     pub(crate) fn new(
         server: Box<dyn Stream>,

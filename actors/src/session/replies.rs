@@ -6,8 +6,8 @@ use bytes::Bytes;
 use smallvec::smallvec;
 
 use super::entry::{compression, evalsha, holding, units};
-use super::window::{Settled, is_next_unchanged, take_largest_expanded};
 use super::{Phase, SessionActor, hot_keys, replica_link, tracking};
+use crate::client::window::{Settled, is_next_unchanged, take_largest_expanded};
 use crate::message::client_error::CloseReason;
 use crate::message::reply::{Piece, PipedReply, RepliesFailed, Reply, ReplyBatch};
 use crate::stats::slow_log::Stamps;

@@ -6,8 +6,8 @@ use net::socket;
 
 use super::handover::may_leave;
 use super::{Phase, SessionActor};
+use crate::client::handed_client::HandedReplies;
 use crate::message::client_error::CloseReason;
-use crate::supervisor::handed_client::HandedReplies;
 use crate::supervisor::idle_clients::{ClientIdle, Suspend};
 
 impl Handler<Suspend> for SessionActor {

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 use command::CommandId;
 
 use super::entry::batch::Batch;
-use super::record::ClientRecord;
 use super::{Links, Phase, SessionActor};
+use crate::client::record::ClientRecord;
 use crate::message::reply::{Invalidation, Reply};
 use crate::router::tracking::TrackingChanged;
 use crate::worker::Worker;

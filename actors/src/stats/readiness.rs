@@ -16,8 +16,6 @@ use std::fmt::Write as _;
 use command::{Args, Command, CommandId, CommandTable, FanOutRequest, Plan, Rejection};
 use routing::placement::{KeyLinks, Placement, UseKind};
 
-use crate::worker::Worker;
-
 /// The most keys in an example.
 const EXAMPLE_KEYS_MAX: usize = 4;
 
@@ -115,25 +113,9 @@ pub(crate) struct Readiness {
     entries: BTreeMap<(Name, Reason), Entry>,
 }
 
-impl Worker {
-    /// Counts a request that needs a single server.
-    pub(crate) fn note_unready(&self, command: Option<&Command>, reason: Reason, args: &Args<'_>) {
-        let is_first =
-            self.stats.readiness.borrow_mut().note(&self.commands, command, reason, args);
-        if is_first && matches!(reason, Reason::UnknownKeys | Reason::AllServers) {
-            let name = args.get(0).unwrap_or_default().to_ascii_uppercase();
-            self.key_uses().unsolvable.insert(format!(
-                "{} can get an error whatever the rules are, because {}",
-                name.escape_ascii(),
-                reason.text()
-            ));
-        }
-    }
-}
-
 impl Readiness {
     /// Counts a request. Returns whether it is the first of its kind.
-    fn note(
+    pub(crate) fn note(
         &mut self,
         commands: &CommandTable,
         command: Option<&Command>,
@@ -225,7 +207,7 @@ mod tests {
 
     use super::*;
 
-    fn note(readiness: &mut Readiness, table: &CommandTable, line: &str) {
+    pub(crate) fn note(readiness: &mut Readiness, table: &CommandTable, line: &str) {
         let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
         let (mut frame, mut spans) = (Vec::new(), Vec::new());
         resp::encode::request(&mut frame, &words);

@@ -14,8 +14,8 @@ use command::TopicKind;
 
 use super::Subscribers;
 use super::topic::Topic;
+use crate::client::record::{ClientRecord, TopicCounts};
 use crate::message::reply::ReplyTo;
-use crate::session::record::{ClientRecord, TopicCounts};
 
 /// The most topics of one client.
 pub(crate) const TOPICS_MAX: usize = 1 << 20;

@@ -21,9 +21,9 @@ use super::Subscribers;
 use super::received::Message;
 use super::server_conn::{ANSWER_TIMEOUT, Link, open};
 use super::succession::{Side, Succession};
-use crate::redirects::demotions;
+use crate::backend_conn::demotions;
 use crate::redirects::node_view::{CLUSTER_NODES, NodeView};
-use crate::servers::slot_owners::Layout;
+use crate::server_state::slot_owners::Layout;
 use crate::stats::slow_log::BackendId;
 
 /// See the module.

@@ -29,7 +29,7 @@ use super::received::Received;
 use super::succession::Succession;
 use super::topic::Topic;
 use crate::backend_conn::{BackendRole, ConnMode, Target, connect};
-use crate::servers::slot_owners::Layout;
+use crate::server_state::slot_owners::Layout;
 use crate::stats::slow_log::BackendId;
 use crate::worker::Worker;
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use command::{Command, CommandId, CommandTable};
 
+use crate::client::window::Answered;
 use crate::message::client_error::RequestFailure;
-use crate::session::window::Answered;
 use crate::stats::counter::Counter;
 use crate::stats::error_code::ErrorCounts;
 use crate::stats::latency::{Histogram, RequestClass};

@@ -8,7 +8,7 @@ use routing::placement::{KeySlots, RuleSet};
 use tokio::time::Instant;
 
 use super::Worker;
-use crate::stats::key_uses::KeyUses;
+use crate::worker::key_uses::KeyUses;
 
 /// A script may be rare, so its problem is shown for so long.
 const PROBLEM_TIME: Duration = Duration::from_secs(3600);

@@ -1,10 +1,10 @@
 //! The memory that a worker keeps for later batches and windows.
 
-use crate::backend_conn::request::ForwardRequest;
+use crate::client::window::WindowSpares;
 use crate::io::spare_lists::SpareLists;
 use crate::message::reply::ReplySpan;
+use crate::message::request::ForwardRequest;
 use crate::message::route_batch::RouteRequest;
-use crate::session::window::WindowSpares;
 
 /// The spare lists of a worker.
 #[derive(Debug, Default)]

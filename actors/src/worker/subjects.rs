@@ -14,12 +14,12 @@ use crate::io::{ReadArena, WriteTimer};
 use crate::message::expected_reply::FirstReplies;
 use crate::message::route_batch::RouteBatch;
 use crate::scripts::LoadedScripts;
-use crate::servers::idle_conns::IdleConns;
+use crate::server_state::idle_conns::IdleConns;
+use crate::server_state::slot_owners::SlotOwners;
+use crate::server_state::unit_support::UnitSupport;
 use crate::servers::processes::Processes;
-use crate::servers::slot_owners::SlotOwners;
-use crate::servers::unit_support::UnitSupport;
+use crate::servers::script_observer::ScriptObservers;
 use crate::stats::readiness::Readiness;
-use crate::stats::script_observer::ScriptObservers;
 use crate::stats::slow_log::{BackendNames, SlowLog};
 
 /// Buffers and queues.

@@ -1,3 +1,5 @@
+use net::Credentials;
+
 use super::*;
 
 #[test]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr, System};
 use actors::listener::ListenerActor;
-use actors::stats::Workers;
+use actors::queries::Workers;
 use actors::supervisor::SupervisorActor;
 use actors::worker::{Settings, Shared};
 use command::CommandTable;

@@ -7,10 +7,10 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use actix::Addr;
-use actors::auth::users::ChangedPassword;
 use actors::listener::ListenerActor;
-use actors::stats::Workers;
+use actors::queries::Workers;
 use actors::topology::TopologyActor;
+use actors::users::ChangedPassword;
 use actors::worker::Shared;
 use routing::SlotTable;
 use tokio::sync::{oneshot, watch};

@@ -9,8 +9,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use actix::Addr;
+use actors::client::handed_client::{HandedClient, HandedSubscriber};
 use actors::listener::ListenerActor;
-use actors::supervisor::handed_client::{HandedClient, HandedSubscriber};
 use actors::topology::Predecessor;
 use actors::worker::Shared;
 use anyhow::{Context as _, bail, ensure};

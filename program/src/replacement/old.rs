@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Addr, MailboxError};
+use actors::client::handed_client::{HandedClient, HandedSubscriber};
 use actors::listener::ListenerActor;
-use actors::supervisor::handed_client::{HandedClient, HandedSubscriber};
 use actors::topology::{Freeze, QuerySlots, Thaw, TopologyActor};
 use actors::worker::Shared;
 use anyhow::{Context as _, bail};

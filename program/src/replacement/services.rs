@@ -27,7 +27,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::SocketAddr as UnixAddr;
 
-use actors::auth::users::ChangedPassword;
+use actors::users::ChangedPassword;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::slots::SlotRanges;

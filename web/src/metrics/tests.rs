@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use actors::backend_conn::ConnState;
-use actors::stats::ProxyOverview;
+use actors::queries::ProxyOverview;
 use actors::stats::latency::{Histogram, RequestClass, Snapshot};
 use actors::worker::CommandCounts;
 use admin_api::product::{GroupReport, ProductReport, ServerReport};

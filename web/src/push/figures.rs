@@ -54,7 +54,7 @@ pub(super) mod samples {
         Sessions, Stats,
     };
 
-    pub(in crate::push) fn stats() -> Stats {
+    pub(crate) fn stats() -> Stats {
         let usage = ProcessUsage { num_threads: 9, ..ProcessUsage::default() };
         Stats {
             online: true,
@@ -77,7 +77,7 @@ pub(super) mod samples {
         }
     }
 
-    pub(in crate::push) fn model() -> Model {
+    pub(crate) fn model() -> Model {
         let text = |text: &str| text.to_owned();
         Model {
             token: text("65d26f90a00076a88f002a630a459483"),

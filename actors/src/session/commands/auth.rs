@@ -6,12 +6,12 @@ use slog::info;
 use super::Call;
 use crate::audit::{AuditEntry, RefusalKind};
 use crate::auth::login::LoginStatus;
-use crate::auth::users::acl_log::{AclEvent, shown};
 use crate::auth::verdict::Verdict;
 use crate::message::client_error::{CloseReason, text};
 use crate::session::authentication;
 use crate::session::dialect_rules::FailedAuth;
 use crate::session::reply_writer::ReplyWriter;
+use crate::users::acl_log::{AclEvent, shown};
 
 pub(super) fn auth(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let rules = call.rules();

@@ -9,9 +9,9 @@ use command::Args;
 
 use super::{Call, parse_client_text, parse_integer};
 use crate::auth::logins::is_acl_user;
+use crate::client::blocked_clients::Unblock;
+use crate::client::record::{ClientFilter, ClientType};
 use crate::message::client_error::{CloseReason, text};
-use crate::session::blocked_clients::Unblock;
-use crate::session::record::{ClientFilter, ClientType};
 use crate::session::reply_writer::ReplyWriter;
 use crate::worker::Settings;
 

@@ -22,8 +22,8 @@ use fields::Field;
 use values::Values;
 
 use super::Call;
+use crate::queries::server_info::ServersAnswer;
 use crate::session::reply_writer::ReplyWriter;
-use crate::stats::server_info::ServersAnswer;
 
 pub(super) fn info(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let names = call.args.iter().skip(1).map(<[u8]>::to_ascii_lowercase).collect::<Vec<_>>();

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use super::{Call, OnDisconnect, parse_integer};
 use crate::message::client_error::RequestFailure;
 use crate::servers::Servers;
+use crate::session::replica_link::ReplicaLink;
 use crate::session::reply_writer::{ReplyFormat, ReplyWriter};
 use crate::worker::PauseOrder;
 
@@ -107,7 +108,7 @@ fn replicate(call: &mut Call<'_>, reply: &mut ReplyWriter<'_>) {
     let (servers, format, request) = (call.servers(), call.format, request(call));
     let new_link = Rc::clone(call.client.new_link.get_or_insert_default());
     call.defer(OnDisconnect::Cancel, async move {
-        match servers.connect_replica(&request).await {
+        match ReplicaLink::connect(&servers, &request).await {
             Ok(link) => {
                 new_link.set(Some(Box::new(link)));
                 Vec::new()

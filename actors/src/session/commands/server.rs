@@ -9,11 +9,11 @@ use resp::value::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ANSWER_TIMEOUT, Call, OnDisconnect};
+use crate::client::monitors::LineReceiver;
 use crate::message::client_error::RequestFailure;
 use crate::servers::Servers;
+use crate::servers::script_monitor::ScriptMonitor;
 use crate::session::reply_writer::ReplyWriter;
-use crate::stats::monitors::LineReceiver;
-use crate::stats::script_monitor::ScriptMonitor;
 
 /// How many servers are asked to describe commands if they reply with errors.
 const SERVERS_ASKED_MAX: usize = 3;

@@ -8,9 +8,9 @@ use command::{Args, Command, Plan};
 use super::{Outcome, Request, Stage};
 use crate::audit::replies::end;
 use crate::audit::{AuditEntry, RefusalKind};
-use crate::auth::users::acl_log::shown;
 use crate::session::SessionActor;
 use crate::stats::slow_log::argv::is_secret;
+use crate::users::acl_log::shown;
 
 const ARGS_MAX: usize = 32;
 

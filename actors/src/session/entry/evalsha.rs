@@ -16,13 +16,13 @@ use super::batch::Batch;
 use super::requests::as_u32;
 use super::state::Sent;
 use super::{Outcome, Request, Stage};
+use crate::client::window::Tag;
 use crate::message::reply::{Piece, ReplyBatch};
 use crate::message::route_batch::RouteRequest;
 use crate::scripts::{Known, load_request};
 use crate::servers::Servers;
 use crate::session::SessionActor;
 use crate::session::commands::OnDisconnect;
-use crate::session::window::Tag;
 
 /// Keeps the script of EVAL. Libraries send it once, and then use EVALSHA for the keys of all servers.
 pub(super) struct ScriptKeeping;

@@ -12,6 +12,7 @@ use super::planning::note_unready;
 use super::requests::as_u32;
 use super::{Outcome, Request, Stage, evalsha, named_backend, queueing, units};
 use crate::audit::replies::with_result;
+use crate::client::window::{LocalReply, Tag};
 use crate::message::client_error::text;
 use crate::message::reply::Ticket;
 use crate::message::route_batch::RouteRequest;
@@ -19,7 +20,6 @@ use crate::session::client_state::ClientState;
 use crate::session::commands::{self, Call, Effects};
 use crate::session::replica_reads::needs_primary;
 use crate::session::reply_writer::ReplyWriter;
-use crate::session::window::{LocalReply, Tag};
 use crate::session::{SessionActor, authentication, hot_keys, tracking};
 use crate::stats::slow_log::{Stamps, wrapped};
 

@@ -1,4 +1,4 @@
-//! The stages that record which keys a client uses together (`stats/key_uses.rs`).
+//! The stages that record which keys a client uses together (`worker/key_uses.rs`).
 
 use command::monitor::{ScriptName, script_name};
 use command::{Args, Command, LocalCommand, Plan, Rejection, TransactionCommand};
@@ -8,11 +8,11 @@ use routing::placement::{KeyPair, UseKind};
 use super::permissions::hold_briefly;
 use super::{Outcome, Request, Stage};
 use crate::scripts::ScriptDigest;
+use crate::servers::script_observer::observe;
 use crate::session::SessionActor;
 use crate::session::transaction::{Queue, Watched};
-use crate::stats::key_uses::declared_keys;
-use crate::stats::script_observer::observe;
 use crate::worker::Worker;
+use crate::worker::key_uses::declared_keys;
 
 /// Holds some calls of a script until its server is watched.
 pub(super) struct ScriptObservation;

@@ -23,7 +23,6 @@ use super::{Outcome, Request, Stage, auditing};
 use crate::auth::grants::Grants;
 use crate::auth::login::{Login, LoginStatus};
 use crate::auth::logins::is_server_user;
-use crate::auth::users::acl_log::AclEvent;
 use crate::auth::verdict::{Denial, DryRun, Verdict, required_scope};
 use crate::message::client_error::{CloseReason, text};
 use crate::message::conn_mode::ConnMode;
@@ -34,6 +33,7 @@ use crate::session::dialect_rules::DialectRules;
 use crate::session::transaction::StepAnswer;
 use crate::session::{Phase, SessionActor};
 use crate::stats::reject_reason::RejectReason;
+use crate::users::acl_log::AclEvent;
 
 /// A request that has waited longer after its check is checked again. A client can delay it by not reading its
 /// replies, and an operator with CLIENT PAUSE.

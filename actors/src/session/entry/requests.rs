@@ -12,12 +12,12 @@ use smallvec::SmallVec;
 
 use super::batch::Batch;
 use super::{forwarding, refusals};
+use crate::client::window::Tag;
 use crate::message::client_error::CloseReason;
 use crate::message::reply::{Reply, Ticket};
 use crate::message::route_batch::RouteBatch;
 use crate::session::commands::{DeferredReply, OnDisconnect};
 use crate::session::reply_writer::ReplyWriter;
-use crate::session::window::Tag;
 use crate::session::{Phase, SessionActor, authentication};
 use crate::stats::reject_reason::RejectReason;
 use crate::stats::slow_log::Stamps;

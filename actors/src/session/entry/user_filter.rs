@@ -2,8 +2,8 @@
 
 use command::{Args, Command, KeyAccess};
 
-use crate::auth::accounts::Account;
 use crate::auth::grants::Grants;
+use crate::users::accounts::Account;
 use crate::worker::Worker;
 
 /// Selects the requests with one key that may use the fast path. The stages decide about the others.

@@ -27,11 +27,11 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::ClientTopics;
+use crate::client::handed_client::{HandedSubscriber, HandedSubscriptions, Marker};
 use crate::message::reply::{Reply, ReplyTo};
 use crate::stats::slow_log::BackendId;
 use crate::subscribers::topic::Topic;
 use crate::subscribers::{Subscribers, Tap};
-use crate::supervisor::handed_client::{HandedSubscriber, HandedSubscriptions, Marker};
 use crate::worker::random_hex;
 
 /// How long a process waits for the markers.

@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use actix::{Actor, Addr, MailboxError};
-use actors::servers::expected_primaries::Expectation;
-use actors::stats::Workers;
+use actors::queries::Workers;
+use actors::server_state::expected_primaries::Expectation;
 use actors::supervisor::{QueryRouter, SupervisorActor};
 use actors::topology::{AddRouter, ChangeLock, FillSlots, QuerySlots, TopologyActor};
 use actors::worker::{Settings, Shared};

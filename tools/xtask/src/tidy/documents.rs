@@ -11,7 +11,7 @@ use crate::gen_docs;
 
 /// The structures that the admin API returns, by file.
 const ANSWERS: [(&str, &[&str]); 2] = [
-    ("actors/src/stats.rs", &["ProxyOverview", "CommandCalls"]),
+    ("actors/src/queries.rs", &["ProxyOverview", "CommandCalls"]),
     ("actors/src/backend_conn/status.rs", &["BackendStatus"]),
 ];
 

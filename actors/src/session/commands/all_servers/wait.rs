@@ -24,10 +24,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{Failure, Merged, PASSES_MAX, encoded, follow_failover};
+use crate::client::blocked_clients::Unblock;
 use crate::message::client_error::RequestFailure;
 use crate::servers::survey::survey;
 use crate::servers::{Conversation, Servers};
-use crate::session::blocked_clients::Unblock;
 use crate::session::commands::{Call, OnDisconnect, parse_integer};
 
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::values::Values;
+use crate::queries::server_info::ServerInfo;
 use crate::stats::latency::{Histogram, Snapshot};
-use crate::stats::server_info::ServerInfo;
 
 /// `cmdstat_get:calls=2,usec=20,usec_per_call=10.00,rejected_calls=0,failed_calls=1`
 ///

@@ -5,7 +5,7 @@ use command::CommandTable;
 
 use super::fields::Source;
 use super::*;
-use crate::stats::server_info::{ServerInfo, ServersReport};
+use crate::queries::server_info::{ServerInfo, ServersReport};
 use crate::worker::{Settings, Shared};
 
 const DOCUMENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/info.md");

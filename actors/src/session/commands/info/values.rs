@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use command::TopicKind;
 
 use super::fields::Source;
-use crate::stats::server_info::{Rates, ServerInfo, ServersAnswer};
+use crate::queries::server_info::{Rates, ServerInfo, ServersAnswer};
 use crate::stats::usage::Usage;
 use crate::worker::{Shared, WorkerCounters};
 

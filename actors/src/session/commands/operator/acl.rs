@@ -5,9 +5,9 @@ use std::rc::Rc;
 use resp::value::Value;
 
 use super::{ask, request};
-use crate::auth::users::acl_log::AclEntry;
 use crate::session::commands::{Call, OnDisconnect, parse_integer};
 use crate::session::reply_writer::ReplyWriter;
+use crate::users::acl_log::AclEntry;
 
 /// The number of entries if the request has none, as in Redis.
 const COUNT_DEFAULT: usize = 10;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use actors::servers::expected_primaries::Expectation;
+use actors::server_state::expected_primaries::Expectation;
 use admin_api::auth::proxy_xauth;
 use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
 use admin_api::http::{HttpError, Response};

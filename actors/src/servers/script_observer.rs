@@ -22,7 +22,7 @@ use slog::debug;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::servers::slot_owners::Layout;
+use crate::server_state::slot_owners::Layout;
 use crate::worker::Worker;
 
 const DELAY_MAX: Duration = Duration::from_secs(1);

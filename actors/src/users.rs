@@ -5,7 +5,10 @@
 //!
 //! Locks are only taken for a new connection, a login, a restricted script or a denied request.
 
+pub mod accounts;
 pub(crate) mod acl_log;
+pub(crate) mod created_users;
+pub(crate) mod failed_logins;
 pub mod file;
 pub(crate) mod rules;
 
@@ -15,8 +18,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use config::Secret;
 use serde::{Deserialize, Serialize};
 
-use super::accounts::Accounts;
-use super::created_users::CreatedUsers;
+use crate::users::accounts::Accounts;
+use crate::users::created_users::CreatedUsers;
 use acl_log::AclLog;
 
 /// See the module.
@@ -28,7 +31,7 @@ pub struct ClientUsers {
     pub(crate) log: AclLog,
     /// The limits and counters of ACL users.
     pub accounts: Accounts,
-    pub(super) created: CreatedUsers,
+    pub(crate) created: CreatedUsers,
     changes: AtomicU64,
 }
 

@@ -14,17 +14,17 @@ use tokio::time::Instant;
 
 /// What a script user is for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Purpose {
-    pub(super) server: BackendAddr,
+pub(crate) struct Purpose {
+    pub(crate) server: BackendAddr,
     /// The user of the clients.
-    pub(super) user: Box<str>,
+    pub(crate) user: Box<str>,
     /// Its rules and those of the proxy's user.
-    pub(super) rules: [Vec<u8>; 2],
+    pub(crate) rules: [Vec<u8>; 2],
 }
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct CreatedUsers(Mutex<Users>);
+pub(crate) struct CreatedUsers(Mutex<Users>);
 
 #[derive(Debug, Default)]
 struct Users {
@@ -39,7 +39,7 @@ impl CreatedUsers {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn current(&self, purpose: &Purpose) -> Option<Arc<Credentials>> {
+    pub(crate) fn current(&self, purpose: &Purpose) -> Option<Arc<Credentials>> {
         let mut users = self.locked();
         let (user, used) = users.current.get_mut(purpose)?;
         *used = Instant::now();
@@ -47,27 +47,27 @@ impl CreatedUsers {
     }
 
     /// Notes a user before the server gets it, because the reply may be lost.
-    pub(super) fn add(&self, server: &BackendAddr, user: Credentials) -> Arc<Credentials> {
+    pub(crate) fn add(&self, server: &BackendAddr, user: Credentials) -> Arc<Credentials> {
         let user = Arc::new(user);
         self.locked().all.insert(user.user.clone(), (server.clone(), Arc::clone(&user)));
         user
     }
 
     /// Forgets a user that the server has refused.
-    pub(super) fn forget(&self, user: &Credentials) {
+    pub(crate) fn forget(&self, user: &Credentials) {
         self.locked().all.remove(&user.user);
     }
 
-    pub(super) fn make_current(&self, purpose: Purpose, user: Arc<Credentials>) {
+    pub(crate) fn make_current(&self, purpose: Purpose, user: Arc<Credentials>) {
         self.locked().current.insert(purpose, (user, Instant::now()));
     }
 
-    pub(super) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         self.locked().all.contains_key(name)
     }
 
     /// Forgets the users that are not needed, and returns their names by server. `is_needed` gets the time since the last use.
-    pub(super) fn take_unused(
+    pub(crate) fn take_unused(
         &self,
         is_needed: impl Fn(&Purpose, Duration) -> bool,
     ) -> BTreeMap<BackendAddr, Vec<String>> {

@@ -25,7 +25,7 @@ use routing::{Direction, Directions};
 pub(crate) struct MoveTurns(Arc<Mutex<Queue<Recipient<TurnFreed>>>>);
 
 /// The turn for one command that moves keys. It ends when this is dropped.
-pub(super) struct MoveTurn {
+pub(crate) struct MoveTurn {
     turns: MoveTurns,
     direction: Direction,
 }
@@ -97,7 +97,7 @@ impl<W: Clone + PartialEq> Queue<W> {
 
 impl MoveTurns {
     /// Takes a turn for a direction. If there is none now, `who` gets a [`TurnFreed`] later.
-    pub(super) fn take(
+    pub(crate) fn take(
         &self,
         direction: Direction,
         who: &Recipient<TurnFreed>,
@@ -107,7 +107,7 @@ impl MoveTurns {
     }
 
     /// Stops waiting for a direction.
-    pub(super) fn withdraw(&self, direction: &Direction, who: &Recipient<TurnFreed>) {
+    pub(crate) fn withdraw(&self, direction: &Direction, who: &Recipient<TurnFreed>) {
         let waiters = self.queue().withdraw(direction, who);
         notify(waiters);
     }

@@ -42,7 +42,7 @@ pub(crate) enum Before {
 
 impl ForwardBatch {
     /// Whether the requests may be sent to another backend instead.
-    pub(super) fn may_be_rerouted(&self) -> bool {
+    pub(crate) fn may_be_rerouted(&self) -> bool {
         !self.requests.iter().any(|request| request.is_for_backend)
     }
 }
@@ -99,7 +99,7 @@ impl ForwardRequest {
     }
 
     /// A request of the connection itself.
-    pub(super) fn own(len: u32) -> Self {
+    pub(crate) fn own(len: u32) -> Self {
         Self {
             ticket: Ticket::default(),
             part: 0,
@@ -124,7 +124,7 @@ impl ForwardRequest {
 
 /// Appends the bytes of requests. Neighbors are copied together.
 #[inline(always)]
-pub(super) fn write(requests: &[ForwardRequest], data: &Bytes, parts: &Bytes, out: &mut OutBuffer) {
+pub(crate) fn write(requests: &[ForwardRequest], data: &Bytes, parts: &Bytes, out: &mut OutBuffer) {
     let mut requests = requests.iter().peekable();
     while let Some(first) = requests.next() {
         let mut range = first.range();

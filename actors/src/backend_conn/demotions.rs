@@ -24,7 +24,7 @@ use routing::BackendAddr;
 use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 
-use super::demoted::Demotion;
+use crate::redirects::demoted::Demotion;
 use crate::worker::Worker;
 
 /// The time between two checks of a server.

@@ -38,12 +38,12 @@ impl UnitSupport {
     }
 
     /// The server has passed its check.
-    pub(super) fn confirm(&self, server: BackendId) {
+    pub(crate) fn confirm(&self, server: BackendId) {
         self.0.borrow_mut().insert(server, Support::Proven);
     }
 
     /// Whether it has passed. Calls `begin_check` if a check is due.
-    pub(super) fn is_proven(
+    pub(crate) fn is_proven(
         &self,
         server: BackendId,
         now_ms: u64,

@@ -11,7 +11,7 @@ use routing::BackendAddr;
 use tokio::time::Instant;
 
 use crate::message::conn_mode::ConnMode;
-use crate::worker::log_limit::LogLimit;
+use crate::stats::log_limit::LogLimit;
 
 /// Idle connections per server and mode. All consumers of a queue may be between two pops at the same time, and should not
 /// need new connections afterwards. The most recent one is used first, so those that are not needed time out.

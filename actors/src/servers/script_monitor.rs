@@ -22,8 +22,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use crate::client::monitors::{LineReceiver, RequestLine, WAITING_LINES_MAX};
 use crate::message::reply::{MonitorLine, Reply, ReplyTo};
-use crate::stats::monitors::{LineReceiver, RequestLine, WAITING_LINES_MAX};
 use crate::worker::{TICK, Worker};
 
 /// The longest time for which a server can delay lines.

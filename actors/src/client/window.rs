@@ -48,15 +48,15 @@ use crate::message::reply::{Piece, Ticket};
 use crate::stats::error_code::ErrorCode;
 use crate::stats::slow_log::Stamps;
 use crate::value_codec::ValueCodec;
-pub(super) use compressed::{continue_expanding, take_largest_expanded, waits_for_client};
+pub(crate) use compressed::{continue_expanding, take_largest_expanded, waits_for_client};
 pub(crate) use entry::Settled;
 use entry::{Entry, EntryState, Merging, Segments};
 use held::HeldReplies;
-pub(super) use leaving::is_within_read;
+pub(crate) use leaving::is_within_read;
 pub(crate) use memory::WindowSpares;
 pub(crate) use slow_recorder::SlowRecorder;
 pub(crate) use tag::{Answered, Tag};
-pub(super) use unsent::is_next_unchanged;
+pub(crate) use unsent::is_next_unchanged;
 
 /// How a command of the proxy has replied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,10 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use command::Args;
+use command::{Args, Command};
 use routing::placement::{KeyLinks, KeyUsage, ScriptUse};
 
 use crate::scripts::ScriptDigest;
+use crate::stats::readiness::Reason;
 use crate::worker::{Shared, Worker};
 
 /// Further workers share records.
@@ -222,6 +223,20 @@ fn locked<T>(record: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Worker {
+    /// Counts a request that needs a single server.
+    pub(crate) fn note_unready(&self, command: Option<&Command>, reason: Reason, args: &Args<'_>) {
+        let is_first =
+            self.stats.readiness.borrow_mut().note(&self.commands, command, reason, args);
+        if is_first && matches!(reason, Reason::UnknownKeys | Reason::AllServers) {
+            let name = args.get(0).unwrap_or_default().to_ascii_uppercase();
+            self.key_uses().unsolvable.insert(format!(
+                "{} can get an error whatever the rules are, because {}",
+                name.escape_ascii(),
+                reason.text()
+            ));
+        }
+    }
+
     /// Whether this proxy can have placement rules.
     #[inline]
     pub(crate) fn can_place_keys(&self) -> bool {

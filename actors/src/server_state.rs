@@ -1,0 +1,11 @@
+//! What the workers know about servers: which one has a slot, which process to expect, which one is busy, and the idle connections.
+//!
+//! The layers above read and update this state. `servers` sends the requests of the proxy itself.
+
+pub(crate) mod busy_servers;
+pub mod connection_name;
+pub mod expected_primaries;
+pub(crate) mod idle_conns;
+pub(crate) mod slot_owners;
+pub(crate) mod turns;
+pub(crate) mod unit_support;
