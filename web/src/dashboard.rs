@@ -53,11 +53,12 @@ use tokio::sync::Notify;
 
 pub use self::history::ProductHistoryActor;
 pub use self::passwords::{check_hashes, hash_password};
-use crate::admin::SetLogLevel;
-use crate::foreign_pages::OwnSite;
-use crate::hosts::HostNames;
-use crate::reply::{self, Refusal};
-use crate::server::{Logs, listen};
+use crate::proxy::admin::SetLogLevel;
+use crate::shared::foreign_pages::OwnSite;
+use crate::shared::hosts::HostNames;
+use crate::shared::reply;
+use crate::shared::reply::Refusal;
+use crate::shared::server::{Logs, listen};
 
 /// The timeout for an order. Codis' tools wait for one minute.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(55);

@@ -26,15 +26,16 @@ use discovery::coordination::{CoordinatorReport, MembershipState};
 use self::exposition::{Exposition, seconds};
 use self::table::Metric;
 pub use self::table::describe;
-use crate::admin::Admin;
-use crate::backends::{self, Backend};
-use crate::coordinator::{is_connected, session_age_seconds};
-use crate::key_names::HIDDEN;
-use crate::queries::current_stats;
-use crate::reply::Response;
-use crate::security::{may_read, unauthorized};
-use crate::stats::Flags;
-use crate::view::{SLOT_STATES, View};
+use crate::proxy::admin::Admin;
+use crate::proxy::backends;
+use crate::proxy::backends::Backend;
+use crate::proxy::coordinator::{is_connected, session_age_seconds};
+use crate::proxy::key_names::HIDDEN;
+use crate::proxy::queries::current_stats;
+use crate::proxy::stats::Flags;
+use crate::proxy::view::{SLOT_STATES, View};
+use crate::shared::reply::Response;
+use crate::shared::security::{may_read, unauthorized};
 
 /// All states of the registration in the coordinator.
 const MEMBERSHIPS: [MembershipState; 4] = [

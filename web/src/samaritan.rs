@@ -36,11 +36,11 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use self::metrics::{LastFlush, Metric, metrics};
-use crate::hosts::HostNames;
-use crate::push::{Health, log_change, send_to_statsd};
-use crate::reply;
-use crate::security::guess;
-use crate::server::{Logs, listen};
+use crate::proxy::push::{Health, log_change, send_to_statsd};
+use crate::shared::hosts::HostNames;
+use crate::shared::reply;
+use crate::shared::security::guess;
+use crate::shared::server::{Logs, listen};
 use actix_web::dev::ServerHandle;
 
 /// The interval of reports, and of the changes that `/stats` shows.
@@ -150,7 +150,8 @@ impl State {
         let mut secrets = config.admin_passwords();
         secrets.push(&config.admin_read_token);
         let is_open = config.admin_read_token.is_empty();
-        (!is_open && !Self::has_secret(request, &secrets)).then(crate::security::unauthorized)
+        (!is_open && !Self::has_secret(request, &secrets))
+            .then(crate::shared::security::unauthorized)
     }
 }
 
@@ -186,7 +187,7 @@ fn routes(app: &mut web::ServiceConfig) {
         .service(web::resource("/stats").route(web::get().to(stats)))
         .service(web::resource("/stats/prometheus").route(web::get().to(prometheus)))
         .service(web::resource("/ops/shutdown").route(web::post().to(shut_down)))
-        .default_service(web::to(crate::queries::not_found));
+        .default_service(web::to(crate::proxy::queries::not_found));
 }
 
 async fn config_page(request: HttpRequest, state: StateData) -> HttpResponse {

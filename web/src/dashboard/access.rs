@@ -30,10 +30,10 @@ use tokio::time::sleep;
 
 use super::DashboardAdmin;
 use super::passwords::Passwords;
-use crate::audit;
-use crate::commands::read;
-use crate::reply::Refusal;
-use crate::security::{guess, header, log_refusal, may_guess, note_guess};
+use crate::proxy::commands::read;
+use crate::shared::audit;
+use crate::shared::reply::Refusal;
+use crate::shared::security::{guess, header, log_refusal, may_guess, note_guess};
 
 const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(250);
 

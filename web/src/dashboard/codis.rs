@@ -19,8 +19,9 @@ use slog::info;
 use super::leader::{pass_on, user};
 use super::stats::{KEYS_PER_COMMAND, MICROS_PER_SECOND};
 use super::{DashboardAdmin, orders, stats};
-use crate::commands::read;
-use crate::reply::{self, Refusal, Response};
+use crate::proxy::commands::read;
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
 
 /// The longest pause between two commands that move keys. Codis replaces greater values by it.
 const PAUSE_MICROS_MAX: i64 = 1_000_000;

@@ -10,8 +10,9 @@ use admin_api::lease::{GrantQuery, GrantReport, grant_proof};
 use dashboard::{GrantLease, QueryGrant};
 
 use super::{ACTOR_TIMEOUT, DashboardAdmin};
-use crate::reply::{self, Refusal, Response};
-use crate::security::{guess, header};
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
+use crate::shared::security::{guess, header};
 
 /// The dashboard keeps tokens in memory. Those of proxies have 32 bytes.
 const TOKEN_BYTES_MAX: usize = 256;

@@ -26,8 +26,9 @@ use serde::Deserialize;
 use self::series::{Counters, History, HistoryReport, PrimaryReading, Readings};
 use super::leader::pass_on;
 use super::{ACTOR_TIMEOUT, DashboardAdmin};
-use crate::history::PERIOD;
-use crate::reply::{self, Refusal, Response};
+use crate::proxy::history::PERIOD;
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
 
 /// The maximum number of groups in a request. The page asks for those on the screen.
 const GROUPS_MAX: usize = 50;

@@ -15,8 +15,9 @@ use slog::debug;
 
 use super::access::SignedIn;
 use super::{ACTOR_TIMEOUT, DashboardAdmin, ORDER_TIMEOUT};
-use crate::reply::{self, Refusal};
-use crate::security::header;
+use crate::shared::reply;
+use crate::shared::reply::Refusal;
+use crate::shared::security::header;
 
 /// The timeout for a connection to the leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -8,8 +8,9 @@ use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
 use net::liveness::silent_servers;
 
 use super::Questioners;
-use crate::reply::{self, Refusal, Response};
-use crate::security::{guess, header};
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
+use crate::shared::security::{guess, header};
 
 /// See the module. Without the proof, everyone could search the network for servers.
 pub(super) async fn page(

@@ -13,7 +13,7 @@ use super::{ACTOR_TIMEOUT, DashboardAdmin};
 use crate::metrics::CONTENT_TYPE;
 use crate::metrics::product::{Leadership, render};
 use crate::metrics::security::SecurityView;
-use crate::reply::{Refusal, Response};
+use crate::shared::reply::{Refusal, Response};
 
 /// See the module.
 pub(super) async fn page(admin: Data<DashboardAdmin>) -> Response {

@@ -7,8 +7,9 @@ use serde_json::json;
 
 use super::leader::{pass_on, user};
 use super::{DashboardAdmin, ORDER_TIMEOUT, refused};
-use crate::commands::read;
-use crate::reply::{self, Refusal, Response};
+use crate::proxy::commands::read;
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
 
 /// Executes an [`Order`] in JSON.
 pub(super) async fn execute(

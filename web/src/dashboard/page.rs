@@ -6,8 +6,8 @@ use config::UserRole;
 
 use super::DashboardAdmin;
 use super::access::SignedIn;
-use crate::page::{File, JAVASCRIPT, answer_with, own_file, wants_html};
-use crate::reply;
+use crate::shared::page::{File, JAVASCRIPT, answer_with, own_file, wants_html};
+use crate::shared::reply;
 
 const INDEX: File = File {
     name: "dashboard.html",

@@ -21,7 +21,8 @@ use serde::Deserialize;
 
 use super::leader::pass_on;
 use super::{DashboardAdmin, Outdated, refused};
-use crate::reply::{self, Response};
+use crate::shared::reply;
+use crate::shared::reply::Response;
 
 /// The timeout for the load. A proxy that does not answer delays it by two seconds.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(3);

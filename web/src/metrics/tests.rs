@@ -8,9 +8,9 @@ use admin_api::product::{GroupReport, ProductReport, ServerReport};
 
 use super::table::{ALL, DEPRECATED};
 use super::*;
-use crate::backends::tests::{conn, table as slot_table};
-use crate::coordinator::tests::report;
-use crate::view::{Command, Process};
+use crate::proxy::backends::tests::{conn, table as slot_table};
+use crate::proxy::coordinator::tests::report;
+use crate::proxy::view::{Command, Process};
 
 /// Metrics of the proxy, and those that every process has.
 const PREFIXES: [&str; 2] = ["keyway_", "process_"];

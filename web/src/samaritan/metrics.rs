@@ -13,7 +13,7 @@ use actors::stats::slow_log::LatencyEvent;
 use actors::worker::{CommandCounts, Shared};
 
 use super::RunningService;
-use crate::view;
+use crate::proxy::view;
 
 /// The value of a metric.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::dashboard::leader::{is_passed_on, pass_on};
 use crate::dashboard::{ACTOR_TIMEOUT, DashboardAdmin, refused};
-use crate::reply::{Refusal, Response};
+use crate::shared::reply::{Refusal, Response};
 
 /// Longer than an election after a crash. Codis' tools wait for one minute.
 const PATIENCE: Duration = Duration::from_secs(50);

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::history::{LastHour, PERIOD};
+use crate::proxy::history::{LastHour, PERIOD};
 
 /// The counters of a proxy or a server.
 #[derive(Clone, Debug)]

@@ -1,0 +1,60 @@
+//! What the handlers use: the actors, settings and counters of the proxy.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Addr, MailboxError};
+use actors::queries::Workers;
+use actors::topology::TopologyActor;
+use actors::worker::Shared;
+use config::LogLevel;
+use discovery::coordination::CoordinatorStatus;
+use discovery::lease::ProxyLease;
+use discovery::sentinel::SentinelActor;
+use mover::MoverActor;
+use slog::Logger;
+
+use crate::proxy::identity::Identity;
+use crate::proxy::meter::MeterActor;
+use crate::proxy::registration::Registration;
+use crate::shared::reply::Refusal;
+
+/// The timeout for an actor. Dashboards wait for one second.
+pub(crate) const ACTOR_TIMEOUT: Duration = Duration::from_millis(800);
+
+/// Changes the log level.
+pub type SetLogLevel = Arc<dyn Fn(LogLevel) + Send + Sync>;
+
+/// The proxy behind the admin server.
+#[derive(Clone)]
+pub struct Admin {
+    /// Settings, counters and lifecycle.
+    pub shared: Arc<Shared>,
+    /// Questions to all workers.
+    pub workers: Workers,
+    /// Has the slot table.
+    pub topology: Addr<TopologyActor>,
+    /// Follows the sentinels.
+    pub sentinels: Addr<SentinelActor>,
+    /// Migrates slots; `None` without a `state_dir`.
+    pub mover: Option<Addr<MoverActor>>,
+    /// The status of the session with the coordinator, if one is configured.
+    pub coordinator: Option<Arc<dyn CoordinatorStatus>>,
+    /// The lease, which a dashboard may demand.
+    pub lease: ProxyLease,
+    /// The registration with a dashboard.
+    pub registration: Arc<Registration>,
+    /// Counts since the last reset.
+    pub meter: Addr<MeterActor>,
+    /// The model, the accepted xauths and host names.
+    pub identity: Arc<Identity>,
+    /// Changes the log level.
+    pub set_log_level: SetLogLevel,
+    /// The log.
+    pub log: Logger,
+}
+
+/// The refusal when an actor does not respond in time.
+pub(crate) fn no_response(_: MailboxError) -> Refusal {
+    Refusal::new("the proxy did not respond in time, it is starting, stopping or overloaded")
+}

@@ -1,0 +1,287 @@
+//! PUT routes. They require the xauth and are logged. A request is executed completely before its
+//! response, or refused without any effect.
+//!
+//! Codis' programs send requests without a body with a content length of 0 and no content type.
+//!
+//! Bounds: a body has at most [`BODY_BYTES_MAX`] bytes and must arrive within [`BODY_TIMEOUT`]; slot
+//! updates respond within [`FILL_TIMEOUT`].
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_web::web::{Bytes, Payload};
+use actix_web::{HttpRequest, web};
+use actors::topology::{BeginMigration, FillSlots};
+use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
+use admin_api::{UpdateOrder, slots};
+use discovery::sentinel::{RewatchSentinels, SENTINELS_MAX, WatchSentinels};
+use mover::{AwaitSlots, MoverError};
+use routing::{BackendAddr, RoutingError};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+use tokio::time::timeout;
+
+use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
+use crate::proxy::coordinator::check_source_of_slots;
+use crate::proxy::meter::ResetStats;
+use crate::proxy::placement;
+use crate::proxy::registration::{after_fill, before_fill};
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
+use crate::shared::security::{log_command, log_refusal, verify_xauth};
+use crate::shared::server::ConnectionState;
+
+/// The largest body. 1024 slots with ten replicas each need less than a tenth of it.
+const BODY_BYTES_MAX: usize = 8 << 20;
+
+/// The timeout for a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The timeout for slot updates. A dashboard waits for one minute.
+pub(crate) const FILL_TIMEOUT: Duration = Duration::from_secs(55);
+
+type AdminData = web::Data<Admin>;
+
+/// `PUT start`: starts to accept clients.
+pub(crate) async fn start(request: HttpRequest, admin: AdminData) -> Response {
+    accept_for_slots(&request, &admin, "start")?;
+    if let Some(mover) = &admin.mover {
+        let ready = mover.send(AwaitSlots).timeout(FILL_TIMEOUT).await;
+        ready.map_err(|_| Refusal::new(MoverError::Rejoining.to_string()))?;
+    }
+    admin.shared.lifecycle.go_online();
+    Ok(reply::ok())
+}
+
+/// `PUT stats/reset`: resets the statistics.
+pub(crate) async fn reset_stats(request: HttpRequest, admin: AdminData) -> Response {
+    accept(&request, &admin, "stats/reset")?;
+    admin.meter.send(ResetStats).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    Ok(reply::ok())
+}
+
+/// `PUT forcegc`: does nothing, as there is no garbage collector.
+pub(crate) async fn force_gc(request: HttpRequest, admin: AdminData) -> Response {
+    accept(&request, &admin, "forcegc")?;
+    Ok(reply::ok())
+}
+
+/// `PUT drain`: clients find other proxies from now on. This one serves those that it has.
+pub(crate) async fn drain(request: HttpRequest, admin: AdminData) -> Response {
+    accept(&request, &admin, "drain")?;
+    admin.shared.lifecycle.drain();
+    Ok(reply::ok())
+}
+
+/// `PUT shutdown`: finishes the requests in flight and ends the process.
+pub(crate) async fn shut_down(request: HttpRequest, admin: AdminData) -> Response {
+    accept(&request, &admin, "shutdown")?;
+    // The admin server stops last, so the client receives this response.
+    admin.shared.lifecycle.stop();
+    Ok(reply::ok())
+}
+
+/// `PUT loglevel`.
+pub(crate) async fn set_log_level(request: HttpRequest, admin: AdminData) -> Response {
+    accept(&request, &admin, "loglevel")?;
+    let level = request.match_info().get("level").unwrap_or_default();
+    let level = level.parse().map_err(|_| Refusal::new("invalid loglevel"))?;
+    (admin.set_log_level)(level);
+    Ok(reply::ok())
+}
+
+/// `PUT fillslots`: assigns slots. Responds when no request to the previous servers is in flight.
+pub(crate) async fn fill_slots(
+    request: HttpRequest,
+    admin: AdminData,
+    order: web::Data<UpdateOrder>,
+    body: Payload,
+) -> Response {
+    accept_for_slots(&request, &admin, "fillslots")?;
+    placement::check_sender(&request, &admin)?;
+    let body = read(&request, body).await?;
+    let key_space = admin.shared.commands.key_space();
+    let forms = slots::parse_request("body", &body, key_space).map_err(refused)?;
+    let changes = slots::assignments(&forms, key_space).map_err(refused)?;
+    let announcement = before_fill(&request, &admin).await?;
+    // ORDER: no other request runs between the check and the messages to the actor.
+    if let Some(number) = request.headers().get(UPDATE_HEADER) {
+        order.note(number.to_str().unwrap_or_default()).map_err(refused)?;
+    }
+    let fill = FillSlots { changes, cut_off_after: cut_off(&request)? };
+    // The slots must not be used with other rules, so they are only sent afterwards.
+    if placement::follow(announcement.as_ref().and_then(|it| it.placement.as_ref()), &admin).await?
+        && let Some(number) = request.headers().get(UPDATE_HEADER)
+    {
+        order.check(number.to_str().unwrap_or_default()).map_err(refused)?;
+    }
+    if fill.changes.is_empty() {
+        return after_fill(announcement, &admin).await;
+    }
+    let filled = if forms.iter().any(|form| form.refuse_cycle) {
+        admin.topology.send(BeginMigration(fill)).timeout(FILL_TIMEOUT).await
+    } else {
+        admin.topology.send(fill).timeout(FILL_TIMEOUT).await
+    };
+    let filled = filled.map_err(|_| {
+        Refusal::new("timed out because of other slot updates; this one may still take effect")
+    })?;
+    filled.map_err(refused)?;
+    after_fill(announcement, &admin).await
+}
+
+/// After which time connections with requests in flight are closed; `None`: their replies are awaited.
+fn cut_off(request: &HttpRequest) -> Result<Option<Duration>, Refusal> {
+    let Some(value) = request.headers().get(CUT_OFF_HEADER) else { return Ok(None) };
+    let limit = value.to_str().ok().and_then(|text| text.parse().ok()).map(Duration::from_millis);
+    let limit = limit.ok_or_else(|| Refusal::new(format!("invalid header `{CUT_OFF_HEADER}`")))?;
+    Ok(Some(limit.min(FILL_TIMEOUT)))
+}
+
+/// `PUT sentinels`: sets the Redis Sentinels to follow.
+pub(crate) async fn set_sentinels(
+    request: HttpRequest,
+    admin: AdminData,
+    body: Payload,
+) -> Response {
+    accept_for_slots(&request, &admin, "sentinels")?;
+    let body = read(&request, body).await?;
+    let watch = WatchSentinels { servers: sentinels(&body)? };
+    admin.sentinels.send(watch).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    Ok(reply::ok())
+}
+
+/// `PUT sentinels/{xauth}/rewatch`: reconnects to the sentinels.
+pub(crate) async fn rewatch_sentinels(request: HttpRequest, admin: AdminData) -> Response {
+    accept_for_slots(&request, &admin, "sentinels/rewatch")?;
+    admin.sentinels.send(RewatchSentinels).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
+    Ok(reply::ok())
+}
+
+/// Checks the xauth and logs the request, without its URL.
+pub(crate) fn accept(
+    request: &HttpRequest,
+    admin: &Admin,
+    command: &'static str,
+) -> Result<(), Refusal> {
+    logged(request, admin, command, verify_xauth(request, admin))
+}
+
+/// Like [`accept`], for requests that are refused if the slots come from a coordinator.
+pub(crate) fn accept_for_slots(
+    request: &HttpRequest,
+    admin: &Admin,
+    command: &'static str,
+) -> Result<(), Refusal> {
+    let checked = verify_xauth(request, admin).and_then(|()| check_source_of_slots(admin));
+    logged(request, admin, command, checked)
+}
+
+/// Like [`accept_for_slots`], for requests that a dashboard repeats. Only logs a refusal.
+pub(crate) fn accept_repeated(
+    request: &HttpRequest,
+    admin: &Admin,
+    command: &'static str,
+) -> Result<(), Refusal> {
+    let checked = verify_xauth(request, admin).and_then(|()| check_source_of_slots(admin));
+    checked.inspect_err(|refusal| log_refusal(request, &admin.log, command, refusal))
+}
+
+fn logged(
+    request: &HttpRequest,
+    admin: &Admin,
+    command: &'static str,
+    checked: Result<(), Refusal>,
+) -> Result<(), Refusal> {
+    match &checked {
+        Ok(()) => log_command(request, &admin.log, command),
+        Err(refusal) => log_refusal(request, &admin.log, command, refusal),
+    }
+    checked
+}
+
+/// Reads the body of a request.
+pub(crate) async fn read(request: &HttpRequest, body: Payload) -> Result<Bytes, Refusal> {
+    let too_large = || Refusal::new(format!("the body has more than {BODY_BYTES_MAX} bytes"));
+    let length = request.headers().get("content-length").and_then(|value| value.to_str().ok());
+    let length = length.and_then(|text| text.parse::<usize>().ok());
+    if length.is_some_and(|length| length > BODY_BYTES_MAX) {
+        return Err(too_large());
+    }
+    let connection = request.conn_data::<Rc<ConnectionState>>();
+    connection.iter().for_each(|connection| connection.read_body(true));
+    let read = timeout(BODY_TIMEOUT, body.to_bytes_limited(BODY_BYTES_MAX)).await;
+    connection.iter().for_each(|connection| connection.read_body(false));
+    match read {
+        Ok(Ok(Ok(body))) => {
+            crate::shared::audit::note(request, |notes| notes.body = body.clone());
+            Ok(body)
+        }
+        Ok(Ok(Err(_))) => Err(Refusal::new("the body cannot be read")),
+        Ok(Err(_)) => Err(too_large()),
+        Err(_) => Err(Refusal::new(format!("the body did not arrive within {BODY_TIMEOUT:?}"))),
+    }
+}
+
+/// The body of `PUT sentinels`. Unknown keys are ignored.
+#[derive(Deserialize)]
+struct SentinelsForm {
+    #[serde(default)]
+    servers: Vec<String>,
+    /// Used by the dashboard only.
+    #[serde(default, rename = "out_of_sync")]
+    _out_of_sync: bool,
+}
+
+/// Parses the body of `PUT sentinels`.
+fn sentinels(body: &[u8]) -> Result<Vec<BackendAddr>, Refusal> {
+    let wrong = |error: serde_json::Error| Refusal::new(format!("body: {error}"));
+    // Like Codis, ignore the case of keys. A struct would also accept an array.
+    let fields: Map<String, Value> = serde_json::from_slice(body).map_err(wrong)?;
+    let fields = fields.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect();
+    let form: SentinelsForm = serde_json::from_value(Value::Object(fields)).map_err(wrong)?;
+    if form.servers.len() > SENTINELS_MAX {
+        return Err(Refusal::new(format!("body: more than {SENTINELS_MAX} sentinels")));
+    }
+    let parsed = form.servers.iter().map(|text| text.parse());
+    parsed
+        .collect::<Result<_, RoutingError>>()
+        .map_err(|error| Refusal::new(format!("body: {error}")))
+}
+
+fn refused(error: impl std::fmt::Display) -> Refusal {
+    Refusal::new(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(body: &str, expected: Option<&[&str]>) {
+        let servers = sentinels(body.as_bytes()).ok();
+        let servers: Option<Vec<&str>> =
+            servers.as_ref().map(|servers| servers.iter().map(BackendAddr::as_str).collect());
+        assert_eq!(servers.as_deref(), expected, "{body}");
+    }
+
+    #[test]
+    fn the_list_of_sentinels_may_be_empty() {
+        check("{}", Some(&[]));
+        check(r#"{"out_of_sync":false}"#, Some(&[]));
+        check(r#"{"servers":[],"out_of_sync":true}"#, Some(&[]));
+        check(r#"{"Servers":["h:1"]}"#, Some(&["h:1"]));
+    }
+
+    #[test]
+    fn invalid_lists_of_sentinels_are_refused() {
+        for body in ["", "null", "[]", "{", r#"{"servers":"h:1"}"#, r#"{"servers":[1]}"#, "{} x"] {
+            check(body, None);
+        }
+        for body in [r#"{"servers":["h"]}"#, r#"{"servers":null}"#, r#"{"out_of_sync":1}"#] {
+            check(body, None);
+        }
+        let many = |count: usize| serde_json::json!({"servers": vec!["h:1"; count]}).to_string();
+        assert!(sentinels(many(SENTINELS_MAX).as_bytes()).is_ok());
+        assert!(sentinels(many(SENTINELS_MAX + 1).as_bytes()).is_err());
+    }
+}

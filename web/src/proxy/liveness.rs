@@ -1,0 +1,23 @@
+//! `GET /api/proxy/liveness/{xauth}`: which servers answer this proxy. The leading dashboard asks when one does not
+//! answer itself.
+
+use actix_web::HttpRequest;
+use actix_web::web::{Data, Query};
+use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
+use net::liveness::silent_servers;
+
+use crate::proxy::admin::Admin;
+use crate::shared::reply;
+use crate::shared::reply::Response;
+use crate::shared::security::check_xauth;
+
+/// Handles the request.
+pub(crate) async fn page(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Query<LivenessQuery>,
+) -> Response {
+    check_xauth(&request, &admin)?;
+    let silent = silent_servers(&query.addrs(), LIVENESS_TIMEOUT).await;
+    Ok(reply::compact_json(&LivenessReport { silent }))
+}

@@ -1,0 +1,125 @@
+//! Routes for placement rules, and the rules in slot updates.
+
+use actix_web::web::Payload;
+use actix_web::{HttpRequest, web};
+use actors::topology::SetRules;
+use admin_api::placement::{KNOWS_RULES_HEADER, PlacementReport, PlacementRequest, UsedKeys};
+use config::CrossSlotTransactions;
+use mover::{ChangeRules, PlanRules, SuggestRules};
+use routing::KeySpace;
+use routing::placement::{KeyLink, KeyUsage, Placement, RuleSet, UseKind};
+use serde::de::DeserializeOwned;
+
+use crate::proxy::admin::Admin;
+use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots, read};
+use crate::proxy::moves::{check_own_slots, mover};
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
+use crate::shared::security::{check_fleet_proof, check_xauth};
+
+type AdminData = web::Data<Admin>;
+
+const TOO_SLOW: &str = "timed out because of slow servers or proxies: see `placement list`";
+
+/// `GET placement`: the rules, and the keys that clients use together.
+pub(crate) async fn report(request: HttpRequest, admin: AdminData) -> Response {
+    check_xauth(&request, &admin)?;
+    let setting = admin.shared.settings.config.cross_slot_transactions;
+    let usage = admin.shared.key_usage();
+    let example = |link: &KeyLink| UsedKeys {
+        command: link.command.clone(),
+        database: link.database(),
+        keys: link.example.to_vec(),
+        calls: link.calls,
+        can_split: link.kind == UseKind::Splittable,
+    };
+    Ok(reply::compact_json(&PlacementReport {
+        placement: admin.shared.placement.rules(),
+        uses: separated_links(&admin, &usage).into_iter().map(example).collect(),
+        usage: Some(usage),
+        splits_transactions: setting == CrossSlotTransactions::Split,
+    }))
+}
+
+/// The recorded uses whose keys can be in several slots.
+pub(crate) fn separated_links<'u>(admin: &Admin, usage: &'u KeyUsage) -> Vec<&'u KeyLink> {
+    let placement = Placement::new(KeySpace::Codis, &admin.shared.placement.rules().rules);
+    usage.links.iter().filter(|link| link.is_apart(&placement)).collect()
+}
+
+/// `PUT placement`: a step of the change that a proxy runs. It does not look at the keys.
+pub(crate) async fn set(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
+    let rules = accepted(&request, &admin, body, "placement").await?;
+    let set =
+        admin.topology.send(SetRules { rules, is_from_dashboard: false }).timeout(FILL_TIMEOUT);
+    set.await.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
+    Ok(reply::ok())
+}
+
+/// `POST placement/change`: changes the rules of this proxy and others, and returns them.
+pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
+    let form: PlacementRequest = accepted(&request, &admin, body, "placement/change").await?;
+    check_fleet_proof(&request, &admin, &form.proxies)?;
+    let changed = mover(&admin)?.send(ChangeRules(form)).timeout(FILL_TIMEOUT).await;
+    Ok(reply::json(&changed.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
+}
+
+/// `POST placement/plan`: what such a change would do.
+pub(crate) async fn plan(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
+    let form: PlacementRequest = accepted(&request, &admin, body, "placement/plan").await?;
+    check_fleet_proof(&request, &admin, &form.proxies)?;
+    let plan = mover(&admin)?.send(PlanRules(form)).timeout(FILL_TIMEOUT).await;
+    Ok(reply::json(&plan.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
+}
+
+/// `POST placement/suggest`: what the clients of this proxy and others need.
+pub(crate) async fn suggest(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
+    let form: PlacementRequest = accepted(&request, &admin, body, "placement/suggest").await?;
+    check_fleet_proof(&request, &admin, &form.proxies)?;
+    let advice = mover(&admin)?.send(SuggestRules(form.proxies)).timeout(FILL_TIMEOUT).await;
+    Ok(reply::json(&advice.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
+}
+
+async fn accepted<T: DeserializeOwned>(
+    request: &HttpRequest,
+    admin: &Admin,
+    body: Payload,
+    command: &'static str,
+) -> Result<T, Refusal> {
+    if admin.shared.commands.key_space() == KeySpace::Cluster {
+        check_xauth(request, admin)?;
+        return Err(Refusal::new(
+            "a Redis Cluster places its keys itself, so it cannot have rules",
+        ));
+    }
+    accept_for_slots(request, admin, command)?;
+    check_own_slots(admin)?;
+    let body = read(request, body).await?;
+    serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))
+}
+
+/// Refuses slots from a program that knows no rules: it would migrate the wrong keys.
+pub(crate) fn check_sender(request: &HttpRequest, admin: &Admin) -> Result<(), Refusal> {
+    if request.headers().contains_key(KNOWS_RULES_HEADER)
+        || admin.shared.placement.rules().is_empty()
+    {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        "this proxy has placement rules, and the sender of the slots does not know them: use a current Keyway",
+    ))
+}
+
+/// Sets the rules of a dashboard, in the order of its updates. Returns whether it had to wait for that.
+pub(crate) async fn follow(rules: Option<&RuleSet>, admin: &Admin) -> Result<bool, Refusal> {
+    let Some(rules) = rules.filter(|rules| !admin.shared.placement.request(rules)) else {
+        return Ok(false);
+    };
+    let set = admin.topology.send(SetRules { rules: rules.clone(), is_from_dashboard: true });
+    set.timeout(FILL_TIMEOUT).await.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
+    Ok(true)
+}
+
+fn refused(error: impl std::fmt::Display) -> Refusal {
+    Refusal::new(error.to_string())
+}

@@ -1,0 +1,64 @@
+//! `PUT /api/proxy/primaries/{xauth}`: the processes that a dashboard has accepted as primaries.
+//!
+//! The dashboard repeats the request every few seconds, so only changes are logged.
+//!
+//! Bounds: an expectation lasts for at most [`VALID_MAX`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actix_web::HttpRequest;
+use actix_web::web::{Data, Payload};
+use actors::server_state::expected_primaries::Expectation;
+use admin_api::primaries::PrimariesForm;
+use routing::RoutingError;
+use tokio::time::Instant;
+
+use crate::proxy::admin::Admin;
+use crate::proxy::commands::{accept_repeated, read};
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
+use crate::shared::security::log_command;
+
+const VALID_MAX: Duration = Duration::from_secs(3600);
+
+/// Handles the request.
+pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Payload) -> Response {
+    accept_repeated(&request, &admin, "primaries")?;
+    let body = read(&request, body).await?;
+    let form: PrimariesForm =
+        serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    form.addrs.iter().for_each(|(server, addr)| net::names::vouch(server, *addr));
+    let expectation =
+        expectation_of(form).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    if admin.shared.expect_primaries(expectation) {
+        log_command(&request, &admin.log, "primaries");
+    }
+    Ok(reply::ok())
+}
+
+/// Converts the JSON form.
+///
+/// # Errors
+/// An address is invalid.
+pub fn expectation_of(form: PrimariesForm) -> Result<Expectation, RoutingError> {
+    let run_ids = form.run_ids.into_iter().map(|(addr, run_id)| Ok((addr.parse()?, run_id)));
+    Ok(Expectation {
+        run_ids: run_ids.collect::<Result<_, RoutingError>>()?,
+        number: form.number,
+        until: Instant::now() + Duration::from_millis(form.valid_for_ms).min(VALID_MAX),
+    })
+}
+
+/// The JSON form of an expectation.
+#[must_use]
+pub fn form_of(expectation: Expectation) -> PrimariesForm {
+    let valid_for = expectation.until.saturating_duration_since(Instant::now());
+    let run_ids = expectation.run_ids.into_iter().map(|(addr, run_id)| (addr.to_string(), run_id));
+    PrimariesForm {
+        run_ids: run_ids.collect(),
+        number: expectation.number,
+        addrs: BTreeMap::new(),
+        valid_for_ms: u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX),
+    }
+}

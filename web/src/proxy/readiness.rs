@@ -1,0 +1,54 @@
+//! `/keyway/readiness`: the commands that would fail with several servers.
+
+use actix_web::{HttpRequest, web};
+use actors::stats::readiness::{Finding, Reason};
+use admin_api::readiness::{ReadinessReport, UnreadyCommand};
+use config::KeyNames;
+use routing::placement::UseKind;
+
+use crate::proxy::admin::Admin;
+use crate::proxy::queries::slot_table;
+use crate::shared::reply;
+use crate::shared::reply::Response;
+use crate::shared::security::{may_read, unauthorized};
+
+/// Handles the request.
+pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Response {
+    if !may_read(&request, &admin) {
+        return Ok(unauthorized());
+    }
+    let only_server = slot_table(&admin).await?.only_server().map(ToString::to_string);
+    let databases = u32::try_from(admin.shared.settings.databases()).ok();
+    let commands = commands(&admin).await;
+    let usage = admin.shared.key_usage();
+    let apart = crate::proxy::placement::separated_links(&admin, &usage);
+    Ok(reply::json(&ReadinessReport {
+        straying_script: apart
+            .iter()
+            .find(|link| link.kind == UseKind::Undeclared)
+            .map(|link| link.command.clone()),
+        has_cross_slot_scripts: apart.iter().any(|link| link.kind == UseKind::Declared),
+        only_server,
+        commands,
+        databases,
+        supports_copy: true,
+        placement: admin.shared.placement.rules(),
+        connection_name: admin.shared.connection_name.get().to_owned(),
+        unnamed_on: admin.shared.connection_name.unnamed_on(),
+    }))
+}
+
+/// The commands of all workers.
+pub(crate) async fn commands(admin: &Admin) -> Vec<UnreadyCommand> {
+    let mut commands: Vec<_> = admin.workers.readiness().await.into_iter().map(unready).collect();
+    if admin.shared.settings.config.key_names != KeyNames::Show {
+        commands.iter_mut().for_each(|one| one.example = Default::default());
+    }
+    commands
+}
+
+fn unready(finding: Finding) -> UnreadyCommand {
+    let Finding { command, reason, calls, example } = finding;
+    let is_script = reason == Reason::Script;
+    UnreadyCommand { command, reason: reason.text().to_owned(), calls, example, is_script }
+}

@@ -1,0 +1,213 @@
+//! The registration of this proxy with a dashboard: the generation of its slots, and the last contact.
+//!
+//! ```text
+//! slot update ──► G-1 ──► first one: saved as joined ──► the slots change ──► its generation is saved
+//! ```
+//!
+//! [`admin_api::generation`] describes generations. The admin server writes the registration; the tasks that register
+//! the proxy and sign it off read it.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use actix_web::{HttpRequest, web};
+use actors::worker::Shared;
+use admin_api::client::UPDATE_HEADER;
+use admin_api::generation::{
+    Announcement, FROM_DASHBOARD, GENERATION_HEADER, Joined, RegistrationStats,
+};
+use rustix::io::Errno;
+use slog::warn;
+use tokio::time::Instant;
+
+use crate::proxy::admin::Admin;
+use crate::shared::reply;
+use crate::shared::reply::{Refusal, Response};
+
+/// A dashboard queries its proxies every second. After this time, it may have lost this one.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+
+/// Saves that the proxy has joined a dashboard. It may block.
+pub type SaveJoined = Arc<dyn Fn(&Joined) -> io::Result<()> + Send + Sync>;
+
+/// Says why the slots are not saved. It does not block.
+pub type DiskProblem = Arc<dyn Fn() -> Option<String> + Send + Sync>;
+
+/// How a proxy was started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstSlots {
+    /// Its command line or its settings assign slots.
+    Given,
+    /// It waits for a dashboard, with slots that it has saved as a proxy without one.
+    Kept,
+    /// It waits for a dashboard, which has assigned all slots that it may have.
+    Missing,
+}
+
+/// See the module.
+pub struct Registration {
+    first_slots: FirstSlots,
+    has_dashboard_argument: bool,
+    save: Option<SaveJoined>,
+    disk_problem: Option<DiskProblem>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    joined: Option<Joined>,
+    /// The last query of a dashboard of Keyway; `None`: none is expected.
+    contact: Option<Instant>,
+    has_ended: bool,
+}
+
+impl Registration {
+    /// A registration that is saved by `save`.
+    #[must_use]
+    pub fn new(
+        first_slots: FirstSlots,
+        has_dashboard_argument: bool,
+        save: Option<SaveJoined>,
+    ) -> Self {
+        Self {
+            first_slots,
+            has_dashboard_argument,
+            save,
+            disk_problem: None,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Reports the problems of the disk to the dashboard.
+    #[must_use]
+    pub fn reporting(self, disk_problem: Option<DiskProblem>) -> Self {
+        Self { disk_problem, ..self }
+    }
+
+    /// Continues with the registration of an earlier process.
+    pub fn inherit(&self, joined: Option<Joined>) {
+        if joined.is_some() {
+            *self.state() = State { joined, contact: Some(Instant::now()), has_ended: false };
+        }
+    }
+
+    /// `None`: the proxy has not joined a dashboard.
+    #[must_use]
+    pub fn joined(&self) -> Option<Joined> {
+        self.state().joined.clone()
+    }
+
+    /// The address of the last leader, if it is a dashboard of Keyway.
+    #[must_use]
+    pub fn dashboard(&self) -> Option<String> {
+        self.joined().map(|joined| joined.dashboard).filter(|addr| !addr.is_empty())
+    }
+
+    /// Whether the dashboard has stopped querying this proxy.
+    #[must_use]
+    pub fn is_forgotten(&self) -> bool {
+        self.dashboard().is_some()
+            && self.state().contact.is_some_and(|contact| contact.elapsed() > SILENCE_MAX)
+    }
+
+    /// A dashboard has registered the proxy. If it has not queried it for that, it is an older one, or that of Codis.
+    pub fn note_registered(&self) {
+        if self.is_forgotten() {
+            self.state().contact = None;
+        }
+    }
+
+    /// The proxy is stopping, and its last request has ended.
+    pub fn end(&self) {
+        self.state().has_ended = true;
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.state().has_ended
+    }
+
+    /// The statistics for a request of a dashboard; `None` for other requests.
+    pub(crate) fn stats(
+        &self,
+        request: &HttpRequest,
+        shared: &Shared,
+    ) -> Option<RegistrationStats> {
+        if request.query_string().split_once('=') != Some(FROM_DASHBOARD) {
+            return None;
+        }
+        let mut state = self.state();
+        state.contact = Some(Instant::now());
+        Some(RegistrationStats {
+            joined: state.joined.clone().unwrap_or_default(),
+            has_own_slots: state.joined.is_none() && self.first_slots != FirstSlots::Missing,
+            has_dashboard_argument: self.has_dashboard_argument,
+            has_ended: state.has_ended,
+            placement: shared.placement.rules(),
+            placement_problem: shared.placement.problem(),
+            refusals: shared
+                .refusals
+                .causes(u64::try_from(shared.started.elapsed().as_millis()).unwrap_or(u64::MAX)),
+            is_out_of_files: std::fs::File::open("/")
+                .is_err_and(|error| Errno::from_io_error(&error) == Some(Errno::MFILE)),
+            disk_problem: self.disk_problem.as_ref().and_then(|problem| problem()),
+        })
+    }
+
+    /// INVARIANT G-1.
+    fn accepts(&self, announcement: &Announcement) -> bool {
+        self.joined().is_none_or(|joined| announcement.generations.includes(joined.generation))
+    }
+
+    async fn save(&self, joined: Joined) -> io::Result<()> {
+        let Some(save) = self.save.clone() else { return Ok(()) };
+        web::block(move || save(&joined)).await.map_err(io::Error::other)?
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        // The value is always valid, even after a panic.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Checks a slot update before it is executed, and returns its announcement.
+pub(crate) async fn before_fill(
+    request: &HttpRequest,
+    admin: &Admin,
+) -> Result<Option<Announcement>, Refusal> {
+    let (registration, headers) = (&admin.registration, request.headers());
+    let announcement: Option<Announcement> = headers
+        .get(GENERATION_HEADER)
+        .map(|value| serde_json::from_slice(value.as_bytes()))
+        .transpose()
+        .map_err(|error| Refusal::new(format!("invalid header `{GENERATION_HEADER}`: {error}")))?;
+    if announcement.as_ref().is_some_and(|announcement| !registration.accepts(announcement)) {
+        return Err(Refusal::new("the slots of this proxy are newer than those of the dashboard"));
+    }
+    // The updates of a codis-dashboard are like those of an operator.
+    let is_dashboard =
+        headers.contains_key(UPDATE_HEADER) || registration.first_slots == FirstSlots::Kept;
+    if is_dashboard && registration.joined().is_none() {
+        registration.save(Joined::default()).await.map_err(|error| {
+            Refusal::new(format!(
+                "the old slots cannot be kept in `state_dir` ({error}), nothing was changed"
+            ))
+        })?;
+        registration.state().joined.get_or_insert_default();
+    }
+    Ok(announcement)
+}
+
+/// Keeps the generation of a slot update that was executed, and returns its response.
+pub(crate) async fn after_fill(announcement: Option<Announcement>, admin: &Admin) -> Response {
+    let registration = &admin.registration;
+    // A later update may have ended first.
+    let joined = announcement.filter(|it| registration.accepts(it)).map(|it| it.joined());
+    if let Some(joined) = joined.filter(|new| registration.joined().as_ref() != Some(new)) {
+        registration.state().joined = Some(joined.clone());
+        if let Err(error) = registration.save(joined).await {
+            warn!(admin.log, "the generation of the slots cannot be saved"; "error" => %error);
+        }
+    }
+    Ok(reply::ok())
+}
