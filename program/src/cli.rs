@@ -10,6 +10,7 @@ mod ha;
 mod help;
 mod placement;
 mod product;
+pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -17,7 +17,7 @@ mod proxy;
 mod slots;
 
 use crate::cli::{Cli, Command};
-use crate::output::Failure;
+use crate::process::output::Failure;
 
 /// Runs the command.
 pub(crate) fn run(cli: Cli) -> Result<(), Failure> {

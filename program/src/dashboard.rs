@@ -26,14 +26,14 @@ use slog::{Logger, info};
 use tokio::sync::Notify;
 use web::{DashboardAdmin, ProductHistoryActor, serve_dashboard};
 
-use crate::limits;
-use crate::logging::{LevelHandle, LogFile};
-use crate::notify::{READY, STOPPING, notify};
-use crate::pidfile::PidFile;
+use crate::process::limits;
+use crate::process::logging::{LevelHandle, LogFile};
+use crate::process::notify::{READY, STOPPING, notify};
+use crate::process::pidfile::PidFile;
+use crate::process::security::Security;
+use crate::process::state_path::default_directory;
+use crate::proxy::sockets::bind;
 use crate::proxy::{Signals, log_panics, start_process_tasks};
-use crate::security::Security;
-use crate::sockets::bind;
-use crate::state_path::default_directory;
 
 /// The timeout for running requests when the dashboard stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ pub(crate) fn run(
     log_file: Option<LogFile>,
 ) -> anyhow::Result<()> {
     log_panics(log.clone());
-    crate::runtime::block_on(async {
+    crate::process::runtime::block_on(async {
         start_process_tasks(log_file, log)?;
         serve(config, security, pidfile, log, level).await
     })

@@ -4,43 +4,24 @@
 //! The help of some commands lists further values, and docs/operating/upgrade.md the one after a reload.
 
 mod admin;
-mod auto_online;
-mod backends;
-mod banner;
 mod cli;
 mod commands;
-mod coordination;
 mod dashboard;
-mod fleet;
-mod limits;
-mod logging;
-#[cfg(feature = "mimalloc")]
-mod memory;
-mod notify;
-mod output;
-mod pidfile;
+mod hot_restart;
+mod process;
 mod proxy;
-mod refused_commands;
-mod replacement;
-mod runtime;
-mod security;
 mod services;
-mod settings;
-mod slots;
-mod sockets;
 mod start;
 mod state;
-mod state_path;
-mod stray_keys;
-mod wiring;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
 use crate::cli::Cli;
-use crate::output::Failure;
-use crate::replacement::detach;
+use crate::hot_restart::detach;
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// The same exit status as for an invalid command line.
 const STATUS_INVALID_SETTINGS: u8 = 2;

@@ -2,10 +2,18 @@
 //!
 //! The start probes the backends, binds both sockets, starts the actors and logs the addresses, in this
 //! order. SIGTERM and SIGINT shut the proxy down; a second signal ends it at once, unless it follows within
-//! [`SAME_SIGNAL`]. A new process can replace the proxy: see [`crate::replacement`]. One process can also run
+//! [`SAME_SIGNAL`]. A new process can replace the proxy: see [`crate::hot_restart`]. One process can also run
 //! several proxies: see [`crate::services`].
 
+pub(crate) mod auto_online;
+pub(crate) mod backends;
+pub(crate) mod banner;
+pub(crate) mod coordination;
+pub(crate) mod fleet;
 mod host;
+pub(crate) mod refused_commands;
+pub(crate) mod sockets;
+pub(crate) mod wiring;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -25,21 +33,21 @@ use web::Identity;
 
 use self::host::Replacement;
 pub(crate) use self::host::{Host, SharedHost, Sockets, StartedProxy};
-use crate::auto_online::{Registrar, Source};
-use crate::backends::{Probed, check_password, lowest_version, probe_and_log};
-use crate::banner::{self, Banner, Origin};
-use crate::logging::{LevelHandle, LogFile, reopen_on_hangup};
-use crate::notify::{READY, STOPPING, notify};
-use crate::pidfile::PidFile;
-use crate::replacement::new::OldProcess;
-use crate::replacement::old::{Handed, Successor};
-use crate::replacement::{Progress, spawn};
-use crate::security::Security;
-use crate::slots::{Slots, Source as SlotsSource};
-use crate::sockets::{Listeners, client_socket};
+use crate::hot_restart::new::OldProcess;
+use crate::hot_restart::old::{Handed, Successor};
+use crate::hot_restart::{Progress, spawn};
+use crate::process::logging::{LevelHandle, LogFile, reopen_on_hangup};
+use crate::process::notify::{READY, STOPPING, notify};
+use crate::process::pidfile::PidFile;
+use crate::process::security::Security;
+use crate::proxy::auto_online::{Registrar, Source};
+use crate::proxy::backends::{Probed, check_password, lowest_version, probe_and_log};
+use crate::proxy::banner::{Banner, Origin};
+use crate::proxy::sockets::{Listeners, client_socket};
+use crate::proxy::wiring::{AdminParts, Launch, Online, Proxy};
+use crate::start::slots::{Slots, Source as SlotsSource};
+use crate::start::stray_keys;
 use crate::start::{Start, primaries};
-use crate::stray_keys;
-use crate::wiring::{AdminParts, Launch, Online, Proxy};
 
 /// Signals within this time count as one: reborn-agent sends both SIGTERM and SIGINT.
 const SAME_SIGNAL: Duration = Duration::from_secs(2);
@@ -58,7 +66,7 @@ pub(crate) fn run(
     log_file: Option<LogFile>,
 ) -> anyhow::Result<Progress> {
     log_panics(log.clone());
-    crate::runtime::block_on(async {
+    crate::process::runtime::block_on(async {
         let progress = start_process_tasks(log_file, &log)?;
         let old = match replaces {
             true => OldProcess::find(&config, &log).await?,
@@ -80,7 +88,7 @@ pub(crate) fn start_process_tasks(
     let progress = Progress::default();
     actix_rt::spawn(spawn::on_signal(progress.clone(), log.clone())?);
     #[cfg(feature = "mimalloc")]
-    actix_rt::spawn(crate::memory::return_free_memory());
+    actix_rt::spawn(crate::process::memory::return_free_memory());
     Ok(progress)
 }
 
@@ -116,7 +124,7 @@ pub(crate) async fn serve(
     let commands = CommandTable::load().context("load the command table")?;
     let shared = Arc::new(Shared::new(settings, commands, worker_count(&config), client_addr));
     host.iter().for_each(|host| host.inherit(&shared));
-    crate::refused_commands::warn_about(&shared.commands, &log);
+    crate::proxy::refused_commands::warn_about(&shared.commands, &log);
     warn_about_open_access(&shared.settings, admin_addr, is_managed, &log);
     let identity = Identity::of(&config, client_addr, admin_addr).await?;
     let model = name_connections(&shared, &identity);

@@ -10,7 +10,7 @@
 //! The services of the file run as long as the process: if one cannot start, the process exits with its error. A
 //! management server can add, change and remove other services at any time.
 //!
-//! A signal stops all services. A new process can take over their clients: see [`crate::replacement::services`].
+//! A signal stops all services. A new process can take over their clients: see [`crate::hot_restart::services`].
 //!
 //! * [`settings`]: the settings of each service.
 //! * [`supervisor`]: starts, replaces and stops the services.
@@ -33,13 +33,13 @@ use tokio::sync::watch;
 
 pub(crate) use self::settings::{Loaded, is_services_file, load, read};
 use self::supervisor::{Process, Supervisor};
-use crate::logging::Log;
+use crate::hot_restart::Progress;
+use crate::hot_restart::services::new::OldServices;
+use crate::hot_restart::services::old::ProcessSockets;
+use crate::process::logging::Log;
+use crate::process::{limits, logging};
+use crate::proxy::sockets::bind;
 use crate::proxy::{self, Signals};
-use crate::replacement::Progress;
-use crate::replacement::services::new::OldServices;
-use crate::replacement::services::old::ProcessSockets;
-use crate::sockets::bind;
-use crate::{limits, logging};
 
 /// Runs all services until they are shut down or replaced.
 pub(crate) fn run(
@@ -56,7 +56,7 @@ pub(crate) fn run(
     }
     let open_files = limits::raise_open_files(&config, &log)?;
     proxy::log_panics(log.clone());
-    crate::runtime::block_on(async {
+    crate::process::runtime::block_on(async {
         let progress = proxy::start_process_tasks(file, &log)?;
         actix_rt::spawn(ignore_signals(log.clone())?);
         let signals = Signals::new()?;

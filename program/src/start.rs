@@ -16,6 +16,8 @@
 //! The proxy also does not start if [`other_states`] finds other slots for the same servers.
 
 mod other_states;
+pub(crate) mod slots;
+pub(crate) mod stray_keys;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -31,10 +33,10 @@ use thiserror::Error;
 use web::{FirstSlots, Registration};
 
 use self::other_states::OtherState;
-use crate::replacement::new::OldProcess;
-use crate::slots::Source;
+use crate::hot_restart::new::OldProcess;
+use crate::process::state_path::{Place, place};
+use crate::start::slots::Source;
 use crate::state::{JOINED_FILE, SLOTS_FILE, SavedSlots, State, read_joined};
-use crate::state_path::{Place, place};
 
 /// The settings do not match the saved slots or the data of the servers. An operator has to decide.
 #[derive(Debug, PartialEq, Eq, Error)]

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use web::{DiskProblem, SaveJoined};
 
 use self::background::{BackgroundWriter, StateFile};
-use crate::slots::KEY_SPACE;
+use crate::start::slots::KEY_SPACE;
 
 /// The name of the file with the slots.
 pub(crate) const SLOTS_FILE: &str = "slots.json";

@@ -3,7 +3,7 @@
 //! When a new process replaces the proxy, the sessions of the old one pass on their clients
 //! (`session/handover.rs`), and the listener of the new one starts sessions for them.
 //!
-//! The serialized types are a released format: see `program/src/replacement/format.rs`.
+//! The serialized types are a released format: see `program/src/hot_restart/format.rs`.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

@@ -6,7 +6,7 @@ use admin_api::SlotSet;
 use config::Peer;
 use routing::BackendAddr;
 
-use crate::slots::KEY_SPACE;
+use crate::start::slots::KEY_SPACE;
 
 fn addr(peer: Peer, text: &str) -> Result<BackendAddr, String> {
     let addr = peer.addr(text).map_err(|error| error.to_string())?;

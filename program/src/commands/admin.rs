@@ -18,11 +18,13 @@ use super::product;
 use crate::admin::client::{Client, Proxy};
 use crate::admin::dashboards::choose_dashboard;
 use crate::admin::tables;
+use crate::cli::settings;
+use crate::cli::settings::usage_error_of;
 use crate::cli::{AdminArgs, AdminCommand, PlacementCommand, SlotsCommand};
-use crate::output::{self, Failure};
-use crate::security::use_as_client;
-use crate::settings::{self, usage_error_of};
-use crate::slots::KEY_SPACE;
+use crate::process::output;
+use crate::process::output::Failure;
+use crate::process::security::use_as_client;
+use crate::start::slots::KEY_SPACE;
 
 /// The largest slot file: the limit of the proxy for a request.
 const SLOT_FILE_BYTES_MAX: u64 = 8 << 20;

@@ -7,9 +7,11 @@ use std::path::Path;
 
 use config::{ClientCertificates, Config, DashboardConfig, Loader};
 
-use crate::output::{self, Failure};
-use crate::security::Security;
-use crate::{services, settings};
+use crate::cli::settings;
+use crate::process::output;
+use crate::process::output::Failure;
+use crate::process::security::Security;
+use crate::services;
 
 /// Prints warnings and errors to standard error, and one line to standard output if the file is valid.
 pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Result<(), Failure> {

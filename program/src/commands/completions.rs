@@ -4,7 +4,8 @@ use clap::CommandFactory as _;
 use clap_complete::Shell;
 
 use crate::cli::Cli;
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// Prints the script.
 pub(crate) fn run(shell: Shell) -> Result<(), Failure> {

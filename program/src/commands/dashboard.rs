@@ -4,11 +4,14 @@ use config::{DashboardConfig, Loaded, Loader};
 use slog::warn;
 
 use super::import;
+use crate::cli::settings;
 use crate::cli::{DashboardArgs, DashboardCommand};
-use crate::logging::{self, Log};
-use crate::output::{self, Failure};
-use crate::security::Security;
-use crate::{dashboard, settings};
+use crate::dashboard;
+use crate::process::logging;
+use crate::process::logging::Log;
+use crate::process::output;
+use crate::process::output::Failure;
+use crate::process::security::Security;
 
 /// Runs the dashboard until it is stopped.
 pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {

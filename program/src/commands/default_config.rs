@@ -1,6 +1,7 @@
 //! `--default-config`: prints a commented configuration file.
 
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// Prints the file.
 pub(crate) fn run() -> Result<(), Failure> {

@@ -8,12 +8,13 @@ use slog::{info, warn};
 use web::serve_liveness;
 
 use crate::cli::HaArgs;
-use crate::limits;
-use crate::logging::{self, Log};
-use crate::output::Failure;
+use crate::cli::settings;
+use crate::process::limits;
+use crate::process::logging;
+use crate::process::logging::Log;
+use crate::process::output::Failure;
+use crate::proxy::sockets::bind;
 use crate::proxy::{Signals, log_panics, start_process_tasks};
-use crate::settings;
-use crate::sockets::bind;
 
 /// Runs until it is stopped.
 pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
@@ -30,7 +31,7 @@ pub(crate) fn run(args: &HaArgs) -> Result<(), Failure> {
         Some(addr) => OldDashboardClient::Codis3(addr.to_string()),
         None => OldDashboardClient::Codis2(args.codis_config.to_string()),
     };
-    let done: anyhow::Result<()> = crate::runtime::block_on(async {
+    let done: anyhow::Result<()> = crate::process::runtime::block_on(async {
         let mut signals = Signals::new()?;
         start_process_tasks(file, &log)?;
         let name = tokio::select! {

@@ -5,7 +5,8 @@ use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use anyhow::{Context as _, anyhow};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 const PASSWORD_BYTES_MAX: u64 = 4096;
 

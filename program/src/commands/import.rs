@@ -8,9 +8,10 @@ use routing::{BackendAddr, KeySpace};
 
 use super::product::Client;
 use crate::cli::ImportArgs;
-use crate::output::{self, Failure};
-use crate::security::use_as_client;
-use crate::settings::given_or_from_file;
+use crate::cli::settings::given_or_from_file;
+use crate::process::output;
+use crate::process::output::Failure;
+use crate::process::security::use_as_client;
 
 /// Runs the command.
 pub(crate) fn run(args: &ImportArgs) -> Result<(), Failure> {

@@ -7,7 +7,8 @@ use clap::{CommandFactory as _, ValueEnum as _};
 use clap_mangen::Man;
 
 use crate::cli::{Cli, Page};
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// Writes the pages of all commands.
 pub(crate) fn write_all(directory: &Path) -> Result<(), Failure> {

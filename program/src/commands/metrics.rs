@@ -1,6 +1,7 @@
 //! `keyway metrics --describe`: prints the documentation of all metrics.
 
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// Prints the documentation.
 pub(crate) fn run() -> Result<(), Failure> {

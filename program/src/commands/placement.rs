@@ -19,7 +19,8 @@ use crate::admin::client::Proxy;
 use crate::admin::text::printable;
 use crate::admin::{placement, tables};
 use crate::cli::{ChangeArgs, PlacementCommand};
-use crate::output::{self, Failure, has_colours};
+use crate::process::output;
+use crate::process::output::{Failure, has_colours};
 
 /// The exit status of `suggest` for each verdict but "ready".
 const STATUS_UNKNOWN: u8 = 3;

@@ -21,7 +21,8 @@ use crate::admin::product;
 use crate::cli::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 pub(super) use client::Client;
 use orders::order;
 

@@ -5,15 +5,18 @@ use std::path::Path;
 use config::Loaded;
 use slog::warn;
 
-use crate::auto_online::Source;
 use crate::cli::ProxyArgs;
-use crate::logging::Log;
-use crate::notify::has_service_manager;
-use crate::output::Failure;
-use crate::replacement::Progress;
-use crate::security::Security;
+use crate::cli::settings;
+use crate::hot_restart::Progress;
+use crate::process::logging::Log;
+use crate::process::notify::has_service_manager;
+use crate::process::output::Failure;
+use crate::process::security::Security;
+use crate::process::{limits, logging};
+use crate::proxy::auto_online::Source;
 use crate::start::RefusedStart;
-use crate::{limits, logging, proxy, services, settings, slots};
+use crate::start::slots;
+use crate::{proxy, services};
 
 /// The exit status after a reload. systemd ignores it, because the new process is the main process. But if that one
 /// has crashed before systemd has read its id, the status counts, and only a failure restarts the service.

@@ -19,7 +19,8 @@ use crate::admin::client::Proxy;
 use crate::admin::text::printable;
 use crate::admin::{moves, tables};
 use crate::cli::{AdminArgs, MoveArgs, SlotsCommand};
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// The interval at which `--wait` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

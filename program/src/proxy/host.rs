@@ -15,11 +15,11 @@ use actors::worker::Shared;
 use routing::SlotTable;
 use tokio::sync::{oneshot, watch};
 
-use crate::auto_online::Source;
-use crate::replacement::Progress;
-use crate::replacement::new::{CLIENT_ID_GAP, OldProcess};
-use crate::replacement::old::{Replaceable, Successor};
-use crate::wiring::Proxy;
+use crate::hot_restart::Progress;
+use crate::hot_restart::new::{CLIENT_ID_GAP, OldProcess};
+use crate::hot_restart::old::{Replaceable, Successor};
+use crate::proxy::auto_online::Source;
+use crate::proxy::wiring::Proxy;
 
 /// See the module.
 pub(crate) enum Host {

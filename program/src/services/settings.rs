@@ -21,9 +21,10 @@ use discovery::services::IS_SUPPORTED;
 use samaritan::{Address, Bootstrap, Endpoint, EndpointType, ReadStrategy, parse};
 
 use crate::cli::ProxyArgs;
-use crate::limits::CLIENTS_UNLIMITED;
-use crate::output::Failure;
-use crate::settings::{self, environment, refused, usage_error};
+use crate::cli::settings;
+use crate::cli::settings::{environment, refused, usage_error};
+use crate::process::limits::CLIENTS_UNLIMITED;
+use crate::process::output::Failure;
 
 /// The extensions of these files. All other settings files are in TOML or INI.
 const EXTENSIONS: [&str; 2] = ["yaml", "yml"];
@@ -70,7 +71,8 @@ pub(crate) struct Common {
 impl Common {
     /// Adds the environment and the flags to the settings of a service.
     fn load(&self, own: Config) -> Result<config::Loaded, ConfigError> {
-        let mut loader = Loader::from_config(own).reading_secrets(crate::settings::read_secret);
+        let mut loader =
+            Loader::from_config(own).reading_secrets(crate::cli::settings::read_secret);
         loader.environment(self.environment.iter().map(|(name, value)| (name, value)));
         for (flag, key, value) in &self.flags {
             loader.flag(flag, key, value);

@@ -36,14 +36,14 @@ use web::{RunningServices, ServicesAdmin, ServicesServer, serve_services};
 use self::entry::{Entry, Running};
 use super::settings::Common;
 use super::thread::{Event, From, Reporter};
-use crate::limits;
-use crate::logging::LevelHandle;
-use crate::notify::{READY, STOPPING, notify};
-use crate::pidfile::PidFile;
+use crate::hot_restart::Progress;
+use crate::hot_restart::services::new::OldServices;
+use crate::hot_restart::services::old::ProcessSockets;
+use crate::process::limits;
+use crate::process::logging::LevelHandle;
+use crate::process::notify::{READY, STOPPING, notify};
+use crate::process::pidfile::PidFile;
 use crate::proxy::Signals;
-use crate::replacement::Progress;
-use crate::replacement::services::new::OldServices;
-use crate::replacement::services::old::ProcessSockets;
 
 /// Events that wait for the main thread: more than all threads send while it starts one.
 const EVENTS_WAITING_MAX: usize = 16 * SERVICES_MAX;

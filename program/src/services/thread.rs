@@ -14,9 +14,9 @@ use slog::Logger;
 use tokio::sync::mpsc::Sender;
 use tokio::time::sleep;
 
-use crate::logging::LevelHandle;
+use crate::process::logging::LevelHandle;
 use crate::proxy::{self, Host, SharedHost, Sockets, StartedProxy};
-use crate::slots::Slots;
+use crate::start::slots::Slots;
 
 /// The timeout for the question whether a server belongs to a cluster.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -92,7 +92,7 @@ impl Reporter {
 /// Starts the thread.
 pub(super) fn spawn(start: Start, reporter: Reporter) -> anyhow::Result<()> {
     let run = move || {
-        let ended = crate::runtime::block_on(serve(start, reporter.clone()));
+        let ended = crate::process::runtime::block_on(serve(start, reporter.clone()));
         reporter.send(Event::Ended(ended));
     };
     thread::Builder::new().name("service".to_owned()).spawn(run).context("start a thread")?;
@@ -115,7 +115,7 @@ async fn serve(start: Start, reporter: Reporter) -> anyhow::Result<()> {
     };
     Box::pin(proxy::serve(
         config,
-        (slots, crate::security::Security::default()),
+        (slots, crate::process::security::Security::default()),
         Host::Shared(sockets, host),
         log,
         level,

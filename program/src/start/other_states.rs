@@ -24,8 +24,8 @@ use routing::{BackendAddr, SlotAssignment, SlotId, SlotTable};
 use slog::{Logger, warn};
 
 use super::{RefusedStart, is_same};
+use crate::process::state_path::base;
 use crate::state::{SLOTS_FILE, SavedSlots, read_joined};
-use crate::state_path::base;
 
 /// A directory with other slots for the servers of this proxy.
 #[derive(Debug, PartialEq, Eq)]

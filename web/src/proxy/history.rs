@@ -4,7 +4,7 @@
 //! |----------------|--------------|----------------------------------------------------|
 //! | `QueryHistory` | admin server | returns all points                                 |
 //!
-//! Supervision: started by `program/src/wiring.rs`, runs until the process ends.
+//! Supervision: started by `program/src/proxy/wiring.rs`, runs until the process ends.
 //!
 //! Bounds: [`POINTS_MAX`] points, one every [`PERIOD`].
 

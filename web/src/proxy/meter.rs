@@ -9,7 +9,7 @@
 //! Only workers write their counters. A reset stores their values and subtracts them from then on. The actor
 //! never waits for a worker or a backend.
 //!
-//! Supervision: started by `program/src/wiring.rs`, runs until the process ends.
+//! Supervision: started by `program/src/proxy/wiring.rs`, runs until the process ends.
 //!
 //! Bounds: one number per command; one timer.
 

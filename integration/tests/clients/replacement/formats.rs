@@ -19,7 +19,7 @@ use crate::blocking::wait_blocked;
 
 /// The messages between two processes of this release.
 const RECORDED: &str =
-    include_str!("../../../../program/src/replacement/format/08a45204-proxy.txt");
+    include_str!("../../../../program/src/hot_restart/format/08a45204-proxy.txt");
 
 /// The connection to the other process. Descriptors that arrive are closed.
 struct Link(UnixStream);

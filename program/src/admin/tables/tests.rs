@@ -2,7 +2,7 @@ use admin_api::slots::parse_request;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::slots::KEY_SPACE;
+use crate::start::slots::KEY_SPACE;
 
 fn check_slots(body: &str, expected: &str) {
     let forms = parse_request("response", body.as_bytes(), KEY_SPACE).unwrap();

@@ -14,7 +14,8 @@ use super::{Client, progress};
 use crate::admin::product;
 use crate::cli::{MoveArgs, SlotsCommand};
 use crate::commands::slots::{STATUS_CANCELLED, STATUS_INCOMPLETE, options, print, show, warn};
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// Runs a command that a dashboard can execute.
 pub(crate) async fn run(

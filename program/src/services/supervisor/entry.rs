@@ -16,14 +16,14 @@ use tokio::time::{Instant, timeout};
 
 use super::Process;
 use super::change::{Change, change};
-use crate::limits;
+use crate::hot_restart::old::Successor;
+use crate::hot_restart::services::new::OldServices;
+use crate::hot_restart::services::{OfferedService, ServiceState, SlotRanges};
+use crate::process::limits;
+use crate::proxy::sockets::bind;
 use crate::proxy::{self, SharedHost, Sockets, StartedProxy};
-use crate::replacement::old::Successor;
-use crate::replacement::services::new::OldServices;
-use crate::replacement::services::{OfferedService, ServiceState, SlotRanges};
 use crate::services::settings;
 use crate::services::thread::{Before, Event, Reporter, Start, spawn};
-use crate::sockets::bind;
 
 /// The delays before the next attempt to start a proxy.
 const DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));

@@ -1,6 +1,6 @@
 //! The steps of the supervisor when this process replaces another one, or is replaced.
 //!
-//! The messages and their time limits are in [`crate::replacement::services`].
+//! The messages and their time limits are in [`crate::hot_restart::services`].
 
 use anyhow::{anyhow, bail};
 use slog::{info, warn};
@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use super::Supervisor;
 use super::entry::Entry;
+use crate::hot_restart::Link;
+use crate::hot_restart::services::new::OldService;
 use crate::proxy::{Signals, replace_pidfile};
-use crate::replacement::Link;
-use crate::replacement::services::new::OldService;
 
 impl Supervisor {
     /// The services that must start before the process is ready: those of the file, and those that continue a

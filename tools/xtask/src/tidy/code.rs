@@ -23,7 +23,7 @@ const IMPURE: [&[&str]; 7] = [
 
 /// The only files that may start actors.
 const STARTERS: [&str; 6] = [
-    "program/src/wiring.rs",
+    "program/src/proxy/wiring.rs",
     "program/src/dashboard.rs",
     "actors/src/supervisor.rs",
     "actors/src/router/backends.rs",
@@ -188,7 +188,7 @@ mod tests {
         let text = "fn f() {\na.start();\nAActor::start_in_arbiter(b, c);\na.map(Actor::start);\n\
             Supervisor::start(a);\nAActor::create(a);\nSyncArbiter::start(1, a) }";
         check(starts, "actors/src/session.rs", text, &[2, 3, 4, 5, 6, 7]);
-        check(starts, "program/src/wiring.rs", text, &[]);
+        check(starts, "program/src/proxy/wiring.rs", text, &[]);
         check(starts, "actors/tests/a.rs", text, &[]);
         check(starts, "actors/src/a.rs", "fn f() { Proxy::start(a); a.start; }", &[]);
     }

@@ -54,7 +54,7 @@ pub(super) mod samples {
         Sessions, Stats,
     };
 
-    pub(crate) fn stats() -> Stats {
+    pub(in crate::proxy::push) fn stats() -> Stats {
         let usage = ProcessUsage { num_threads: 9, ..ProcessUsage::default() };
         Stats {
             online: true,
@@ -77,7 +77,7 @@ pub(super) mod samples {
         }
     }
 
-    pub(crate) fn model() -> Model {
+    pub(in crate::proxy::push) fn model() -> Model {
         let text = |text: &str| text.to_owned();
         Model {
             token: text("65d26f90a00076a88f002a630a459483"),

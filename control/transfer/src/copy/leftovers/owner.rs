@@ -34,12 +34,12 @@ pub struct SwitchMark {
 
 impl SwitchMark {
     /// Of the process with this INFO, before the switch.
-    pub(crate) fn of_process(info: &str) -> Self {
+    pub(in crate::copy) fn of_process(info: &str) -> Self {
         Self { run_id: info_field(info, "run_id").unwrap_or_default().to_owned(), position: None }
     }
 
     /// Notes that the process has the whole copy at this INFO. Without a backlog, its offset does not count writes.
-    pub(crate) fn complete(&mut self, info: &str) {
+    pub(in crate::copy) fn complete(&mut self, info: &str) {
         let id = info_field(info, "master_replid")
             .filter(|_| info_field(info, "repl_backlog_active") == Some("1"));
         self.position = id.map(str::to_owned).zip(offset(info, "master_repl_offset"));

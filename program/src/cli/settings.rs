@@ -11,7 +11,8 @@ use config::{Config, ConfigError, Loaded, Loader, Origin, Topology};
 use routing::BackendAddr;
 
 use crate::cli::{Cli, ProxyArgs};
-use crate::output::{self, Failure};
+use crate::process::output;
+use crate::process::output::Failure;
 
 /// The largest settings file.
 const FILE_BYTES_MAX: u64 = 8 << 20;

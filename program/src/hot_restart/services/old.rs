@@ -13,11 +13,11 @@ use tokio::net::UnixListener;
 use tokio::time::{sleep, timeout};
 
 use super::{Answer, OfferedService, Request, socket_addr};
-use crate::replacement::link::Link;
-use crate::replacement::old::{
+use crate::hot_restart::link::Link;
+use crate::hot_restart::old::{
     PREPARE_TIMEOUT, Successor, announce_successor, bind_requests, check_process, first, next,
 };
-use crate::replacement::{Begin, Format, Progress};
+use crate::hot_restart::{Begin, Format, Progress};
 
 /// The pause after a failure to accept, for example without free file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

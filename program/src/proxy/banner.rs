@@ -8,8 +8,8 @@ use std::path::Path;
 
 use routing::{BackendAddr, SlotTable};
 
-use crate::backends::Probed;
-use crate::logging::escaped;
+use crate::process::logging::escaped;
+use crate::proxy::backends::Probed;
 
 /// The source of the slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +124,7 @@ fn reachable(bound: SocketAddr) -> (SocketAddr, &'static str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backends::ProbeFailure;
+    use crate::proxy::backends::ProbeFailure;
     use net::probe::ProbeReport;
 
     fn banner<'a>(table: &'a SlotTable, origin: Origin) -> Banner<'a> {

@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout_at};
 
 use super::old::ProcessSockets;
 use super::{Answer, OfferedService, Request, socket_addr};
-use crate::replacement::link::{Link, Received};
-use crate::replacement::new::{next, receive_clients};
-use crate::replacement::old::PREPARE_TIMEOUT;
-use crate::replacement::{Begin, Progress};
+use crate::hot_restart::link::{Link, Received};
+use crate::hot_restart::new::{next, receive_clients};
+use crate::hot_restart::old::PREPARE_TIMEOUT;
+use crate::hot_restart::{Begin, Progress};
 
 /// How long the services may take to start, including those of a management server.
 const START_TIMEOUT: Duration = Duration::from_secs(20);

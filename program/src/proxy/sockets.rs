@@ -14,8 +14,8 @@ use config::Config;
 use slog::{Logger, info};
 use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixSocket, lookup_host};
 
+use crate::hot_restart::new::OldProcess;
 use crate::proxy::{SharedHost, Sockets};
-use crate::replacement::new::OldProcess;
 
 /// The most connections that wait to be accepted.
 const BACKLOG: u32 = 1024;

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 
-use crate::logging::escaped;
+use crate::process::logging::escaped;
 
 /// The reason why a command failed.
 pub(crate) enum Failure {

@@ -11,9 +11,9 @@ use routing::placement::RuleSet;
 use routing::{BackendAddr, KeySpace, SlotTable, TLS_SCHEME, host_and_port};
 
 use crate::cli::ProxyArgs;
-use crate::output::Failure;
-use crate::security::Security;
-use crate::settings::{read, usage_error};
+use crate::cli::settings::{read, usage_error};
+use crate::process::output::Failure;
+use crate::process::security::Security;
 
 /// The key space of all proxies without a Redis Cluster.
 pub(crate) const KEY_SPACE: KeySpace = KeySpace::Codis;

@@ -28,8 +28,8 @@ use super::format::{Format, NewerFormat};
 use super::link::{Link, Received};
 use super::new::OldProcess;
 use super::{Answer, Begin, Offer, Progress, Request, TakenSlots, socket_addr};
-use crate::notify::notify;
-use crate::sockets::Listeners;
+use crate::process::notify::notify;
+use crate::proxy::sockets::Listeners;
 use crate::state::{SavedState, State};
 
 /// How long the old process waits for the next message while the new one prepares.

@@ -35,7 +35,7 @@ use web::Registration;
 
 use crate::admin::dashboards::choose_dashboard;
 use crate::cli::ProxyArgs;
-use crate::replacement::Progress;
+use crate::hot_restart::Progress;
 
 /// Each refusal is an event of the dashboard, so the delay grows with them, up to this factor.
 const DELAY_FACTOR_MAX: u32 = 5;

@@ -25,10 +25,10 @@ use tokio::time::{Instant, timeout};
 
 use super::link::{Link, Received};
 use super::{Answer, Begin, Offer, Progress, Request, TakenSlots, socket_addr};
-use crate::backends::{Probed, check_password_again};
-use crate::slots::{KEY_SPACE, Source};
+use crate::proxy::backends::{Probed, check_password_again};
+use crate::proxy::wiring::{Launch, Online};
 use crate::start::primaries;
-use crate::wiring::{Launch, Online};
+use crate::start::slots::{KEY_SPACE, Source};
 
 /// How long the new process waits for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

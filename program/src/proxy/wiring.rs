@@ -45,13 +45,13 @@ use slog::{Logger, info, warn};
 use tokio::sync::mpsc::unbounded_channel;
 use web::{Admin, HistoryActor, Identity, MeterActor, Registration, Reports, ServerHandle};
 
-use crate::backends::learn_version;
-use crate::coordination::Coordination;
-use crate::fleet::AdminFleet;
-use crate::limits;
-use crate::logging::LevelHandle;
-use crate::replacement::Progress;
-use crate::replacement::old::{Handed, Passed, Replaceable, Successor};
+use crate::hot_restart::Progress;
+use crate::hot_restart::old::{Handed, Passed, Replaceable, Successor};
+use crate::process::limits;
+use crate::process::logging::LevelHandle;
+use crate::proxy::backends::learn_version;
+use crate::proxy::coordination::Coordination;
+use crate::proxy::fleet::AdminFleet;
 use crate::start::Start;
 use crate::state::State;
 
@@ -344,7 +344,7 @@ fn start_listener(
     if !has_handshakes {
         return Ok(create().start());
     }
-    let arbiter = crate::runtime::arbiter().context("start the thread for handshakes")?;
+    let arbiter = crate::process::runtime::arbiter().context("start the thread for handshakes")?;
     let listener = ListenerActor::start_in_arbiter(&arbiter.handle(), |_| create());
     arbiters.push(arbiter);
     Ok(listener)
@@ -374,7 +374,7 @@ async fn start_workers(
 ) -> anyhow::Result<(Vec<Arbiter>, Vec<Addr<SupervisorActor>>)> {
     let (mut arbiters, mut supervisors) = (Vec::new(), Vec::new());
     for index in 0..workers.count() {
-        let arbiter = crate::runtime::arbiter().context("start a worker")?;
+        let arbiter = crate::process::runtime::arbiter().context("start a worker")?;
         let (workers, table, log) = (workers.clone(), table.clone(), log.clone());
         let supervisor = SupervisorActor::start_in_arbiter(&arbiter.handle(), move |_| {
             SupervisorActor::new(index, workers, table, &log)

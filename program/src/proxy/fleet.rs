@@ -21,7 +21,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 use web::Identity;
 
-use crate::slots::KEY_SPACE;
+use crate::start::slots::KEY_SPACE;
 
 /// The timeout for a connection to a proxy.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::*;
-use crate::replacement::{Answer, Begin, Request, services};
+use crate::hot_restart::{Answer, Begin, Request, services};
 
 /// Whether everything in `old` is also in `new`. Older versions ignore additional fields.
 fn contains(new: &Value, old: &Value) -> bool {

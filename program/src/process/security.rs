@@ -12,7 +12,7 @@ use net::tls::Tls;
 use net::watched::{Watched, WatchedFiles};
 use slog::{Logger, info, warn};
 
-use crate::output::Failure;
+use crate::process::output::Failure;
 
 /// The time between two checks of the files. A change needs two.
 const RELOAD_PERIOD: Duration = Duration::from_millis(500);

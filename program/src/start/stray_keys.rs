@@ -18,7 +18,7 @@ use net::sample::sample;
 use routing::{BackendAddr, SlotId, SlotTable};
 use slog::{Logger, info};
 
-use crate::backends::Probed;
+use crate::proxy::backends::Probed;
 use crate::start::{Listed, RefusedStart, primaries};
 
 /// The timeout to examine a server.

@@ -1,0 +1,12 @@
+//! What proxies, dashboards and services need as a process: log, limits, threads, certificates, files and the service manager.
+
+pub(crate) mod limits;
+pub(crate) mod logging;
+#[cfg(feature = "mimalloc")]
+pub(crate) mod memory;
+pub(crate) mod notify;
+pub(crate) mod output;
+pub(crate) mod pidfile;
+pub(crate) mod runtime;
+pub(crate) mod security;
+pub(crate) mod state_path;
