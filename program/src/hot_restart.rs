@@ -99,7 +99,7 @@ enum Answer {
     /// The proxy cannot be replaced now.
     Refused(String),
     /// With the scripts of clients.
-    Slots(TakenSlots),
+    Slots(Box<TakenSlots>),
     /// With the socket of the client, and its unprocessed bytes.
     Client(HandedState),
     /// The same for a client to which the old process still writes.
@@ -148,7 +148,7 @@ struct TakenSlots {
     script_calls: BTreeMap<String, u64>,
     /// The records for the advice about placement rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    key_usage: Option<Box<routing::placement::KeyUsage>>,
+    key_usage: Option<routing::placement::KeyUsage>,
     /// The dashboard that it has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<admin_api::generation::Joined>,

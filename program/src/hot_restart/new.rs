@@ -121,11 +121,12 @@ impl OldProcess {
         else {
             bail!("unexpected answer of the running proxy");
         };
+        let taken = *taken;
         let TakenSlots {
             is_cluster, epoch, slots, next_client_id, sentinels, lease, password, ..
         } = taken;
         shared.earlier_script_calls.get_or_init(|| taken.script_calls);
-        shared.inherit_key_usage(*taken.key_usage.unwrap_or_default());
+        shared.inherit_key_usage(taken.key_usage.unwrap_or_default());
         shared.scripts.inherit(&data);
         shared.users.inherit(password.as_ref());
         if let Some(form) = taken.primaries {

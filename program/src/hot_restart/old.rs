@@ -242,10 +242,10 @@ impl Replaceable {
             primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),
-            key_usage: Some(self.shared.key_usage().into()),
+            key_usage: Some(self.shared.key_usage()),
             joined: self.registration.joined(),
         };
-        link.send(&Answer::Slots(taken), &self.shared.scripts.encode(), &[]).await?;
+        link.send(&Answer::Slots(taken.into()), &self.shared.scripts.encode(), &[]).await?;
         // Without a time limit: the new process may serve clients with this table at any time.
         let mut received = std::pin::pin!(link.receive());
         let answer = match timeout(SERVING_TIMEOUT, &mut received).await {
