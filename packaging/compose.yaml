@@ -5,7 +5,7 @@
 name: keyway
 
 x-keyway: &keyway
-  image: ${KEYWAY_IMAGE:-keyway:0.2.0}
+  image: ${KEYWAY_IMAGE:-keyway:0.3.0}
   restart: unless-stopped
 
 x-proxy: &proxy
