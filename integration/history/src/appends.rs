@@ -16,7 +16,14 @@ use super::{Answer, Event, Operation, Outcome};
 /// # Errors
 /// What is wrong.
 pub fn check(events: &[Event]) -> Result<(), String> {
-    let last = final_list(events)?;
+    check_against(events, final_list(events)?)
+}
+
+/// The same for a list that has these values in the end.
+///
+/// # Errors
+/// What is wrong.
+pub fn check_against(events: &[Event], last: &[u64]) -> Result<(), String> {
     let mut levels = HashMap::new();
     for (place, value) in last.iter().enumerate() {
         if levels.insert(*value, place as u64 + 1).is_some() {
@@ -118,14 +125,15 @@ fn check_clock(placed: &[(&Event, u64)]) -> Result<(), String> {
 /// Checks that the requests of each client were executed in order.
 fn check_clients(placed: &mut [(&Event, u64)]) -> Result<(), String> {
     placed.sort_by_key(|(event, _)| (event.client, event.sequence));
-    for pair in placed.windows(2) {
-        let [(before, reached), (event, level)] = pair else {
-            continue;
-        };
-        let are_known = before.answer().is_some() && event.answer().is_some();
-        if before.client == event.client && are_known && is_lower(event, *level, *reached) {
+    let mut answered: Option<(&Event, u64)> = None;
+    for &(event, level) in &*placed {
+        if let Some((before, reached)) = answered
+            && before.client == event.client
+            && is_lower(event, level, reached)
+        {
             return Err(format!("level {level} of {event:?} after level {reached} of {before:?}"));
         }
+        answered = event.answer().map(|_| (event, level)).or(answered);
     }
     Ok(())
 }

@@ -52,6 +52,8 @@ pub enum Operation {
     Set(i64),
     /// Reads a register.
     Get,
+    /// Returns 1 if a register exists, and otherwise 0.
+    Exists,
     /// Sets a register and returns its old value.
     Swap(i64),
     /// Increments a register.

@@ -27,7 +27,7 @@ pub const STEPS_MAX: usize = 200_000;
 pub fn check(events: &[Event]) -> Result<(), String> {
     let has_effect = |event: &&Event| match event.outcome {
         Outcome::Answered(_) => true,
-        Outcome::Unknown => event.operation != Operation::Get,
+        Outcome::Unknown => !matches!(event.operation, Operation::Get | Operation::Exists),
         Outcome::NotExecuted => false,
     };
     let mut sorted: Vec<&Event> = events.iter().filter(has_effect).collect();
@@ -249,6 +249,7 @@ fn after(value: Option<i64>, event: &Event) -> Option<Option<i64>> {
     let (after, answer) = match event.operation {
         Operation::Set(new) => (Some(new), Answer::Done),
         Operation::Get => (value, Answer::Value(value)),
+        Operation::Exists => (value, Answer::Number(i64::from(value.is_some()))),
         Operation::Swap(new) => (Some(new), Answer::Value(value)),
         Operation::Count => {
             let counted = value.unwrap_or(0).saturating_add(1);

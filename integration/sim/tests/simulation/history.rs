@@ -35,13 +35,6 @@ pub(crate) enum Outcome {
     Items(Vec<String>),
 }
 
-impl Outcome {
-    /// Whether the outcome is known.
-    pub(crate) fn is_known(&self) -> bool {
-        !matches!(self, Self::Unknown | Self::NotExecuted)
-    }
-}
-
 /// An operation on a key. Times are positions in the order of all events.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
@@ -50,15 +43,6 @@ pub(crate) struct Operation {
     pub(crate) invoked: u64,
     pub(crate) ended: u64,
     pub(crate) outcome: Outcome,
-}
-
-impl Operation {
-    /// Whether this operation must precede the other: it ended before the other started, or the
-    /// same client sent it first and it succeeded.
-    pub(crate) fn precedes(&self, other: &Self) -> bool {
-        let is_sent_first = self.client == other.client && self.invoked < other.invoked;
-        self.outcome.is_known() && (self.ended < other.invoked || is_sent_first)
-    }
 }
 
 /// All operations of a run, by key.
