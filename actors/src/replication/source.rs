@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes, BytesMut};
 use command::Args;
 use net::Socket;
+use rdb::{RdbError, SnapshotLimit, preamble_len};
 use resp::ProtocolError;
 use resp::request::{Framed, RequestFramer, RequestLimits, Span};
 use tokio::io::AsyncReadExt as _;
@@ -17,15 +18,12 @@ use tokio_util::io::poll_read_buf;
 use super::merge::Merge;
 use super::own_keys::OwnKeys;
 use super::snapshot::{
-    END, HEADER_BYTES, PROPERTIES_BYTES_MAX, Preamble, UnknownFormat, hide_replication_id,
+    END, HEADER_BYTES, PROPERTIES_BYTES_MAX, UnknownFormat, hide_replication_id,
 };
 use super::{End, READ_BYTES, SILENCE_MAX};
 use crate::servers::Servers;
 
 const SYNC: &[u8] = b"*1\r\n$4\r\nSYNC\r\n";
-
-/// The longest line before a snapshot: its length, or an error.
-const LINE_BYTES_MAX: usize = 4096;
 
 /// See the module.
 pub(super) struct Source<'s> {
@@ -88,41 +86,35 @@ impl<'s> Source<'s> {
             self.read().await?;
         }
         self.header = self.data.split_to(HEADER_BYTES).freeze();
-        if is_first {
-            let properties =
-                len.saturating_sub(HEADER_BYTES as u64).min(PROPERTIES_BYTES_MAX as u64);
-            while (self.data.len() as u64) < properties {
+        let entries = len.checked_sub((HEADER_BYTES + END.len()) as u64).ok_or(UnknownFormat)?;
+        let mut awaited = PROPERTIES_BYTES_MAX as u64;
+        let skipped = loop {
+            while (self.data.len() as u64) <= awaited.min(entries) {
                 self.read().await?;
             }
-            hide_replication_id(&mut self.data);
-        }
-        let mut preamble = Preamble::default();
-        while !is_first && !preamble.skip(&mut self.data)? {
-            self.read().await?;
-        }
-        let others = HEADER_BYTES as u64 + preamble.skipped + END.len() as u64;
-        self.rest = len.checked_sub(others).ok_or(UnknownFormat)?;
+            if is_first {
+                hide_replication_id(&mut self.data);
+                break 0;
+            }
+            match preamble_len(&self.data) {
+                Err(RdbError::Incomplete) if awaited < entries => awaited *= 2,
+                result => break result.map_err(|_| UnknownFormat)?,
+            }
+        };
+        self.data.advance(skipped);
+        self.rest = entries.checked_sub(skipped as u64).ok_or(UnknownFormat)?;
         Ok(self.rest)
     }
 
-    /// Reads the line with the length of the snapshot. The server sends empty lines before it.
     async fn snapshot_len(&mut self) -> Result<u64, End> {
         loop {
-            while let Some(end) = self.data.iter().position(|byte| *byte == b'\n') {
-                let line = self.data.split_to(end + 1);
-                let line = String::from_utf8_lossy(&line);
-                match line.trim_end() {
-                    "" => {}
-                    line => {
-                        let len = line.strip_prefix('$').and_then(|len| len.parse().ok());
-                        return len.ok_or_else(|| End::Refused(line.to_owned()));
-                    }
-                }
+            let (used, limit) = SnapshotLimit::read(&self.data);
+            self.data.advance(used);
+            match limit.transpose().map_err(End::Refused)? {
+                Some(SnapshotLimit::Length(len)) => return Ok(len),
+                Some(SnapshotLimit::Mark(_)) => return Err(UnknownFormat.into()),
+                None => self.read().await?,
             }
-            if self.data.len() > LINE_BYTES_MAX {
-                return Err(UnknownFormat.into());
-            }
-            self.read().await?;
         }
     }
 

@@ -6,6 +6,7 @@
 //! | file          | content                                             |
 //! |---------------|-----------------------------------------------------|
 //! | `snapshot.rs` | the header, the keys and the checksum of a snapshot |
+//! | `sync.rs`     | what precedes the keys in the reply to SYNC         |
 //! | `value.rs`    | the encodings of values                             |
 //! | `stream.rs`   | the entries and the groups of a stream              |
 //! | `packed.rs`   | ziplists, listpacks and sets of integers            |
@@ -21,6 +22,7 @@ mod lzf;
 mod packed;
 mod snapshot;
 mod stream;
+mod sync;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -33,6 +35,7 @@ pub use format::RdbFormat;
 pub use snapshot::filter::SnapshotFilter;
 pub use snapshot::{SnapshotReader, read_payload};
 pub use stream::StreamId;
+pub use sync::{SnapshotLimit, preamble_len};
 
 /// The limit for an element, and for a value that cannot be split.
 pub const ELEMENT_BYTES_MAX: usize = 1 << 30;

@@ -60,6 +60,8 @@ fn read(input: &[u8], piece: usize, destination: RdbFormat) -> (Result<(), RdbEr
 }
 
 fuzz_target!(|input: &[u8]| {
+    assert!(rdb::SnapshotLimit::read(input).0 <= input.len());
+    assert!(!rdb::preamble_len(input).is_ok_and(|len| len >= input.len()));
     let Some((&[server, piece], snapshot)) = input.split_first_chunk() else {
         return;
     };

@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use command::Args;
 use net::socket::Socket;
-use rdb::SnapshotReader;
+use rdb::{SnapshotLimit, SnapshotReader};
 use resp::request::Framed;
 use routing::BackendAddr;
 use slog::info;
@@ -42,9 +42,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The size of a read. The thread has other tasks, which wait while it is converted.
 const READ_BYTES: usize = 64 << 10;
-
-/// The limit for the line before the snapshot.
-const LINE_BYTES_MAX: usize = 4096;
 
 /// A server ignores an acknowledgement that arrives before it has noticed the end of its snapshot.
 const ACK_PERIOD: Duration = Duration::from_millis(10);
@@ -169,14 +166,6 @@ impl Feed {
     }
 }
 
-/// How the end of a snapshot is found.
-enum SnapshotLimit {
-    /// So many bytes are left.
-    Length(u64),
-    /// It is followed by these bytes, and by nothing else before our acknowledgement.
-    Mark(Vec<u8>),
-}
-
 struct FeedReader {
     addr: BackendAddr,
     transfer: KeyTransfer,
@@ -214,20 +203,14 @@ impl FeedReader {
         unread: &mut BytesMut,
     ) -> Result<SnapshotLimit, TransferError> {
         let line = loop {
-            match unread.iter().position(|byte| *byte == b'\n') {
-                Some(0) => unread.advance(1),
-                Some(end) => break unread.split_to(end + 1),
-                None if unread.len() > LINE_BYTES_MAX => break unread.split_to(LINE_BYTES_MAX),
+            let (used, limit) = SnapshotLimit::read(unread);
+            unread.advance(used);
+            match limit {
+                Some(Ok(limit)) => return Ok(limit),
+                Some(Err(line)) => break line,
                 None => self.receive(socket, unread).await?,
             }
         };
-        let line = String::from_utf8_lossy(line.trim_ascii_end());
-        if let Some(mark) = line.strip_prefix("$EOF:").filter(|mark| !mark.is_empty()) {
-            return Ok(SnapshotLimit::Mark(mark.as_bytes().to_vec()));
-        }
-        if let Some(len) = line.strip_prefix('$').and_then(|len| len.parse().ok()) {
-            return Ok(SnapshotLimit::Length(len));
-        }
         let reply = line.trim_start_matches('-');
         let text = format!("{}: `SYNC` is answered by `{}`", self.addr, reply.escape_debug());
         Err(if is_temporary(reply) { failed(text) } else { self.transfer.cannot_copy(text) })
