@@ -5,6 +5,7 @@
 //! | [`socket`] | hides the kind of a connection                                                   |
 //! | [`acceptor`] | accepts the connections of clients                                            |
 //! | [`tls`]    | certificates and handshakes                                                     |
+//! | [`files`]  | replaces files atomically                                                       |
 //! | [`watched`] | files that are read again when they change                                     |
 //! | [`proxy_header`] | the PROXY protocol of load balancers                                      |
 //! | [`client`] | sends requests to one server and reads the replies                              |
@@ -26,6 +27,7 @@ pub mod acceptor;
 pub mod backoff;
 pub mod client;
 mod connector;
+pub mod files;
 pub mod liveness;
 #[cfg(feature = "sim")]
 pub mod memory;

@@ -19,7 +19,6 @@ use std::fs;
 use std::fs::File;
 use std::fs::TryLockError;
 use std::io;
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -308,13 +307,9 @@ impl Files {
     /// Replaces the tree. The caller holds the exclusive lock.
     fn store(&self, tree: Tree) -> io::Result<()> {
         let new = self.root.join(TREE_NEW);
-        let mut file =
-            File::options().read(true).write(true).create(true).truncate(true).open(&new)?;
-        file.write_all(&serde_json::to_vec(&TreeFile { format: FORMAT, tree: &tree })?)?;
-        file.sync_all()?;
-        fs::rename(&new, self.root.join(TREE))?;
-        // The rename is durable after the directory is synced.
-        File::open(&self.root)?.sync_all()?;
+        let file = File::options().read(true).write(true).create(true).truncate(true).open(&new)?;
+        let bytes = serde_json::to_vec(&TreeFile { format: FORMAT, tree: &tree })?;
+        net::files::replace(&file, &new, &self.root.join(TREE), &bytes)?;
         self.see(tree, file);
         Ok(())
     }

@@ -132,17 +132,9 @@ pub fn replace(path: &Path, bytes: &[u8]) -> Result<(), StateError> {
         return environment.write_file(path, bytes).map_err(io);
     }
     let fresh = path.with_extension("new");
-    let io = |action| {
-        let path = path.to_owned();
-        move |error| StateError::Io { action, path, error }
-    };
-    let mut file = open_fresh(&fresh).map_err(io("write"))?;
-    // Not truncated first, because that would release the reserved space.
-    let written = file.write_all(bytes).and_then(|()| file.set_len(bytes.len() as u64));
-    written.and_then(|()| file.sync_all()).map_err(io("write"))?;
-    fs::rename(&fresh, path).map_err(io("replace"))?;
-    let folder = path.parent().unwrap_or(Path::new("."));
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(io("sync the directory of"))
+    let replaced =
+        open_fresh(&fresh).and_then(|file| net::files::replace(&file, &fresh, path, bytes));
+    replaced.map_err(|error| StateError::Io { action: "write", path: path.to_owned(), error })
 }
 
 /// Keeps a file as `NAME.format-N` before it is replaced by one with a newer format.

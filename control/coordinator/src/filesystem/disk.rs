@@ -340,11 +340,8 @@ impl Disk {
     /// Replaces one of our own files.
     fn write_own(&self, name: &str, content: &impl Serialize) -> io::Result<()> {
         let temporary = self.root.join(TEMPORARY);
-        let mut file = File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec(content)?)?;
-        file.sync_all()?;
-        fs::rename(&temporary, self.root.join(name))?;
-        sync_folder(&self.root)
+        let (file, bytes) = (File::create(&temporary)?, serde_json::to_vec(content)?);
+        net::files::replace(&file, &temporary, &self.root.join(name), &bytes)
     }
 
     fn read_own<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
