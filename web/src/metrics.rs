@@ -11,7 +11,7 @@
 //!
 //! Bounds: the response has one group of samples per used command, backend and ACL user.
 
-mod exposition;
+pub(crate) mod exposition;
 pub(crate) mod product;
 pub(crate) mod security;
 mod table;

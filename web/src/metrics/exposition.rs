@@ -53,39 +53,66 @@ impl Family<'_> {
     /// Writes a sample. `labels` are the values of the metric's labels.
     pub(super) fn sample(&mut self, labels: &[&str], value: impl Display) {
         debug_assert_ne!(self.metric.kind, Kind::Histogram, "{}", self.metric.name);
-        self.line("", labels, None, value);
+        let labels = self.named(labels);
+        write_sample(self.text, self.metric.name, &labels, value);
     }
 
     /// Writes a histogram.
     pub(super) fn histogram(&mut self, labels: &[&str], latency: &Snapshot) {
         debug_assert_eq!(self.metric.kind, Kind::Histogram, "{}", self.metric.name);
-        let mut bins = latency.cumulative().peekable();
-        let mut up_to = 0;
-        for log2 in BOUNDS_LOG2 {
-            let bound_us = 1_u64 << log2;
-            // The bound of a bin is inclusive, `bound_us` is not.
-            while let Some((_, seen)) = bins.next_if(|(upper_us, _)| *upper_us < bound_us) {
-                up_to = seen;
-            }
-            self.line("_bucket", labels, Some(&seconds(bound_us).to_string()), up_to);
-        }
-        self.line("_bucket", labels, Some("+Inf"), latency.count());
-        self.line("_sum", labels, None, seconds(latency.sum_us()));
-        self.line("_count", labels, None, latency.count());
+        let bounds = BOUNDS_LOG2.map(|log2| ((1 << log2) - 1, seconds(1 << log2)));
+        let labels = self.named(labels);
+        write_histogram(
+            self.text,
+            self.metric.name,
+            &labels,
+            latency,
+            bounds,
+            seconds(latency.sum_us()),
+        );
     }
 
-    fn line(&mut self, suffix: &str, values: &[&str], bound: Option<&str>, number: impl Display) {
+    fn named<'v>(&self, values: &[&'v str]) -> Vec<(&'static str, &'v str)> {
         debug_assert_eq!(self.metric.labels.len(), values.len(), "{}", self.metric.name);
-        let labels = self.metric.labels.iter().copied().zip(values.iter().copied());
-        let labels = labels.chain(bound.map(|bound| ("le", bound)));
-        let labels: Vec<_> =
-            labels.map(|(label, value)| format!("{label}=\"{}\"", escaped(value))).collect();
-        write(self.text, format_args!("{}{suffix}", self.metric.name));
-        if !labels.is_empty() {
-            write(self.text, format_args!("{{{}}}", labels.join(",")));
-        }
-        write(self.text, format_args!(" {number}\n"));
+        self.metric.labels.iter().copied().zip(values.iter().copied()).collect()
     }
+}
+
+pub(crate) fn write_sample(
+    text: &mut String,
+    name: &str,
+    labels: &[(&str, &str)],
+    number: impl Display,
+) {
+    let labels = Vec::from_iter(
+        labels.iter().map(|(label, value)| format!("{label}=\"{}\"", escaped(value))),
+    );
+    match labels.join(",").as_str() {
+        "" => write(text, format_args!("{name} {number}\n")),
+        labels => write(text, format_args!("{name}{{{labels}}} {number}\n")),
+    }
+}
+
+/// Each bound has the highest latency of its bucket in microseconds, and its label.
+pub(crate) fn write_histogram(
+    text: &mut String,
+    name: &str,
+    labels: &[(&str, &str)],
+    latency: &Snapshot,
+    bounds: impl IntoIterator<Item = (u64, f64)>,
+    sum: impl Display,
+) {
+    let (mut bins, mut up_to, bucket) =
+        (latency.cumulative().peekable(), 0, format!("{name}_bucket"));
+    for (bound_us, shown) in bounds {
+        while let Some((_, seen)) = bins.next_if(|(upper_us, _)| *upper_us <= bound_us) {
+            up_to = seen;
+        }
+        write_sample(text, &bucket, &[labels, &[("le", &shown.to_string())]].concat(), up_to);
+    }
+    write_sample(text, &bucket, &[labels, &[("le", "+Inf")]].concat(), latency.count());
+    write_sample(text, &format!("{name}_sum"), labels, sum);
+    write_sample(text, &format!("{name}_count"), labels, latency.count());
 }
 
 /// Microseconds as seconds.

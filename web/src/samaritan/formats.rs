@@ -14,12 +14,13 @@ use std::fmt::Write as _;
 use actors::stats::latency::Snapshot;
 
 use super::metrics::{LastFlush, Metric, Value};
+use crate::metrics::exposition::{write_histogram, write_sample};
 
 /// The percentiles of `/stats`, in thousandths.
 const PERCENTILES: [u64; 7] = [0, 250, 500, 900, 950, 990, 1000];
 
 /// The bounds of histograms for Prometheus in thousandths of their unit.
-const BOUNDS: [u64; 19] = [
+const BOUNDS: [u32; 19] = [
     500,
     1_000,
     5_000,
@@ -100,31 +101,16 @@ pub(super) fn prometheus(metrics: &[Metric], hostname: &str) -> String {
 }
 
 fn write_samples(text: &mut String, name: &str, metric: &Metric, hostname: &str) {
-    let labels = [("service_name", &metric.service), ("redis_cmd", &metric.command)].into_iter();
-    let mut all = format!("hostname=\"{hostname}\"");
-    for (label, value) in labels.filter(|(_, value)| !value.is_empty()) {
-        let _ = write!(all, ",{label}=\"{value}\"");
-    }
-    let (latency, unit_us) = match &metric.value {
-        Value::Counter(value) | Value::Gauge(value) => {
-            let _ = writeln!(text, "{name}{{{all}}} {value}");
-            return;
+    let mut labels = vec![("service_name", &*metric.service), ("redis_cmd", &*metric.command)];
+    labels.retain(|(_, value)| !value.is_empty());
+    labels.insert(0, ("hostname", hostname));
+    match &metric.value {
+        Value::Counter(value) | Value::Gauge(value) => write_sample(text, name, &labels, value),
+        Value::Histogram(latency, unit_us) => {
+            let bounds = BOUNDS.map(|it| (u64::from(it) * unit_us / 1000, f64::from(it) / 1000.0));
+            write_histogram(text, name, &labels, latency, bounds, latency.sum_us() / unit_us);
         }
-        Value::Histogram(latency, unit_us) => (latency, *unit_us),
-    };
-    let mut bins = latency.cumulative().peekable();
-    let mut up_to = 0;
-    for bound in BOUNDS {
-        let bound_us = bound * unit_us / 1000;
-        while let Some((_, seen)) = bins.next_if(|(upper_us, _)| *upper_us <= bound_us) {
-            up_to = seen;
-        }
-        let shown = if bound == 500 { "0.5".to_owned() } else { (bound / 1000).to_string() };
-        let _ = writeln!(text, "{name}_bucket{{{all},le=\"{shown}\"}} {up_to}");
     }
-    let (count, sum) = (latency.count(), latency.sum_us() / unit_us);
-    let _ = writeln!(text, "{name}_bucket{{{all},le=\"+Inf\"}} {count}");
-    let _ = writeln!(text, "{name}_sum{{{all}}} {sum}\n{name}_count{{{all}}} {count}");
 }
 
 /// The lines for a StatsD: changes of counters, values of gauges, and latencies.
