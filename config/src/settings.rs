@@ -57,51 +57,14 @@ settings! {
     /// requests wait.
     user_max_requests: List = String::new();
 
-    ["TLS (docs/operating/tls.md)"]
+    @tls
 
     /// Address on which the proxy accepts clients with TLS, `host:port`. Empty: none.
     tls_listen: Text = String::new();
-    /// The own certificate, followed by its intermediate ones, in PEM format. All files for TLS are
-    /// read again when they change.
-    tls_cert_file: FilePath = None;
-    /// Its private key, without a passphrase.
-    tls_key_file: FilePath = None;
-    /// The authorities for the certificates of clients, proxies and dashboards. Empty: those of the
-    /// system, and clients cannot send certificates.
-    tls_ca_file: FilePath = None;
     /// Whether clients of `tls_listen` need a certificate: `off`, `optional` or `required`.
     tls_auth_clients: ClientCertificates = ClientCertificates::Off;
     /// A client is logged in as the ACL user that is the common name (CN) of its certificate.
     tls_auth_clients_user: Switch = false;
-    /// Serve HTTPS on `admin_addr`, and use it for all proxies and dashboards. Their certificates
-    /// must have the names or addresses that they advertise.
-    admin_tls: Switch = false;
-    /// Whether HTTPS clients need a certificate of `tls_ca_file`: `off`, `optional` or `required`.
-    /// Proxies and dashboards send their `tls_cert_file`.
-    admin_tls_auth_clients: ClientCertificates = ClientCertificates::Off;
-    /// Use TLS for all servers and Sentinels, not only for those whose address begins with
-    /// `rediss://`.
-    backend_tls: Switch = false;
-    /// The authorities for the certificates of servers. Empty: those of the system.
-    backend_tls_ca_file: FilePath = None;
-    /// The certificate for servers that ask for one.
-    backend_tls_cert_file: FilePath = None;
-    /// Its private key.
-    backend_tls_key_file: FilePath = None;
-    /// The name that the certificates of all servers must have. Empty: the host of their address.
-    backend_tls_server_name: Text = String::new();
-    /// Check the certificates of servers. Without this, anyone can pretend to be a server.
-    backend_tls_verify: Switch = true;
-    /// Check their names, too. Off: any certificate of `backend_tls_ca_file` is accepted, as in Redis.
-    backend_tls_verify_name: Switch = true;
-    /// Use TLS for ZooKeeper and etcd. An address of etcd can also begin with `https://`.
-    coordinator_tls: Switch = false;
-    /// The authorities for the certificates of coordinators. Empty: those of the system.
-    coordinator_tls_ca_file: FilePath = None;
-    /// The certificate for coordinators that ask for one.
-    coordinator_tls_cert_file: FilePath = None;
-    /// Its private key.
-    coordinator_tls_key_file: FilePath = None;
 
     ["Addresses"]
 
