@@ -30,6 +30,7 @@ use routing::{Direction, Directions, KeySpace, SlotId};
 use slog::{info, warn};
 use transfer::{reason_to_turn, rollback_refusal};
 
+use crate::ControlError;
 use crate::engine::save;
 use crate::moves::{Moves, Run};
 use crate::record::{Batch, MoveRecord};
@@ -213,10 +214,12 @@ pub(crate) async fn is_free(work: &Work) -> Result<bool, String> {
 
 /// Whether proxies refused a lock only because of the direction. The batch then waits; this is not
 /// an error.
-pub(crate) fn is_refused(work: &Work, errors: &[String]) -> bool {
-    let is_refused = errors.iter().all(|error| error.contains(CYCLE_REFUSAL));
+pub(crate) fn is_refused(work: &Work, errors: &[ControlError]) -> bool {
+    let is_refused = errors
+        .iter()
+        .all(|error| matches!(error, ControlError::Refused(text) if text.contains(CYCLE_REFUSAL)));
     if is_refused {
-        note(work, errors.first().cloned());
+        note(work, errors.first().map(ToString::to_string));
     }
     is_refused
 }

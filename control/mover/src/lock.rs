@@ -39,7 +39,7 @@ struct SharedLock {
 /// The answers of the participants in their order, and the errors.
 struct Answers {
     states: Vec<ExpireResponse>,
-    errors: Vec<String>,
+    errors: Vec<ControlError>,
 }
 
 /// Locks the slots on all proxies.
@@ -148,17 +148,29 @@ impl SharedLock {
         &self,
         index: usize,
         order: LockOrder,
-    ) -> impl Future<Output = (usize, Result<LockState, String>)> + use<> {
+    ) -> impl Future<Output = (usize, Result<LockState, ControlError>)> + use<> {
         let proxy = self.proxies.get(index).map(|(_, proxy)| Rc::clone(proxy));
         let lock = LockForm { own_index: index, ..self.lock.clone() };
         async move {
-            let Some(proxy) = proxy else { return (index, Err("no such proxy".to_owned())) };
+            let Some(proxy) = proxy else {
+                return (index, Err(ControlError::Refused("no such proxy".to_owned())));
+            };
             let changed = proxy.change_lock(order, lock);
             let state = match order {
                 LockOrder::Lock => unless_silent(&*proxy, changed).await,
                 _ => changed.await,
             };
-            (index, state.map_err(|error: ControlError| format!("{}: {error}", proxy.name())))
+            (
+                index,
+                state.map_err(|error| match error {
+                    ControlError::Refused(text) => {
+                        ControlError::Refused(format!("{}: {text}", proxy.name()))
+                    }
+                    ControlError::Failed(text) => {
+                        ControlError::Failed(format!("{}: {text}", proxy.name()))
+                    }
+                }),
+            )
         }
     }
 
@@ -199,7 +211,10 @@ impl Answers {
         Self { states: vec![ExpireResponse::Missing; count], errors: Vec::new() }
     }
 
-    fn add(&mut self, answer: Result<(usize, Result<LockState, String>), tokio::task::JoinError>) {
+    fn add(
+        &mut self,
+        answer: Result<(usize, Result<LockState, ControlError>), tokio::task::JoinError>,
+    ) {
         match answer {
             Ok((index, Ok(state))) => {
                 if let Some(place) = self.states.get_mut(index) {
@@ -207,7 +222,7 @@ impl Answers {
                 }
             }
             Ok((_, Err(error))) => self.errors.push(error),
-            Err(error) => self.errors.push(error.to_string()),
+            Err(error) => self.errors.push(ControlError::Failed(error.to_string())),
         }
     }
 
@@ -220,8 +235,9 @@ impl Answers {
     fn note(&mut self, work: &Work, wanted: &str) {
         if self.errors.is_empty() {
             let text = format!("the lock of the slots has expired before all were {wanted}");
-            self.errors.push(text);
+            self.errors.push(ControlError::Refused(text));
         }
-        note_error(&work.moves, &work.run, work.index, &self.errors.join("; "));
+        let texts = Vec::from_iter(self.errors.iter().map(ToString::to_string));
+        note_error(&work.moves, &work.run, work.index, &texts.join("; "));
     }
 }
