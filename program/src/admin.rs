@@ -10,6 +10,7 @@
 
 pub(crate) mod client;
 pub(crate) mod dashboards;
+pub(crate) mod error;
 pub(crate) mod moves;
 pub(crate) mod placement;
 pub(crate) mod product;

@@ -134,6 +134,9 @@ struct Outdated {
 fn refused(error: &DashboardError) -> Refusal {
     match error {
         DashboardError::Unconfirmed(risk) => Refusal::unconfirmed(risk.clone()),
+        DashboardError::Store(_) | DashboardError::Unfinished(_) => {
+            Refusal::unfinished(error.to_string())
+        }
         error => Refusal::new(error.to_string()),
     }
 }

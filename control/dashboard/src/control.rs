@@ -268,7 +268,7 @@ impl Control {
             return Ok(());
         }
         errors.push("remove a proxy that does not run any more".to_owned());
-        Err(DashboardError::Proxies(errors.join("; ")))
+        Err(DashboardError::Unfinished(errors.join("; ")))
     }
 
     /// The sum of the requests of each slot, over all proxies that count them.

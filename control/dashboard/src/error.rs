@@ -19,10 +19,13 @@ pub enum DashboardError {
         "{0}; nothing was changed, or everything: look at the product before you repeat the request"
     )]
     Store(CoordinatorError),
-    /// Some proxies did not accept an update.
+    /// A proxy or a server did not confirm a change, which may have happened in whole or in part.
+    #[error("{0}")]
+    Unfinished(String),
+    /// A proxy does not answer, or does not support the request.
     #[error("{0}")]
     Proxies(String),
-    /// A server did not do what was requested.
+    /// A server does not answer, or is not ready for the next step.
     #[error("{0}")]
     Server(String),
     /// No dashboard reaches the coordinator, with the reason.

@@ -86,7 +86,7 @@ async fn execute(
         Order::AddProxy { addr, is_new } => add_proxy(control, &addr, is_new, consent).await?,
         Order::ReinitProxy { token } => {
             let proxy = known_proxy(control, &token)?;
-            bring_online(control, &proxy).await.map_err(DashboardError::Proxies)?;
+            bring_online(control, &proxy).await.map_err(DashboardError::Unfinished)?;
         }
         Order::DrainProxy { token } => drain_proxy(control, &token).await?,
         Order::RemoveProxy { token, is_forced } => remove_proxy(control, &token, is_forced).await?,

@@ -291,7 +291,7 @@ async fn configure(control: &Control) -> Result<(), DashboardError> {
         }
     }
     if !errors.is_empty() {
-        return Err(DashboardError::Server(errors.join("; ")));
+        return Err(DashboardError::Unfinished(errors.join("; ")));
     }
     let in_sync = |product: &Product| {
         let known = product.sentinels();
@@ -347,7 +347,7 @@ pub(crate) async fn remove(
     }
     if let Err(error) = requests::forget(&control.settings, addr, None).await {
         if !is_forced {
-            return Err(DashboardError::Server(format!(
+            return Err(DashboardError::Unfinished(format!(
                 "the Sentinel {addr} still monitors the product: {error}; if it has stopped permanently, remove it \
                  with force"
             )));

@@ -2,11 +2,12 @@
 //!
 //! Bounds: [`CONNECT_TIMEOUT`] to connect, and the timeouts of [`admin_api::client`].
 
+use crate::admin::error::RequestError;
 use std::time::Duration;
 
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient};
 use admin_api::http::{HttpClient, Method};
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use bytes::Bytes;
 use config::Secret;
 
@@ -38,7 +39,7 @@ impl Client {
         password: &Secret,
     ) -> Result<Proxy> {
         let client = self.client.authenticate(product_name, password).await;
-        let client = client.map_err(|error| failure(&self.addr, &error))?;
+        let client = client.map_err(|error| failure(&self.addr, &error, false))?;
         Ok(Proxy { client, addr: self.addr })
     }
 }
@@ -62,7 +63,7 @@ impl Proxy {
 
     /// Sends a PUT request and returns the body.
     pub(crate) async fn put(&self, path: &str, body: Vec<u8>) -> Result<String> {
-        text(&self.addr, self.client.put(path, body).await)
+        outcome(&self.addr, self.client.put(path, body).await)
     }
 
     /// Sends a POST request that names other proxies, and returns the body.
@@ -73,7 +74,7 @@ impl Proxy {
         proxies: &[String],
     ) -> Result<String> {
         let response = self.client.send_with_proof(Method::POST, path, body, proxies).await;
-        text(&self.addr, response)
+        outcome(&self.addr, response)
     }
 
     /// Reads a page outside `/api/proxy/`.
@@ -83,21 +84,27 @@ impl Proxy {
 }
 
 fn text(addr: &str, body: Result<Bytes, ApiError>) -> Result<String> {
-    let body = body.map_err(|error| failure(addr, &error))?;
-    String::from_utf8(body.into()).map_err(|_| failure(addr, &ApiError::Body))
+    let body = body.map_err(|error| failure(addr, &error, false))?;
+    String::from_utf8(body.into()).map_err(|_| failure(addr, &ApiError::Body, false))
 }
 
-fn failure(addr: &str, error: &ApiError) -> anyhow::Error {
-    match error {
+/// The same for a request that changes something.
+fn outcome(addr: &str, body: Result<Bytes, ApiError>) -> Result<String> {
+    text(addr, Ok(body.map_err(|error| failure(addr, &error, true))?))
+}
+
+fn failure(addr: &str, error: &ApiError, is_change: bool) -> anyhow::Error {
+    let text = match error {
         ApiError::Status(_) | ApiError::Body => {
-            anyhow!("{addr}: {error}; is this the admin address of a proxy?")
+            format!("{addr}: {error}; is this the admin address of a proxy?")
         }
-        ApiError::Refused(_) => anyhow!("{addr}: {error}"),
+        ApiError::Refused(_) => format!("{addr}: {error}"),
         ApiError::Http(_) => {
             let text = error.to_string().replace("`tls_ca_file`", "--cacert");
             let hint =
                 if text.contains("CertificateRequired") { "; add --cert and --key" } else { "" };
-            anyhow!("{addr}: {text}{hint}")
+            format!("{addr}: {text}{hint}")
         }
-    }
+    };
+    RequestError::new(error, text, is_change).into()
 }

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use crate::admin::client::Proxy;
+use crate::admin::error::RequestError;
 use crate::admin::text::printable;
 use crate::admin::{moves, tables};
 use crate::cli::{AdminArgs, MoveArgs, SlotsCommand};
@@ -229,7 +230,7 @@ pub(super) async fn confirming(
             Err(error) if is_confirmed => error,
             result => return result,
         };
-        let text = format!("{error:#}");
+        let Some(text) = RequestError::refusal_of(&error) else { return Err(error) };
         let risks = [
             (SCRIPTS_ADVICE, &mut accepted.scripts),
             (KEY_LOSS_ADVICE, &mut accepted.key_loss),

@@ -22,16 +22,23 @@ pub(crate) struct Refusal {
     cause: String,
     /// The request is executed if it is repeated with a confirmation.
     pub(crate) needs_confirmation: bool,
+    /// The request has failed after it had begun.
+    is_unfinished: bool,
 }
 
 impl Refusal {
     pub(crate) fn new(cause: impl Into<String>) -> Self {
-        Self { cause: cause.into(), needs_confirmation: false }
+        Self { cause: cause.into(), needs_confirmation: false, is_unfinished: false }
+    }
+
+    /// A request that has failed, and may have had a part of its effect.
+    pub(crate) fn unfinished(cause: String) -> Self {
+        Self { is_unfinished: true, ..Self::new(cause) }
     }
 
     /// A request that has this risk, and needs a confirmation.
     pub(crate) fn unconfirmed(risk: String) -> Self {
-        Self { cause: risk, needs_confirmation: true }
+        Self { needs_confirmation: true, ..Self::new(risk) }
     }
 }
 
@@ -50,6 +57,8 @@ struct RemoteError<'a> {
     stack: Option<()>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     confirm: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unfinished: bool,
 }
 
 impl ResponseError for Refusal {
@@ -58,8 +67,12 @@ impl ResponseError for Refusal {
     }
 
     fn error_response(&self) -> HttpResponse {
-        let body =
-            RemoteError { cause: &self.cause, stack: None, confirm: self.needs_confirmation };
+        let body = RemoteError {
+            cause: &self.cause,
+            stack: None,
+            confirm: self.needs_confirmation,
+            unfinished: self.is_unfinished,
+        };
         HttpResponse::build(self.status_code())
             .reason("refused")
             .content_type(JSON)
@@ -132,7 +145,12 @@ mod tests {
     fn a_refusal_has_status_800_and_capitalized_keys() {
         let refused = Refusal::new("use of closed proxy");
         assert_eq!(refused.status_code().as_u16(), 800);
-        let form = RemoteError { cause: "use of closed proxy", stack: None, confirm: false };
+        let form = RemoteError {
+            cause: "use of closed proxy",
+            stack: None,
+            confirm: false,
+            unfinished: false,
+        };
         let expected = "{\n    \"Cause\": \"use of closed proxy\",\n    \"Stack\": null\n}";
         assert_eq!(body(&form), expected);
     }

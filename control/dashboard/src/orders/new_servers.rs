@@ -151,7 +151,8 @@ pub(crate) async fn add(
     };
     let changes = control.change(added).await?;
     let filled = control.fill(&slots_of(&changes)).await;
-    filled.map_err(|error| DashboardError::Proxies(format!("the servers were added, but {error}")))
+    filled
+        .map_err(|error| DashboardError::Unfinished(format!("the servers were added, but {error}")))
 }
 
 /// The keys that clients would not find after these changes. `counts` has a text for each new primary with keys.

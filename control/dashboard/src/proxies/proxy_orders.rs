@@ -250,7 +250,7 @@ pub(crate) async fn remove_proxy(
     let _membership = control.departed.membership(token).lock_owned().await;
     if let Err(error) = control.proxies.shut_down(&proxy).await {
         if !is_forced {
-            return Err(DashboardError::Proxies(format!(
+            return Err(DashboardError::Unfinished(format!(
                 "the proxy {} does not stop: {error}; if its process has ended, remove it with force",
                 proxy.admin_addr
             )));

@@ -160,7 +160,7 @@ async fn wait_for_role(control: &Control, group: u16, addr: &str) -> Result<(), 
     while !compared().is_some_and(|one| one.replicas.iter().any(is_settled)) {
         if Instant::now() >= deadline {
             let text = format!("{addr} does not follow the new primary yet: repeat the request");
-            return Err(DashboardError::Server(text));
+            return Err(DashboardError::Unfinished(text));
         }
         sleep(Duration::from_millis(100)).await;
     }

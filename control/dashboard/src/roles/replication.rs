@@ -345,7 +345,7 @@ async fn make_primary(control: &Control, group: u16, new: &str) -> Result<(), Da
     };
     let is_done =
         control.servers.state(new).await.is_ok_and(|state| state.link.is_none() && is_heir(&state));
-    if is_done { Ok(()) } else { Err(DashboardError::Server(error)) }
+    if is_done { Ok(()) } else { Err(DashboardError::Unfinished(error)) }
 }
 
 /// Waits until a replica has all writes of the primary. All proxies hold the requests for the group.

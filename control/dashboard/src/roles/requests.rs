@@ -157,7 +157,7 @@ pub(crate) async fn synchronize(
         Some(ReplicaState::Incomplete) => {
             // With a replication id of its own, it cannot continue, and gets a snapshot.
             let detached = control.servers.set_role(addr, NewRole::Primary, ServerState::is_linked);
-            detached.await.map_err(DashboardError::Server)?;
+            detached.await.map_err(DashboardError::Unfinished)?;
             return release(control, addr).await;
         }
         // The loop applies the guard when it and its primary answer.
@@ -210,7 +210,7 @@ async fn keep_primary(
             .servers
             .set_role(addr, NewRole::Primary, is_same)
             .await
-            .map_err(DashboardError::Server)?;
+            .map_err(DashboardError::Unfinished)?;
     }
     histories::update(control, id, |_| {}).await
 }

@@ -9,10 +9,11 @@ use admin_api::http::url_of;
 use admin_api::http::{HttpClient, Method, Response, send};
 use admin_api::moves::{SCRIPTS_ADVICE, SCRIPTS_RISK};
 use admin_api::product::{ProductReport, WARNING_PREFIX, WARNING_SECONDS};
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result};
 use dashboard::Order;
 use routing::BackendAddr;
 
+use crate::admin::error::RequestError;
 use crate::commands::slots::{Accepted, confirming, warn};
 
 /// The status of requests without a valid user.
@@ -68,14 +69,13 @@ impl<'a> Client<'a> {
                 allow.scripts = accepted.scripts;
             }
             self.order(&order).await.map_err(|error| {
-                let text = format!("{error:#}");
+                let text = RequestError::refusal_of(&error).unwrap_or_default();
                 // `rebalance` starts with `--yes`, so it has another flag for a loss of data.
                 match self.confirmation {
-                    Some((flag, false)) if text.contains(SCRIPTS_RISK) => {
-                        anyhow!(
-                            text.replace(SCRIPTS_ADVICE, &SCRIPTS_ADVICE.replace("--yes", flag))
-                        )
-                    }
+                    Some((flag, false)) if text.contains(SCRIPTS_RISK) => RequestError::Refused(
+                        text.replace(SCRIPTS_ADVICE, &SCRIPTS_ADVICE.replace("--yes", flag)),
+                    )
+                    .into(),
                     _ => error,
                 }
             })
@@ -106,6 +106,7 @@ impl<'a> Client<'a> {
         query: &[(&str, &str)],
         body: Vec<u8>,
     ) -> Result<String> {
+        let (addr, is_change) = (self.addr, method != Method::GET);
         let request = self.http.request(method, &url_of(self.addr, path));
         let mut request = request.query(&query).context("write the request")?;
         if let Some(login) = self.login {
@@ -113,23 +114,30 @@ impl<'a> Client<'a> {
             request = request.basic_auth(user, password);
         }
         let response = send(request, body, RESPONSE_TIMEOUT).await.map_err(Into::into);
-        let is_unconfirmed = response.as_ref().is_ok_and(needs_confirmation);
+        let [is_unconfirmed, is_unfinished] = ["Confirm", "Unfinished"]
+            .map(|mark| response.as_ref().is_ok_and(|it| has_mark(it, mark)));
         let flag = self.confirmation.filter(|_| is_unconfirmed).map(|(flag, _)| flag);
-        let body = response.and_then(successful).map_err(|error| match (error, flag) {
-            (ApiError::Status(STATUS_UNAUTHORIZED), _) => {
-                anyhow!("{}: 401, sign in with KEYWAY_LOGIN=USER:PASSWORD", self.addr)
-            }
-            (error, Some(flag)) => {
-                anyhow!("{}: {error}. To accept this, repeat the command with {flag}", self.addr)
-            }
-            (error, None) => anyhow!("{}: {error}", self.addr),
+        let body = response.and_then(successful).map_err(|error| {
+            let text = match (&error, flag) {
+                (ApiError::Refused(cause), _) if is_unfinished => {
+                    return RequestError::Unknown(format!("{addr}: {cause}"));
+                }
+                (ApiError::Status(STATUS_UNAUTHORIZED), _) => {
+                    format!("{addr}: 401, sign in with KEYWAY_LOGIN=USER:PASSWORD")
+                }
+                (_, Some(flag)) => {
+                    format!("{addr}: {error}. To accept this, repeat the command with {flag}")
+                }
+                (_, None) => format!("{addr}: {error}"),
+            };
+            RequestError::new(&error, text, is_change)
         })?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 }
 
-/// Whether a refused request is executed if it is repeated with a confirmation.
-fn needs_confirmation(response: &Response) -> bool {
+/// Whether a field of a refusal is true.
+fn has_mark(response: &Response, field: &str) -> bool {
     let body = serde_json::from_slice::<serde_json::Value>(&response.body);
-    body.is_ok_and(|body| body.get("Confirm").is_some_and(|confirm| confirm == true))
+    body.is_ok_and(|body| body.get(field).is_some_and(|mark| mark == true))
 }

@@ -118,7 +118,7 @@ pub(crate) async fn add_proxy(
     registered.await?;
     control.refused_proxies.0.borrow_mut().remove(&proxy.admin_addr);
     departures::forget(control, &proxy).await?;
-    bring_online(control, &proxy).await.map_err(DashboardError::Proxies)?;
+    bring_online(control, &proxy).await.map_err(DashboardError::Unfinished)?;
     if let Some((groups, _)) = brought {
         let action = format!("take over the slots of the proxy {addr}, groups: {}", groups.len());
         control.note(OWN_NAME, action, None).await;

@@ -1,0 +1,61 @@
+//! The error of a request to a proxy or a dashboard. Commands may only repeat a change that was refused.
+
+use admin_api::client::ApiError;
+use admin_api::http::HttpError;
+use thiserror::Error;
+
+/// See the module. Each variant has the text for the operator.
+#[derive(Debug, Error)]
+pub(crate) enum RequestError {
+    /// The server has answered, and has changed nothing.
+    #[error("{0}")]
+    Refused(String),
+    /// The request was not sent, or only reads.
+    #[error("{0}")]
+    Failed(String),
+    /// A change may have happened, in whole or in part.
+    #[error("{0}. The command may have had an effect: check the state before you repeat it")]
+    Unknown(String),
+}
+
+impl RequestError {
+    pub(crate) fn new(error: &ApiError, text: String, is_change: bool) -> Self {
+        match error {
+            ApiError::Refused(_) | ApiError::Status(400..500) => Self::Refused(text),
+            ApiError::Http(HttpError::Resolve(_) | HttpError::Connect(_)) => Self::Failed(text),
+            _ if is_change => Self::Unknown(text),
+            _ => Self::Failed(text),
+        }
+    }
+
+    /// The text of an error, if it is a refusal.
+    pub(crate) fn refusal_of(error: &anyhow::Error) -> Option<String> {
+        matches!(error.downcast_ref(), Some(Self::Refused(_))).then(|| format!("{error:#}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_without_an_answer_has_an_unknown_outcome() {
+        let cut = ApiError::Http(HttpError::Response(String::new()));
+        for (error, is_change, expected) in [
+            (ApiError::Refused(String::new()), true, (true, false)),
+            (ApiError::Http(HttpError::Connect(String::new())), true, (false, false)),
+            (ApiError::Status(504), true, (false, true)),
+            (cut.clone(), true, (false, true)),
+            (cut, false, (false, false)),
+        ] {
+            let error = RequestError::new(&error, String::new(), is_change).into();
+            assert_eq!(
+                (
+                    RequestError::refusal_of(&error).is_some(),
+                    error.to_string().contains("may have")
+                ),
+                expected
+            );
+        }
+    }
+}
