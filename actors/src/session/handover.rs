@@ -211,7 +211,7 @@ fn send_subscriber(
     let switch = switch::leave(topics, move |subscriptions| {
         let subscriber = Some(HandedSubscriber { subscriptions, released });
         let sent = clients.send(HandedClient { subscriber, ..client });
-        sent.map_err(|_| "the time for the hand-over has ended")
+        sent.map_err(|_| "the time for the hot restart has ended")
     });
     Ok(SentSubscriber { stage: SwitchStage::Running(Box::pin(switch)), release })
 }

@@ -22,7 +22,7 @@ use crate::service_discovery::local;
 const FILES: [&str; 2] = ["proxy.toml", "samaritan.yaml"];
 
 const STARTED: &str = "started a new process to replace this one";
-const WAITS: &str = "the next replacement waits until the current one has finished";
+const WAITS: &str = "the next hot restart waits until the current one has finished";
 
 /// A process and all that replace it. They have one log, and end with the test.
 struct Processes {

@@ -67,7 +67,7 @@ impl Spawner {
     fn request(&mut self, stage: Stage) {
         self.is_requested = true;
         if stage == Stage::Busy || self.starting.is_some() {
-            info!(self.log, "the next replacement waits until the current one has finished");
+            info!(self.log, "the next hot restart waits until the current one has finished");
         }
     }
 

@@ -160,7 +160,7 @@ fn explanation(call: &Call<'_>, args: &Args<'_>) -> Explanation {
         Plan::NamedBackend => "forwarded to the backend in its first argument".to_owned(),
         Plan::Local(LocalCommand::Blocking) => {
             explained.slots = explained.keys.iter().map(|(_, slot)| *slot).collect();
-            "forwarded on a connection of its own".to_owned()
+            "forwarded on a dedicated connection".to_owned()
         }
         Plan::Local(local) if local.runs_alone() => {
             "the proxy sends requests to servers".to_owned()
