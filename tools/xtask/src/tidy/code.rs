@@ -1,6 +1,6 @@
 //! Rules about APIs that are restricted to some crates or files.
 //!
-//! They check invariants of `ARCHITECTURE.md`: some crates use no I/O and no clock, only one uses
+//! They check docs/internals/invariants.md: some crates use no I/O and no clock, only one uses
 //! HTTP, and only a few files start actors.
 
 use super::Finding;

@@ -8,7 +8,7 @@ use toml::Value;
 use super::Finding;
 use super::source::Tree;
 
-/// The allowed dependencies between crates, as in `ARCHITECTURE.md`. The tools (`bench`, `fuzz`,
+/// The allowed dependencies between crates. The tools (`bench`, `fuzz`,
 /// `xtask`) are not restricted.
 const DIRECTIONS: [(&str, &[&str]); 22] = [
     // It chooses the features of the others.
