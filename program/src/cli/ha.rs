@@ -17,7 +17,7 @@ Examples:
 ///
 /// Run several of these processes on different machines, each with the addresses of the others: most of them, and of
 /// the proxies of Keyway, must have had no answer from a primary before a replica is promoted. `keyway dashboard` does
-/// this by itself. See docs/operating/failover.md.
+/// this by itself. See docs/switching/codis-ha.md.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HaArgs {

@@ -41,7 +41,7 @@ pub(super) fn with_target(control: &Control, batch: &Batch, transfer: KeyTransfe
         control.settings.model.admin_addr,
         transfer.request().slots
     );
-    let for_others = "docs/operating/dashboard.md describes how to continue".to_owned();
+    let for_others = "docs/operating/stray-keys.md describes how to continue".to_owned();
     transfer.with_new_target(is_new).with_stray_advice(StrayAdvice { for_copies, for_others })
 }
 

@@ -36,7 +36,7 @@ impl KeptKeys {
     }
 
     pub(super) fn problem(&self) -> Problem {
-        let advice = "Recover what is missing, then delete them as stray keys (docs/operating/add-servers.md)";
+        let advice = "Recover what is missing, then delete them as stray keys (docs/operating/stray-keys.md)";
         Problem::new("kept_keys", format!("{}. {advice}", self.text())).of_group(self.group)
     }
 
