@@ -114,16 +114,16 @@ pub(crate) enum Command {
     Admin(Box<AdminArgs>),
     /// Check a configuration file
     ///
-    /// Prints errors with their line. The exit status is 0 if the file is valid, else 1. Environment variables
-    /// are ignored. Files of Samaritan end with .yaml or .yml. For a file of twemproxy or predixy, the error explains
-    /// what is possible.
+    /// Prints errors with their line. The exit status is 0 if the file is valid, else 1.
+    /// Environment variables are ignored. Files of Samaritan end with .yaml or .yml. For a file of
+    /// twemproxy or predixy, the error explains whether Keyway can replace that proxy.
     Check {
         /// The file; `-` reads standard input
         file: PathBuf,
         /// The `--topology` of the proxy, for old files without this setting
         #[arg(long, value_name = "KIND", value_parser = NonEmptyStringValueParser::new())]
         topology: Option<String>,
-        /// The file has the settings of a dashboard
+        /// Check the file as the settings of a dashboard, not of a proxy
         #[arg(long, conflicts_with = "topology")]
         dashboard: bool,
     },
@@ -213,8 +213,8 @@ pub(crate) struct ProxyArgs {
     /// Configuration file. A file of Samaritan (.yaml, .yml) contains several services
     #[arg(short, long, value_name = "FILE", env = "KEYWAY_CONFIG")]
     pub(crate) config: Option<PathBuf>,
-    /// Replace the proxy that runs with the same addresses, without disconnecting its clients. Without a
-    /// running proxy, this is a normal start. SIGUSR2 makes a running proxy start such a process
+    /// Hot restart: take over the clients of the proxy that runs with the same addresses. If no
+    /// proxy runs, this is a normal start. SIGUSR2 also starts a hot restart
     #[arg(long)]
     pub(crate) replace: bool,
     /// Print a commented configuration file with every setting, and exit
@@ -400,7 +400,7 @@ pub(crate) struct SettingArgs {
     /// File for the process id while the proxy runs
     #[arg(long, value_name = "FILE", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) pidfile: Option<String>,
-    /// Minimum limit of open files; the proxy exits if it is lower
+    /// Exit at the start if the limit of open files is lower than this number
     #[arg(long, value_name = "N", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) ulimit: Option<String>,
     /// Advertised address of the admin API

@@ -92,8 +92,8 @@ pub(crate) enum AdminCommand {
     Stats,
     /// Show the servers of all slots, or move slots to another server
     ///
-    /// If a dashboard assigns the slots of the proxy, it runs the moves, and `pause`, `resume` and `cancel` concern all
-    /// of them.
+    /// If a dashboard manages the proxy, the dashboard runs the moves, and `pause`, `resume` and
+    /// `cancel` apply to all its migrations.
     Slots {
         #[command(subcommand)]
         command: Option<SlotsCommand>,
@@ -104,15 +104,15 @@ pub(crate) enum AdminCommand {
     Find {
         /// The key
         key: std::ffi::OsString,
-        /// Its database, if placement rules depend on it
+        /// The database of the key, if placement rules depend on it
         #[arg(long, value_name = "N")]
         database: Option<u16>,
     },
-    /// List the commands that would fail with several servers, and scripts
+    /// List the commands and scripts that could fail with several servers
     ///
-    /// The former work only because one server has all slots. Scripts can lose keys that they do not declare.
-    /// Also suggests placement rules, and lists the programs that use the servers without the named proxies.
-    /// With --dashboard, it covers all proxies.
+    /// The listed commands work only because one server has all slots. Scripts are listed because
+    /// they may use keys that they do not declare. The report also suggests placement rules, and
+    /// names the programs that bypass the given proxies. With --dashboard, it covers all proxies.
     Readiness,
     /// Show, change or suggest the rules that keep keys on one server
     ///
@@ -126,14 +126,14 @@ pub(crate) enum AdminCommand {
         /// The number of keys
         #[arg(default_value = "10")]
         count: usize,
-        /// Count the requests of this time: 10s, 1m or 5m
+        /// Count the requests of the last 10s, 1m or 5m
         #[arg(
             long, value_name = "SECONDS", default_value = "10",
             value_parser = values::window
         )]
         window: String,
     },
-    /// Assign slots to servers
+    /// Assign slots to servers, without moving their keys
     ///
     /// Either all slots of the file are assigned or none. Returns when all requests to the previous
     /// servers are finished. Other slots do not change.
@@ -226,8 +226,8 @@ pub(crate) enum SlotsCommand {
 /// Without a dashboard, name every proxy that serves the slots: the first one runs the move, and continues it after a
 /// restart. A dashboard adds the target as a new group if necessary. See docs/reference/slot-moves.md.
 ///
-/// With --wait, the exit status is 4 if the move was cancelled, and 3 if a proxy skipped large keys or saw the target
-/// evict keys.
+/// With --wait, the exit status is 4 if the move was cancelled. It is 3 if the move is incomplete,
+/// for example because keys remain on the source or the target has evicted keys.
 #[derive(Args)]
 pub(crate) struct MoveArgs {
     /// Slots, such as `0-99,200`, or `all`
@@ -239,7 +239,7 @@ pub(crate) struct MoveArgs {
     /// Group id of the target [default: that of its other slots]
     #[arg(long, value_name = "ID")]
     pub(crate) group: Option<u32>,
-    /// Wait for the end and show the progress
+    /// Wait until the move has ended, and show its progress
     #[arg(long)]
     pub(crate) wait: bool,
     /// Move keys even if the target does not have room for them and evicts keys; only for caches
@@ -248,16 +248,15 @@ pub(crate) struct MoveArgs {
     /// Move slots even if that is known to break a script; `placement suggest` shows how to avoid it
     #[arg(long)]
     pub(crate) allow_broken_scripts: bool,
-    /// Start even if clients use commands that will fail because their keys are on several servers, or
-    /// scripts, which can lose keys that they do not declare, or if other programs use the source; see
-    /// `keyway admin readiness`. With
-    /// `--stray delete`: also delete keys that the source does not have
+    /// Accept the risks that `keyway admin readiness` lists: commands that fail with several
+    /// servers, scripts with undeclared keys, and other programs that use the source. With `--stray
+    /// delete`, also delete keys that the source does not have
     #[arg(long)]
     pub(crate) yes: bool,
-    /// Slots that migrate at the same time
+    /// Number of slots that migrate at the same time, if keys move one by one
     #[arg(long, help_heading = OWN_MOVES, value_name = "N", default_value_t = MoveOptions::default().slots_at_once)]
     pub(crate) slots_at_once: usize,
-    /// Sources from which keys are moved at the same time
+    /// Number of servers from which keys move at the same time
     #[arg(long, help_heading = OWN_MOVES, value_name = "N", default_value_t = MoveOptions::default().concurrency)]
     pub(crate) concurrency: usize,
     /// Maximum number of keys per second; 0: no limit
@@ -275,10 +274,10 @@ pub(crate) struct MoveArgs {
     /// Maximum number of bytes in one MIGRATE
     #[arg(long, help_heading = OWN_MOVES, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
     pub(crate) batch_bytes: u64,
-    /// Larger keys are reported, and moved one by one after the others
+    /// Keys above this size are reported, and moved one by one after the others
     #[arg(long, help_heading = OWN_MOVES, value_name = "BYTES", default_value = "1mb", value_parser = bytes)]
     pub(crate) big_key_bytes: u64,
-    /// Larger keys are reported but not moved; their slots stay in migration. 0: no limit
+    /// Keys above this size are reported but not moved; their slots stay in migration. 0: no limit
     #[arg(long, help_heading = OWN_MOVES, value_name = "BYTES", default_value = "0", value_parser = bytes)]
     pub(crate) max_key_bytes: u64,
     /// Keys to compare on both servers: none, sample (one in 64) or all
@@ -287,8 +286,8 @@ pub(crate) struct MoveArgs {
     /// Method: auto, copy, migrate, codis-sync or codis-async
     #[arg(long, help_heading = OWN_MOVES, default_value = "auto", value_parser = word::<MethodChoice>)]
     pub(crate) method: MethodChoice,
-    /// Keys that the target already has in these slots: refuse the move, keep the keys, or delete them
-    /// before the move
+    /// What to do if the target already has keys of these slots: refuse the move, keep the keys, or
+    /// delete them before the move
     #[arg(long, help_heading = OWN_MOVES, default_value = "refuse", value_parser = word::<StrayKeys>)]
     pub(crate) stray: StrayKeys,
 }

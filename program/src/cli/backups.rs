@@ -7,7 +7,7 @@ use clap::Subcommand;
 /// A command for the whole product.
 #[derive(Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Save the groups, slots and proxies of the product in a file; no keys
+    /// Save the groups, slots and proxies of the product in a file, without any keys
     Backup {
         /// The file; `-`: standard output
         file: PathBuf,
@@ -19,16 +19,18 @@ pub(crate) enum BackupCommand {
         /// Give each slot to the group that has its keys now
         #[arg(long)]
         by_keys: bool,
-        /// Also if the proxies, the product or the keys show other slots. Clients do not find their keys any more
+        /// Restore even if slots have changed since the backup. Clients will not find the keys of
+        /// these slots
         #[arg(long)]
         yes: bool,
     },
-    /// Let an outdated dashboard take the state from the proxies
+    /// Rebuild a lost or outdated product from the slots of the running proxies
     Recover {
         /// Keep the state of the dashboard instead, and send it to the proxies
         #[arg(long)]
         keep_product: bool,
-        /// Also if a proxy loses slots. Clients do not find their keys any more
+        /// Continue even if the slots of a proxy are overwritten. Clients will not find the keys of
+        /// these slots
         #[arg(long)]
         yes: bool,
     },

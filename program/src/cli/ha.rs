@@ -15,9 +15,10 @@ Examples:
 
 /// Replace dead primaries of a product with an old dashboard, like codis-ha
 ///
-/// Run several of these processes on different machines, each with the addresses of the others: most of them, and of
-/// the proxies of Keyway, must have had no answer from a primary before a replica is promoted. `keyway dashboard` does
-/// this by itself. See docs/switching/codis-ha.md.
+/// Run three of these processes on different machines, each with the addresses of the others. A
+/// replica is promoted only if a majority of these processes and of the Keyway proxies gets no
+/// answer from the primary. `keyway dashboard` has failover built in, and does not need this
+/// command. See docs/switching/codis-ha.md.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HaArgs {
@@ -46,7 +47,8 @@ pub(crate) struct HaArgs {
         hide_default_value = true
     )]
     pub(crate) product_auth: String,
-    /// Address on which the other processes ask this one; they must know it by this address
+    /// Address for requests of the other `keyway ha` processes; they must pass the same address as
+    /// --other
     #[arg(long, value_name = "ADDR", value_parser = values::ha)]
     pub(crate) listen: Option<BackendAddr>,
     /// `--listen` address of another process; can be repeated

@@ -14,20 +14,21 @@ pub(crate) enum PlacementCommand {
         rules: RuleArgs,
         #[command(flatten)]
         change: ChangeArgs,
-        /// Put them before this rule [default: last, but before rules for all keys]
+        /// Put the new rules before this rule [default: last, but before rules for all keys]
         #[arg(long, value_name = "RULE")]
         before: Option<PlacementRule>,
     },
-    /// Remove rules, in the same way
+    /// Remove rules. Keys that get another server are moved, and their requests wait meanwhile
     Remove {
         #[command(flatten)]
         rules: RuleArgs,
         #[command(flatten)]
         change: ChangeArgs,
     },
-    /// Find and check the rules that the recorded requests need. Exit status with these rules: 0 ready, 3 unknown, 4 not ready
+    /// Suggest the rules that the recorded requests need. The exit status says whether these rules
+    /// make the application ready for several servers: 0 ready, 3 unknown, 4 not ready
     Suggest {
-        /// Add them
+        /// Add the suggested rules
         #[arg(long)]
         apply: bool,
         #[command(flatten)]
@@ -52,7 +53,8 @@ pub(crate) struct ChangeArgs {
     /// Only show how many keys would move, and for how long their requests would wait
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Also if requests wait for more than 30 seconds, or if other programs use the servers
+    /// Change the rules even if requests would wait for more than 30 seconds, or if other programs
+    /// use the servers
     #[arg(long)]
     pub(crate) yes: bool,
 }
@@ -61,8 +63,9 @@ pub(crate) struct ChangeArgs {
 #[derive(Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct RuleArgs {
-    /// `rq:*`: these keys lie together. `stat:*=jobs`: with the keys of this tag. `bull:{*}:*`: the part in braces is
-    /// the tag. `*@2`: database 2. `!cache:*`: later rules do not apply
+    /// `rq:*` puts the matching keys into one slot, and `stat:*=jobs` into the slot of the tag
+    /// `jobs`. `bull:{*}:*` uses the part in braces as the hash tag. `*@2` matches all keys of
+    /// database 2. `!cache:*` exempts keys from later rules
     #[arg(value_name = "RULE", value_parser = |text: &str| RuleSet::parse([text]))]
     rules: Vec<RuleSet>,
     /// The rules for bullmq, bull, celery, sidekiq, rq, arq or dramatiq

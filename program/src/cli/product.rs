@@ -14,10 +14,11 @@ pub(crate) enum ProductCommand {
     Status,
     /// Show the last changes of the product, the newest first
     Events {
-        /// Maximum number
+        /// Maximum number of events
         #[arg(long, value_name = "N", default_value_t = 50)]
         limit: usize,
-        /// Only the changes of this user; without users, the address of the client
+        /// Show only the changes of this user. If the dashboard has no users, give the address of a
+        /// client
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
     },
@@ -31,13 +32,14 @@ pub(crate) enum ProductCommand {
         /// The replica
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
-        /// Also if writes or keys are lost. Without it, the refusal shows the loss
+        /// Promote even if writes or keys are lost. Without this flag, the refusal shows the loss
         #[arg(long, alias = "yes")]
         force: bool,
     },
     /// Prepare the restart of a server, without losing writes
     ///
-    /// If it is a primary, a replica is promoted first. When the server has restarted, it is used again.
+    /// If the server is a primary, a replica is promoted first. The command returns when you can
+    /// stop the server. After its restart, the server is used as a replica.
     Maintenance {
         /// The server
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
@@ -56,13 +58,14 @@ pub(crate) enum ProductCommand {
         /// Slots, such as `0-99,200`
         #[arg(long, value_name = "SLOTS", value_parser = slots)]
         slots: SlotSet,
-        /// Also if other groups have keys of the slots. Clients do not find these keys any more
+        /// Assign the slots even if other groups have keys of them. Clients will not find these
+        /// keys
         #[arg(long, visible_alias = "force")]
         yes: bool,
     },
-    /// Move slots to a group, by its number
+    /// Move slots and their keys to a group
     Migrate {
-        /// The group that receives them
+        /// The number of the group that receives the slots
         #[arg(long, value_name = "GROUP")]
         to: u16,
         /// Slots, such as `0-99,200`
@@ -71,10 +74,10 @@ pub(crate) enum ProductCommand {
             required_unless_present = "from"
         )]
         slots: Option<SlotSet>,
-        /// A group that gives some of its slots
+        /// Take the slots from this group
         #[arg(long, value_name = "GROUP", requires = "count")]
         from: Option<u16>,
-        /// The number of these slots
+        /// The number of slots to take from that group
         #[arg(long, value_name = "N", requires = "from")]
         count: Option<usize>,
         /// Start even if clients use scripts, which can lose keys that they do not declare, or if another group has keys
@@ -90,15 +93,15 @@ pub(crate) enum ProductCommand {
     },
     /// Spread slots, keys, memory or load evenly over all groups
     Rebalance {
-        /// What each group gets the same share of: slots, keys, memory or load. All but the first are estimated, and
-        /// small differences stay
+        /// What to spread evenly: slots, keys, memory or load. Keys, memory and load are estimates,
+        /// so small differences are not corrected
         #[arg(long, value_name = "SHARE", default_value = "slots", value_parser = word::<Share>)]
         by: Share,
         /// Start the migrations; otherwise the plan is only shown, with its risks
         #[arg(long)]
         yes: bool,
-        /// Also if offline slots get another group than the one that has their keys, or if keys move one by one while
-        /// clients use scripts
+        /// Start even if offline slots go to a group that lacks their keys, if other programs use a
+        /// source, or if keys move one by one while clients use scripts
         #[arg(long, requires = "yes")]
         force: bool,
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
@@ -155,19 +158,21 @@ impl ProductCommand {
 /// A command for servers.
 #[derive(Subcommand)]
 pub(crate) enum GroupCommand {
-    /// Add primaries with their replicas, one group each. The first ones get all slots
+    /// Add a group for each primary, with its replicas. The first groups of a product share all
+    /// slots
     Add {
         /// The servers
         #[arg(value_name = "HOST:PORT", required = true, value_parser = values::server, value_delimiter = ',')]
         servers: Vec<BackendAddr>,
-        /// Also if clients will not find the keys of a server
+        /// Add a server even if it has keys that clients will not find
         #[arg(long)]
         yes: bool,
     },
-    /// Add those of these groups and replicas that are missing; removes nothing
+    /// Add the listed groups and replicas if they are missing; removes nothing
     ///
-    /// For tools that repeat their steps. The first server of a new group is its primary. The first groups get all
-    /// slots, later ones get theirs with `rebalance`.
+    /// Deployment tools can safely repeat this command. The first server of a new group is its
+    /// primary. The first groups of a product share all slots; later groups get slots with
+    /// `rebalance`.
     Ensure {
         /// The servers of one group, separated by commas
         #[arg(value_name = "HOST:PORT,...", required = true, value_parser = values::servers)]
@@ -180,7 +185,7 @@ pub(crate) enum GroupCommand {
         /// The primary
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
-        /// Its data center
+        /// The data center of the server
         #[arg(long, value_name = "NAME", default_value = "")]
         datacenter: String,
     },
@@ -191,10 +196,10 @@ pub(crate) enum GroupCommand {
         /// The server
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
-        /// Its data center
+        /// The data center of the server
         #[arg(long, value_name = "NAME", default_value = "")]
         datacenter: String,
-        /// Also if the server has keys. They are deleted
+        /// Add the server even if it has keys, which are deleted
         #[arg(long)]
         yes: bool,
     },
@@ -203,7 +208,7 @@ pub(crate) enum GroupCommand {
         /// The servers
         #[arg(value_name = "HOST:PORT", required = true, value_parser = values::server)]
         servers: Vec<BackendAddr>,
-        /// Also if the server has data that its primary does not have. It is deleted
+        /// Synchronize a server even if that deletes data which its primary does not have
         #[arg(long)]
         yes: bool,
     },
@@ -237,7 +242,8 @@ pub(crate) enum GroupCommand {
         /// Stop the drain. Slots that have migrated stay where they are
         #[arg(long, conflicts_with_all = ["wait", "yes", "allow_eviction"])]
         cancel: bool,
-        /// Also if clients use scripts, or if the group has keys of slots that it does not serve
+        /// Drain even if clients use scripts, or if the group has keys of slots that it does not
+        /// serve
         #[arg(long)]
         yes: bool,
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
@@ -252,11 +258,11 @@ pub(crate) enum GroupCommand {
         /// The server
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
-        /// Also if it may have the only copy of keys
+        /// Remove the server even if it may have the only copy of some keys
         #[arg(long)]
         yes: bool,
     },
-    /// Remove a group without servers; `drain` removes any group
+    /// Remove a group that has no servers; use `drain` for a group that is in use
     Remove {
         /// The number of the group
         group: u16,
@@ -266,26 +272,28 @@ pub(crate) enum GroupCommand {
 /// A command for all migrations.
 #[derive(Subcommand)]
 pub(crate) enum MigrationsCommand {
-    /// Pause; clients are served
+    /// Pause all migrations; their slots are still served
     Pause,
-    /// Continue
+    /// Resume the paused migrations
     Resume {
         /// Move keys even if the target does not have room for them and evicts keys; only for caches
         #[arg(long)]
         allow_eviction: bool,
     },
-    /// Cancel the migration of slots and of those that migrate with them; their keys return
+    /// Cancel the migration of these slots and of the slots in the same batch; their keys return to
+    /// the source
     Cancel {
         /// The slots, such as `0-1023`
         #[arg(value_parser = slots)]
         slots: SlotSet,
     },
-    /// Delete the keys that prevent a migration: those that its target already has in the slots
+    /// Delete stray keys, which block a migration because its target already has them
     DeleteStray {
         /// All slots of the migration, as `status` names them
         #[arg(value_parser = slots)]
         slots: SlotSet,
-        /// Also those that the source does not have with the same value. They may be the only copies
+        /// Also delete keys that the source lacks or has with another value. They may be the only
+        /// copies
         #[arg(long)]
         yes: bool,
     },
@@ -305,18 +313,19 @@ pub(crate) enum MigrationsCommand {
 pub(crate) enum SentinelsCommand {
     /// Add Sentinels, which monitor all groups from then on
     Add {
-        /// Their addresses
+        /// The addresses of the Sentinels
         #[arg(value_name = "HOST:PORT", required = true, value_parser = values::sentinel, value_delimiter = ',')]
         sentinels: Vec<BackendAddr>,
     },
     /// Configure all Sentinels again, for example with new settings
     Resync,
-    /// Remove a Sentinel, which monitors the groups no longer
+    /// Remove a Sentinel, and make it stop monitoring the groups
     Remove {
-        /// Its address
+        /// The address of the Sentinel
         #[arg(value_name = "HOST:PORT", value_parser = values::sentinel)]
         sentinel: BackendAddr,
-        /// Also if it does not answer. It must not start again with its old configuration
+        /// Remove the Sentinel even if it does not answer. Do not start it again with its old
+        /// configuration
         #[arg(long)]
         force: bool,
     },
@@ -327,31 +336,33 @@ pub(crate) enum SentinelsCommand {
 pub(crate) enum ProxiesCommand {
     /// Register a proxy and put it online
     Add {
-        /// Its admin address
+        /// The admin address of the proxy
         #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
-        /// Also if it loses its own slots, so that clients do not find their keys
+        /// Add the proxy even if that overwrites its own slots, so that clients do not find their
+        /// keys
         #[arg(long)]
         yes: bool,
     },
     /// Send all slots to a proxy again
     Resend {
-        /// Its admin address
+        /// The admin address of the proxy
         #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
     },
-    /// Let the clients of a proxy find other ones. It stops when the last one has left
+    /// Mark a proxy as not ready for new clients, and stop it when its last client has left
     Drain {
-        /// Its admin address
+        /// The admin address of the proxy
         #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
     },
     /// Stop a proxy and remove it
     Remove {
-        /// Its admin address
+        /// The admin address of the proxy
         #[arg(value_name = "HOST:PORT", value_parser = values::proxy)]
         proxy: BackendAddr,
-        /// Also if it does not answer. Its process must have ended: it would continue to use its slots
+        /// Remove the proxy even if it does not answer. End its process first, or it keeps serving
+        /// clients with outdated slots
         #[arg(long)]
         force: bool,
     },
