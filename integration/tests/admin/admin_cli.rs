@@ -117,7 +117,7 @@ fn a_wrong_password_prints_the_error_of_the_proxy() {
     let proxy = options.config("product_auth = \"s3cret\"").start();
     let addr = proxy.admin_addr();
     let refused = format!(
-        "error: {addr}: request refused: invalid xauth, please check product name & auth\n"
+        "error: {addr}: request refused: invalid xauth, please check product name & auth; --config FILE reads both from the settings of the proxy\n"
     );
     for wrong in [
         &["ping"][..],

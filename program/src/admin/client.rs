@@ -98,6 +98,9 @@ fn failure(addr: &str, error: &ApiError, is_change: bool) -> anyhow::Error {
         ApiError::Status(_) | ApiError::Body => {
             format!("{addr}: {error}; is this the admin address of a proxy?")
         }
+        ApiError::Refused(cause) if cause.starts_with("invalid xauth") => {
+            format!("{addr}: {error}; --config FILE reads both from the settings of the proxy")
+        }
         ApiError::Refused(_) => format!("{addr}: {error}"),
         ApiError::Http(_) => {
             let text = error.to_string().replace("`tls_ca_file`", "--cacert");

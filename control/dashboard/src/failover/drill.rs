@@ -71,7 +71,7 @@ impl Failover {
                 let has_store = problems.iter().all(|one| one.kind != "store");
                 lines.push(match compared.obstacle.clone().or(obstacle) { None if !has_store => "- but only when the store takes its writes".to_owned(),
                     None => format!(
-                        "- clients would wait for up to {}; longer if a proxy does not answer either",
+                        "- requests would fail or wait for up to {}; longer if a proxy does not answer either",
                         config::duration_text(after + SWITCH_TIME)
                     ),
                     Some(reason) => format!("- but not by itself: {reason}"),

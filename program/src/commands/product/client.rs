@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_api::client::{ApiError, successful};
 use admin_api::http::url_of;
-use admin_api::http::{HttpClient, Method, Response, send};
+use admin_api::http::{HttpClient, HttpError, Method, Response, send};
 use admin_api::moves::{SCRIPTS_ADVICE, SCRIPTS_RISK};
 use admin_api::product::{ProductReport, WARNING_PREFIX, WARNING_SECONDS};
 use anyhow::{Context as _, Result};
@@ -125,7 +125,8 @@ impl<'a> Client<'a> {
                 (ApiError::Status(STATUS_UNAUTHORIZED), _) => {
                     format!("{addr}: 401, sign in with KEYWAY_LOGIN=USER:PASSWORD")
                 }
-                (_, Some(flag)) => {
+                (ApiError::Http(HttpError::Connect(_)), _) => format!("{addr}: {error}; this command needs a dashboard, see --dashboard and docs/setups.md"),
+(_, Some(flag)) => {
                     format!("{addr}: {error}. To accept this, repeat the command with {flag}")
                 }
                 (_, None) => format!("{addr}: {error}"),
