@@ -25,7 +25,7 @@ settings! {
 
     ["Names and passwords"]
 
-    /// The name of the cluster: letters, digits, `_`, `.` and `-`. Must not be empty.
+    /// The name of the product: letters, digits, `_`, `.` and `-`. Must not be empty.
     product_name: Text = "codis-demo".to_owned();
     /// ACL user for the Redis servers (Redis 6 or later). Empty: only the password is sent.
     product_user: Text = String::new();
@@ -96,7 +96,7 @@ settings! {
 
     /// What happens when a primary is dead. `off`: nothing. `advise`: the dashboard reports it and
     /// names the best replica. `on`: it promotes that replica. Then proxies stop sending requests
-    /// when they have no contact with the coordinator.
+    /// when they reach neither the coordinator nor a majority of the dashboards.
     failover: FailoverMode = FailoverMode::Advise;
     /// A primary is dead when most dashboards and proxies have had no answer for so long.
     failover_after: Period = Duration::from_secs(5);

@@ -98,8 +98,8 @@ macro_rules! settings {
 
             ["TLS (docs/operating/tls.md)"]
 
-            /// The own certificate, followed by its intermediate ones, in PEM format. All files for TLS are
-            /// read again when they change.
+            /// The certificate of this process, followed by its intermediate ones, in PEM format. All files
+            /// for TLS are read again when they change.
             tls_cert_file: FilePath = None;
             /// Its private key, without a passphrase.
             tls_key_file: FilePath = None;

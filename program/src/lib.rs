@@ -1,7 +1,7 @@
 //! The `keyway` program.
 //!
 //! Exit status: 0 on success, 1 on failure, 2 if the command line or the settings of the proxy are invalid.
-//! The help of some commands lists further values, and docs/operating/upgrade.md the one after a reload.
+//! The help of some commands lists further values, and docs/operating/upgrade.md the one after a hot restart.
 
 mod admin;
 mod cli;

@@ -91,9 +91,9 @@ impl Policy {
         match self {
             Self::Container => "see its subcommands",
             Self::Keyed | Self::EvalSha => "forwarded; all keys in one slot",
-            Self::Blocking => "on its own connection; all keys in one slot",
+            Self::Blocking => "on a dedicated connection; all keys in one slot",
             Self::KeyedUnlessBlocking => {
-                "forwarded, with BLOCK on its own connection; all keys in one slot"
+                "forwarded, with BLOCK on a dedicated connection; all keys in one slot"
             }
             Self::Sort => "forwarded; all keys and patterns in one slot",
             Self::FanOut(FanOutKind::Msetex) => {

@@ -62,7 +62,7 @@ impl fmt::Display for NewerFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the hand-over has format {}, which is newer than format {} of version {}: restart the proxy instead",
+            "the hot restart has format {}, which is newer than format {} of version {}: restart the proxy instead",
             self.0.0,
             Format::NEWEST.0,
             env!("CARGO_PKG_VERSION")

@@ -125,7 +125,7 @@ How the proxy handles each command:
 * **split**: the keys can be in any slots. A request for several backends is not atomic. If one backend fails, the whole reply is an
   error. For writes, the error text then mentions that other parts of the request may have been executed.
 * **forwarded to the given slot or backend**: commands of Codis, see [codis.md](codis.md#commands-of-codis).
-* **on its own connection**: the command can block, so no other client shares the connection. See [transactions.md](../clients/transactions.md).
+* **on a dedicated connection**: the command can block, so no other client shares the connection. See [transactions.md](../clients/transactions.md).
 * **sent to all servers**: commands such as SCAN, FLUSHALL, SCRIPT LOAD and WAIT, see [all-servers.md](../clients/all-servers.md).
 * **answered by the proxy**: the reply does not come from a single backend. For subscriptions, see [pubsub.md](../clients/pubsub.md).
 * **refused**: the reply is an error with the reason.

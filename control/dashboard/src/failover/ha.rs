@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The rules are those of `failover.rs`, except for the leases, which old proxies do not have. `product/silence.rs` and
-//! `product/candidates.rs` have them.
+//! `ha/choice.rs` have them.
 //!
 //! Old dashboards have no leader among these processes. So they act in the order of their addresses, [`TURN`] after
 //! each other, and every one reads the groups before it acts.
