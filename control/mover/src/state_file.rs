@@ -42,7 +42,7 @@ pub enum StateError {
         error: io::Error,
     },
     /// Another proxy uses the directory.
-    #[error("`{}` is in use by another proxy: each needs a `state_dir` of its own", path.display())]
+    #[error("`{}` is in use by another proxy: stop it, or take over with --replace. A second proxy needs its own `state_dir`", path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
