@@ -3,7 +3,7 @@
 //! The nodes of a cluster decide which of them has which slots, and redirect requests for others. The
 //! connections follow these redirections (`backend_conn/redirection.rs`) and report that the slot table may
 //! be outdated. The crate `discovery` then queries the cluster. Other servers only report with
-//! READONLY that they are the wrong ones ([`demotions`]).
+//! READONLY that they are the wrong ones (`backend_conn/demotions.rs`).
 //!
 //! Bounds: the nodes of one cluster.
 
