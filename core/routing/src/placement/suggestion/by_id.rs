@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::widening::namespace_of;
+use super::widening::{SINGLE_USE_RULES_MAX, namespace_of};
 use super::{Search, TRIES_MAX};
 use crate::placement::PlacementRule;
 use crate::placement::link::KeyLink;
@@ -119,6 +119,24 @@ fn note_ids(families: &mut BTreeMap<Heads, Family>, place: usize, link: &KeyLink
     }
 }
 
+/// Removes the places that probably have another id before them, such as the last one in `{tag:7}tag:7`. Their rules would only
+/// cover the recorded ids.
+fn drop_heads_with_ids(parts: &mut BTreeMap<Heads, Family>, varying: &BTreeSet<Vec<u8>>) {
+    let rare_head = |heads: &Heads| match heads.each_ref().map(|head| varying.contains(head)) {
+        [true, false] => Some(heads[1].clone()),
+        [false, true] => Some(heads[0].clone()),
+        _ => None,
+    };
+    let are_many =
+        BTreeSet::from_iter(parts.keys().filter_map(rare_head)).len() > SINGLE_USE_RULES_MAX;
+    let has_id = |head: Vec<u8>| {
+        are_many
+            || varying.iter().any(|other| head.starts_with(other))
+            || namespace_of(&head).is_some_and(|it| has_digit(halves(&head, it.len()).1))
+    };
+    parts.retain(|heads, _| !rare_head(heads).is_some_and(has_id));
+}
+
 impl Search<'_> {
     pub(super) fn spread_by_id(&mut self) {
         for family in self.families().into_iter().take(TRIES_MAX) {
@@ -185,6 +203,7 @@ impl Search<'_> {
                 .filter(|(_, part)| part.variety() >= USED_IDS_MIN)
                 .flat_map(|(heads, _)| heads.clone()),
         );
+        drop_heads_with_ids(&mut parts, &varying);
         let mut families: Vec<Family> = Vec::new();
         for (heads, mut part) in parts {
             // A word that the same beginning always has, such as `jobs` in `app:jobs:a` and `app:jobs:b`, is a name.

@@ -162,3 +162,23 @@ fn any_pair_is_covered_or_counted_as_dropped() {
         );
     }
 }
+
+#[test]
+fn no_rule_contains_an_id() {
+    for requests in [
+        "c:tag_# {c:tag_#}c:tag_#, c:tag_# c:page_#",
+        "cart:# user:#, cart:# visit:%:cart:#",
+        "cart:# user:#, cart:# visit:@:cart:#",
+    ] {
+        for count in [8, 20, 59, 150, 2000] {
+            let rules = suggested("", &expanded(requests, count), &[]);
+            let (placement, mut later) = (placed(&rules), KeyLinks::default());
+            expanded(requests, 3000)[5990..].iter().for_each(|request| note(&mut later, request));
+            assert!(
+                !later.iter().any(|link| link.is_apart(&placement)),
+                "{count} times {requests}: {}",
+                text_of(&rules)
+            );
+        }
+    }
+}

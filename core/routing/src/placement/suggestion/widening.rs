@@ -13,7 +13,7 @@ use crate::placement::{KeyLink, PlacementRule};
 const NAMESPACES_MAX: usize = 24;
 
 /// If more rules than this were needed only once each, the next request probably needs another one.
-const SINGLE_USE_RULES_MAX: usize = 7;
+pub(super) const SINGLE_USE_RULES_MAX: usize = 7;
 
 /// Each step adds, widens or joins a rule, so far fewer are needed.
 const STEPS_MAX: usize = 512;
