@@ -30,7 +30,7 @@ fn check_users(text: &[u8]) {
         Err(error) => {
             let number = error.strip_prefix("line ").and_then(|rest| rest.split(':').next());
             let line: usize = number.and_then(|it| it.parse().ok()).expect("a line");
-            assert!((1..=text.split(|byte| *byte == b'\n').count()).contains(&line), "{error}");
+            assert!((1..=text.split(|it| b"\r\n".contains(it)).count()).contains(&line), "{error}");
         }
     }
 }
