@@ -33,6 +33,7 @@ mod conversion;
 pub(crate) mod demotions;
 mod failing;
 pub(crate) mod fence;
+pub(crate) mod gate;
 mod in_flight;
 mod loss;
 mod misses;
@@ -44,6 +45,7 @@ mod status;
 mod tracking;
 mod units;
 mod waiting;
+mod writes;
 
 use std::pin::Pin;
 use std::rc::Rc;
@@ -136,6 +138,7 @@ pub struct BackendConnActor {
     in_flight: InFlight<ReplyTo>,
     waiting: Waiting,
     replies: ReplyReader,
+    pieces: writes::Pieces,
     /// Requests that this node of a cluster has redirected.
     refused: Refused,
     /// The last EXISTS of the connection itself was executed.
@@ -197,6 +200,7 @@ impl BackendConnActor {
             in_flight: InFlight::default(),
             waiting,
             replies: ReplyReader::default(),
+            pieces: writes::Pieces::default(),
             refused: Refused::default(),
             has_accepted_keys: false,
             has_refused_transaction: false,
@@ -391,7 +395,11 @@ impl BackendConnActor {
     }
 
     #[inline(always)]
-    fn accept(&mut self, batch: ForwardBatch) {
+    fn accept(&mut self, mut batch: ForwardBatch) {
+        let only_reads = self.worker.shared.in_sync.is_on() && self.screen(&mut batch);
+        if only_reads && batch.requests.is_empty() {
+            return;
+        }
         let has_scripts =
             self.worker.servers.is_cluster && batch.requests.iter().any(|it| it.is_script);
         // ORDER: it may send a request, which must not follow ASKING or CLIENT CACHING.
@@ -415,6 +423,7 @@ impl BackendConnActor {
         let reply_bytes = batch.reply_bytes(self.worker.servers.first_replies.bytes());
         let mut run = Run::new(Some(batch.reply_to), batch.requests, now_us);
         run.reply_bytes = reply_bytes;
+        run.only_reads = only_reads;
         run.has_transactions = has_transactions;
         if may_be_rerouted {
             run.source = Some((batch.data, batch.parts));

@@ -6,6 +6,7 @@ pub(crate) mod busy_servers;
 pub mod connection_name;
 pub mod expected_primaries;
 pub(crate) mod idle_conns;
+pub mod in_sync;
 pub(crate) mod slot_owners;
 pub(crate) mod turns;
 pub(crate) mod unit_support;

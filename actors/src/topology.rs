@@ -417,8 +417,11 @@ impl TopologyActor {
         while !self.is_filling
             && let Some((order, answer)) = self.next_order()
         {
+            // A fill without slots only ends the process that this one replaces.
+            let is_due =
+                self.is_unsaved || (matches!(order, Order::Fill(_)) && self.predecessor.is_some());
             match Plan::of(&self.table, order) {
-                Ok(plan) if plan.changes_nothing() && !self.is_unsaved => {
+                Ok(plan) if plan.changes_nothing() && !is_due => {
                     let lock = plan.lock.unwrap_or_default();
                     let (epoch, held) = (self.table.epoch(), Duration::ZERO);
                     let _ = answer.send(Ok(Filled { epoch, held, lock }));

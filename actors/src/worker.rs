@@ -49,6 +49,7 @@ use crate::scripts::ScriptStore;
 use crate::server_state::busy_servers::BusyServers;
 use crate::server_state::connection_name::ConnectionName;
 use crate::server_state::expected_primaries::ExpectedPrimaries;
+use crate::server_state::in_sync::InSyncSets;
 use crate::server_state::turns::MoveTurns;
 use crate::stats::refusals::Refusals;
 use crate::stats::slow_log::{BackendNames, SlowLog};
@@ -112,6 +113,8 @@ pub struct Shared {
     pub lease: Lease,
     /// The processes that may be used as primaries.
     pub expected_primaries: ExpectedPrimaries,
+    /// The servers that must confirm writes.
+    pub in_sync: InSyncSets,
     /// The name of the connections to servers.
     pub connection_name: ConnectionName,
     /// The placement rules.
@@ -209,6 +212,7 @@ impl Shared {
             handshakes_failed: AtomicU64::new(0),
             lease: Lease::endless(started),
             expected_primaries: ExpectedPrimaries::default(),
+            in_sync: InSyncSets::default(),
             connection_name: ConnectionName::default(),
             placement: SharedPlacement::default(),
             move_turns: MoveTurns::default(),

@@ -70,6 +70,14 @@ groups:
           summary: "A replica has replaced the dead primary of group {{ $labels.group }}"
           description: "`keyway admin --dashboard ADDR events` has the servers and the known loss of writes. Start the old primary again: it becomes a replica."
 
+      - alert: KeywayNoReplicaInSync
+        expr: keyway_product_in_sync_replicas == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Group {{ $labels.group }} has no in-sync replica"
+          description: "Its writes are unprotected or refused, and no replica takes over by itself. See `keyway admin --dashboard ADDR status`."
+
       - alert: KeywayFailoverLostWrites
         expr: keyway_product_failover_lost_bytes > 0 and time() - keyway_product_failover_timestamp_seconds < 3600
         labels: { severity: warning }

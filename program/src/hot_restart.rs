@@ -149,6 +149,9 @@ struct TakenSlots {
     /// The records for the advice about placement rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     key_usage: Option<routing::placement::KeyUsage>,
+    /// The servers that must confirm writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    durability: Option<routing::durability::DurabilityForm>,
     /// The dashboard that it has joined.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     joined: Option<admin_api::generation::Joined>,

@@ -48,6 +48,8 @@ const isOutage = ({ kind, text }) => ["lost_primary", "lost_data"].includes(kind
  * @param {Product} product
  */
 export function statusOf(product) {
+  const { durability = "off" } = product;
+  Object.assign(fixed("durability"), { textContent: `Durability ${durability}`, hidden: durability === "off" });
   const all = problemsOf(product);
   const problems = all.filter((problem) => !problem.is_warning);
   if (problems.some(isOutage)) return [`✕ ${plural(problems.length, "problem")}`, "bad"];

@@ -30,6 +30,7 @@ import { slotNumbers } from "./ranges.js";
  * @property {string[]} problems
  * @property {Problem[]} [details]
  * @property {string} [failover]
+ * @property {string} [durability]
  * @property {Failover[]} [failovers]
  * @property {unknown[]} sentinels
  */

@@ -140,6 +140,7 @@ fn requests(text: &mut Exposition, view: &View) {
     for (class, latency) in &view.latency {
         durations.histogram(&[class.label()], latency);
     }
+    text.family(&table::CONFIRMATION_DURATION).histogram(&[], &view.confirmations);
     let mut calls = text.family(&table::COMMAND_REQUESTS);
     for command in &view.commands {
         calls.sample(&[&command.name], command.counts.calls);

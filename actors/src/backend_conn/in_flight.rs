@@ -50,6 +50,8 @@ pub(super) struct Run<S> {
     pub(super) source: Option<(Bytes, Bytes)>,
     /// Each script was written between MULTI and EXEC.
     pub(super) has_transactions: bool,
+    /// It was checked, and has no write that needs a confirmation.
+    pub(super) only_reads: bool,
 }
 
 impl<S> Run<S> {
@@ -68,6 +70,7 @@ impl<S> Run<S> {
             reply_bytes: 0,
             source: None,
             has_transactions: false,
+            only_reads: false,
         }
     }
 
@@ -242,6 +245,7 @@ impl<S> InFlight<S> {
                     reply_bytes: std::mem::take(&mut run.reply_bytes),
                     source: run.source.clone(),
                     has_transactions: run.has_transactions,
+                    only_reads: run.only_reads,
                 }));
             }
             self.reply_bytes -= run.reply_bytes;

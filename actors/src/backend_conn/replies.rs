@@ -418,7 +418,11 @@ fn send_replies(
 ) {
     let latency_us = conn.worker.clock.now_us().saturating_sub(run.entered_us);
     conn.status.latency.record(latency_us, replies.len() as u64);
-    reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps: conn.stamps_of(run) }));
+    let stamps = conn.stamps_of(run);
+    if conn.is_gated(run) {
+        return conn.hold(reply_to, ReplyBatch { data, replies, stamps });
+    }
+    reply_to.send(Reply::Batch(ReplyBatch { data, replies, stamps }));
 }
 
 fn is_read_refusal(reply: &[u8]) -> bool {

@@ -47,6 +47,10 @@ pub enum RequestFailure {
     ScriptRunning,
     /// The connection was lost after the request was sent.
     BackendLost,
+    /// The in-sync replicas have not confirmed a write.
+    Unconfirmed,
+    /// The durability is `strict`, and no replica is in sync.
+    NoReplicas,
     /// The backend did not reply within its deadline.
     BackendTimeout,
     /// The backend sent a malformed reply.
@@ -61,7 +65,7 @@ pub enum RequestFailure {
 
 impl RequestFailure {
     /// Every failure, in the order of the variants.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 25] = [
         Self::SlotOffline,
         Self::SlotHeld,
         Self::HeldTooLong,
@@ -80,6 +84,8 @@ impl RequestFailure {
         Self::BackendBusy,
         Self::ScriptRunning,
         Self::BackendLost,
+        Self::Unconfirmed,
+        Self::NoReplicas,
         Self::BackendTimeout,
         Self::BackendGarbled,
         Self::NoSuchDatabase,
@@ -109,6 +115,8 @@ impl RequestFailure {
             Self::BackendBusy => "backend_busy",
             Self::ScriptRunning => "script_running",
             Self::BackendLost => "backend_lost",
+            Self::Unconfirmed => "unconfirmed",
+            Self::NoReplicas => "no_replicas",
             Self::BackendTimeout => "backend_timeout",
             Self::BackendGarbled => "backend_garbled",
             Self::NoSuchDatabase => "no_such_database",
@@ -155,6 +163,8 @@ impl RequestFailure {
             | Self::ScriptRunning
             | Self::NoSuchDatabase
             | Self::NoReply
+            | Self::Unconfirmed
+            | Self::NoReplicas
             | Self::ProxyTimeout => self.to_redis_client(),
         }
     }
@@ -214,6 +224,10 @@ impl RequestFailure {
             Self::ScriptRunning => {
                 "BUSY a script or function blocks the backend, the request was not sent"
             }
+            Self::Unconfirmed => {
+                "ERR the replicas did not confirm the write, the request may have been executed"
+            }
+            Self::NoReplicas => "NOREPLICAS no replica is in sync, the request was not sent",
             Self::BackendLost => {
                 "ERR backend connection was lost, the request may have been executed"
             }

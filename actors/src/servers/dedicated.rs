@@ -16,12 +16,13 @@ use net::client::within;
 use net::{ClientError, Credentials};
 use resp::value::Value;
 use routing::BackendAddr;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::processes::{INFO_SERVER, is_host_name, run_id};
 use super::{REDIRECTED_PAUSE, Servers};
-use crate::backend_conn::demotions;
 use crate::backend_conn::{ASKING, BackendRole, ConnMode, DISCARDED, Redirection, Target, connect};
+use crate::backend_conn::{demotions, gate};
 use crate::client::blocked_clients::Unblock;
 use crate::message::client_error::RequestFailure;
 use crate::router::reservations::{Recall, Reservation};
@@ -155,6 +156,40 @@ impl DedicatedConn {
             demotions::note_reply(&self.worker, &self.key.0, &reply);
         }
         Ok(reply)
+    }
+
+    /// Fails if a write must not be sent.
+    pub(crate) fn admit(&self, is_write: bool) -> Result<(), RequestFailure> {
+        if is_write && self.worker.shared.in_sync.refuses_writes(self.server()) {
+            Err(RequestFailure::NoReplicas)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// If this is the reply to a write, waits until the in-sync replicas have the write. It does not borrow the connection, whose
+    /// reservation would delay slot updates.
+    pub(crate) fn confirmation(
+        &self,
+        is_write: bool,
+        reply: &[u8],
+    ) -> impl Future<Output = Result<(), RequestFailure>> + use<> {
+        let has_effect =
+            is_write && !matches!(reply, [b'-', ..] | b"*-1\r\n" | b"$-1\r\n" | b"_\r\n");
+        let result = (has_effect && self.worker.shared.in_sync.is_on()).then(|| {
+            let (sender, result) = oneshot::channel();
+            gate::hold(
+                &self.worker,
+                self.server(),
+                reply.len(),
+                Box::new(|it| _ = sender.send(it)),
+            );
+            result
+        });
+        async {
+            let Some(result) = result else { return Ok(()) };
+            if result.await == Ok(true) { Ok(()) } else { Err(RequestFailure::Unconfirmed) }
+        }
     }
 
     pub(crate) fn server(&self) -> &BackendAddr {

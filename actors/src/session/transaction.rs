@@ -108,7 +108,7 @@ pub(super) struct Queue {
     is_complete: bool,
     /// The bytes of all requests.
     bytes: usize,
-    may_write: bool,
+    pub(super) may_write: bool,
     /// A request is one for which the proxy has its own function.
     has_local: bool,
     /// The size of a reply depends on the stored data.

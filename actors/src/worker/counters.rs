@@ -69,6 +69,8 @@ pub struct WorkerCounters {
     pub commands: Vec<CommandCounters>,
     /// The time from reading a request to writing its reply, by [`RequestClass`].
     pub latency: [Histogram; RequestClass::ALL.len()],
+    /// For how long replies have waited for the in-sync replicas.
+    pub confirmations: Histogram,
     /// Slow requests since the start.
     pub slow: SlowCounts,
 }
@@ -202,6 +204,7 @@ impl WorkerCounters {
             slot_requests: (0..slots).map(|_| Counter::default()).collect(),
             commands: (0..commands.len()).map(|_| CommandCounters::default()).collect(),
             latency: std::array::from_fn(|_| Histogram::default()),
+            confirmations: Histogram::default(),
             slow: SlowCounts::default(),
         }
     }

@@ -9,6 +9,7 @@ use routing::placement::Placement;
 use tokio::sync::watch;
 
 use super::{OutPool, spares};
+use crate::backend_conn::gate::Gates;
 use crate::io::local_queue::LocalQueue;
 use crate::io::{ReadArena, WriteTimer};
 use crate::message::expected_reply::FirstReplies;
@@ -72,4 +73,5 @@ pub(crate) struct WorkerServers {
     /// Set while rules are pending: until when the requests for their keys wait.
     pub(crate) rules_wait_end_ms: Cell<Option<u64>>,
     pub(crate) observers: ScriptObservers,
+    pub(crate) gates: Gates,
 }

@@ -13,6 +13,7 @@
 //!
 //! Bounds: the last [`EPOCHS_MAX`] leaders that have changed the product.
 
+use routing::durability::DurabilityMode;
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
@@ -130,6 +131,8 @@ pub struct RegistrationStats {
     pub refusals: std::collections::BTreeMap<String, String>,
     /// Whether it has reached its limit of open files.
     pub is_out_of_files: bool,
+    /// Its mode. `None` from versions without durable writes.
+    pub durability: Option<DurabilityMode>,
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ pub mod addresses;
 pub mod auth;
 pub mod client;
 mod dashboard;
+pub mod durability;
 pub mod generation;
 pub mod hot_keys;
 pub mod http;

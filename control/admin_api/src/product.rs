@@ -1,5 +1,6 @@
 //! The state of a product, as a dashboard reports it to its page and to `keyway admin`.
 
+use routing::durability::DurabilityMode;
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,12 @@ pub struct ProductReport {
     /// The setting `failover`: `off`, `advise` or `on`.
     #[serde(default)]
     pub failover: String,
+    /// When writes are acknowledged.
+    #[serde(default)]
+    pub durability: DurabilityMode,
+    /// The addresses of the replicas that have all acknowledged writes.
+    #[serde(default)]
+    pub in_sync: Vec<String>,
     /// The groups.
     pub groups: Vec<GroupReport>,
     /// Slots without a group.

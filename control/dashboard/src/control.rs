@@ -18,6 +18,7 @@ pub(crate) mod graces;
 pub(crate) mod hanging;
 mod holds;
 pub(crate) mod notes;
+mod slot_requests;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +44,7 @@ use crate::failover::losses::Losses;
 use crate::product::copies::without_lost_leftovers;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 use crate::proxies::leases::Leases;
-use crate::proxies::{Patience, Proxies, SlotRequests};
+use crate::proxies::{Patience, Proxies};
 use crate::roles::histories::Histories;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
@@ -165,7 +166,8 @@ impl Control {
     ) -> Result<Vec<ProductChange>, DashboardError> {
         let _turn = self.turn.lock().await;
         let changes = self.read(plan)?;
-        let changes = self.read(|product| without_lost_leftovers(product, changes));
+        let changes =
+            self.read(|product| product.keep_durable(without_lost_leftovers(product, changes)))?;
         self.store(&changes).await?;
         self.apply(&changes);
         Ok(changes)
@@ -271,29 +273,6 @@ impl Control {
         Err(DashboardError::Unfinished(errors.join("; ")))
     }
 
-    /// The sum of the requests of each slot, over all proxies that count them.
-    pub(crate) async fn slot_requests(&self) -> SlotRequests {
-        let proxies: Vec<Proxy> =
-            self.read(|product| product.proxies().into_iter().cloned().collect());
-        let mut answers = JoinSet::new();
-        for proxy in proxies {
-            let client = Rc::clone(&self.proxies);
-            answers.spawn_local(async move { client.slot_requests(&proxy).await });
-        }
-        let mut runs = BTreeSet::new();
-        let mut sums = vec![0_u64; usize::from(KEY_SPACE.slot_count())];
-        while let Some(answer) = answers.join_next().await {
-            let Ok(Some(answer)) = answer else { continue };
-            runs.insert(answer.run_id);
-            for (sum, count) in sums.iter_mut().zip(answer.slot_requests) {
-                *sum = sum.saturating_add(count);
-            }
-        }
-        // The sums are only comparable while the same proxies answer.
-        let run_id = runs.into_iter().collect::<Vec<_>>().join(" ");
-        SlotRequests { run_id, slot_requests: sums }
-    }
-
     /// Sends all slots to one proxy.
     pub(crate) async fn fill_proxy(&self, proxy: &Proxy) -> Result<(), String> {
         let _turn = self.filling(&proxy.token).lock_owned().await;
@@ -352,6 +331,7 @@ impl Control {
             };
             let differs = !slots.iter().map(key).eq(expected.iter().map(key));
             if !differs && (is_open || self.leases.may_be_revoked(&proxy.token)) {
+                self.send_sets(proxy).await?;
                 self.leases.allow(&proxy.token).await.map_err(|error| error.to_string())?;
             }
             differs || self.is_outdated(&proxy.token)

@@ -1,5 +1,6 @@
 //! Executes the requests that change a product.
 
+pub(crate) mod durability;
 pub(crate) mod new_servers;
 pub(crate) mod old_product;
 pub(crate) mod order;
@@ -100,6 +101,7 @@ async fn execute(
             return placement::change(control, &edit, Some(consent)).await;
         }
         Order::PlanPlacement { edit } => return placement::change(control, &edit, None).await,
+        Order::SetDurability { mode } => return durability::set(control, mode).await,
         Order::SuggestPlacement => return placement::advise(control).await,
         Order::SignOffProxy { .. } | Order::Backup => {
             return crate::proxies::proxy_orders::execute(control, order, consent).await;

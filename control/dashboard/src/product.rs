@@ -36,6 +36,7 @@ use thiserror::Error;
 mod batches;
 mod compare;
 pub(crate) mod copies;
+pub(crate) mod durability;
 mod forms;
 mod groups;
 mod import;
@@ -55,6 +56,7 @@ pub use compare::Candidate;
 pub(crate) use compare::{
     Comparison, Mandate, PrimaryState, ReplicaState, RoleStep, Scene, Sight, compare,
 };
+pub use durability::Durability;
 pub use import::plan_import;
 pub use lineage::RestartLoss;
 pub(crate) use lineage::{Heir, Lineage, Standing, is_clearly_more};
@@ -108,6 +110,8 @@ pub enum ProductChange {
     Sentinels(Sentinels),
     /// The placement rules have changed.
     Placement(RuleSet),
+    /// The mode for durable writes or an in-sync set has changed.
+    Durability(Durability),
 }
 
 /// See the module.
@@ -120,6 +124,7 @@ pub struct Product {
     proxies: BTreeMap<String, Proxy>,
     sentinels: Sentinels,
     placement: RuleSet,
+    durability: Durability,
     /// Slots that are locked for the switch of a copy. Not stored.
     held: BTreeSet<u16>,
 }
@@ -133,6 +138,7 @@ impl Default for Product {
             proxies: BTreeMap::new(),
             sentinels: Sentinels::default(),
             placement: RuleSet::default(),
+            durability: Durability::default(),
             held: BTreeSet::new(),
         }
     }
@@ -160,6 +166,7 @@ impl Product {
                 ProductChange::RemoveProxy(token) => drop(self.proxies.remove(token)),
                 ProductChange::Sentinels(sentinels) => self.sentinels = sentinels.clone(),
                 ProductChange::Placement(rules) => self.placement = rules.clone(),
+                ProductChange::Durability(new) => self.durability = new.clone(),
             }
         }
     }

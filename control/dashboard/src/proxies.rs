@@ -91,6 +91,8 @@ pub(crate) struct Proxies {
     password: Secret,
     /// Sent with each slot update.
     announcement: RefCell<Announcement>,
+    /// Part of each slot update.
+    pub(crate) durability: RefCell<routing::durability::DurabilityForm>,
 }
 
 impl Proxies {
@@ -102,6 +104,7 @@ impl Proxies {
             product_name: product_name.to_owned(),
             password,
             announcement: RefCell::default(),
+            durability: RefCell::default(),
         }
     }
 
@@ -167,7 +170,8 @@ impl Proxies {
         next_number: impl Fn() -> (u64, u64),
         Patience { limit, cut_off_after }: Patience,
     ) -> Result<(), String> {
-        let body = serde_json::to_vec(slots).map_err(|error| error.to_string())?;
+        let body = admin_api::durability::join(slots, &self.durability.borrow())
+            .map_err(|error| error.to_string())?;
         let client = self.client(proxy);
         let announcement = self.announcement.borrow().clone();
         let deadline = Instant::now() + limit;

@@ -21,6 +21,14 @@ pub trait Environment {
 /// A rule that is switched off, to prove that the simulation detects this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
+    /// Proxies wait for no replica (I-1).
+    UnawaitedMembers,
+    /// A replica takes over although it is not in sync (I-2).
+    AnySuccessor,
+    /// A replica leaves its set on the proxies before it does in the store (I-3).
+    UnstoredLeave,
+    /// A replica is a member at once (I-4).
+    HastyJoin,
     /// Observers that do not respond are not counted (F-1).
     MajorityOfResponses,
     /// A server counts as silent while the leader is suspended (F-1).

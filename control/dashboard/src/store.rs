@@ -8,7 +8,7 @@
 //!
 //! Bounds: a coordinator limits the nodes of a transaction. Larger changes consist of several ones, see `store/plan.rs`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -52,6 +52,8 @@ pub(crate) enum Document {
     Format,
     /// The placement rules.
     Placement,
+    /// The mode for durable writes, and the in-sync sets.
+    Durability,
     /// The generations that the product has had.
     Generations,
     /// The proxies whose slots are newer than the product.
@@ -73,6 +75,7 @@ impl Document {
             Self::Plan => "plan",
             Self::Format => "format",
             Self::Placement => "placement",
+            Self::Durability => "durability",
             Self::Generations => "generations",
             Self::NewerProxies => "newer",
             Self::Departed => "departed",
@@ -101,6 +104,8 @@ pub(crate) struct Store {
     /// The versions of all known nodes.
     versions: RefCell<BTreeMap<NodePath, Version>>,
     generations: RefCell<Generations>,
+    /// Those that the placement rules and the durability need.
+    formats: Cell<[u64; 2]>,
 }
 
 impl Store {
@@ -111,7 +116,15 @@ impl Store {
         changes_max: usize,
     ) -> Self {
         let (versions, generations) = (RefCell::default(), RefCell::default());
-        Self { coordinator, paths, epoch, changes_max, versions, generations }
+        Self {
+            coordinator,
+            paths,
+            epoch,
+            changes_max,
+            versions,
+            generations,
+            formats: Cell::new([1; 2]),
+        }
     }
 
     /// The generations that the product has had.
@@ -175,21 +188,32 @@ impl Store {
             let sentinels = codis3::Sentinels::decode(&path, &bytes)?;
             product.apply(&[ProductChange::Sentinels(sentinels)]);
         }
-        let path = self.document(Document::Placement)?;
-        if let Some(bytes) = self.read(&path).await? {
-            let damaged = |error: serde_json::Error| CoordinatorError::Value {
-                path,
-                expected: "placement rules",
-                cause: error.to_string(),
-            };
-            product.apply(&[ProductChange::Placement(
-                serde_json::from_slice(&bytes).map_err(damaged)?,
-            )]);
-        }
+        let rules =
+            ProductChange::Placement(self.load_json(Document::Placement, "placement rules").await?);
+        let changes = [
+            rules,
+            ProductChange::Durability(self.load_json(Document::Durability, "in-sync sets").await?),
+        ];
+        self.formats.set(self.formats_after(&changes));
+        product.apply(&changes);
         // Damaged ones count as none: then the proxies are newer, and the product is recovered from them.
         let generations = self.load_document(Document::Generations).await?;
         self.generations.replace(serde_json::from_slice(&generations).unwrap_or_default());
         Ok(product)
+    }
+
+    async fn load_json<T: serde::de::DeserializeOwned + Default>(
+        &self,
+        name: Document,
+        expected: &'static str,
+    ) -> Result<T, CoordinatorError> {
+        let path = self.document(name)?;
+        let Some(bytes) = self.read(&path).await? else { return Ok(T::default()) };
+        serde_json::from_slice(&bytes).map_err(|error| CoordinatorError::Value {
+            path,
+            expected,
+            cause: error.to_string(),
+        })
     }
 
     /// Writes changes, in this order, together with their generation.
@@ -223,6 +247,7 @@ impl Store {
             false => self.write_nodes(nodes).await?,
         }
         self.generations.replace(generations);
+        self.formats.set(self.formats_after(changes));
         Ok(())
     }
 
@@ -363,6 +388,10 @@ impl Store {
             ProductChange::Proxy(proxy) => (paths.proxy(&proxy.token)?, Some(proxy.encode())),
             ProductChange::RemoveProxy(token) => (paths.proxy(token)?, None),
             ProductChange::Sentinels(sentinels) => (paths.sentinels(), Some(sentinels.encode())),
+            ProductChange::Durability(new) => (
+                self.document(Document::Durability)?,
+                Some(serde_json::to_vec(new).unwrap_or_default()),
+            ),
             ProductChange::Placement(rules) => (
                 self.document(Document::Placement)?,
                 Some(serde_json::to_vec(rules).unwrap_or_default()),

@@ -15,6 +15,7 @@
 
 pub mod addr;
 pub mod directions;
+pub mod durability;
 mod error;
 pub mod key_space;
 pub mod locked_slots;

@@ -48,6 +48,13 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
         _ => return text,
     };
     text.push_str(&format!("\nfailover: {} ({effect})\n", report.failover));
+    if !report.durability.is_off() {
+        text.push_str(&format!(
+            "durability: {} (in-sync replicas: {})\n",
+            report.durability,
+            report.in_sync.len()
+        ));
+    }
     text
 }
 

@@ -15,7 +15,10 @@ const TASKS: [(&str, &[&str]); 6] = [
         "Manage servers and proxies, with a dashboard",
         &["status", "events", "group", "proxies", "rebalance", "migrate", "migrations", "assign"],
     ),
-    ("Replace primaries, with a dashboard", &["promote", "maintenance", "drill", "sentinels"]),
+    (
+        "Replace primaries, with a dashboard",
+        &["promote", "maintenance", "drill", "durability", "sentinels"],
+    ),
     ("Save the state of a dashboard", &["backup", "restore", "recover"]),
 ];
 

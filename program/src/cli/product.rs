@@ -4,6 +4,7 @@ use admin_api::SlotSet;
 use clap::{ArgAction, Subcommand};
 use dashboard::product::Share;
 use routing::BackendAddr;
+use routing::durability::DurabilityMode;
 
 use super::values::{self, bytes, slots, switch, word};
 
@@ -44,6 +45,11 @@ pub(crate) enum ProductCommand {
         /// The server
         #[arg(value_name = "HOST:PORT", value_parser = values::server)]
         server: BackendAddr,
+    },
+    /// Let writes wait for replicas, so that a failover loses no acknowledged write
+    Durability {
+        /// `off`, `on`, or `strict`, which refuses writes while no replica is in sync
+        mode: DurabilityMode,
     },
     /// Show what would happen if the primary of a group died; changes nothing
     Drill {

@@ -87,7 +87,9 @@ async fn execute(
         ProductCommand::Group { command: GroupCommand::Synchronize { servers, .. } } => {
             synchronize(dashboard, servers, is_json).await
         }
-        ProductCommand::Maintenance { .. } | ProductCommand::Drill { .. } => {
+        ProductCommand::Maintenance { .. }
+        | ProductCommand::Drill { .. }
+        | ProductCommand::Durability { .. } => {
             let body = dashboard.order(&order(dashboard, command).await?).await?;
             let text = || parse::<String>(body.as_bytes());
             Ok(if is_json { body } else { text().map_err(|error| anyhow!("{error}"))? })

@@ -5,6 +5,7 @@
 //! |      1 | those without a number                                          |
 //! |      2 | also `Subscriber` and `Released`                                |
 //! |      3 | the slots may have placement rules                              |
+//! |      4 | the slots may have in-sync sets                                 |
 //!
 //! `Begin` has the newest format that the new process reads, and is itself in the oldest format that this process
 //! accepts. The old process answers in the newest format that both have. So both an upgrade and a rollback work, and
@@ -25,7 +26,7 @@ pub(super) struct NewerFormat(Format);
 
 impl Format {
     /// The newest one that this version reads and writes.
-    pub(super) const NEWEST: Self = Self(3);
+    pub(super) const NEWEST: Self = Self(4);
 
     /// The format for a process that reads at most this one.
     pub(super) fn common(self) -> Self {
@@ -38,6 +39,10 @@ impl Format {
 
     pub(super) fn has_rules(self) -> bool {
         self >= Self(3)
+    }
+
+    pub(super) fn has_durability(self) -> bool {
+        self >= Self(4)
     }
 
     /// Checks the field `format` of a message, whatever its other fields are.

@@ -127,6 +127,9 @@ impl OldProcess {
         } = taken;
         shared.earlier_script_calls.get_or_init(|| taken.script_calls);
         shared.inherit_key_usage(taken.key_usage.unwrap_or_default());
+        let sets = taken.durability.unwrap_or_default();
+        shared.in_sync.set(&sets).context("read the in-sync replicas")?;
+        shared.in_sync.settle(&sets);
         shared.scripts.inherit(&data);
         shared.users.inherit(password.as_ref());
         if let Some(form) = taken.primaries {

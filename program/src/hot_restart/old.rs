@@ -209,21 +209,7 @@ impl Replaceable {
         }
         let table = timeout(FREEZE_TIMEOUT, self.freeze()).await;
         let table = table.context("slots are still being updated: try again")??;
-        let refusals = [
-            (
-                table.locks().iter().any(routing::SlotLock::is_open),
-                "a slot migration has locked slots: try again in a few seconds",
-            ),
-            (
-                table.rules().wait_ms.is_some(),
-                "the placement rules are changing: try again when `placement list` shows no pending rules",
-            ),
-            (
-                !table.rules().is_empty() && !format.has_rules(),
-                "the proxy has placement rules, which the new version does not know: remove them first",
-            ),
-        ];
-        if let Some((_, text)) = refusals.into_iter().find(|(applies, _)| *applies) {
+        if let Some(text) = self.refusal(&table, format) {
             link.send(&Answer::Refused(text.to_owned()), b"", &[]).await?;
             return Ok(false);
         }
@@ -242,6 +228,7 @@ impl Replaceable {
             primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),
+            durability: Some(self.shared.in_sync.form()).filter(|it| !it.mode.is_off()),
             key_usage: Some(self.shared.key_usage()),
             joined: self.registration.joined(),
         };
@@ -261,6 +248,29 @@ impl Replaceable {
             Some(_) => bail!("unexpected message"),
             None => bail!("the new process has ended"),
         }
+    }
+
+    /// Why a process with this format cannot take over now.
+    fn refusal(&self, table: &SlotTable, format: Format) -> Option<&'static str> {
+        let refusals = [
+            (
+                self.shared.in_sync.is_on() && !format.has_durability(),
+                "the product has durable writes, which the new version does not know: run `durability off` first",
+            ),
+            (
+                table.locks().iter().any(routing::SlotLock::is_open),
+                "a slot migration has locked slots: try again in a few seconds",
+            ),
+            (
+                table.rules().wait_ms.is_some(),
+                "the placement rules are changing: try again when `placement list` shows no pending rules",
+            ),
+            (
+                !table.rules().is_empty() && !format.has_rules(),
+                "the proxy has placement rules, which the new version does not know: remove them first",
+            ),
+        ];
+        refusals.into_iter().find_map(|(applies, text)| applies.then_some(text))
     }
 
     /// Ends the updates of slots, if possible while no dashboard has locked any and no rules are pending. Clients that wait for that could

@@ -131,6 +131,13 @@ pub(super) fn report(
         warnings: Vec::new(),
         details: Vec::new(),
         failover: overview.failover.to_string(),
+        durability: overview.product.durability().mode,
+        in_sync: overview
+            .product
+            .groups()
+            .flat_map(|it| overview.product.durability().replicas(it))
+            .cloned()
+            .collect(),
         groups: product.groups().map(group).collect(),
         offline: slots(&|slot| slot.group_id == 0),
         proxies: product.proxies().into_iter().map(|one| proxy(one, overview)).collect(),

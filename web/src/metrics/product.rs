@@ -32,6 +32,7 @@ metrics! {
     PROXY_UP: Gauge, "keyway_product_proxy_up", ["proxy"], "1 if the proxy answers the dashboard. The label is the address of its admin API.";
     PROXY_ONLINE: Gauge, "keyway_product_proxy_online", ["proxy"], "1 if the proxy accepts clients.";
     PRIMARY_DEAD: Gauge, "keyway_product_primary_dead", ["group", "server"], "1 if most dashboards and proxies have had no answer from the primary for failover_after. Absent with failover = \"off\" and while it answers.";
+    IN_SYNC: Gauge, "keyway_product_in_sync_replicas", ["group"], "Replicas that can take over without losing an acknowledged write. Absent with durability off, and for groups without slots.";
     FAILOVER_TIME: Gauge, "keyway_product_failover_timestamp_seconds", ["group"], "When a replica last replaced a dead primary, in seconds since 1970.";
     FAILOVER_LOSS: Gauge, "keyway_product_failover_lost_bytes", ["group"], "Bytes of the replication stream that the new primary had not received in this failover: at least these, and exactly these once the process of the old primary has answered again. Absent instead of an uncertain 0.";
     FAILOVER_LOST_TIME: Gauge, "keyway_product_failover_lost_seconds", ["group"], "Time in which the old primary had accepted these writes, as far as it is known.";
@@ -160,6 +161,15 @@ fn servers(text: &mut Exposition, product: &ProductReport) {
 }
 
 fn failovers(text: &mut Exposition, product: &ProductReport) {
+    let mut in_sync = text.family(&IN_SYNC);
+    for group in
+        product.groups.iter().filter(|it| !product.durability.is_off() && !it.slots.is_empty())
+    {
+        in_sync.sample(
+            &[&group.id.to_string()],
+            group.servers.iter().filter(|it| product.in_sync.contains(&it.addr)).count(),
+        );
+    }
     let mut dead = text.family(&PRIMARY_DEAD);
     for silent in &product.silent_primaries {
         dead.sample(&[&silent.group.to_string(), &silent.addr], u8::from(silent.is_dead));

@@ -29,6 +29,7 @@ fn view() -> View {
     let conns = vec![ready, conn("b:1", ConnState::Down)];
     let table = slot_table("a:1", "b:1");
     View {
+        confirmations: Default::default(),
         is_online: true,
         uptime_ms: 1500,
         buffered_bytes_max: 1 << 30,

@@ -101,7 +101,8 @@ pub(crate) async fn fill_slots(
     placement::check_sender(&request, &admin)?;
     let body = read(&request, body).await?;
     let key_space = admin.shared.commands.key_space();
-    let forms = slots::parse_request("body", &body, key_space).map_err(refused)?;
+    let (body, sets) = admin_api::durability::split(&body);
+    let forms = slots::parse_request("body", body, key_space).map_err(refused)?;
     let changes = slots::assignments(&forms, key_space).map_err(refused)?;
     let announcement = before_fill(&request, &admin).await?;
     // ORDER: no other request runs between the check and the messages to the actor.
@@ -115,7 +116,10 @@ pub(crate) async fn fill_slots(
     {
         order.check(number.to_str().unwrap_or_default()).map_err(refused)?;
     }
-    if fill.changes.is_empty() {
+    // New sets need the actor, because no other process of a hot restart may continue with the old ones.
+    let has_new_sets =
+        announcement.is_some() && admin.shared.in_sync.set(&sets).map_err(refused)?;
+    if fill.changes.is_empty() && !has_new_sets {
         return after_fill(announcement, &admin).await;
     }
     let filled = if forms.iter().any(|form| form.refuse_cycle) {
@@ -127,6 +131,7 @@ pub(crate) async fn fill_slots(
         Refusal::new("timed out because of other slot updates; this one may still take effect")
     })?;
     filled.map_err(refused)?;
+    admin.shared.in_sync.settle(&sets);
     after_fill(announcement, &admin).await
 }
 

@@ -143,6 +143,7 @@ impl Registration {
             has_own_slots: state.joined.is_none() && self.first_slots != FirstSlots::Missing,
             has_dashboard_argument: self.has_dashboard_argument,
             has_ended: state.has_ended,
+            durability: Some(shared.in_sync.form().mode),
             placement: shared.placement.rules(),
             placement_problem: shared.placement.problem(),
             refusals: shared

@@ -49,6 +49,7 @@ pub(crate) struct View {
     pub(crate) backends: Vec<Backend>,
     /// The time from reading a request to writing its reply.
     pub(crate) latency: Vec<(RequestClass, Snapshot)>,
+    pub(crate) confirmations: Snapshot,
     /// Slow requests by the longest part of their time.
     pub(crate) slow: Vec<(&'static str, u64)>,
     pub(crate) table: SlotTable,
@@ -126,6 +127,10 @@ impl View {
             failures: RequestFailure::ALL.map(|failure| (failure.label(), failed(failure))).into(),
             commands: commands(admin),
             backends: backends::by_addr(&overview.backends, &table),
+            confirmations: sum(Vec::from_iter(
+                shared.counters.iter().map(|it| it.confirmations.snapshot()),
+            )
+            .iter()),
             latency: RequestClass::ALL.map(|class| (class, latency(shared, class))).into(),
             slow: LatencyEvent::PARTS.map(|part| (part.name(), slow(admin, part))).into(),
             slot_requests: slot_requests(shared, &table),

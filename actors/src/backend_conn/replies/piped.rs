@@ -23,7 +23,12 @@ pub(super) fn pass_on(conn: &mut BackendConnActor) -> Option<()> {
     let is_expected = request.reply.bytes(0) >= PIPED_BYTES_MIN;
     let is_simple = !request.is_in_parts && request.more_replies == 0 && request.redirections == 0;
     // In a transaction, the reply of a script is read like an ordinary one.
-    if !is_expected || !is_simple || run.has_transactions || !is_possible(conn) {
+    if !is_expected
+        || !is_simple
+        || run.has_transactions
+        || conn.is_gated(run)
+        || !is_possible(conn)
+    {
         return None;
     }
     let reply_to = run.reply_to.as_ref().filter(|reply_to| reply_to.is_session())?;

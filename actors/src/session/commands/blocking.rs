@@ -92,6 +92,7 @@ impl Blocking {
     /// Returns the reply for the client; `None` if the command was interrupted and has taken nothing.
     async fn run(&mut self) -> Result<Option<Bytes>, RequestFailure> {
         while let Some(mut conn) = self.connect().await? {
+            conn.admit(self.request.is_write())?;
             let started = Instant::now();
             let mut answer = self.attempt(&mut conn).await?;
             if !answer.is_unblocked
@@ -105,11 +106,13 @@ impl Blocking {
             }
             self.is_repeated = true;
             let is_converting = conn.is_converting();
+            let confirmation = conn.confirmation(self.request.is_write(), &answer.reply);
             if answer.is_unblocked {
                 drop(conn);
             } else {
                 conn.release();
             }
+            confirmation.await?;
             let is_final = answer.is_by_client || !self.request.has_time();
             if self.is_refused(&answer.reply).await? {
                 // Otherwise no server may have looked at the keys yet.

@@ -273,7 +273,7 @@ async fn execute_dedicated(
         }
         executed => executed,
     };
-    Ok(finish(executed, queue))
+    finish(executed, queue).await
 }
 
 /// Executes a transaction that may have keys on several servers.
@@ -285,9 +285,9 @@ async fn execute_split(servers: &Servers, queue: &Queue) -> Result<Outcome, Requ
             Ok([only]) => {
                 let mut conn = servers.connect(only).await?;
                 match begun(servers, &mut conn, queue).await? {
-                    Some(answer) => {
-                        Some(finish(Some(run_queue(servers, conn, answer, queue).await?), queue))
-                    }
+                    Some(answer) => Some(
+                        finish(Some(run_queue(servers, conn, answer, queue).await?), queue).await?,
+                    ),
                     None => None,
                 }
             }
@@ -300,9 +300,13 @@ async fn execute_split(servers: &Servers, queue: &Queue) -> Result<Outcome, Requ
     Err(RequestFailure::BackendDown)
 }
 
-/// Releases the connection of a transaction.
-fn finish(executed: Option<(DedicatedConn, Bytes)>, queue: &Queue) -> Outcome {
-    let Some((mut conn, answer)) = executed else { return Outcome::Changed };
+/// Releases the connection of a transaction, and waits for the in-sync replicas.
+async fn finish(
+    executed: Option<(DedicatedConn, Bytes)>,
+    queue: &Queue,
+) -> Result<Outcome, RequestFailure> {
+    let Some((mut conn, answer)) = executed else { return Ok(Outcome::Changed) };
+    let confirmation = conn.confirmation(queue.may_write, &answer);
     let is_converting = conn.is_converting();
     if let Some(database) = queue.selected_database(&answer) {
         conn.note_database(database);
@@ -312,9 +316,9 @@ fn finish(executed: Option<(DedicatedConn, Bytes)>, queue: &Queue) -> Outcome {
         conn.release();
     }
     if matches!(&answer[..], b"*-1\r\n" | b"_\r\n") {
-        return Outcome::Changed;
+        return Ok(Outcome::Changed);
     }
-    Outcome::Executed { answer, is_converting }
+    confirmation.await.map(|()| Outcome::Executed { answer, is_converting })
 }
 
 /// Sends MULTI and, if the server accepts it, the transaction. Returns the last reply; `None` if the server does not
@@ -392,6 +396,7 @@ async fn run_queue(
     if begun.starts_with(b"-") {
         return Ok((conn, begun));
     }
+    conn.admit(queue.may_write)?;
     let executed = within(servers.reply_timeout(), execute_queue(&mut conn, queue)).await;
     Ok((conn, executed.map_err(|error| failed(&error))?))
 }

@@ -22,6 +22,7 @@ use admin_api::generation::{Announcement, Generation};
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
+use routing::durability::DurabilityMode;
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use slog::warn;
@@ -32,7 +33,7 @@ use super::Control;
 use crate::error::DashboardError;
 use crate::orders::order::Order;
 use crate::problems::{Problem, Remedy};
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Durability, Product, ProductChange, Refusal};
 use crate::store::Document;
 
 /// How long a new leader waits for proxies. A slower one still refuses its updates (G-1).
@@ -50,6 +51,8 @@ pub(crate) struct ProxyTable {
     pub(crate) sentinels: Vec<String>,
     #[serde(default)]
     pub(crate) placement: RuleSet,
+    #[serde(default)]
+    durability: DurabilityMode,
     /// Empty if they are unknown.
     pub(crate) slots: Vec<SlotForm>,
 }
@@ -63,6 +66,11 @@ impl ProxyTable {
             proxy: proxy.clone(),
             generation,
             is_online: stats.online,
+            durability: stats
+                .registration
+                .as_ref()
+                .and_then(|it| it.durability)
+                .unwrap_or_default(),
             sentinels,
             placement,
             slots,
@@ -199,7 +207,19 @@ impl Control {
         plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
     ) -> Result<(), DashboardError> {
         let _turn = self.turn.lock().await;
-        let changes = self.read(plan)?;
+        let mut changes = self.read(plan)?;
+        // The strictest known mode stays. The stored sets may be outdated.
+        let mut mode = self
+            .newer_proxies()
+            .iter()
+            .fold(self.read(|it| it.durability().mode), |mode, it| mode.max(it.durability));
+        changes.retain(|change| {
+            let ProductChange::Durability(new) = change else { return true };
+            mode = mode.max(new.mode);
+            false
+        });
+        changes.extend((!mode.is_off()).then(|| ProductChange::Durability(Durability::of(mode))));
+        let changes = self.read(|product| product.keep_durable(changes))?;
         let mut obsolete = vec![Document::NewerProxies, Document::Maintenance];
         self.read(|product| obsolete.extend(product.groups().map(|it| Document::History(it.id))));
         let mut generations = self.store.generations();
@@ -267,10 +287,19 @@ impl Control {
         self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await
     }
 
-    /// Lets all later updates have the generation of the store, and the placement rules.
+    /// Sends the in-sync sets to a proxy that may have missed a change, before it gets a lease (INVARIANT I-4).
+    pub(super) async fn send_sets(&self, proxy: &Proxy) -> Result<(), String> {
+        if self.read(|product| product.durability().mode.is_off()) {
+            return Ok(());
+        }
+        self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await
+    }
+
+    /// Lets all later updates have the generation of the store, the placement rules and the in-sync sets.
     pub(super) fn announce(&self) {
         let dashboard = self.settings.model.admin_addr.clone();
         let placement = Some(self.read(|product| product.placement().clone()));
+        self.proxies.durability.replace(self.read(Product::durability_form));
         self.proxies.announce(Announcement {
             dashboard,
             generations: self.store.generations(),

@@ -104,6 +104,9 @@ fn unchecked_settings(control: &Control, group: &Group) -> Vec<String> {
 
 /// What a replica with this offset lacks.
 fn loss(control: &Control, compared: &Comparison, offset: u64) -> String {
+    if !control.read(|product| product.durability().mode.is_off()) {
+        return "none that was acknowledged, because it is in sync".to_owned();
+    }
     let (lineage, recents) = (&compared.lineage, control.servers.recents());
     // Another process has writes that the offsets do not show.
     let is_same = matches!(compared.primary, PrimaryState::Serving | PrimaryState::Silent);

@@ -45,7 +45,7 @@ pub struct FailoverRecord {
     pub lost_bytes: u64,
     /// The time for which it was behind, in milliseconds.
     pub lost_ms: u64,
-    /// The old primary has shown the amount. Otherwise it may be higher: its last writes were not seen.
+    /// The old primary has shown the amount, or the new one was in sync. Otherwise it may be higher: its last writes were not seen.
     pub is_exact: bool,
     /// The migrating slots in which older keys may be lost, too.
     pub slots: String,
@@ -131,6 +131,11 @@ pub(crate) async fn begin(
             arriving.map(|slot| slot.id).chain(slots_at_risk(product, group)).collect();
         (product.primary(group).map(str::to_owned).unwrap_or_default(), slots)
     });
+    let is_in_sync = extent.is_some()
+        && !lineage.server(addr).lacks_keys
+        && control.read(|it| it.durability().has_member(group, addr, &replica.run_id))
+            == Some(true);
+    let loss = loss.filter(|_| !is_in_sync);
     let record = FailoverRecord {
         time: now(),
         group,
@@ -139,7 +144,7 @@ pub(crate) async fn begin(
         offset: known.unwrap_or_default(),
         lost_bytes: loss.unwrap_or_default().bytes,
         lost_ms: loss.unwrap_or_default().ms,
-        is_exact: false,
+        is_exact: is_in_sync,
         slots: if slots.is_empty() { String::new() } else { slot_set(&slots).to_string() },
         is_manual: cause != Cause::Dead,
         run_id: Some(lineage.run_id).filter(|id| !id.is_empty() && known.is_some()),
@@ -172,7 +177,11 @@ pub(crate) async fn report(control: &Control, group: u16) -> Result<(), Dashboar
     });
     let Some(record) = reported.await? else { return Ok(()) };
     let FailoverRecord { old, new, offset, lost_bytes: bytes, lost_ms: ms, slots, .. } = record;
-    let mut loss = describe(offset, Loss { bytes, ms });
+    let mut loss = if record.is_exact {
+        "no acknowledged write is lost".to_owned()
+    } else {
+        describe(offset, Loss { bytes, ms })
+    };
     if !slots.is_empty() {
         loss = format!("{loss}; in the migrating slots {slots}, older keys may be lost, too");
     }
@@ -196,7 +205,10 @@ pub(crate) fn describe(offset: u64, least: Loss) -> String {
 pub(crate) async fn correct(control: &Control, group: u16) -> Result<(), DashboardError> {
     let state = |addr: &str| control.servers.last().get(addr)?.state.clone();
     let is_open = |record: &FailoverRecord| {
-        record.group == group && record.stage == Stage::Reported && state(&record.old).is_some()
+        record.group == group
+            && record.stage == Stage::Reported
+            && !record.is_exact
+            && state(&record.old).is_some()
     };
     let is_promoting = control.read(|product| {
         product.group(group).is_some_and(|one| one.promoting.state != PromotingState::Nothing)

@@ -25,7 +25,7 @@ use crate::proxies::Proxies;
 use crate::proxies::leases::{LeaseSource, Leases, follow_dashboards};
 use crate::proxies::proxy_orders;
 use crate::roles::Roles;
-use crate::roles::{histories, maintenance, min_replicas, replication};
+use crate::roles::{histories, in_sync, maintenance, min_replicas, replication};
 use crate::sentinels;
 use crate::settings::DashboardSettings;
 use crate::store::{Document, Found, Store};
@@ -96,20 +96,27 @@ impl Leader {
             return Ok(leader);
         }
         crate::orders::placement::begin(&control).await;
-        control.spawn(Rc::clone(&leader.migrations).run(Rc::clone(&control)));
-        control.spawn(replication::run(Rc::clone(&control)));
-        let observer = || Rc::clone(&leader.observer);
-        control.spawn(Rc::clone(&leader.failover).run(Rc::clone(&control)));
-        control
-            .spawn(Rc::clone(&leader.roles).run(Rc::clone(&control), Rc::clone(&leader.failover)));
-        control.spawn(isolation::run(Rc::clone(&control), observer()));
-        control.spawn(maintenance::run(Rc::clone(&control)));
-        control.spawn(sentinels::run(Rc::clone(&control), observer()));
-        control.spawn(crate::proxies::expectations::run(Rc::clone(&control)));
-        control.spawn(min_replicas::run(Rc::clone(&control)));
-        control.spawn(crate::orders::placement::run(Rc::clone(&control)));
-        control.spawn(follow_dashboards(Rc::clone(&control)));
+        leader.start_acting();
         Ok(leader)
+    }
+
+    /// Starts the tasks that change servers and proxies.
+    fn start_acting(&self) {
+        let (control, shared, observer) =
+            (&self.control, || Rc::clone(&self.control), || Rc::clone(&self.observer));
+        control.spawn(Rc::clone(&self.migrations).run(shared()));
+        control.spawn(replication::run(shared()));
+        control.spawn(Rc::clone(&self.failover).run(shared()));
+        control.spawn(Rc::clone(&self.roles).run(shared(), Rc::clone(&self.failover)));
+        control.spawn(isolation::run(shared(), observer()));
+        control.spawn(maintenance::run(shared()));
+        control.spawn(sentinels::run(shared(), observer()));
+        control.spawn(crate::proxies::expectations::run(shared()));
+        control.spawn(min_replicas::run(shared()));
+        control.spawn(crate::orders::placement::run(shared()));
+        control.spawn(follow_dashboards(shared()));
+        control.spawn(in_sync::watch(shared()));
+        control.spawn(in_sync::deliver(shared()));
     }
 
     /// Executes an order, and adds it to the event log.
@@ -142,6 +149,7 @@ impl Leader {
             problems::of_groups(control, &self.roles, &self.failover, all, silent, last)
         });
         problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
+        problems.extend(in_sync::problems(control, all));
         problems.extend(self.health.problems());
         problems.extend(self.migrations.problems(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));

@@ -17,6 +17,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::product::copies::{can_begin, leftovers_in, pending_batches, switched, with_copy};
 use crate::product::{Batch, Product};
+use crate::roles::in_sync;
 use crate::store::Document;
 
 /// The slots of a copy that have the same target.
@@ -197,6 +198,8 @@ async fn switch(
         let Some(()) = while_valid(control, parts, copy.catch_up()).await? else {
             return Ok(false);
         };
+        let confirm = || in_sync::confirm(control, parts.iter().map(|part| part.batch.target));
+        confirm().await?;
         let begun = Instant::now();
         if let Err(error) = control.hold(&slots).await {
             warn!(control.log, "copied slots cannot switch yet"; "error" => %error);
@@ -207,6 +210,7 @@ async fn switch(
         let switched = match while_valid(control, parts, copy.settle(control.release(&slots))).await
         {
             Ok(Some(false)) => continue,
+            Ok(Some(true)) if let Err(error) = confirm().await => Err(error),
             Ok(Some(true)) => {
                 #[cfg(feature = "sim")]
                 clean_up_early(parts).await;

@@ -1,6 +1,7 @@
 //! The requests of operators, and their results. `orders.rs` executes them.
 
 use admin_api::placement::{PlacementAdvice, RuleChangePlan};
+use routing::durability::DurabilityMode;
 use routing::placement::{PlacementRule, RuleEdit, RuleReplacement};
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +55,8 @@ pub enum Order {
     ExpectRestore { group: u16, is_expected: bool },
     /// Returns what would happen if the primary of a group died. Changes nothing.
     Drill { group: u16 },
+    /// Decides whether writes wait for replicas.
+    SetDurability { mode: DurabilityMode },
     /// Lets a server serve reads; without an address, all servers of the group; without a group, all.
     SetReplicaReads { group: Option<u16>, addr: Option<String>, is_enabled: bool },
     /// Lets a server replicate the primary of its group.

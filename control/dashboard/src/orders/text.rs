@@ -30,6 +30,7 @@ impl fmt::Display for Order {
             Self::ExpectRestore { group, is_expected } => {
                 f.write_str(&restore(*group, *is_expected))
             }
+            Self::SetDurability { mode } => write!(f, "set the durability to {mode}"),
             Self::Drill { group } => {
                 write!(f, "simulate the death of the primary of group {group}")
             }

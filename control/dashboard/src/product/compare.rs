@@ -75,6 +75,8 @@ pub(crate) struct Scene<'a> {
     pub(crate) is_migrating: bool,
     /// Proxies send no requests to a new process of the primary before it is accepted.
     pub(crate) is_guarded: bool,
+    /// The in-sync set, if writes are durable.
+    pub(crate) members: Option<routing::durability::RunIds>,
     pub(crate) mandate: &'a Mandate,
     /// Seconds since 1970.
     pub(crate) now: u64,

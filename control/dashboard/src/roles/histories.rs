@@ -79,6 +79,7 @@ pub(crate) fn compare_groups(
         let migrating = migrating_groups(product);
         let compared = |group: &Group| {
             let scene = Scene {
+                members: product.durability().members(group.id),
                 group,
                 sight: &|addr| last.get(addr).map_or(Sight::Unasked, LastAnswer::sight),
                 recents: &recents,

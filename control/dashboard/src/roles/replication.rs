@@ -271,6 +271,12 @@ fn heir(
     let compared = compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
     let (lineage, own) =
         (&compared.lineage, compared.extents.get(addr).map(|extent| extent.offset));
+    // INVARIANT I-2: it may have left since it was chosen. No set changes during a promotion.
+    let is_outside =
+        control.read(|it| it.durability().has_member(group, addr, &state.run_id)) == Some(false);
+    if is_outside && matches!(cause, Cause::Dead | Cause::Lost) {
+        return Err(Refusal::new(format!("{addr} is not in sync any more")));
+    }
     if cause == Cause::Dead && own.is_none() {
         return Err(Refusal::new(format!(
             "{addr} has lost the data of its primary in the meantime"

@@ -250,13 +250,21 @@ pub(crate) async fn promote(
         });
     }
     let state = control.servers.state(addr).await.map_err(DashboardError::Server)?;
-    let risks = risks(control, &look, addr, &state);
+    let mut risks = risks(control, &look, addr, &state);
+    let is_member = control.read(|it| it.durability().has_member(group, addr, &state.run_id));
+    risks.extend(
+        (is_member == Some(false))
+            .then(|| format!("{addr} is not in sync, so it may lack acknowledged writes")),
+    );
     let cause = match (risks.is_empty(), primary) {
         (true, PrimaryState::Demoted(Some(other))) if other == addr => Cause::Swapped,
         (true, _) => Cause::Lost,
         (false, _) => guard::require(consent, risks.join("; ")).map(|()| Cause::Forced)?,
     };
     let loss = match risks.is_empty() {
+        true if is_member.is_some() => {
+            "It was in sync, so no acknowledged write is lost".to_owned()
+        }
         true => format!(
             "The old one did not answer as a primary: writes that it had not sent to {addr} are lost"
         ),

@@ -31,6 +31,7 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
         }
         ProductCommand::Maintenance { server } => Order::Maintain { addr: server.to_string() },
         ProductCommand::Backups(command) => crate::commands::backups::order(command)?,
+        ProductCommand::Durability { mode } => Order::SetDurability { mode: *mode },
         ProductCommand::Drill { group } => Order::Drill { group: *group },
         ProductCommand::Assign { to, slots, yes } => {
             if !yes {

@@ -54,6 +54,10 @@ pub(super) struct Request {
 }
 
 impl Request {
+    pub(super) fn is_write(&self) -> bool {
+        !self.args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"xread"))
+    }
+
     pub(super) fn new(call: &Call<'_>) -> Self {
         let (commands, name) = (&call.worker.commands, call.command.name());
         let args: Vec<Box<[u8]>> = call.args.iter().map(Box::from).collect();

@@ -57,6 +57,7 @@ pub(super) async fn execute(
     let refused = |answer| Ok(Some(Outcome::Executed { answer, is_converting: false }));
     for reservation in reservations {
         let mut conn = servers.connect(reservation).await?;
+        conn.admit(queue.may_write)?;
         match begun(servers, &mut conn, queue).await? {
             Some(answer) if answer.starts_with(b"-") => return refused(discarded(&answer)),
             Some(_) => conns.push(conn),
@@ -70,9 +71,9 @@ pub(super) async fn execute(
         return refused(discarded(&refusal));
     }
     let last = conns.split_off(conns.len() - usize::from(!queue.published.is_empty()));
-    let mut results = commit(servers, conns).await;
+    let mut results = commit(servers, conns, queue.may_write).await;
     if results.iter().all(|result| result.replies.is_ok()) {
-        results.extend(commit(servers, last).await);
+        results.extend(commit(servers, last, queue.may_write).await);
     } else {
         results.extend(last.into_iter().map(|conn| PartResult {
             server: conn.server().to_string(),
@@ -161,7 +162,12 @@ struct PartResult {
 }
 
 /// Sends EXEC to all servers, and then reads their replies.
-async fn commit(servers: &Servers, mut conns: Vec<DedicatedConn>) -> Vec<PartResult> {
+async fn commit(
+    servers: &Servers,
+    mut conns: Vec<DedicatedConn>,
+    may_write: bool,
+) -> Vec<PartResult> {
+    let mut confirmations = Vec::new();
     let (limit, mut sent, mut results) = (servers.reply_timeout(), Vec::new(), Vec::new());
     for conn in &mut conns {
         let send = async {
@@ -180,6 +186,9 @@ async fn commit(servers: &Servers, mut conns: Vec<DedicatedConn>) -> Vec<PartRes
         };
         let answer = within(limit, read).await;
         let (server, is_converting) = (conn.server().to_string(), conn.is_converting());
+        confirmations.push(
+            conn.confirmation(may_write && answer.is_ok(), answer.as_deref().unwrap_or_default()),
+        );
         let replies = match answer {
             Ok(answer) if answer.starts_with(b"*") => {
                 conn.release();
@@ -189,6 +198,11 @@ async fn commit(servers: &Servers, mut conns: Vec<DedicatedConn>) -> Vec<PartRes
             Err(error) => Err(PartFailure::Lost(failed(&error))),
         };
         results.push(PartResult { server, is_converting, replies });
+    }
+    for (result, confirmation) in results.iter_mut().zip(confirmations) {
+        if let Err(failure) = confirmation.await {
+            result.replies = Err(PartFailure::Lost(failure));
+        }
     }
     results
 }

@@ -60,6 +60,7 @@ impl Choice {
         dead_for: Option<Duration>,
     ) -> Option<Comparison> {
         let scene = Scene {
+            members: None,
             group,
             sight: &|addr| {
                 states.get(&addr.to_owned()).map_or(Sight::Silent(Duration::MAX), Sight::Answer)

@@ -9,13 +9,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinator::codis3::Group;
+use routing::durability::RunIds;
 use slog::warn;
 use tokio::time::timeout;
 
 use super::Watch;
 use crate::events::now;
-use crate::product::{Lineage, Mandate, RoleStep, Scene, ServerState, Sight, compare};
+use crate::product::{Durability, Lineage, Mandate, RoleStep, Scene, ServerState, Sight, compare};
 use crate::servers::{LastAnswer, NewRole};
+use crate::store::Document;
 
 const PATIENCE: Duration = Duration::from_millis(500);
 
@@ -28,12 +30,13 @@ impl Watch {
             return;
         }
         let asked = self.servers.refresh(replicas.iter().map(|one| one.addr.clone()).collect());
-        let (_, stored) = tokio::join!(
+        let (_, stored, members) = tokio::join!(
             timeout(PATIENCE * 2, asked),
-            timeout(PATIENCE, self.read_lineage(group.id))
+            timeout(PATIENCE, self.read_lineage(group.id)),
+            timeout(PATIENCE, self.read_in_sync(group.id))
         );
         let lineage = stored.ok().and_then(Result::ok).unwrap_or(lineage);
-        for (addr, seen) in self.exposed(&group, &lineage) {
+        for (addr, seen) in self.exposed(&group, &lineage, members.ok().flatten()) {
             let processes = [seen.run_id.clone(), primary.run_id.clone()];
             let is_waiting = |state: &ServerState| {
                 state.run_id == seen.run_id && state.follows(&first.addr) && !state.is_linked()
@@ -47,10 +50,26 @@ impl Watch {
         }
     }
 
+    async fn read_in_sync(&self, group: u16) -> Option<RunIds> {
+        let node = self
+            .session()
+            .ok()?
+            .read(&Document::Durability.path(&self.paths).ok()?)
+            .await
+            .ok()??;
+        serde_json::from_slice::<Durability>(&node.data).ok()?.members(group)
+    }
+
     /// The servers that a leader would park.
-    fn exposed(&self, group: &Group, lineage: &Lineage) -> Vec<(String, ServerState)> {
+    fn exposed(
+        &self,
+        group: &Group,
+        lineage: &Lineage,
+        members: Option<RunIds>,
+    ) -> Vec<(String, ServerState)> {
         let last = self.servers.last();
         let scene = Scene {
+            members,
             group,
             sight: &|addr| last.get(addr).map_or(Sight::Unasked, LastAnswer::sight),
             recents: &self.servers.recents(),

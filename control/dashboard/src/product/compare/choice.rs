@@ -5,6 +5,7 @@
 //! Invariants:
 //! F-2 a primary that still sends data to a replica is not replaced.
 //! F-3 a replica only takes over if it has the history of the group, and was not behind when the primary was last seen.
+//! I-2 with durable writes, only a member of the stored in-sync set takes over by itself, also from a primary that has restarted.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -92,6 +93,11 @@ impl Comparing<'_> {
     /// The offset of a replica that can take over.
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
         let offset = self.currency(&server.addr)?;
+        // INVARIANT I-2.
+        if self.scene.members.as_ref().is_some_and(|it| it.get(&server.addr) != Some(&state.run_id))
+        {
+            return Err("is not in sync, so it may lack acknowledged writes".to_owned());
+        }
         // Migrations have not waited for it.
         let is_heir = self.lineage.heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
         let has_all = self.recent().is_some_and(|last| offset >= last.offset());

@@ -57,6 +57,9 @@ impl Comparing<'_> {
         if self.accept_restore(state) {
             return self.serve(state);
         }
+        if let Some(verdict) = self.yield_to_member(state) {
+            return verdict;
+        }
         // Another restart does not bring the data back, unless a replication id shows it.
         let was_lost = self.lineage.impostor.is_some();
         let file = if was_lost { FileContent::Short } else { self.judge_file(state) };
@@ -64,11 +67,7 @@ impl Comparing<'_> {
         if !has_file
             && self.answering().any(|(addr, other)| self.has_more(addr, other, state, was_lost))
         {
-            if !is_impostor {
-                let impostor = Impostor { run_id: state.run_id.clone(), time: self.scene.now };
-                self.lineage.impostor = Some(impostor);
-            }
-            return PrimaryState::Lost;
+            return self.reject(state);
         }
         let own = self.lineage.extent(state).map(|extent| extent.offset);
         let is_whole = has_file
@@ -97,6 +96,35 @@ impl Comparing<'_> {
             return PrimaryState::Demoted(other);
         }
         self.accept_changed(state, file, is_whole)
+    }
+
+    fn reject(&mut self, state: &ServerState) -> PrimaryState {
+        if self.lineage.impostor.as_ref().is_none_or(|one| one.run_id != state.run_id) {
+            self.lineage.impostor =
+                Some(Impostor { run_id: state.run_id.clone(), time: self.scene.now });
+        }
+        PrimaryState::Lost
+    }
+
+    /// No file proves that a new process has all acknowledged writes, so it is not accepted while a member may run (INVARIANT I-2).
+    fn yield_to_member(&mut self, state: &ServerState) -> Option<PrimaryState> {
+        let members = self.scene.members.as_ref()?;
+        members.get(self.addr).filter(|id| **id != state.run_id)?;
+        let mut verdict = None;
+        for (addr, id) in members.iter().filter(|(addr, _)| *addr != self.addr) {
+            match self.state(addr) {
+                None => verdict = Some(PrimaryState::Undecided),
+                Some(other)
+                    if other.run_id == *id
+                        && self.extent(addr).is_some()
+                        && !other.replicates(self.addr, state) =>
+                {
+                    return Some(self.reject(state));
+                }
+                Some(_) => {}
+            }
+        }
+        verdict
     }
 
     /// Whether this is the process that an operator has announced. An empty one has not found its file.

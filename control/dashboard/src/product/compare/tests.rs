@@ -122,6 +122,7 @@ impl World {
     /// Compares, and stores the lineage.
     fn look(&mut self) -> Comparison {
         let scene = Scene {
+            members: None,
             group: &self.group,
             sight: &|addr| {
                 self.states.get(addr).map_or(Sight::Silent(Duration::ZERO), Sight::Answer)

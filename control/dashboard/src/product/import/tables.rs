@@ -100,6 +100,10 @@ impl Product {
         (groups.cloned().map(ProductChange::Group))
             .chain(slots.map(|(new, _)| ProductChange::Slot(new.clone())))
             .chain(removed.copied().map(ProductChange::RemoveGroup))
+            .chain(
+                (new.durability.mode > self.durability.mode)
+                    .then(|| ProductChange::Durability(new.durability.clone())),
+            )
             .chain(sentinels.cloned().map(ProductChange::Sentinels))
             .chain(
                 (new.placement != self.placement)

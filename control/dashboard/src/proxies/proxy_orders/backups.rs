@@ -4,15 +4,17 @@
 
 use admin_api::generation::Generation;
 use coordinator::codis3::{ActionState, Group, PromotingState, Proxy, Sentinels, Slot, SyncState};
+use routing::durability::DurabilityMode;
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::control::Control;
+use crate::product::Durability;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
 
 /// The newest format that this version reads. Only a backup with placement rules has it.
-const FORMAT: u64 = 2;
+const FORMAT: u64 = 3;
 
 /// See the module.
 #[derive(Serialize, Deserialize)]
@@ -27,6 +29,8 @@ pub(super) struct Backup {
     sentinels: Vec<String>,
     #[serde(default, skip_serializing_if = "RuleSet::is_empty")]
     placement: RuleSet,
+    #[serde(default, skip_serializing_if = "DurabilityMode::is_off")]
+    durability: DurabilityMode,
 }
 
 /// The backup of the current product, in JSON.
@@ -42,7 +46,12 @@ pub(super) fn write(control: &Control) -> Result<String, Refusal> {
         }
         let is_used = |slot: &&Slot| slot.group_id != 0 || slot.action.target_id != 0;
         Ok(Backup {
-            format: if product.placement().rules.is_empty() { 1 } else { FORMAT },
+            format: if product.durability().mode.is_off() {
+                product.placement().stored_format()
+            } else {
+                FORMAT
+            },
+            durability: product.durability().mode,
             placement: RuleSet::of(product.placement().rules.clone()),
             product_name: control.settings.model.product_name.clone(),
             generation: control.store.generations().current(),
@@ -85,6 +94,7 @@ impl Backup {
         let sentinels = Sentinels { servers: self.sentinels.clone(), out_of_sync: true };
         product.apply(&[
             ProductChange::Sentinels(sentinels),
+            ProductChange::Durability(Durability::of(self.durability)),
             ProductChange::Placement(self.placement.clone()),
         ]);
         Ok(product)

@@ -80,6 +80,11 @@ pub(crate) async fn add_proxy(
     }
     control.meet(&proxy, &stats).await?;
     codis_proxies::check_joining(control, &proxy).await?;
+    crate::orders::durability::check_proxy(
+        &proxy,
+        &stats,
+        control.read(|it| it.durability().mode),
+    )?;
     placement::check_proxy(control, &proxy).await?;
     let brought = brought_table(control, &proxy, &stats, consent).await;
     if let Err(DashboardError::Unconfirmed(risk)) = &brought {

@@ -1,0 +1,276 @@
+//! Holds the replies to writes until all in-sync replicas have these writes. Shared and dedicated connections use it.
+//!
+//! ```text
+//! replies wait ─► INFO of the server: its offset ─► INFO of each other server, until it has this offset ─► the replies leave
+//! ```
+//!
+//! Invariants: I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
+//!
+//! Bounds: one confirmation at a time per worker and server, on connections that no client uses. It covers all replies that were
+//! waiting when it began. Replies fail after `backend_recv_timeout`, and at once above [`HELD_BYTES_MAX`].
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::client::{info_field, within};
+use net::{ClientError, RedisClient};
+use routing::BackendAddr;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{BackendRole, ConnMode, Target, connect};
+use crate::server_state::in_sync::Confirmers;
+use crate::worker::Worker;
+
+/// A larger reply is only held alone.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// What a waiter counts besides its replies.
+const WAITER_BYTES: usize = 256;
+
+/// The time limit if `backend_recv_timeout` is off, and the time after which an unused gate closes its connections.
+const LONG_TIME: Duration = Duration::from_secs(30);
+
+/// A replica that is behind is asked again at once for so many times, and then after pauses that grow up to [`PAUSE_MAX`].
+const EAGER_QUESTIONS: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// The server that has executed writes, with the run id that it had in the set when their replies arrived.
+type Origin = (BackendAddr, Option<Arc<str>>);
+
+/// The gates of a worker.
+#[derive(Default)]
+pub(crate) struct Gates(RefCell<BTreeMap<Origin, Rc<Gate>>>);
+
+#[derive(Default)]
+struct Gate {
+    waiters: RefCell<Vec<Waiter>>,
+    bytes: Cell<usize>,
+    woken: Notify,
+}
+
+struct Waiter {
+    since: Instant,
+    bytes: usize,
+    finish: Box<dyn FnOnce(bool)>,
+}
+
+/// Calls `finish` with whether the writes that a server has answered until now are confirmed. `bytes` is the size of their replies.
+pub(crate) fn hold(
+    worker: &Rc<Worker>,
+    server: &BackendAddr,
+    bytes: usize,
+    finish: Box<dyn FnOnce(bool)>,
+) {
+    let run_id =
+        worker.shared.in_sync.group_of(server).and_then(|it| it.run_ids.get(server).cloned());
+    let mut gates = worker.servers.gates.0.borrow_mut();
+    let gate = gates.entry((server.clone(), run_id)).or_insert_with_key(|origin| {
+        let gate = Rc::<Gate>::default();
+        let keeper = Keeper {
+            worker: Rc::clone(worker),
+            origin: origin.clone(),
+            conns: BTreeMap::new(),
+            goal: None,
+            awaited: None,
+        };
+        actix_rt::spawn(keeper.run(Rc::clone(&gate)));
+        gate
+    });
+    let bytes = bytes + WAITER_BYTES;
+    if gate.bytes.get() > 0 && gate.bytes.get() + bytes > HELD_BYTES_MAX {
+        return finish(false);
+    }
+    gate.bytes.update(|sum| sum + bytes);
+    gate.waiters.borrow_mut().push(Waiter { since: Instant::now(), bytes, finish });
+    gate.woken.notify_one();
+}
+
+/// A place in a replication stream.
+#[derive(Clone, Debug)]
+struct Position {
+    id: String,
+    offset: u64,
+}
+
+impl Position {
+    /// From the INFO of a primary.
+    fn of_primary(info: &str) -> Option<Self> {
+        info_field(info, "role").filter(|role| *role == "master")?;
+        let offset = info_field(info, "master_repl_offset")?.parse().ok()?;
+        Some(Self { id: info_field(info, "master_replid")?.to_owned(), offset })
+    }
+
+    /// Whether the server with this INFO has it. After a promotion, the id is its second one.
+    fn is_in(&self, info: &str) -> bool {
+        let end = |id, offset| {
+            info_field(info, id).filter(|id| *id == self.id)?;
+            info_field(info, offset)?.parse::<u64>().ok()
+        };
+        end("master_replid", "master_repl_offset") >= Some(self.offset)
+            || end("master_replid2", "second_repl_offset") > Some(self.offset)
+    }
+}
+
+/// The task of a gate.
+struct Keeper {
+    worker: Rc<Worker>,
+    origin: Origin,
+    /// Each with the run id of its server. One with an open question is not in here, so a confirmation can be dropped.
+    conns: BTreeMap<BackendAddr, (RedisClient, String)>,
+    /// What the current confirmation needs.
+    goal: Option<Position>,
+    /// The replica for which it waits.
+    awaited: Option<BackendAddr>,
+}
+
+impl Keeper {
+    async fn run(mut self, gate: Rc<Gate>) {
+        let worker = Rc::clone(&self.worker);
+        let limit = Some(worker.settings.config.backend_recv_timeout)
+            .filter(|it| !it.is_zero())
+            .unwrap_or(LONG_TIME);
+        while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || gate.bytes.get() > 0 {
+            let mut waiters = gate.waiters.take();
+            let Some(first) = waiters.first() else { continue };
+            (self.goal, self.awaited) = (None, None);
+            let result = timeout_at(first.since + limit, self.confirm()).await;
+            let now = Instant::now();
+            if result.is_err() {
+                let in_time =
+                    waiters.split_off(waiters.partition_point(|it| it.since + limit <= now));
+                gate.waiters.borrow_mut().splice(..0, in_time);
+                gate.woken.notify_one();
+                self.report_timeout();
+            }
+            // Without a lease, the dashboard changes the sets without this proxy.
+            worker.clock.refresh();
+            let is_confirmed =
+                result == Ok(true) && !worker.shared.lease.is_over(worker.clock.now_us());
+            for Waiter { since, bytes, finish } in waiters {
+                gate.bytes.update(|sum| sum - bytes);
+                worker
+                    .counters
+                    .confirmations
+                    .record((now - since).as_micros().try_into().unwrap_or(u64::MAX), 1);
+                finish(is_confirmed);
+            }
+        }
+        worker.servers.gates.0.borrow_mut().remove(&self.origin);
+    }
+
+    /// The dashboard may reach a replica that this proxy does not reach.
+    fn report_timeout(&self) {
+        if let Some(replica) = &self.awaited {
+            self.worker.shared.refusals.note(
+                self.origin.0.to_string(),
+                format!("the replica {replica} does not confirm writes to this proxy"),
+                self.worker.clock.now_ms(),
+            );
+        }
+    }
+
+    /// Begins again whenever the sets change.
+    async fn confirm(&mut self) -> bool {
+        let shared = Arc::clone(&self.worker.shared);
+        let mut table = shared.in_sync.table.subscribe();
+        while let Some(group) = shared.in_sync.group_of(&self.origin.0) {
+            tokio::select! {
+                biased;
+                _ = table.changed() => {}
+                result = self.confirm_in(&group) => return result.is_some(),
+            }
+        }
+        !shared.in_sync.is_on()
+    }
+
+    async fn confirm_in(&mut self, group: &Confirmers) -> Option<()> {
+        let (server, run_id) = self.origin.clone();
+        let has_successor = self.goal.is_some() && group.run_ids.contains_key(&group.primary);
+        let has_restarted = run_id.is_some() && group.run_ids.get(&server) != run_id.as_ref();
+        if has_restarted || group.refuses_writes || !(group.primary == server || has_successor) {
+            return None;
+        }
+        // INVARIANT I-1.
+        for (replica, id) in group.run_ids.iter().filter(|(addr, _)| **addr != server) {
+            let (goal, begun) = (self.goal().await?, Instant::now());
+            self.awaited = Some(replica.clone());
+            for count in 0.. {
+                match self.info(replica, Some(id)).await {
+                    Ok(info) if goal.is_in(&info) => break,
+                    Ok(_) if count < EAGER_QUESTIONS => {}
+                    Ok(_) => {
+                        sleep((begun.elapsed() / 4).clamp(Duration::from_millis(1), PAUSE_MAX))
+                            .await;
+                    }
+                    Err(_) => sleep(PAUSE_MAX).await,
+                }
+            }
+        }
+        Some(())
+    }
+
+    async fn goal(&mut self) -> Option<Position> {
+        let (server, run_id) = self.origin.clone();
+        while self.goal.is_none() {
+            let was_open = self.conns.contains_key(&server);
+            match self.info(&server, run_id.as_ref()).await {
+                Ok(info) => self.goal = Some(Position::of_primary(&info)?),
+                Err(error) if connect::is_script_running(&error) => sleep(PAUSE_MAX).await,
+                // A server may be slow, or close idle connections.
+                Err(error) if was_open || matches!(error, ClientError::Timeout(_)) => {}
+                Err(_) => break,
+            }
+        }
+        self.goal.clone()
+    }
+
+    /// INFO replication of a server that must have this run id.
+    async fn info(
+        &mut self,
+        addr: &BackendAddr,
+        expected: Option<&Arc<str>>,
+    ) -> Result<String, ClientError> {
+        within(self.worker.settings.config.backend_connect_timeout, async {
+            let (mut client, run_id) = match self.conns.remove(addr) {
+                Some(conn) => conn,
+                None => {
+                    let target = Target {
+                        addr: addr.clone(),
+                        role: BackendRole::Primary,
+                        mode: ConnMode::own(0),
+                    };
+                    let (mut client, _) = connect::open(&target, &self.worker.shared).await?;
+                    let info = client.info("server").await?;
+                    (client, info_field(&info, "run_id").unwrap_or_default().to_owned())
+                }
+            };
+            if expected.is_some_and(|id| **id != run_id) {
+                return Err(ClientError::Restarted);
+            }
+            let info = client.info("replication").await?;
+            self.conns.insert(addr.clone(), (client, run_id));
+            Ok(info)
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_only_count_within_one_history() {
+        let info = "role:slave\r\nmaster_replid:b\r\nmaster_replid2:a\r\nmaster_repl_offset:90\r\nsecond_repl_offset:51\r\n";
+        for (id, offset, is_in) in
+            [("b", 90, true), ("b", 91, false), ("a", 50, true), ("a", 51, false), ("c", 0, false)]
+        {
+            assert_eq!(Position { id: id.into(), offset }.is_in(info), is_in, "{id} {offset}");
+        }
+        assert!(Position::of_primary(info).is_none());
+    }
+}

@@ -1,0 +1,124 @@
+//! Finds the writes of a shared connection, and passes their replies through the [`gate`].
+//!
+//! The replies to a batch with a write wait together. The pieces of a large reply are collected first, so that it can fail as a whole.
+//!
+//! Bounds: `session_output_bytes_max` for collected pieces.
+
+use std::cell::{Cell, RefCell};
+
+use bytes::Bytes;
+use command::Args;
+use resp::request::{Framed, RequestFramer};
+
+use super::{BackendConnActor, BackendRole, ForwardBatch, ForwardRequest, Run, gate};
+use crate::message::client_error::RequestFailure;
+use crate::message::reply::{Piece, Reply, ReplyBatch, ReplyTo};
+use crate::stats::slow_log::Stamps;
+use crate::worker::Worker;
+
+/// Replies to the front run, of which the last one is incomplete.
+#[derive(Default)]
+pub(super) struct Pieces {
+    batches: RefCell<Vec<ReplyBatch>>,
+    bytes: Cell<usize>,
+}
+
+/// Whether any of these encoded requests may change data.
+fn may_write(worker: &Worker, mut frame: &[u8]) -> bool {
+    if frame.starts_with(b"*2\r\n$3\r\nGET\r\n") {
+        return false;
+    }
+    let (mut framer, mut spans) =
+        (RequestFramer::new(worker.settings.request_limits()), worker.io.spans.take());
+    while let Ok(Framed::Request { len }) = framer.next(frame, &mut spans) {
+        let args = Args::new(frame, &spans);
+        // The proxy sends this invalid digest before it unblocks a client.
+        let is_own = args.get(0) == Some(b"EVALSHA") && args.get(1) == Some(b"0");
+        if !is_own && worker.commands.may_change_data(&args) {
+            break;
+        }
+        frame = frame.get(len..).unwrap_or_default();
+    }
+    worker.io.spans.replace(spans);
+    !frame.is_empty()
+}
+
+impl BackendConnActor {
+    /// Refuses the writes of a batch if they could not be confirmed. Returns whether only reads are left.
+    #[inline(never)]
+    pub(super) fn screen(&self, batch: &mut ForwardBatch) -> bool {
+        let is_write =
+            |it: &ForwardRequest| may_write(&self.worker, it.bytes(&batch.data, &batch.parts));
+        if !batch.requests.iter().any(is_write) {
+            return true;
+        }
+        if !self.worker.shared.in_sync.refuses_writes(&self.status.target.addr) {
+            return false;
+        }
+        let (writes, reads): (Vec<_>, Vec<_>) = batch.requests.iter().copied().partition(is_write);
+        batch.requests = reads.into();
+        self.fail(
+            &batch.reply_to,
+            &writes,
+            RequestFailure::NoReplicas,
+            Stamps::unsent(self.worker.clock.now_us()),
+        );
+        true
+    }
+
+    /// Whether the replies to a run need a confirmation. The mode counts when they arrive, because the server may execute a
+    /// request long after it was sent.
+    #[inline(always)]
+    pub(super) fn is_gated(&self, run: &Run<ReplyTo>) -> bool {
+        self.pieces.bytes.get() > 0
+            || (self.worker.shared.in_sync.is_on()
+                && !run.only_reads
+                && self.status.target.role == BackendRole::Primary)
+    }
+
+    #[inline(never)]
+    pub(super) fn hold(&self, reply_to: &ReplyTo, mut batch: ReplyBatch) {
+        let bytes = self.pieces.bytes.take() + batch.data.len() + size_of_val(&batch.replies[..]);
+        let limit = self.worker.settings.config.session_output_bytes_max;
+        let (fits, is_open) = (
+            limit == 0 || bytes <= limit,
+            batch.replies.last().is_some_and(|it| it.piece == Piece::More),
+        );
+        // A slice would keep the whole buffer of its read.
+        batch.data = if fits { Bytes::copy_from_slice(&batch.data) } else { Bytes::new() };
+        self.pieces.batches.borrow_mut().push(batch);
+        if is_open {
+            return self.pieces.bytes.set(bytes);
+        }
+        let (batches, reply_to) = (self.pieces.batches.take(), reply_to.clone());
+        let finish = move |is_confirmed| finish(&reply_to, batches, is_confirmed && fits);
+        gate::hold(
+            &self.worker,
+            &self.status.target.addr,
+            if fits { bytes } else { 0 },
+            Box::new(finish),
+        );
+    }
+
+    /// The connection is lost, so the incomplete reply never ends.
+    pub(super) fn fail_pieces(&self) {
+        self.pieces.bytes.set(0);
+        if let Some(reply_to) = self.in_flight.front_run().and_then(|run| run.reply_to.as_ref()) {
+            finish(reply_to, self.pieces.batches.take(), false);
+        }
+    }
+}
+
+fn finish(reply_to: &ReplyTo, batches: Vec<ReplyBatch>, is_confirmed: bool) {
+    for batch in batches {
+        if is_confirmed {
+            reply_to.send(Reply::Batch(batch));
+        } else {
+            let ended = batch.replies.iter().filter(|span| span.piece != Piece::More);
+            reply_to.fail(
+                ended.map(|span| (span.ticket, span.part, RequestFailure::Unconfirmed)).collect(),
+                batch.stamps,
+            );
+        }
+    }
+}

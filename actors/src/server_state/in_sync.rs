@@ -1,0 +1,100 @@
+//! The servers that must confirm writes, as the dashboard has last sent them.
+//!
+//! With the mode `off`, requests only read one flag.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use routing::durability::{DurabilityForm, DurabilityMode};
+use routing::{BackendAddr, RoutingError};
+use tokio::sync::watch;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct InSyncSets {
+    is_on: AtomicBool,
+    pub(crate) table: watch::Sender<InSyncTable>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct InSyncTable {
+    form: DurabilityForm,
+    /// By the address of each awaited server, and of the primary.
+    groups: BTreeMap<BackendAddr, Arc<Confirmers>>,
+    /// Another process of this proxy may still use an earlier form.
+    is_new: bool,
+}
+
+/// The servers of one group.
+#[derive(Debug)]
+pub(crate) struct Confirmers {
+    pub(crate) primary: BackendAddr,
+    pub(crate) run_ids: BTreeMap<BackendAddr, Arc<str>>,
+    /// The mode is `strict`, and no replica is in sync.
+    pub(crate) refuses_writes: bool,
+}
+
+impl InSyncSets {
+    /// Whether writes need a confirmation.
+    #[inline]
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::SeqCst)
+    }
+
+    /// The current sets.
+    #[must_use]
+    pub fn form(&self) -> DurabilityForm {
+        self.table.borrow().form.clone()
+    }
+
+    /// Uses these sets for all replies from now on. Returns true until [`Self::settle`] was called for them.
+    ///
+    /// # Errors
+    /// An address is invalid.
+    pub fn set(&self, form: &DurabilityForm) -> Result<bool, RoutingError> {
+        if self.table.borrow().form == *form {
+            return Ok(self.table.borrow().is_new);
+        }
+        let mut groups = BTreeMap::new();
+        for group in &form.groups {
+            let run_ids =
+                group.awaited.iter().map(|(addr, id)| Ok((addr.parse()?, id.as_str().into())));
+            let group = Arc::new(Confirmers {
+                primary: group.primary.parse()?,
+                run_ids: run_ids.collect::<Result<_, RoutingError>>()?,
+                refuses_writes: form.mode == DurabilityMode::Strict && !group.is_protected,
+            });
+            groups.extend(
+                group
+                    .run_ids
+                    .keys()
+                    .chain([&group.primary])
+                    .map(|addr| (addr.clone(), Arc::clone(&group))),
+            );
+        }
+        self.table.send_modify(|table| {
+            *table = InSyncTable { form: form.clone(), groups, is_new: true };
+            self.is_on.store(!form.mode.is_off(), Ordering::SeqCst);
+        });
+        Ok(true)
+    }
+
+    /// No process of this proxy uses earlier sets than these.
+    pub fn settle(&self, form: &DurabilityForm) {
+        self.table.send_if_modified(|table| {
+            table.is_new &= table.form != *form;
+            false
+        });
+    }
+
+    pub(crate) fn group_of(&self, server: &BackendAddr) -> Option<Arc<Confirmers>> {
+        self.table.borrow().groups.get(server).cloned()
+    }
+
+    /// Whether writes must not be sent to a server.
+    pub(crate) fn refuses_writes(&self, server: &BackendAddr) -> bool {
+        self.is_on() && self.group_of(server).is_some_and(|group| group.refuses_writes)
+    }
+}

@@ -1,0 +1,36 @@
+//! The body of a slot update in a product with durable writes. Other products send the array of slots alone.
+//!
+//! A proxy that does not know this form refuses it, so it gets no slots of such a product.
+
+use routing::durability::DurabilityForm;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::SlotForm;
+
+#[derive(Serialize, Deserialize)]
+struct Body<S, D> {
+    slots: S,
+    durability: D,
+}
+
+/// Writes the body of a slot update.
+///
+/// # Errors
+/// Those of JSON.
+pub fn join(slots: &[SlotForm], durability: &DurabilityForm) -> serde_json::Result<Vec<u8>> {
+    if durability.mode.is_off() {
+        serde_json::to_vec(slots)
+    } else {
+        serde_json::to_vec(&Body { slots, durability })
+    }
+}
+
+/// Returns the slots of a body, and its sets. Any other body is left to the parser of slots.
+#[must_use]
+pub fn split(body: &[u8]) -> (&[u8], DurabilityForm) {
+    match body.starts_with(b"{").then(|| serde_json::from_slice::<Body<&RawValue, _>>(body)) {
+        Some(Ok(Body { slots, durability })) => (slots.get().as_bytes(), durability),
+        _ => (body, DurabilityForm::default()),
+    }
+}

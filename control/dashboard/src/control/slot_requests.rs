@@ -1,0 +1,36 @@
+//! How often clients use each slot.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use coordinator::codis3::Proxy;
+use tokio::task::JoinSet;
+
+use super::Control;
+use crate::product::KEY_SPACE;
+use crate::proxies::SlotRequests;
+
+impl Control {
+    /// The sum of the requests of each slot, over all proxies that count them.
+    pub(crate) async fn slot_requests(&self) -> SlotRequests {
+        let proxies: Vec<Proxy> =
+            self.read(|product| product.proxies().into_iter().cloned().collect());
+        let mut answers = JoinSet::new();
+        for proxy in proxies {
+            let client = Rc::clone(&self.proxies);
+            answers.spawn_local(async move { client.slot_requests(&proxy).await });
+        }
+        let mut runs = BTreeSet::new();
+        let mut sums = vec![0_u64; usize::from(KEY_SPACE.slot_count())];
+        while let Some(answer) = answers.join_next().await {
+            let Ok(Some(answer)) = answer else { continue };
+            runs.insert(answer.run_id);
+            for (sum, count) in sums.iter_mut().zip(answer.slot_requests) {
+                *sum = sum.saturating_add(count);
+            }
+        }
+        // The sums are only comparable while the same proxies answer.
+        let run_id = runs.into_iter().collect::<Vec<_>>().join(" ");
+        SlotRequests { run_id, slot_requests: sums }
+    }
+}

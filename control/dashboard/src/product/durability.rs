@@ -1,0 +1,166 @@
+//! The mode for durable writes, and the in-sync set of each group. `roles/in_sync.rs` changes the sets.
+//!
+//! A set includes the primary, so the promotion of a member does not change it.
+
+use std::collections::BTreeMap;
+
+use coordinator::codis3::{ActionState, Group, Slot};
+use routing::durability::{AwaitedGroup, DurabilityForm, DurabilityMode, RunIds};
+use serde::{Deserialize, Serialize};
+
+use super::{Product, ProductChange, Refusal};
+
+/// Why slots only move by copy.
+pub(crate) const NEEDS_COPY: &str = "keys cannot move one by one while writes are durable, because a key leaves its source before the replicas of its target have it";
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Durability {
+    /// When writes are acknowledged.
+    pub mode: DurabilityMode,
+    /// By group.
+    pub(crate) sets: BTreeMap<u16, InSyncSet>,
+    /// Counts the changes of all sets.
+    version: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct InSyncSet {
+    /// The processes that have all acknowledged writes.
+    pub(crate) members: RunIds,
+    /// Proxies wait for these, too.
+    pub(crate) joining: RunIds,
+    /// That of its last change: a replica may have left and joined again.
+    version: u64,
+}
+
+impl Durability {
+    /// A mode without sets.
+    pub(crate) fn of(mode: DurabilityMode) -> Self {
+        Self { mode, ..Self::default() }
+    }
+
+    pub(crate) fn with_mode(&self, mode: DurabilityMode) -> Self {
+        Self {
+            mode,
+            sets: if mode.is_off() { BTreeMap::new() } else { self.sets.clone() },
+            ..*self
+        }
+    }
+
+    pub(crate) fn set_of(&self, group: u16) -> InSyncSet {
+        self.sets.get(&group).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn replace(&mut self, group: u16, set: InSyncSet) {
+        self.version += 1;
+        self.sets.insert(group, InSyncSet { version: self.version, ..set });
+    }
+
+    /// The members of a group; `None` with the mode `off`.
+    pub(crate) fn members(&self, group: u16) -> Option<RunIds> {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::AnySuccessor) {
+            return None;
+        }
+        (!self.mode.is_off()).then(|| self.set_of(group).members)
+    }
+
+    /// Whether a process has all acknowledged writes of a group; `None` with the mode `off`.
+    pub(crate) fn has_member(&self, group: u16, addr: &str, run_id: &String) -> Option<bool> {
+        self.members(group).map(|members| members.get(addr) == Some(run_id))
+    }
+
+    /// The replicas of a group that are in sync.
+    pub fn replicas<'g>(&self, group: &'g Group) -> impl Iterator<Item = &'g String> {
+        let members = self.set_of(group.id).members;
+        group
+            .servers
+            .iter()
+            .skip(1)
+            .map(|it| &it.addr)
+            .filter(move |addr| members.contains_key(*addr))
+    }
+}
+
+impl Product {
+    /// The mode and the sets.
+    #[must_use]
+    pub fn durability(&self) -> &Durability {
+        &self.durability
+    }
+
+    /// What proxies wait for.
+    pub(crate) fn durability_form(&self) -> DurabilityForm {
+        let groups = self.groups().filter_map(|group| self.awaited(group.id));
+        DurabilityForm { mode: self.durability.mode, groups: groups.collect() }
+    }
+
+    pub(crate) fn awaited(&self, group: u16) -> Option<AwaitedGroup> {
+        let group = self.group(group).filter(|_| !self.durability.mode.is_off())?;
+        let InSyncSet { members: mut awaited, joining, .. } = self.durability.set_of(group.id);
+        awaited.extend(joining);
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::UnawaitedMembers) {
+            awaited.clear();
+        }
+
+        let is_protected = self.durability.replicas(group).next().is_some();
+        Some(AwaitedGroup { primary: group.servers.first()?.addr.clone(), awaited, is_protected })
+    }
+
+    /// Refuses changes after which a failover could lose acknowledged writes, and takes removed servers out of their sets.
+    pub(crate) fn keep_durable(
+        &self,
+        mut changes: Vec<ProductChange>,
+    ) -> Result<Vec<ProductChange>, Refusal> {
+        if self.durability.mode.is_off()
+            && !changes.iter().any(|it| matches!(it, ProductChange::Durability(_)))
+        {
+            return Ok(changes);
+        }
+        let mut next = self.clone();
+        next.apply(&changes);
+        if let Some(reason) =
+            next.obstacle_to_durability().filter(|_| !next.durability.mode.is_off())
+        {
+            let remedy = if self.durability.mode.is_off() {
+                "end that first"
+            } else {
+                "this needs `durability off`"
+            };
+            return Err(Refusal::new(format!("{reason}: {remedy}")));
+        }
+        let mut kept = next.durability.clone();
+        for (id, set) in &mut kept.sets {
+            for ids in [&mut set.members, &mut set.joining] {
+                ids.retain(|addr, _| {
+                    next.group(*id).is_some_and(|it| it.servers.iter().any(|one| one.addr == *addr))
+                });
+            }
+        }
+        changes.extend((kept != next.durability).then_some(ProductChange::Durability(kept)));
+        Ok(changes)
+    }
+
+    fn obstacle_to_durability(&self) -> Option<&'static str> {
+        let is_moving = |slot: &Slot| {
+            slot.group_id != 0
+                && matches!(
+                    slot.action.state,
+                    ActionState::Preparing | ActionState::Prepared | ActionState::Migrating
+                )
+        };
+        let has_several = self.used_groups().range(1..).count() > 1;
+        match () {
+            () if !self.sentinels.servers.is_empty() => Some(
+                "a product cannot have both Sentinels and durable writes, because Sentinels may promote a replica that is not in sync",
+            ),
+            () if self.slots.iter().any(is_moving) => Some(NEEDS_COPY),
+            () if self.placement.next.is_some() && has_several => Some(
+                "placement rules cannot change while writes are durable, because their keys move without waiting for the in-sync replicas",
+            ),
+            () => None,
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! Which servers must have a write before a proxy acknowledges it. The dashboard decides that, and sends it with each slot update.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// When a write is acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DurabilityMode {
+    /// When the primary has it.
+    #[default]
+    Off,
+    /// When all in-sync replicas have it, if there are any.
+    On,
+    /// The same, but without an in-sync replica it is refused.
+    Strict,
+}
+
+impl DurabilityMode {
+    /// Whether no write waits for replicas.
+    #[must_use]
+    pub fn is_off(&self) -> bool {
+        *self == Self::Off
+    }
+}
+
+impl fmt::Display for DurabilityMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Off => "off",
+            Self::On => "on",
+            Self::Strict => "strict",
+        })
+    }
+}
+
+impl FromStr for DurabilityMode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        [Self::Off, Self::On, Self::Strict]
+            .into_iter()
+            .find(|it| it.to_string() == text)
+            .ok_or("expected off, on or strict")
+    }
+}
+
+/// Run ids by the address of their server.
+pub type RunIds = BTreeMap<String, String>;
+
+/// See the module.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DurabilityForm {
+    /// The mode of the product.
+    pub mode: DurabilityMode,
+    /// Empty with the mode `off`.
+    pub groups: Vec<AwaitedGroup>,
+}
+
+/// The servers that confirm the writes of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedGroup {
+    /// The address of its primary.
+    pub primary: String,
+    /// Its in-sync set, which includes the primary, and the replicas that are joining it.
+    pub awaited: RunIds,
+    /// Whether the set has a replica.
+    pub is_protected: bool,
+}
