@@ -12,6 +12,7 @@
 mod admin;
 mod copies;
 mod course;
+mod durable;
 mod failovers;
 mod generations;
 mod link;
@@ -40,6 +41,7 @@ use crate::world::{World, pause};
 use admin::{Front, admin_addr};
 pub(crate) use copies::run_copies;
 pub(crate) use course::{Course, Defect};
+pub(crate) use durable::run_durable;
 use link::Link;
 pub(crate) use outages::Outage;
 use partition::Partition;

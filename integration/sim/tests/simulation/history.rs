@@ -85,6 +85,18 @@ impl History {
         operation.outcome = outcome;
     }
 
+    /// Forgets the results of the reads between two events.
+    pub(crate) fn forget_reads(&self, since: u64, until: u64) {
+        for it in self.by_key.borrow_mut().iter_mut().flatten() {
+            if it.invoked <= until
+                && it.ended >= since
+                && matches!(it.action, Action::Read | Action::Exists | Action::List)
+            {
+                it.outcome = Outcome::Unknown;
+            }
+        }
+    }
+
     /// Forgets the outcomes of the operations that a server may have executed between two events: it has lost them. Their
     /// replies may arrive later, behind those to earlier requests of the client.
     pub(crate) fn forget(&self, since: u64, until: u64) {

@@ -267,6 +267,19 @@ impl Proxy {
         }
     }
 
+    pub(crate) fn set_in_sync(&self, sets: &routing::durability::DurabilityForm) {
+        if let Some(doors) = self.doors() {
+            doors.shared.in_sync.set(sets).unwrap();
+        }
+    }
+
+    /// Whether its writes wait for this server.
+    pub(crate) fn awaits(&self, addr: &str) -> bool {
+        self.doors().is_none_or(|doors| {
+            doors.shared.in_sync.form().groups.iter().any(|it| it.awaited.contains_key(addr))
+        })
+    }
+
     /// Changes a lock for a mover, like the admin API.
     pub(crate) async fn change_lock(
         &self,

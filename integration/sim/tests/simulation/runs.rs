@@ -1,5 +1,6 @@
 //! The tests: many seeds, one seed twice, and defects.
 
+mod durable;
 mod outages;
 mod restarts;
 mod scenarios;

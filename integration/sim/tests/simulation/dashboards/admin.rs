@@ -306,7 +306,8 @@ impl Site {
             let header = request.headers.iter().find(|(known, _)| known == name);
             header.map(|(_, value)| value.as_str())
         };
-        let forms = slots::parse_request("body", &request.body, KeySpace::Codis);
+        let (body, sets) = admin_api::durability::split(&request.body);
+        let forms = slots::parse_request("body", body, KeySpace::Codis);
         let forms = forms.map_err(|error| error.to_string())?;
         let changes = slots::assignments(&forms, KeySpace::Codis);
         let mut changes = changes.map_err(|error| error.to_string())?;
@@ -322,6 +323,7 @@ impl Site {
         if self.defect == Some(Defect::UnlockedSlots) {
             changes.retain(|(_, slot)| !slot.is_locked);
         }
+        proxy.set_in_sync(&sets);
         let cut_off_after = header(CUT_OFF_HEADER).map(|ms| ms.parse().unwrap());
         proxy.try_fill(changes, cut_off_after.map(Duration::from_millis)).await
     }

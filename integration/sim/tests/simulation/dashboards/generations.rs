@@ -40,7 +40,11 @@ impl Site {
     /// The part of a proxy's statistics for its dashboard.
     pub(super) fn registration(&self, proxy: usize) -> Option<RegistrationStats> {
         let joined = self.joined(proxy).borrow().clone();
-        let stats = RegistrationStats { joined, ..RegistrationStats::default() };
+        let stats = RegistrationStats {
+            durability: Some(routing::durability::DurabilityMode::Off),
+            joined,
+            ..RegistrationStats::default()
+        };
         self.has_generations().then_some(stats)
     }
 
