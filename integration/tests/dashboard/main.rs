@@ -8,6 +8,7 @@ mod command_line;
 mod copies;
 mod dialogs;
 mod drain;
+mod durability;
 mod endurance;
 mod failover;
 mod first_steps;

@@ -23,6 +23,7 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("hot-restart", 4, |it| it.replace_proxy()),
     ("primary:kill", 6, |it| it.kill(it.primary(), false)),
     ("primary:kill-twice", 2, |it| it.kill_twice()),
+    ("primary:kill-ahead", 4, |it| it.kill_ahead()),
     ("primary:wipe", 8, |it| it.kill(it.primary(), true)),
     ("primary:freeze", 5, |it| it.freeze(it.primary())),
     ("replica:kill", 1, |it| it.kill(Victim::Server(it.replica), false)),
@@ -144,6 +145,25 @@ impl<'a> Scene<'a> {
 
     fn primary(&self) -> Victim {
         Victim::Server(self.primaries[self.group])
+    }
+
+    /// Kills the primary a second after it has lost its replicas.
+    fn kill_ahead(&mut self) {
+        let (size, primary) = (self.site.group_size(), self.primaries[self.group]);
+        let is_replica =
+            |at: &usize| *at != primary && !self.site.down.contains(&Victim::Server(*at));
+        let replicas =
+            Vec::from_iter((self.group * size..(self.group + 1) * size).filter(is_replica));
+        let set_password = |site: &Site, password: &str| {
+            for at in &replicas {
+                site.servers[*at].client().command(&["CONFIG", "SET", "masterauth", password]);
+            }
+        };
+        set_password(self.site, "wrong");
+        ask(&mut self.site.servers[primary].client(), "CLIENT KILL TYPE replica");
+        integration::wait::let_pass(Duration::from_secs(1));
+        self.kill(self.primary(), false);
+        set_password(self.site, self.site.password());
     }
 
     /// Runs a command. False if a fault explains its refusal.

@@ -86,6 +86,13 @@ fn new_rules_move_keys() {
     run_first_with("store=directory groups=3 events=1 placement client:commands client:queue");
 }
 
+#[test]
+fn a_durable_product_loses_no_write() {
+    run_first_with(
+        "store=directory durability=on events=1 primary:kill-ahead length=15s client:commands",
+    );
+}
+
 fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} has the wrong value `{text}`")))
@@ -141,7 +148,10 @@ fn run_apart(seed: u64) -> bool {
         .env("KEYWAY_SYSTEM_SEED", seed.to_string());
     let output = command.output().unwrap();
     match output.status.success() {
-        true => eprintln!("seed {seed} has passed"),
+        true => eprintln!(
+            "seed {seed} has passed, with {} failovers",
+            String::from_utf8_lossy(&output.stderr).matches("event: \"failover of").count()
+        ),
         false => eprintln!("seed {seed} has FAILED\n{}", String::from_utf8_lossy(&output.stderr)),
     }
     output.status.success()

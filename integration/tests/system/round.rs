@@ -217,6 +217,12 @@ fn judge_clients(scene: &Scene<'_>, mut findings: Findings, before: &serde_json:
     };
     let mut losers = Vec::from_iter(new("failovers").iter().map(group_of));
     losers.extend(restarts_with_less(&round.rows).then_some(scene.group));
+    // With durable writes, only a forced promotion or the loss of all members explains a loss.
+    let is_forced =
+        new("failovers").iter().any(|it| it["is_manual"] == true && it["is_loss_unknown"] == true);
+    losers.retain(|_| {
+        round.rows.has("durability=off") || is_forced || may_lose_old_keys(&round.rows)
+    });
     // The keys of all clients were in this slot for a while.
     if round.rows.has("placement") && losers.contains(&now[routing::slot_of(b"xa").index()]) {
         findings.differences.clear();

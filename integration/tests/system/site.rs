@@ -96,6 +96,9 @@ impl Site {
         }
         site.proxies = (0..site.proxy_ports.len()).map(|at| site.proxy(at).start()).collect();
         site.recover();
+        for mode in ["on", "strict"].iter().filter(|mode| rows.has(&format!("durability={mode}"))) {
+            site.admin(&format!("durability {mode}")).unwrap();
+        }
         crate::round::write_old_keys(&site);
         site
     }

@@ -1,0 +1,234 @@
+//! Durable writes: replies wait for the in-sync replicas, and only these take over.
+
+#![cfg(test)]
+
+use integration::ports::free_port;
+use integration::raw_client::encode;
+use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// Group 1 has the first two servers, and group 2 the others.
+struct Scene {
+    proxy: KeywayProxy,
+    options: integration::proxy::ProxyOptions,
+    dashboard: KeywayDashboard,
+    servers: Vec<RedisServer>,
+    _dir: TempDir,
+}
+
+/// Each way to write, and the end of its last reply. `{x}` is a tag of group 1, and `{y}` one of group 2.
+const WRITES: [(&str, &str); 10] = [
+    ("SET {x}1 1", "+OK"),
+    ("MSET {x}2 1 {y}2 1", "+OK"),
+    ("MULTI;INCR {x}3;EXEC", ":1"),
+    ("WATCH {x}4;MULTI;INCR {x}4;EXEC", ":1"),
+    ("MULTI;INCR {y}5;INCR {x}5;EXEC", ":1"),
+    ("EVAL return(redis.call('incr',KEYS[1])) 1 {x}6", ":1"),
+    ("FCALL count 1 {x}7", ":1"),
+    ("BLMOVE {x}list {x}8 LEFT LEFT 0", "job"),
+    ("GETSET {x}large 1", "end"),
+    ("SETNX {x}old 2", ":0"),
+];
+
+fn tagged(text: &str) -> String {
+    let tag = |group| {
+        (0..100)
+            .map(|it| format!("{{{it}}}"))
+            .find(|it| routing::slot_of(it.as_bytes()).index() / 512 == group)
+            .unwrap()
+    };
+    text.replace("{x}", &tag(0)).replace("{y}", &tag(1))
+}
+
+fn ask(mut client: RawClient, line: &str) -> String {
+    client.text(&Vec::from_iter(tagged(line).split(' '))).trim_end().to_owned()
+}
+
+impl Scene {
+    fn start(mode: &str, after: &str, settings: &str) -> Self {
+        let (dir, mut servers) = (TempDir::new().unwrap(), Vec::new());
+        for _ in 0..2 {
+            let primary = RedisServer::start();
+            let replica = RedisServer::options().replica_of(&primary).start();
+            servers.extend([primary, replica]);
+        }
+        let dashboard = KeywayDashboard::with_failover(
+            dir.path(),
+            None,
+            &[("KEYWAY_DASHBOARD_FAILOVER_AFTER", after)],
+        );
+        let options = KeywayProxy::options()
+            .argument(&format!("--dashboard={}", dashboard.addr()))
+            .ports(free_port(), free_port())
+            .config("cross_slot_transactions = 'split'")
+            .config(settings);
+        dashboard.add_servers(&[servers[0].addr(), servers[2].addr()]);
+        let scene = Self { proxy: options.clone().start(), options, dashboard, servers, _dir: dir };
+        scene.wait("the proxy is online", |it| it["proxies"][0]["is_online"] == true);
+        scene.dashboard.expect(&json!({"order": "set_durability", "mode": mode}));
+        for line in ["SET {x}old 1", "RPUSH {x}list job", "SETRANGE {x}large 1000000 end"] {
+            assert!(!scene.ask(line).starts_with('-'));
+        }
+        let code = "#!lua name=l\nredis.register_function('count', function(k) return redis.call('incr', k[1]) end)";
+        scene.proxy.client().command(&["FUNCTION", "LOAD", code]);
+        scene.wait("the replica has the keys", |it| it["groups"][0]["servers"][1]["keys"] == 3);
+        scene
+    }
+
+    fn ask(&self, line: &str) -> String {
+        ask(self.proxy.client(), line)
+    }
+
+    fn wait(&self, what: &str, is_reached: impl Fn(&Value) -> bool) -> Value {
+        wait_until(what, DEADLINE, || {
+            self.dashboard
+                .product()
+                .and_then(|it| if is_reached(&it) { Ok(it) } else { Err(it.to_string()) })
+        })
+    }
+
+    /// The replica of group 1 still answers, but receives nothing.
+    fn cut_replica(&self) {
+        integration::log::note_fault();
+        ask(self.servers[1].client(), "CONFIG SET masterauth wrong");
+        assert_eq!(ask(self.servers[0].client(), "CLIENT KILL TYPE replica"), ":1");
+    }
+
+    /// Sends all writes. The result reads their last replies.
+    fn write(&self) -> impl Iterator<Item = (String, &'static str)> + use<> {
+        let clients = WRITES.map(|(lines, _)| {
+            let mut client = self.proxy.client();
+            tagged(lines)
+                .split(';')
+                .for_each(|line| client.send(encode(&Vec::from_iter(line.split(' ')))));
+            client
+        });
+        clients.into_iter().zip(WRITES).map(|(mut client, (lines, end))| {
+            (
+                String::from_utf8(client.read_replies(lines.split(';').count()))
+                    .unwrap()
+                    .trim_end()
+                    .to_owned(),
+                end,
+            )
+        })
+    }
+
+    fn wait_executed(&self) {
+        wait_until("the primary has the writes", DEADLINE, || {
+            (ask(self.servers[0].client(), "DBSIZE") == ":10").then_some(()).ok_or(())
+        });
+    }
+}
+
+#[test]
+fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart() {
+    let mut scene = Scene::start("on", "10m", "backend_recv_timeout = '3s'");
+    let new = scene.options.clone().argument("--replace").start();
+    assert!(std::mem::replace(&mut scene.proxy, new).wait_exit(DEADLINE).success());
+    scene.cut_replica();
+    ask(scene.servers[0].client(), "SET {x}old 3");
+    for (reply, _) in scene.write() {
+        assert!(
+            reply.contains("did not confirm")
+                || reply.contains("may have been executed (unconfirmed)"),
+            "{reply:.200}"
+        );
+    }
+    scene.wait("it is a problem", |it| {
+        it["problems"].to_string().contains("does not confirm writes")
+    });
+}
+
+#[test]
+fn writes_wait_for_a_stalled_replica_and_reads_do_not() {
+    let mut scene = Scene::start("strict", "10m", "");
+    scene.servers[1].freeze();
+    let replies = scene.write();
+    scene.wait_executed();
+    assert_eq!(
+        ["GET {x}old", "STRLEN {x}old", "INCR {y}other"].map(|it| scene.ask(it)),
+        ["$1\r\n1", ":1", ":1"]
+    );
+    scene.servers[1].thaw();
+    replies.for_each(|(reply, end)| assert!(reply.ends_with(end), "{reply:.200}"));
+}
+
+#[test]
+fn strict_refuses_writes_until_a_replica_is_in_sync_again() {
+    let mut scene = Scene::start("strict", "3s", "");
+    scene.servers[1].kill();
+    wait_until("writes are refused", DEADLINE, || {
+        scene.ask("SET {x}old 1").strip_prefix("-NOREPLICAS").map(drop).ok_or(())
+    });
+    scene.write().for_each(|(reply, _)| assert!(reply.contains("NOREPLICAS"), "{reply:.200}"));
+    assert_eq!([ask(scene.servers[0].client(), "DBSIZE"), scene.ask("LLEN {x}list")], [":3", ":1"]);
+    scene.servers[1].restart();
+    wait_until("writes work", DEADLINE, || {
+        scene.ask("SET {x}old 1").strip_prefix('+').map(drop).ok_or(())
+    });
+}
+
+#[test]
+fn a_replica_that_has_left_only_takes_over_with_force() {
+    let mut scene = Scene::start("on", "3s", "");
+    scene.cut_replica();
+    assert_eq!(scene.ask("SET {x}new 1"), "+OK");
+    assert!(
+        scene.dashboard.product().unwrap()["problems"]
+            .to_string()
+            .contains("group 1 has no in-sync replica")
+    );
+    scene.servers[0].kill();
+    let product = scene
+        .wait("it does not take over", |it| it["problems"].to_string().contains("is not in sync"));
+    let order =
+        json!({"order": "promote", "group": 1, "addr": product["groups"][0]["servers"][1]["addr"]});
+    assert!(scene.dashboard.order(&order).unwrap_err().contains("acknowledged writes"));
+    scene.dashboard.confirm(&order).unwrap();
+    wait_until("writes work", DEADLINE, || {
+        scene.ask("SET {x}old 1").strip_prefix('+').map(drop).ok_or(())
+    });
+}
+
+#[test]
+fn a_failover_only_loses_acknowledged_writes_without_durability() {
+    for (mode, is_lost) in [("off", true), ("on", false)] {
+        let mut scene = Scene::start(mode, "5s", "");
+        scene.cut_replica();
+        let mut replies = scene.write();
+        scene.wait_executed();
+        scene.servers[0].kill();
+        let product = scene.wait("the replica takes over", |it| it["failovers"][0].is_object());
+        assert_eq!(scene.ask("EXISTS {x}1"), ":0");
+        assert_eq!(
+            [
+                replies.next().unwrap().0 == "+OK",
+                product["failovers"][0]["is_loss_unknown"] == true
+            ],
+            [is_lost; 2]
+        );
+    }
+}
+
+#[test]
+fn what_would_break_the_guarantee_is_refused_and_a_backup_has_the_mode() {
+    let scene = Scene::start("on", "10m", "");
+    let sentinel = integration::Sentinel::start(&[], 1);
+    for (order, reason) in [
+        (json!({"order": "add_sentinels", "addrs": [sentinel.addr()]}), "Sentinels may promote"),
+        (json!({"order": "change_placement", "add": ["job:*"]}), "durability off"),
+    ] {
+        let refusal = scene.dashboard.confirm(&order).unwrap_err();
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    let backup: Value =
+        serde_json::from_str(scene.dashboard.expect(&json!({"order": "backup"})).as_str().unwrap())
+            .unwrap();
+    scene.dashboard.expect(&json!({"order": "set_durability", "mode": "off"}));
+    scene.dashboard.confirm(&json!({"order": "restore", "backup": backup})).unwrap();
+    scene.wait("the replicas are in sync again", |it| {
+        it["durability"] == "on" && it["in_sync"][1].is_string()
+    });
+}
