@@ -22,7 +22,8 @@ pub(super) fn take_invalidation(session: &mut SessionActor, message: &Invalidati
             let record = &session.client.record;
             session.pushes.add_invalidation(record, &message.keys);
             if redirected_by.is_none()
-                && let Some(last) = session.window.last_of_unsent()
+                && let Some(last) =
+                    session.window.last_of_unsent(session.worker.shared.in_sync.is_on())
             {
                 session.pushes.repeat_after(last, message.keys.clone());
             }

@@ -232,3 +232,20 @@ fn what_would_break_the_guarantee_is_refused_and_a_backup_has_the_mode() {
         it["durability"] == "on" && it["in_sync"][1].is_string()
     });
 }
+
+#[test]
+fn an_invalidation_that_overtakes_a_held_reply_is_repeated() {
+    let mut scene = Scene::start("on", "10m", "");
+    let mut client = scene.proxy.client();
+    client.command(&["HELLO", "3"]);
+    client.command(&["CLIENT", "TRACKING", "ON"]);
+    scene.servers[1].freeze();
+    client.send(encode(&["EVAL", "return redis.call('get', KEYS[1])", "1", &tagged("{x}old")]));
+    wait_until("it has run", DEADLINE, || {
+        (scene.servers[0].calls("eval") > 0).then_some(()).ok_or(())
+    });
+    ask(scene.servers[0].client(), "SET {x}old 2");
+    let message = client.read_reply();
+    scene.servers[1].thaw();
+    assert_eq!([client.read_reply(), client.read_reply()], [b"$1\r\n1\r\n".to_vec(), message]);
+}

@@ -5,10 +5,13 @@ use super::entry::EntryState;
 use crate::message::reply::Ticket;
 
 impl ReplyWindow {
-    /// The newest request, if any reply or a part of one waits.
+    /// The newest request, if any reply or a part of one waits. `may_be_held`: a reply may also wait for replicas.
     #[must_use]
-    pub(crate) fn last_of_unsent(&self) -> Option<Ticket> {
-        let is_any = self.entries.iter().any(|entry| !matches!(entry.state, EntryState::Waiting));
+    pub(crate) fn last_of_unsent(&self, may_be_held: bool) -> Option<Ticket> {
+        let is_any = self
+            .entries
+            .iter()
+            .any(|entry| may_be_held || !matches!(entry.state, EntryState::Waiting));
         let len = u32::try_from(self.entries.len()).unwrap_or(0);
         is_any.then(|| Ticket::from_number(self.head.wrapping_add(len).wrapping_sub(1)))
     }
