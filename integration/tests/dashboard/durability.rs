@@ -158,6 +158,13 @@ fn writes_wait_for_a_stalled_replica_and_reads_do_not() {
 #[test]
 fn strict_refuses_writes_until_a_replica_is_in_sync_again() {
     let mut scene = Scene::start("strict", "3s", "");
+    let addr = scene.servers[1].addr();
+    for order in [
+        json!({"order": "maintain", "addr": addr}),
+        json!({"order": "remove_server", "group": 1, "addr": addr}),
+    ] {
+        assert!(scene.dashboard.confirm(&order).unwrap_err().contains("its writes are refused"));
+    }
     scene.servers[1].kill();
     wait_until("writes are refused", DEADLINE, || {
         scene.ask("SET {x}old 1").strip_prefix("-NOREPLICAS").map(drop).ok_or(())

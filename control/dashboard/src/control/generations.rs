@@ -208,7 +208,7 @@ impl Control {
     ) -> Result<(), DashboardError> {
         let _turn = self.turn.lock().await;
         let mut changes = self.read(plan)?;
-        // The strictest known mode stays. The stored sets may be outdated.
+        // The strictest known mode stays. The sets only stay if this store is the current one.
         let mut mode = self
             .newer_proxies()
             .iter()
@@ -218,7 +218,14 @@ impl Control {
             mode = mode.max(new.mode);
             false
         });
-        changes.extend((!mode.is_off()).then(|| ProductChange::Durability(Durability::of(mode))));
+        let is_current = self.standing.is_current()
+            && accepted.iter().all(|it| self.store.generations().includes(*it));
+        let kept = if is_current {
+            self.read(|it| it.durability().with_mode(mode))
+        } else {
+            Durability::of(mode)
+        };
+        changes.extend((!mode.is_off()).then_some(ProductChange::Durability(kept)));
         let changes = self.read(|product| product.keep_durable(changes))?;
         let mut obsolete = vec![Document::NewerProxies, Document::Maintenance];
         self.read(|product| obsolete.extend(product.groups().map(|it| Document::History(it.id))));
