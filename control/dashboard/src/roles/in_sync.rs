@@ -291,7 +291,8 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
         let problem = |group: &Group| {
             let (id, mut replicas) = (group.id, durability.replicas(group).peekable());
             if replicas.peek().is_none() {
-                let text = format!("group {id} has no in-sync replica, so {effect}, and no replica takes over by itself: repair or add a replica");
+let remedy = if durability.set_of(id).joining.is_empty() { "repair or add a replica" } else { "a replica joins as soon as all proxies answer or are removed" };
+                let text = format!("group {id} has no in-sync replica, so {effect}, and no replica takes over by itself: {remedy}");
                 return Some(Problem::new("not_in_sync", text).of_group(id));
             }
             all.get(&id).filter(|it| it.primary == PrimaryState::Undecided)?;
