@@ -176,10 +176,15 @@ async fn drop_superseded(work: &Work, tables: &[Vec<SlotForm>], taken: &SlotSet)
     }
 }
 
-/// Leaves slots to the moves that other proxies have accepted while this one was away. No slot is copied that two moves
-/// have, so they would wait for each other.
+/// Leaves slots to the moves that other proxies have accepted while this one was away. Two copies of a slot would wait for each
+/// other, and a move would delete the keys that the other one has just moved, as stray keys.
 async fn yield_to_others(work: &Work) -> Result<(), String> {
-    let proxies = proxies(&work.moves, &work.run.record.borrow().request.proxies);
+    let request = work.run.record.borrow().request.clone();
+    // The adopted move gives way if its proxy returns. An adoption deletes no stray keys.
+    if request.adopts.is_some() {
+        return Ok(());
+    }
+    let proxies = proxies(&work.moves, &request.proxies);
     let taken = moving(proxies.get(1..).unwrap_or_default()).await?;
     drop_superseded(work, &ask_tables(&proxies).await?, &taken).await;
     Ok(())
@@ -194,6 +199,7 @@ pub(crate) async fn is_free(work: &Work) -> Result<bool, String> {
             yield_to_others(work).await.map(|()| None)?
         }
         None => {
+            yield_to_others(work).await?;
             let new = Direction { source: work.source.clone(), target: work.target.clone() };
             conflict_of(work, &work.slots, &new).await?.map(|conflict| conflict.to_string())
         }
