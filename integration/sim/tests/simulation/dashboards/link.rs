@@ -53,6 +53,12 @@ impl Link {
         site.note_step(self.dashboard);
         let random = &site.stage.world.random;
         if site.defect == Some(Defect::UnstoredSteps) {
+            // The defect only matters if the dashboard fails before the write.
+            if site.has_faults.get()
+                && changes.iter().any(|it| it.path().name().starts_with("slot"))
+            {
+                site.break_dashboard(&site.dashboards[self.dashboard], random.below(UNSTORED_MS));
+            }
             let (id, changes) = (self.id, changes.to_vec());
             let dashboard = Rc::clone(&site.dashboards[self.dashboard]);
             let lives = dashboard.lives.get();
