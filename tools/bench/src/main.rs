@@ -21,6 +21,7 @@
 
 mod bulk_move;
 mod client;
+mod durability;
 mod fills;
 mod idle;
 mod instructions;
@@ -140,6 +141,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security"])]
     operations: bool,
 
+    /// Measure the cost of durable writes instead.
+    #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations"])]
+    durability: bool,
+
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -219,6 +224,12 @@ fn run(options: &Options, processes: &Processes) -> Result<bool> {
             options,
             &security::measure(processes, &programs, options.rounds, options.seconds)?,
         )?;
+        return Ok(true);
+    }
+    if options.durability {
+        let programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
+        let report = durability::measure(processes, &programs, options.rounds, options.seconds)?;
+        publish(options, &report)?;
         return Ok(true);
     }
     if options.unread {
