@@ -39,6 +39,8 @@ tests:
       - { series: 'keyway_product_groups', values: 2+0x10 }
       - { series: 'keyway_product_slots{state="offline"}', values: 5+0x10 }
       - { series: 'keyway_product_migration_stuck', values: 1+0x10 }
+      - { series: 'keyway_product_in_sync_replicas{group="1"}', values: 0+0x10 }
+      - { series: 'keyway_product_in_sync_replicas{group="2"}', values: 1+0x10 }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
@@ -61,3 +63,4 @@ tests:
           - { labels: '{alertname="KeywayProxyUnreachable"}', value: 1 }
           - { labels: '{alertname="KeywayOfflineSlots"}', value: 1 }
           - { labels: '{alertname="KeywayMigrationStuck"}', value: 1 }
+          - { labels: '{alertname="KeywayNoReplicaInSync"}', value: 1 }

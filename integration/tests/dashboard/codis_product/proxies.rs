@@ -213,3 +213,17 @@ fn a_codis_proxy_serves_no_slots_that_migrate_from_a_stock_server() {
         proxy.state().is_online.then_some(()).ok_or("it is not")
     });
 }
+
+#[test]
+fn a_proxy_that_cannot_wait_for_replicas_excludes_durable_writes() {
+    let (dir, proxy) = (tempfile::TempDir::new().unwrap(), FakeCodisProxy::start());
+    let dashboard = KeywayDashboard::with_failover(dir.path(), None, &[]);
+    let set = |mode| dashboard.order(&json!({"order": "set_durability", "mode": mode}));
+    wait_until("the mode is on", DEADLINE, || set("on"));
+    assert!(proxy.join(&dashboard).cause().contains("cannot wait for replicas"));
+    set("off").unwrap();
+    let server = integration::RedisServer::start();
+    dashboard.add_servers(&[server.addr()]);
+    proxy.join(&dashboard).expect_ok();
+    assert!(set("on").unwrap_err().contains("cannot wait for replicas"));
+}
