@@ -45,7 +45,7 @@ mod status;
 mod tracking;
 mod units;
 mod waiting;
-mod writes;
+pub(crate) mod writes;
 
 use std::pin::Pin;
 use std::rc::Rc;

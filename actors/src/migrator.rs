@@ -27,7 +27,9 @@
 //! | `source.rs`   | sends commands to sources and handles the replies        |
 //! | `target.rs`   | checks that a target can receive keys without loss       |
 //! | `exec.rs`     | requests that the source executes itself                 |
+//! | `durable.rs`  | waits for the in-sync replicas of both servers           |
 
+mod durable;
 mod exec;
 mod lane;
 mod messages;
@@ -104,6 +106,7 @@ pub struct MigratorActor {
     /// Commands without a reply, by the number of their ticket.
     commands: HashMap<u32, SourceCommand>,
     next_command: u32,
+    confirmations: durable::Confirmations,
     partial_replies: PartialReplies,
     waiting_by_slot: SlotCounts,
     drains: Vec<DrainSlots>,
@@ -129,6 +132,7 @@ impl MigratorActor {
             sources: BTreeMap::new(),
             commands: HashMap::new(),
             next_command: 0,
+            confirmations: durable::Confirmations::default(),
             partial_replies: PartialReplies::default(),
             waiting_by_slot,
             drains: Vec::new(),
@@ -142,6 +146,7 @@ impl Actor for MigratorActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.reply_to = Some(ReplyTo::new(ctx.address().recipient()));
+        self.confirmations.reply_to = Some(ctx.address().recipient());
         self.turn_to = Some(ctx.address().recipient());
     }
 }
@@ -221,6 +226,7 @@ impl Handler<Tick> for MigratorActor {
 
     fn handle(&mut self, _: Tick, _ctx: &mut Self::Context) {
         target::expire_target_checks(self);
+        self.expire_confirmations();
         self.ticks = self.ticks.wrapping_add(1);
         if !self.ticks.is_multiple_of(TICKS_PER_NOTICE) {
             return;
@@ -289,7 +295,7 @@ impl MigratorActor {
             };
             if waiting.method == MoveMethod::SemiAsync {
                 self.exec(id);
-            } else if self.queues.are_keys_released(id)
+            } else if (self.queues.are_keys_released(id) || self.may_read_copies(id))
                 && let Some((own, waiting)) = self.remove(id)
             {
                 self.forward_to_target(waiting);

@@ -24,7 +24,7 @@ pub(super) struct Pieces {
 }
 
 /// Whether any of these encoded requests may change data.
-fn may_write(worker: &Worker, mut frame: &[u8]) -> bool {
+pub(crate) fn may_write(worker: &Worker, mut frame: &[u8]) -> bool {
     if frame.starts_with(b"*2\r\n$3\r\nGET\r\n") {
         return false;
     }
@@ -52,7 +52,11 @@ impl BackendConnActor {
         if !batch.requests.iter().any(is_write) {
             return true;
         }
-        if !self.worker.shared.in_sync.refuses_writes(&self.status.target.addr) {
+        // The migrator asks the gate itself, and copies keys for reads, too.
+        let target = &self.status.target;
+        if target.role == BackendRole::Source
+            || !self.worker.shared.in_sync.refuses_writes(&target.addr)
+        {
             return false;
         }
         let (writes, reads): (Vec<_>, Vec<_>) = batch.requests.iter().copied().partition(is_write);

@@ -38,6 +38,10 @@ pub(super) enum KeyState {
     Unrequested,
     /// It waits in a lane or is being moved.
     Requested,
+    /// The target has its value, and replicas have to confirm the move (`durable.rs`).
+    Copied,
+    /// They did not confirm it. The next request begins again.
+    Unconfirmed,
     /// The source does not have it, and does not get it again.
     Released,
 }

@@ -10,6 +10,7 @@ use routing::{BackendAddr, Direction};
 use slog::{info, warn};
 use smallvec::smallvec;
 
+use super::durable::Release;
 use super::lane::{MOVE_PAUSE_MS, TargetState};
 use super::queues::{EntryId, Key, KeyState, Keys};
 use super::wire::{self, Capabilities, MoveMethod, MoveReply};
@@ -28,10 +29,12 @@ use crate::worker::Settings;
 pub(super) enum SourceCommand {
     /// Returns the supported commands.
     Capabilities(BackendAddr),
-    /// Moves keys to the target.
-    Move { lane: LaneId, keys: Vec<Key>, sent_ms: u64, _turn: MoveTurn },
+    /// Moves keys to the target, or only `copies` them.
+    Move { lane: LaneId, keys: Vec<Key>, sent_ms: u64, copies: bool, _turn: MoveTurn },
     /// Deletes a key that the target has already.
     Delete { lane: LaneId, key: Key },
+    /// Deletes keys that the in-sync replicas of the target have.
+    DeleteCopied(Release),
     /// Executes a request.
     Exec(EntryId),
     /// Returns the memory of the target.
@@ -81,6 +84,8 @@ impl MigratorActor {
         match self.worker.settings.config.migration_method {
             // The commands of Codis servers compute slots without rules.
             _ if self.worker.servers.placement.borrow().has_rules() => Some(MoveMethod::Migrate),
+            // They cannot copy a key, either.
+            _ if self.worker.shared.in_sync.is_on() => Some(MoveMethod::Migrate),
             MigrationMethod::Migrate => Some(MoveMethod::Migrate),
             MigrationMethod::Sync => Some(MoveMethod::Sync),
             MigrationMethod::SemiAsync => Some(MoveMethod::SemiAsync),
@@ -122,7 +127,9 @@ impl MigratorActor {
         let (migration, method) = (Arc::clone(&waiting.migration), waiting.method);
         let now_ms = self.worker.clock.now_ms();
         let mut missing = self.queues.keys(id).to_vec();
-        missing.retain(|key| self.queues.state(key) == Some(KeyState::Unrequested));
+        missing.retain(|key| {
+            matches!(self.queues.state(key), Some(KeyState::Unrequested | KeyState::Unconfirmed))
+        });
         let Some((database, _)) = missing.first() else {
             return true;
         };
@@ -163,10 +170,12 @@ impl MigratorActor {
             }
             let has_user = lane_id.migration.has_source_user
                 && self.lanes.get_mut(&lane_id).is_some_and(|lane| !lane.lacks_source_user);
-            let request = encode_move(&self.worker.settings, &lane_id, &keys, has_user);
+            let copies = self.worker.shared.in_sync.is_on();
+            let request = encode_move(&self.worker.settings, &lane_id, &keys, has_user, copies);
             let sent_ms = self.worker.clock.now_ms();
             let (migration, database) = (Arc::clone(&lane_id.migration), lane_id.database);
-            let command = SourceCommand::Move { lane: lane_id.clone(), keys, sent_ms, _turn: turn };
+            let command =
+                SourceCommand::Move { lane: lane_id.clone(), keys, sent_ms, copies, _turn: turn };
             self.worker.counters.key_moves_total.add(1);
             self.send_command(&migration, database, request, command);
             // The lane may allow another one.
@@ -233,11 +242,16 @@ impl MigratorActor {
     ) {
         match self.commands.remove(&number) {
             Some(SourceCommand::Capabilities(source)) => self.take_capabilities(&source, reply),
-            Some(SourceCommand::Move { lane, keys, sent_ms, .. }) => {
+            Some(SourceCommand::Move { lane, keys, sent_ms, copies, .. }) => {
                 let decoded = MoveReply::decode(lane.method, reply);
-                self.take_move_reply(&lane, keys, sent_ms, decoded);
+                let side = if reply.starts_with(b"+NOKEY") { Side::Source } else { Side::Target };
+                self.take_move_reply(&lane, keys, sent_ms, decoded, copies.then_some(side));
             }
             Some(SourceCommand::Delete { lane, key }) => self.take_delete_reply(lane, key, reply),
+            Some(SourceCommand::DeleteCopied(release)) => match reply.first() {
+                Some(b':') => self.confirm(release, Side::Source),
+                _ => self.abandon(&release),
+            },
             Some(SourceCommand::Exec(id)) => self.take_exec_reply(id, reply, stamps, ctx),
             Some(SourceCommand::CheckTarget(lane)) => target::take_target_reply(self, lane, reply),
             Some(SourceCommand::LookUp { lane, keys, text }) => {
@@ -272,6 +286,7 @@ impl MigratorActor {
                 self.fail_keys(&[key], None);
                 self.lanes.mark_changed(lane);
             }
+            Some(SourceCommand::DeleteCopied(release)) => self.abandon(&release),
             Some(SourceCommand::Exec(id)) => self.fail_exec(id, failure, None),
             None => {}
         }
@@ -298,12 +313,14 @@ impl MigratorActor {
         }
     }
 
+    /// `confirmer`: the side that confirms first, if the keys were only copied.
     fn take_move_reply(
         &mut self,
         lane_id: &LaneId,
         keys: Vec<Key>,
         sent_ms: u64,
         reply: MoveReply,
+        confirmer: Option<Side>,
     ) {
         let now_ms = self.worker.clock.now_ms();
         let method = lane_id.method;
@@ -318,7 +335,10 @@ impl MigratorActor {
             text.contains("WRONGPASS") || (is_early && text.contains("writing to target"))
         };
         match reply {
-            MoveReply::Released => self.release_keys(&keys),
+            MoveReply::Released => match confirmer {
+                Some(side) => self.begin_release(lane_id, keys, side),
+                None => self.release_keys(&keys),
+            },
             // The target has restarted, or the dashboard has another password than this proxy.
             MoveReply::Failed(text) | MoveReply::Unreachable(text)
                 if had_user && is_login(&text) =>
@@ -328,6 +348,9 @@ impl MigratorActor {
             }
             MoveReply::TargetHasKey | MoveReply::Failed(_) if keys.len() > 1 => {
                 lane.add_single(keys);
+            }
+            MoveReply::TargetHasKey if confirmer.is_some() => {
+                self.begin_release(lane_id, keys, Side::Target);
             }
             MoveReply::TargetHasKey => {
                 keys.into_iter().for_each(|key| self.delete_key(lane_id, key));
@@ -390,21 +413,32 @@ impl MigratorActor {
     pub(super) fn release_keys(&mut self, keys: &[Key]) {
         for key in keys {
             self.queues.set_state(key, KeyState::Released);
-            if self.released.len() >= RELEASED_KEYS_MAX {
-                self.released.clear();
-            }
-            // A slot without waiting requests may have been filled since, so its keys are not
-            // remembered.
-            if key.1.len() <= REMEMBERED_KEY_BYTES_MAX && self.queues.is_waited_for(key) {
-                self.released.insert(key.clone());
+            // A slot without waiting requests may have been filled since, so its keys are not remembered.
+            if self.queues.is_waited_for(key) {
+                self.remember(key);
             }
         }
         self.advance(keys.iter().cloned().collect());
     }
+
+    pub(super) fn remember(&mut self, key: &Key) {
+        if self.released.len() >= RELEASED_KEYS_MAX {
+            self.released.clear();
+        }
+        if key.1.len() <= REMEMBERED_KEY_BYTES_MAX {
+            self.released.insert(key.clone());
+        }
+    }
 }
 
 /// Encodes the command that moves some keys.
-fn encode_move(settings: &Settings, lane: &LaneId, keys: &[Key], has_user: bool) -> Vec<u8> {
+fn encode_move(
+    settings: &Settings,
+    lane: &LaneId,
+    keys: &[Key],
+    has_user: bool,
+    copies: bool,
+) -> Vec<u8> {
     let target = &lane.migration.target;
     let timeout = settings.config.migration_timeout;
     if let (MoveMethod::Sync, Some((_, key))) = (lane.method, keys.first()) {
@@ -418,7 +452,7 @@ fn encode_move(settings: &Settings, lane: &LaneId, keys: &[Key], has_user: bool)
         database: lane.database.into(),
         timeout,
         replaces: lane.migration.replaces,
-        copies: false,
+        copies,
     };
     wire::migrate(&migrate, keys)
 }

@@ -127,7 +127,10 @@ pub(super) fn take_look_up_reply(
     let lane = migrator.lanes.entry(&id);
     lane.end_command();
     if reply.starts_with(b":0\r") {
-        migrator.release_keys(&keys);
+        match migrator.worker.shared.in_sync.is_on() {
+            true => migrator.begin_release(&id, keys, super::Side::Source),
+            false => migrator.release_keys(&keys),
+        }
     } else if keys.len() > 1 {
         lane.add_single(keys);
     } else {

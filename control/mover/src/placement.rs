@@ -184,6 +184,7 @@ impl<'f> RuleFleet<'f> {
                 primaries: &self.primaries,
                 context: &context,
                 check_driver: &|| self.check_running(),
+                confirmation: &|_| None,
             };
             if !is_confirmed {
                 confirm(change.risk_of_other_clients(&self.reports).await.as_ref())?;
@@ -220,6 +221,7 @@ impl<'f> RuleFleet<'f> {
             primaries: &self.primaries,
             context: &context,
             check_driver: &|| self.check_running(),
+            confirmation: &|_| None,
         };
         let plan = change.plan(&self.reports).await?;
         if is_meant {

@@ -87,6 +87,7 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
         refusal: None,
         refused_in_a_row: 0,
         replicas: None,
+        copies: false,
     };
     for (database, key, size) in transfer.notes.blocking.first() {
         bulk.sort(database, key, size).await?;
@@ -124,6 +125,8 @@ struct Bulk<'t> {
     refused_in_a_row: usize,
     /// They have to confirm the current keys.
     replicas: Option<Rc<Replicas>>,
+    /// MIGRATE leaves the current keys on the source.
+    copies: bool,
 }
 
 impl Bulk<'_> {
@@ -193,7 +196,7 @@ impl Bulk<'_> {
 
     /// Moves keys by one MIGRATE. If the target refuses one of them, moves each on its own.
     async fn migrate(&mut self, database: u32, batch: &[Sized]) -> Result<(), ServerError> {
-        self.replicas = self.transfer.observer.replicas();
+        self.choose_confirmers();
         let bytes = batch.iter().map(|(_, size)| size).sum();
         memory::check_eviction(self.transfer, &mut self.target, bytes).await?;
         let before = self.fingerprints(batch).await?;
@@ -202,7 +205,7 @@ impl Bulk<'_> {
             Migrated::Yes => {
                 self.size.adjust(batch.len(), bytes, begun.elapsed());
                 self.refused_in_a_row = 0;
-                if self.replicas.is_some() && !self.release(batch).await? {
+                if self.copies && !self.release(batch).await? {
                     return Ok(());
                 }
                 self.transfer.note_moved(batch.len() as u64, bytes);
@@ -229,6 +232,11 @@ impl Bulk<'_> {
         }
     }
 
+    fn choose_confirmers(&mut self) {
+        self.replicas = self.transfer.observer.replicas();
+        self.copies = self.replicas.is_some() || self.transfer.is_durable();
+    }
+
     /// Deletes keys at the source: the target's copies are newer or equal. False if the transfer must stop while it
     /// waits for a replica of the target.
     async fn release(&mut self, batch: &[Sized]) -> Result<bool, ServerError> {
@@ -238,6 +246,9 @@ impl Bulk<'_> {
             && !replicas.have_all(&mut self.target, transfer, is_expected).await?
         {
             return Ok(false);
+        }
+        if let Some(confirmation) = transfer.observer.confirmation(&transfer.request.target) {
+            confirmation.await.map_err(ServerError::Unconfirmed)?;
         }
         let mut request: Vec<&[u8]> = vec![b"UNLINK"];
         request.extend(batch.iter().map(|(key, _)| key.as_slice()));
@@ -279,7 +290,7 @@ impl Bulk<'_> {
             database,
             timeout: Duration::from_millis(timeout_ms),
             replaces: !self.transfer.request.keeps_target,
-            copies: self.replicas.is_some(),
+            copies: self.copies,
         };
         let head = migrate.args();
         let mut request: Vec<&[u8]> = head.iter().map(Vec::as_slice).collect();
@@ -339,10 +350,10 @@ impl Bulk<'_> {
         memory::check_eviction(self.transfer, &mut self.target, size).await?;
         let batch = [(key, size)];
         let [(key, _)] = &batch;
-        self.replicas = self.transfer.observer.replicas();
+        self.choose_confirmers();
         let migrated = self.ask_migrate(database, &batch, timeout_ms).await?;
         let has_copy = matches!(migrated, Migrated::TargetHasIt)
-            || (matches!(migrated, Migrated::Yes) && self.replicas.is_some());
+            || (matches!(migrated, Migrated::Yes) && self.copies);
         if has_copy && !self.release(&batch).await? {
             return Ok(());
         }

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
+use crate::prepare::Method;
 use crate::server::{ServerConn, ServerError};
 
 /// How long one `WAIT` may last, in milliseconds. Then the transfer checks whether it must stop.
@@ -180,6 +181,21 @@ impl ReadReplicas {
 }
 
 impl KeyTransfer {
+    pub(crate) fn is_durable(&self) -> bool {
+        self.observer.confirmation(&self.request.target).is_some()
+    }
+
+    /// Refuses a method that deletes keys before the in-sync replicas of the target have them.
+    pub(crate) fn check_durable(&self, method: Method) -> Result<(), ServerError> {
+        if method != Method::Migrate && self.is_durable() {
+            return Err(ServerError::Unfit(
+                "the methods of Codis servers do not wait for replicas: they need `durability off`"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+
     /// Waits until one of [`source_replicas`](crate::TransferObserver::source_replicas) has deleted the keys that have moved.
     /// False if the transfer must stop before.
     ///

@@ -82,7 +82,7 @@ pub use error::TransferError;
 pub use key_transfer::{KeyTransfer, fence};
 pub use look::count_keys;
 pub use memory::{Obstacle, ObstacleKind, TransferNotes};
-pub use observer::{ComparedKey, TransferObserver};
+pub use observer::{ComparedKey, Confirmation, TransferObserver};
 pub use other_clients::OtherClients;
 pub use placement::{ProxyReports, RuleChange, SlotPrimaries, advise, usage_of};
 pub use prepare::{Method, check_servers};

@@ -1,11 +1,15 @@
 //! The interface between a transfer and its driver.
 
+use std::pin::Pin;
 use std::rc::Rc;
 
 use admin_api::moves::CopyReport;
 use routing::{BackendAddr, SlotId};
 
 use crate::confirm::Replicas;
+
+/// Ends when all in-sync replicas of a primary have what it has now, or with the reason why they do not.
+pub type Confirmation<'d> = Pin<Box<dyn Future<Output = Result<(), String>> + 'd>>;
 
 /// What the driver decides and learns while keys move. It is called on the driver's thread.
 pub trait TransferObserver {
@@ -22,6 +26,12 @@ pub trait TransferObserver {
     /// The replicas of the target, if the source deletes a key only when one of them has it. So a replica that takes over
     /// from the target has all keys that this transfer has moved. Codis servers do not support this.
     fn replicas(&self) -> Option<Rc<Replicas>> {
+        None
+    }
+
+    /// The confirmation for a primary, if writes are durable. It does nothing until it is awaited.
+    fn confirmation(&self, primary: &BackendAddr) -> Option<Confirmation<'_>> {
+        let _ = primary;
         None
     }
 

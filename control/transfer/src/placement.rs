@@ -29,6 +29,7 @@ use routing::{BackendAddr, SlotId};
 use slog::{info, warn};
 use tokio::task::JoinSet;
 
+use crate::observer::Confirmation;
 use crate::other_clients::OtherClients;
 use crate::request::TransferContext;
 use crate::server::ServerError;
@@ -95,6 +96,8 @@ pub struct RuleChange<'c> {
     pub context: &'c TransferContext,
     /// Fails if the driver is not responsible any more, or the servers have changed.
     pub check_driver: &'c dyn Fn() -> Result<(), String>,
+    /// The confirmation for a primary, if writes are durable.
+    pub confirmation: &'c dyn Fn(&BackendAddr) -> Option<Confirmation<'c>>,
 }
 
 impl RuleChange<'_> {

@@ -165,6 +165,7 @@ pub async fn check_servers(transfer: &KeyTransfer) -> Result<Method, TransferErr
     check_roles(&mut source_conn, &mut target_conn).await?;
     let (choice, credentials) = (key_methods(transfer)?, (transfer.context.credentials_of)(target));
     let found = checked_method(&mut source_conn, choice, target, &credentials).await?;
+    transfer.check_durable(found)?;
     // Both servers need the commands of Codis.
     if found != Method::Migrate && method(&mut target_conn, choice).await? == Method::Migrate {
         let refusal =

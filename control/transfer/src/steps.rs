@@ -52,6 +52,7 @@ impl KeyTransfer {
         } else {
             prepare::method(&mut conn, prepare::key_methods(self)?).await?
         };
+        self.check_durable(method)?;
         let moved = match method {
             Method::Migrate => bulk::move_keys(self).await?,
             Method::CodisSync => codis::move_keys(self, false).await?,

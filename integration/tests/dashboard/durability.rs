@@ -56,7 +56,10 @@ impl Scene {
         let dashboard = KeywayDashboard::with_failover(
             dir.path(),
             None,
-            &[("KEYWAY_DASHBOARD_FAILOVER_AFTER", after)],
+            &[
+                ("KEYWAY_DASHBOARD_FAILOVER_AFTER", after),
+                ("KEYWAY_DASHBOARD_MIGRATION_METHOD", "migrate"),
+            ],
         );
         let options = KeywayProxy::options()
             .argument(&format!("--dashboard={}", dashboard.addr()))
@@ -223,13 +226,11 @@ fn a_failover_only_loses_acknowledged_writes_without_durability() {
 fn what_would_break_the_guarantee_is_refused_and_a_backup_has_the_mode() {
     let scene = Scene::start("on", "10m", "");
     let sentinel = integration::Sentinel::start(&[], 1);
-    for (order, reason) in [
-        (json!({"order": "add_sentinels", "addrs": [sentinel.addr()]}), "Sentinels may promote"),
-        (json!({"order": "change_placement", "add": ["job:*"]}), "durability off"),
-    ] {
-        let refusal = scene.dashboard.confirm(&order).unwrap_err();
-        assert!(refusal.contains(reason), "{refusal}");
-    }
+    let refusal = scene
+        .dashboard
+        .confirm(&json!({"order": "add_sentinels", "addrs": [sentinel.addr()]}))
+        .unwrap_err();
+    assert!(refusal.contains("Sentinels may promote"), "{refusal}");
     let backup: Value =
         serde_json::from_str(scene.dashboard.expect(&json!({"order": "backup"})).as_str().unwrap())
             .unwrap();
@@ -255,4 +256,58 @@ fn an_invalidation_that_overtakes_a_held_reply_is_repeated() {
     let message = client.read_reply();
     scene.servers[1].thaw();
     assert_eq!([client.read_reply(), client.read_reply()], [b"$1\r\n1\r\n".to_vec(), message]);
+}
+
+/// Moves the slot of a tag to the other group, key by key, and returns when the proxy uses both.
+fn migrate(scene: &Scene, tag: &str) {
+    let slot = routing::slot_of(tagged(tag).as_bytes()).index();
+    let line = format!(
+        "admin --dashboard {} slots move --slots {slot} --to {} --yes",
+        scene.dashboard.addr(),
+        scene.servers[2 - slot / 512 * 2].addr()
+    );
+    let output = std::process::Command::new(integration::proxy::program())
+        .args(line.split(' '))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    wait_until("the slot migrates", DEADLINE, || {
+        let form =
+            integration::AdminClient::connect(scene.proxy.admin_addr(), "").slots()[slot].take();
+        (form["migrate_from"].is_string() && form["locked"] != true).then_some(()).ok_or(form)
+    });
+}
+
+#[test]
+fn a_moving_key_is_readable_but_only_writable_when_both_groups_have_confirmed_its_move() {
+    // The replica of the target stalls, and then that of the source.
+    for tag in ["{y}", "{x}"] {
+        let mut scene = Scene::start("on", "10m", "backend_recv_timeout = '2s'");
+        assert_eq!(scene.ask("SET {y}old 1"), "+OK");
+        scene.servers[1].freeze();
+        migrate(&scene, tag);
+        for command in ["INCR", "WATCH"] {
+            let reply = scene.ask(&format!("{command} {tag}old"));
+            assert!(reply.starts_with('-'), "{reply}");
+            assert_eq!(scene.ask(&format!("GET {tag}old")), "$1\r\n1");
+        }
+        assert_eq!(ask(scene.servers[2].client(), &format!("EXISTS {tag}old")), ":1");
+        scene.servers[1].thaw();
+        assert_eq!(scene.ask(&format!("INCR {tag}old")), ":2");
+    }
+}
+
+#[test]
+fn new_rules_move_no_key_to_a_group_whose_replica_is_cut_off() {
+    let scene = Scene::start("strict", "3s", "");
+    let keys = Vec::from_iter((0..20).map(|it| format!("job:{it}")));
+    keys.iter().for_each(|key| assert_eq!(scene.ask(&format!("SET {key} 1")), "+OK"));
+    scene.dashboard.confirm(&json!({"order": "change_placement", "add": ["job:*"]})).unwrap();
+    scene.cut_replica();
+    let refusal = scene
+        .dashboard
+        .confirm(&json!({"order": "change_placement", "remove": ["job:*"]}))
+        .unwrap_err();
+    assert!(refusal.contains("no in-sync replica of group 1"), "{refusal}");
+    assert_eq!(scene.ask(&format!("EXISTS {}", keys.join(" "))), ":20");
 }

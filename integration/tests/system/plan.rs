@@ -53,10 +53,12 @@ const IMPOSSIBLE: &[&str] = &[
     "store=own promotion|dashboard:|proxy:wipe",
     "store=own move|placement hot-restart",
     "placement move",
-    "durability=on|durability=strict failover=advise|replicas=0|memory=evicting|placement|replica:flush",
+    "durability=on|durability=strict failover=advise|replicas=0|memory=evicting|replica:flush",
     "durability=strict replicas=1",
     "store=directory|store=etcd|store=zookeeper dashboards=0",
     "store=directory dashboards=2|dashboards=3",
+    // No copy of the slots is left.
+    "store=directory proxies=1 proxy:wipe dashboard:wipe",
     "store=own|store=directory member:",
     "store=etcd|store=zookeeper dashboard:disk|dashboard:wipe",
     "replicas=0 promotion|replica:|reads=replicas|memory=evicting",

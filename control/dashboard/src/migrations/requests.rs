@@ -26,7 +26,6 @@ use crate::events::{OWN_NAME, now};
 use crate::guard::{self, Consent};
 use crate::migrations::arrivals::{context, primary_of};
 use crate::orders::order::Allowed;
-use crate::product::durability::NEEDS_COPY;
 use crate::product::slot_set;
 use crate::product::{Product, ProductChange, Refusal};
 use crate::proxies::codis_proxies;
@@ -75,12 +74,6 @@ pub(crate) async fn check(
     let allow = Allowed { scripts: allow.scripts && !is_copy, ..allow };
     if transfers.is_empty() {
         return Ok(allow);
-    }
-    if !is_copy && !product.durability().mode.is_off() {
-        return Err(Refusal::new(format!(
-            "{NEEDS_COPY}: make a copy possible, or run `durability off` first"
-        ))
-        .into());
     }
     let moved = transfers.iter().filter(|one| !one.is_copy());
     codis_proxies::check_sources(control, moved.map(|one| &one.request().source)).await?;

@@ -18,6 +18,7 @@ use crate::control::Control;
 use crate::events::OWN_NAME;
 use crate::guard::Consent;
 use crate::product::{Batch, followers, is_promoting};
+use crate::roles::in_sync;
 
 /// A key of this size blocks its source for about 100 ms. The event log names so many of each batch.
 const LARGE_KEY_BYTES: u64 = 10 << 20;
@@ -241,6 +242,10 @@ impl TransferObserver for Running {
     fn replicas(&self) -> Option<Rc<Replicas>> {
         // The source deletes all keys of a copy at once (INVARIANT M-2).
         replicas_of(&self.control, self.progress.borrow().target, self.is_copy())
+    }
+
+    fn confirmation(&self, primary: &BackendAddr) -> Option<transfer::Confirmation<'_>> {
+        in_sync::confirmation(&self.control, primary)
     }
 
     fn read_replicas(&self) -> Option<Vec<BackendAddr>> {

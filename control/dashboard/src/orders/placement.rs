@@ -20,6 +20,7 @@ use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
 use crate::migrations::arrivals::context;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
+use crate::roles::in_sync;
 
 /// The pause before an incomplete change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -63,6 +64,7 @@ async fn resume(control: &Control) -> Result<(), String> {
             primaries: &primaries(&before),
             context: &context,
             check_driver,
+            confirmation: &|primary| in_sync::confirmation(control, primary),
         };
         rules = Box::pin(change.resume()).await?;
     }
@@ -96,6 +98,7 @@ pub(super) async fn change(
         primaries: &primaries(&before),
         context: &context,
         check_driver,
+        confirmation: &|primary| in_sync::confirmation(control, primary),
     };
     let proxies = if new == *old { Vec::new() } else { reports(control).await? };
     let plan = change.plan(&proxies).await.map_err(Refusal::new)?;

@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Product, ProductChange, Refusal};
 
-/// Why slots only move by copy.
-pub(crate) const NEEDS_COPY: &str = "keys cannot move one by one while writes are durable, because a key leaves its source before the replicas of its target have it";
-
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durability {
@@ -136,8 +133,9 @@ impl Product {
         }
         let mut next = self.clone();
         next.apply(&changes);
-        if let Some(reason) =
-            next.obstacle_to_durability().filter(|_| !next.durability.mode.is_off())
+        if let Some(reason) = next
+            .obstacle_to_durability(self.durability.mode.is_off())
+            .filter(|_| !next.durability.mode.is_off())
         {
             let remedy = if self.durability.mode.is_off() {
                 "end that first"
@@ -158,7 +156,8 @@ impl Product {
         Ok(changes)
     }
 
-    fn obstacle_to_durability(&self) -> Option<&'static str> {
+    /// `is_new`: the mode was off until now, so keys may be leaving their sources without a confirmation.
+    fn obstacle_to_durability(&self, is_new: bool) -> Option<&'static str> {
         let is_moving = |slot: &Slot| {
             slot.group_id != 0
                 && matches!(
@@ -171,10 +170,12 @@ impl Product {
             () if !self.sentinels.servers.is_empty() => Some(
                 "a product cannot have both Sentinels and durable writes, because Sentinels may promote a replica that is not in sync",
             ),
-            () if self.slots.iter().any(is_moving) => Some(NEEDS_COPY),
-            () if self.placement.next.is_some() && has_several => Some(
-                "placement rules cannot change while writes are durable, because their keys move without waiting for the in-sync replicas",
-            ),
+            () if is_new && self.slots.iter().any(is_moving) => {
+                Some("writes cannot become durable while keys move one by one")
+            }
+            () if is_new && self.placement.next.is_some() && has_several => {
+                Some("writes cannot become durable while placement rules change")
+            }
             () => None,
         }
     }

@@ -16,8 +16,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinator::codis3::{Group, SyncState};
+use routing::BackendAddr;
 use routing::durability::{DurabilityMode, RunIds};
 use tokio::time::{Instant, sleep, timeout};
+use transfer::Confirmation;
 
 use super::histories;
 use crate::control::Control;
@@ -277,6 +279,35 @@ pub(crate) async fn confirm(
         }
     }
     Ok(())
+}
+
+/// The same for keys that were sent to a server. It fails if that server is replaced, because its successor may lack them.
+pub(crate) fn confirmation<'c>(
+    control: &'c Control,
+    primary: &BackendAddr,
+) -> Option<Confirmation<'c>> {
+    if control.read(|product| product.durability().mode.is_off()) {
+        return None;
+    }
+    let primary = primary.clone();
+    Some(Box::pin(async move {
+        let group = || {
+            control.read(|product| {
+                let is_its = |id: &u16| {
+                    product.primary(*id).and_then(|it| it.parse().ok()).as_ref() == Some(&primary)
+                };
+                product
+                    .groups()
+                    .map(|group| group.id)
+                    .find(is_its)
+                    .ok_or_else(|| format!("{primary} is no longer a primary"))
+            })
+        };
+        confirm(control, std::iter::once(group()?)).await.map_err(|error| error.to_string())?;
+        group()?;
+        // Another leader may have added members.
+        control.may_act().then_some(()).ok_or_else(|| "this dashboard no longer leads".to_owned())
+    }))
 }
 
 /// The groups with slots whose writes are not protected, or that wait for a member.

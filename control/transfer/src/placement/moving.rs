@@ -39,8 +39,8 @@ const WAIT_MS: &[u8] = b"5000";
 const WRITER_NAME: &str = "keyway-placement";
 
 /// See the module.
-pub(super) struct KeyMover<'m> {
-    change: &'m RuleChange<'m>,
+pub(super) struct KeyMover<'m, 'c> {
+    change: &'m RuleChange<'c>,
     servers: Vec<Server>,
 }
 
@@ -57,7 +57,7 @@ struct Staged<'k> {
     deadline: Option<u64>,
 }
 
-impl<'m> KeyMover<'m> {
+impl<'m, 'c> KeyMover<'m, 'c> {
     /// Makes sure that no server executes a request of an earlier attempt later.
     pub(super) async fn fence(change: &RuleChange<'_>) -> Result<(), ServerError> {
         for addr in change.primaries.servers().iter().filter(|_| !change.primaries.are_same()) {
@@ -71,7 +71,7 @@ impl<'m> KeyMover<'m> {
 
     /// Connects to the servers of some keys.
     pub(super) async fn connect(
-        change: &'m RuleChange<'m>,
+        change: &'m RuleChange<'c>,
         keys: &Misplaced,
     ) -> Result<Self, ServerError> {
         let mut servers = Vec::new();
@@ -145,7 +145,7 @@ impl<'m> KeyMover<'m> {
             if let Some(bytes) = needed.get(server.conn.addr()) {
                 server.check_room(*bytes).await?;
             }
-            server.wait_for_replicas().await?;
+            server.wait_for_replicas(self.change).await?;
         }
         Ok(needed.values().sum())
     }
@@ -156,7 +156,7 @@ impl<'m> KeyMover<'m> {
         found: &Misplaced,
         goal: Goal,
     ) -> Result<(), ServerError> {
-        let check_driver = self.change.check_driver;
+        let (change, check_driver) = (self.change, self.change.check_driver);
         for Server { conn, .. } in &mut self.servers {
             check_driver().map_err(ServerError::Unfit)?;
             conn.fence(WRITER_NAME).await?;
@@ -183,14 +183,14 @@ impl<'m> KeyMover<'m> {
                     check_driver().map_err(ServerError::Unfit)?;
                     let copied = source.copy_to(target, batch, goal).await?;
                     if !copied.is_empty() {
-                        target.wait_for_replicas().await?;
+                        target.wait_for_replicas(change).await?;
                         check_driver().map_err(ServerError::Unfit)?;
                         source.conn.delete(&copied).await?;
                     }
                 }
             }
             if goal == Goal::New {
-                source.wait_for_replicas().await?;
+                source.wait_for_replicas(change).await?;
             }
         }
         Ok(())
@@ -233,7 +233,10 @@ impl Server {
         }
     }
 
-    async fn wait_for_replicas(&mut self) -> Result<(), ServerError> {
+    async fn wait_for_replicas(&mut self, change: &RuleChange<'_>) -> Result<(), ServerError> {
+        if let Some(confirmation) = (change.confirmation)(self.conn.addr()) {
+            confirmation.await.map_err(ServerError::Unconfirmed)?;
+        }
         if self.replicas == 0 {
             return Ok(());
         }

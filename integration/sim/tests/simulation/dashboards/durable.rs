@@ -21,7 +21,9 @@ pub(crate) fn run_durable(seed: u64, defect: Option<Defect>) -> Report {
     set_defect(defect);
     run_site(seed, async |world| {
         let site = Site::start(Course::Failovers, None, Rc::clone(&world));
-        site.dashboards.iter().for_each(|dashboard| dashboard.copies_slots.set(true));
+        site.dashboards
+            .iter()
+            .for_each(|dashboard| dashboard.copies_slots.set(seed.is_multiple_of(2)));
         site.start_all();
         site.create_product().await;
         let addr = site.network.servers[SERVERS - 1].addr.to_string();
@@ -62,13 +64,17 @@ impl Site {
         let servers =
             Vec::from_iter(group.servers.iter().filter_map(|it| self.network.server(&it.addr)));
         let (primary, replica) = (&servers[0], random.choose(&servers[1..]));
-        if random.percent(40) {
-            let slots = vec![(random.choose(&self.slots).number(), *random.choose(&[1, GROUPS]))];
-            self.stage.world.spawn(operator::send(
-                Rc::clone(self),
-                leader,
-                operator::migration(slots),
-            ));
+        if random.percent(70) {
+            let (site, delay) = (Rc::clone(self), random.below(2) * random.below(8000));
+            let target = *random.choose(&[1, GROUPS]);
+            let slots = self.slots.iter().map(|slot| slot.number());
+            let slots =
+                slots.filter(|it| overview.product.slot(*it).is_ok_and(|it| it.group_id != target));
+            let order = operator::migration(slots.take(2).map(|slot| (slot, target)).collect());
+            self.stage.world.spawn(async move {
+                pause(delay).await;
+                operator::send(site, leader, order).await;
+            });
         }
         // With a restart, a member must survive, and a leader must keep it from following the new process.
         let restarts = random.percent(25)
