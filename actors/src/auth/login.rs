@@ -137,6 +137,12 @@ impl Login {
         }
     }
 
+    /// Whether the servers have not confirmed it for so long that it is revoked.
+    pub(crate) fn is_unchecked(&self) -> bool {
+        !matches!(self.grants().as_deref(), Some(Grants::File(_)))
+            && self.checked.get().elapsed() >= super::logins::UNCHECKED_MAX
+    }
+
     pub(super) fn update(
         &self,
         Answers { users, grants }: &Answers,

@@ -31,7 +31,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const USER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client is disconnected if its login cannot be checked for this time.
-const UNCHECKED_MAX: Duration = Duration::from_secs(30);
+pub(super) const UNCHECKED_MAX: Duration = Duration::from_secs(30);
 
 /// See the module.
 pub(crate) struct Logins {

@@ -155,7 +155,9 @@ fn check_login(session: &mut SessionActor, given: Option<(&[u8], &[u8])>) -> boo
 fn check_request(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let record = &session.client.record;
     let Some(login) = record.login().filter(|_| !record.is_revoked.get()) else {
-        let denial = Denial::unlogged(text::ACL_REVOKED);
+        let is_unchecked = record.login().is_some_and(|login| login.is_unchecked());
+        let denial =
+            Denial::unlogged(if is_unchecked { text::ACL_UNCHECKED } else { text::ACL_REVOKED });
         session.client.verdict = Some(Box::new(Verdict::Denied(denial)));
         return false;
     };
