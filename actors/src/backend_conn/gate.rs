@@ -137,7 +137,7 @@ impl Keeper {
             let mut waiters = gate.waiters.take();
             let Some(first) = waiters.first() else { continue };
             (self.goal, self.awaited) = (None, None);
-            let result = timeout_at(first.since + limit, self.confirm()).await;
+            let result = timeout_at(first.since + limit, self.confirm_with_lease()).await;
             let now = Instant::now();
             if result.is_err() {
                 let in_time =
@@ -146,10 +146,7 @@ impl Keeper {
                 gate.woken.notify_one();
                 self.report_timeout();
             }
-            // Without a lease, the dashboard changes the sets without this proxy.
-            worker.clock.refresh();
-            let is_confirmed =
-                result == Ok(true) && !worker.shared.lease.is_over(worker.clock.now_us());
+            let is_confirmed = result == Ok(true);
             for Waiter { since, bytes, finish } in waiters {
                 gate.bytes.update(|sum| sum - bytes);
                 worker
@@ -171,6 +168,19 @@ impl Keeper {
                 self.worker.clock.now_ms(),
             );
         }
+    }
+
+    /// Without a lease, the dashboard changes the sets without this proxy. It sends the current ones before the next lease.
+    async fn confirm_with_lease(&mut self) -> bool {
+        while self.confirm().await {
+            self.worker.clock.refresh();
+            if !self.worker.shared.lease.is_over(self.worker.clock.now_us()) {
+                return true;
+            }
+            self.awaited = None;
+            sleep(PAUSE_MAX).await;
+        }
+        false
     }
 
     /// Begins again whenever the sets change.
