@@ -145,7 +145,11 @@ pub(crate) async fn begin(
         lost_bytes: loss.unwrap_or_default().bytes,
         lost_ms: loss.unwrap_or_default().ms,
         is_exact: is_in_sync,
-        slots: if slots.is_empty() { String::new() } else { slot_set(&slots).to_string() },
+        slots: if slots.is_empty() || is_in_sync {
+            String::new()
+        } else {
+            slot_set(&slots).to_string()
+        },
         is_manual: cause != Cause::Dead,
         run_id: Some(lineage.run_id).filter(|id| !id.is_empty() && known.is_some()),
         history: known.and(replica.history.clone()),
