@@ -49,6 +49,11 @@ pub(super) fn use_queue(client: &mut Client<'_>, is_half_closing: bool) {
     let queue = client.new_prefix();
     let (mut pushed, mut received, mut losses_max) = (BTreeSet::new(), Vec::new(), 0);
     let pop = format!("BLPOP {queue} 0.05");
+    // With durable writes, a pop that was executed also fails if the servers of its group do not confirm it.
+    let may_lose_pops =
+        ["primary:kill|primary:wipe", "durability=on|durability=strict primary:freeze"]
+            .iter()
+            .any(|it| client.round.rows.has(it));
     let mut job = 0_u32;
     while client.continues() {
         job += 1;
@@ -59,7 +64,7 @@ pub(super) fn use_queue(client: &mut Client<'_>, is_half_closing: bool) {
         match if is_half_closing { send_and_close(client, &pop) } else { client.send_lines(&pop) } {
             Ok(reply) => received.extend(reply.get(1).cloned()),
             Err(Failure::Disconnected) => losses_max += 1,
-            Err(Failure::Unknown) if client.round.rows.has("primary:kill|primary:wipe") => {
+            Err(Failure::Unknown) if may_lose_pops => {
                 losses_max += 1;
             }
             Err(_) => {}
