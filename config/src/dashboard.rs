@@ -13,7 +13,7 @@ use crate::secret::Secret;
 use crate::state_path::StatePath;
 use crate::table::{Section, Table, settings};
 use crate::typed_addr::Peer;
-use crate::types::{ByteCount, Count, FilePath, List, Period, Switch, Text};
+use crate::types::{ByteCount, Count, FilePath, List, Period, Servers, Switch, Text};
 use crate::users::Users;
 use crate::validate::Findings;
 
@@ -32,6 +32,9 @@ settings! {
     /// Password for the Redis servers, and for the admin APIs of the proxies unless `proxy_auth` is set.
     /// Empty: no authentication.
     product_auth: Secret = Secret::default();
+    /// Servers with another user or password, as URLs: `["redis://:PASSWORD@HOST:PORT"]`. List
+    /// their replicas, too.
+    server_logins: Servers = Vec::new();
     /// Password for the admin APIs of the proxies: their `admin_auth`. Empty: `product_auth`.
     proxy_auth: Secret = Secret::default();
 

@@ -12,6 +12,8 @@
 //! contain the setting names of older proxies ([`crate::earlier`]). Names are case-insensitive, and `-`
 //! equals `_`.
 
+pub(crate) mod serve;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use toml::de::{DeTable, DeValue};
@@ -83,6 +85,8 @@ pub struct Loader<C = Config> {
     redis_names: Vec<(&'static str, Problem)>,
     /// The settings that were given with an empty text.
     emptied: BTreeSet<&'static str>,
+    /// The names that are for this table, if several tables share a file.
+    takes: Option<fn(&str) -> bool>,
 }
 
 /// Reads the file with this path, which contains a secret.
@@ -179,6 +183,9 @@ impl<C: Table> Loader<C> {
         let mut seen = BTreeMap::new();
         for (key, value) in entries {
             let name = &setting_name(key.get_ref());
+            if self.takes.is_some_and(|takes| !takes(name)) {
+                continue;
+            }
             let name = match earlier::of_codis30(name).filter(|_| C::HAS_EARLIER_NAMES) {
                 Some([setting, ..]) => setting,
                 Some([]) => continue,
@@ -219,10 +226,18 @@ impl<C: Table> Loader<C> {
     /// Adds the settings of environment variables. A variable with our prefix that is not a setting
     /// causes a warning if its name is similar to one.
     pub fn environment<V: AsRef<str>>(&mut self, variables: impl IntoIterator<Item = (V, V)>) {
+        self.variables(C::PREFIX, variables);
+    }
+
+    fn variables<V: AsRef<str>>(
+        &mut self,
+        prefix: &str,
+        variables: impl IntoIterator<Item = (V, V)>,
+    ) {
         let mut ours: Vec<(String, String, V)> = variables
             .into_iter()
             .filter_map(|(variable, value)| {
-                let name = variable.as_ref().strip_prefix(C::PREFIX)?.to_lowercase();
+                let name = variable.as_ref().strip_prefix(prefix)?.to_lowercase();
                 Some((variable.as_ref().to_owned(), name, value))
             })
             .collect();
@@ -356,7 +371,13 @@ impl<C: Table> Loader<C> {
             return self.redis_names.push((own, Problem { origin, text }));
         }
         let is_in_file = matches!(origin, Origin::File { .. });
+        if is_in_file && self.takes.is_some() {
+            return self.problems.push(Problem { origin, text: serve::unknown(name) });
+        }
         let text = match closest {
+            _ if is_in_file && is_setting::<crate::ServeConfig>(name) => {
+                format!("`{name}` only has an effect with `keyway serve`")
+            }
             _ if is_in_file && table::key::<DashboardConfig>(name).is_some() => {
                 format!("`{name}` is not a setting of a proxy. {FOR_DASHBOARDS}")
             }

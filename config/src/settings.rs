@@ -40,6 +40,9 @@ settings! {
     /// Password for the Redis servers. The proxy sends it on every backend connection. Empty: no
     /// authentication.
     product_auth: Secret = Secret::default();
+    /// Servers with another user or password, as URLs: `["redis://:PASSWORD@HOST:PORT"]`. List
+    /// their replicas, too.
+    server_logins: Servers = Vec::new();
     /// User name that clients may use in `AUTH user password`. Empty: `default`.
     session_user: Text = String::new();
     /// Password that clients must send with AUTH. Empty: no password is required.

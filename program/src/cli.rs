@@ -10,11 +10,12 @@ mod ha;
 mod help;
 mod placement;
 mod product;
+mod serve;
 pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod values;
+pub(crate) mod values;
 
 use std::path::PathBuf;
 
@@ -34,6 +35,7 @@ pub(crate) use placement::{ChangeArgs, PlacementCommand};
 pub(crate) use product::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,
 };
+pub(crate) use serve::ServeArgs;
 pub(crate) use tls::TlsArgs;
 
 const STYLES: Styles = Styles::styled()
@@ -44,7 +46,8 @@ const STYLES: Styles = Styles::styled()
 
 const EXAMPLES: &str = "\
 Examples:
-  keyway proxy 127.0.0.1:6379 127.0.0.1:6380    two servers behind one address
+  keyway serve 127.0.0.1:6379 127.0.0.1:6380    two servers behind one address, with a dashboard
+  keyway proxy 127.0.0.1:6379 127.0.0.1:6380    the same without a dashboard
   keyway admin slots move --slots 0-99 --to 127.0.0.1:6381    move slots to a third server
   keyway admin stats                            statistics of a running proxy
   keyway proxy --cluster 127.0.0.1:7000         a Redis Cluster behind one address
@@ -108,6 +111,7 @@ pub(crate) fn program() -> clap::Command {
 /// A command of the program.
 #[derive(Subcommand)]
 pub(crate) enum Command {
+    Serve(Box<ServeArgs>),
     Proxy(Box<ProxyArgs>),
     Dashboard(Box<DashboardArgs>),
     Ha(Box<HaArgs>),
@@ -161,6 +165,7 @@ pub(crate) enum Command {
 /// Commands with a manual page.
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Page {
+    Serve,
     Proxy,
     Dashboard,
     Admin,

@@ -14,6 +14,7 @@ mod metrics;
 mod placement;
 mod product;
 mod proxy;
+mod serve;
 mod slots;
 
 use crate::cli::{Cli, Command};
@@ -25,6 +26,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), Failure> {
         None => default_config::run(),
         Some(Command::Proxy(args)) if args.default_config => default_config::run(),
         Some(Command::Proxy(args)) => proxy::run(&args),
+        Some(Command::Serve(args)) => serve::run(&args),
         Some(Command::Dashboard(args)) => dashboard::run(&args),
         Some(Command::Ha(args)) => ha::run(&args),
         Some(Command::Admin(args)) => admin::run(*args),

@@ -19,7 +19,8 @@ use config::{DashboardConfig, StatePath, StoreName};
 use coordinator::{Kind, Timeouts};
 use dashboard::stored::Dashboard;
 use dashboard::{
-    DashboardActor, DashboardSettings, FailoverSettings, Place, Resign, SentinelSettings,
+    DashboardActor, DashboardSettings, FailoverSettings, Logins, Place, Relocation, Resign,
+    SentinelSettings,
 };
 use net::Credentials;
 use slog::{Logger, info};
@@ -34,6 +35,7 @@ use crate::process::security::Security;
 use crate::process::state_path::default_directory;
 use crate::proxy::sockets::bind;
 use crate::proxy::{Signals, log_panics, start_process_tasks};
+use crate::serve::parent::Parent;
 
 /// The timeout for running requests when the dashboard stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,14 +45,17 @@ pub(crate) fn run(
     config: &DashboardConfig,
     security: Security,
     pidfile: Option<&Path>,
+    parent: Option<Parent>,
     log: &Logger,
     level: LevelHandle,
     log_file: Option<LogFile>,
 ) -> anyhow::Result<()> {
     log_panics(log.clone());
+    // It keeps connections to every server.
+    rlimit::increase_nofile_limit(u64::MAX).context("raise the open files limit")?;
     crate::process::runtime::block_on(async {
         start_process_tasks(log_file, log)?;
-        serve(config, security, pidfile, log, level).await
+        serve(config, security, pidfile, parent, log, level).await
     })
 }
 
@@ -58,6 +63,7 @@ async fn serve(
     config: &DashboardConfig,
     security: Security,
     pidfile: Option<&Path>,
+    parent: Option<Parent>,
     log: &Logger,
     level: LevelHandle,
 ) -> anyhow::Result<()> {
@@ -66,7 +72,11 @@ async fn serve(
     let listener = bind("the dashboard", &config.admin_addr).await?;
     let addr = listener.local_addr()?;
     let _pidfile = pidfile.map(PidFile::create).transpose()?;
-    let model = model(config, addr).await?;
+    let mut model = model(config, addr).await?;
+    if let Some(parent) = &parent {
+        model.own_proxy.clone_from(&parent.brief.own_proxy);
+        relocation(config)?.run(&model, log).await?;
+    }
     let settings = settings(config, model.clone(), &security);
     let proxy_password = settings.proxy_password.clone();
     let dashboard = DashboardActor::new(settings, place.clone(), log.clone())?.start();
@@ -95,9 +105,16 @@ async fn serve(
         "product" => &config.product_name, "stored_in" => place.to_string());
     notify(READY, log);
 
-    let cause = tokio::select! {
-        signal = signals.next() => signal,
-        () = stop.notified() => "a request of the admin API",
+    let attended = async {
+        match parent {
+            Some(parent) => parent.attend(&dashboard).await,
+            None => std::future::pending().await,
+        }
+    };
+    let (cause, result) = tokio::select! {
+        signal = signals.next() => (signal, Ok(())),
+        () = stop.notified() => ("a request of the admin API", Ok(())),
+        result = attended => ("the end of its proxy", result),
     };
     notify(STOPPING, log);
     info!(log, "the dashboard stops"; "cause" => cause);
@@ -106,7 +123,7 @@ async fn serve(
         handle.stop(true).await;
     };
     let _ = tokio::time::timeout(STOP_TIMEOUT, stopped).await;
-    Ok(())
+    result
 }
 
 /// Where the product is stored.
@@ -120,14 +137,26 @@ fn place(config: &DashboardConfig) -> anyhow::Result<Place> {
         StoreName::ZooKeeper => coordinator(Kind::ZooKeeper),
         StoreName::Etcd => coordinator(Kind::Etcd),
         StoreName::Filesystem => Place::Filesystem(config.coordinator_addr.clone().into()),
-        StoreName::Directory => Place::Directory(match &config.state_dir {
-            StatePath::Directory(path) => path.clone(),
-            StatePath::Auto | StatePath::Off => {
-                let name = format!("{}.dashboard", config.product_name);
-                let path = default_directory(&name, |name| std::env::var_os(name));
-                path.context("find a directory for the product: set `state_dir` or $HOME")?
-            }
-        }),
+        StoreName::Directory => Place::Directory(directory(config)?),
+    })
+}
+
+fn directory(config: &DashboardConfig) -> anyhow::Result<std::path::PathBuf> {
+    if let StatePath::Directory(path) = &config.state_dir {
+        return Ok(path.clone());
+    }
+    let path = default_directory(&format!("{}.dashboard", config.product_name), |name| {
+        std::env::var_os(name)
+    });
+    path.context("find a directory for the product: set `state_dir` or $HOME")
+}
+
+/// The same, with the directory from which the product may have to move.
+pub(crate) fn relocation(config: &DashboardConfig) -> anyhow::Result<Relocation> {
+    Ok(Relocation {
+        product_name: config.product_name.clone(),
+        directory: directory(config)?,
+        place: place(config)?,
     })
 }
 
@@ -143,6 +172,7 @@ async fn model(config: &DashboardConfig, addr: SocketAddr) -> anyhow::Result<Das
         addresses::advertised("host_admin", &config.host_admin, addr, &hostname).await?;
     Ok(Dashboard {
         token: auth::dashboard_token(&auth::mac_addresses(), &config.product_name, &listen),
+        own_proxy: String::new(),
         start_time: times::go_now(),
         admin_addr,
         product_name: config.product_name.clone(),
@@ -160,10 +190,7 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
         placement: config.first_rules(),
         files: security.files.clone(),
         proxy_password: password.cloned().unwrap_or_default(),
-        credentials: Credentials {
-            user: config.product_user.clone(),
-            password: config.product_auth.clone(),
-        },
+        logins: logins(config),
         copies_slots: config.migration_method != config::MigrationMethod::Migrate,
         slots_at_once: config.migration_parallel_slots,
         batches_max: config.migration_parallel_groups,
@@ -189,4 +216,10 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
         },
         timeouts: Timeouts { session: config.coordinator_session_timeout, ..Timeouts::default() },
     }
+}
+
+pub(crate) fn logins(config: &DashboardConfig) -> Logins {
+    let general =
+        Credentials { user: config.product_user.clone(), password: config.product_auth.clone() };
+    Logins { general, listed: config.server_logins.clone() }
 }

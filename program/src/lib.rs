@@ -10,6 +10,7 @@ mod dashboard;
 mod hot_restart;
 mod process;
 mod proxy;
+mod serve;
 mod services;
 mod start;
 mod state;

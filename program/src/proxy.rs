@@ -72,7 +72,7 @@ pub(crate) fn run(
             true => OldProcess::find(&config, &log).await?,
             false => None,
         };
-        let host = Host::Single { dashboard, old, progress: progress.clone() };
+        let host = Host::Single { dashboard, old, progress: progress.clone(), banner: None };
         Box::pin(serve(config, inputs, host, log, level)).await?;
         Ok(progress)
     })
@@ -100,7 +100,7 @@ pub(crate) async fn serve(
     log: Logger,
     log_level: LevelHandle,
 ) -> anyhow::Result<()> {
-    let (mut signals, progress) = (Signals::new()?, host.progress());
+    let (mut signals, progress, product) = (Signals::new()?, host.progress(), host.banner());
     let (dashboard, mut old, sockets, host) = host.parts();
     // Without slots, the proxy waits for a dashboard.
     let (source, is_managed) = (slots.source(), slots.source() == SlotsSource::Dashboard);
@@ -136,8 +136,7 @@ pub(crate) async fn serve(
         Some(old) => Some(old.take_slots(source, &backends, &mut launch, &shared).await?),
         None => None,
     };
-    let table = launch.table.clone();
-    let sockets = (clients, listeners.others);
+    let (table, sockets) = (launch.table.clone(), (clients, listeners.others));
     let proxy = Proxy::start(Arc::clone(&shared), launch, sockets, admin, &log).await?;
     if let (Some(old), Some(taken)) = (old, taken) {
         _pidfile = config.pidfile.as_deref().and_then(|path| replace_pidfile(path, &log));
@@ -154,6 +153,7 @@ pub(crate) async fn serve(
         table: &table,
         backends: &backends,
         unused: &unused,
+        product: product.as_deref(),
         origin: Origin::of(is_saved, shared.lifecycle.is_online()),
         state_dir: state_dir.as_deref(),
     };

@@ -15,7 +15,7 @@
 //!
 //! The proxy also does not start if [`other_states`] finds other slots for the same servers.
 
-mod other_states;
+pub(crate) mod other_states;
 pub(crate) mod slots;
 pub(crate) mod stray_keys;
 
@@ -85,6 +85,9 @@ pub(crate) enum RefusedStart {
     /// Clients could not access some keys.
     #[error("{0}")]
     StrayKeys(String),
+    /// The servers or the store of `keyway serve` belong to another product.
+    #[error("{0}")]
+    OtherProduct(String),
 }
 
 impl RefusedStart {

@@ -21,6 +21,7 @@ fn check_document<C: Table>(name: &str, what: &str) {
 
 #[test]
 fn the_documents_describe_every_setting() {
+    check_document::<crate::ServeConfig>("reference/serve.md", "plain settings");
     check_document::<Config>("reference/settings.md", "settings");
     check_document::<DashboardConfig>("reference/dashboard-settings.md", "dashboard settings");
 }

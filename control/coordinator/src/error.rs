@@ -123,6 +123,12 @@ pub enum CoordinatorError {
         /// The newest format of this version.
         known: u64,
     },
+    /// The store only has an old copy of the product.
+    #[error("the product has moved to {place}: start with that coordinator")]
+    Moved {
+        /// Where it is now.
+        place: String,
+    },
     /// The data of the node is invalid.
     #[error("node `{path}` does not hold {expected}: {cause}")]
     Value {
@@ -153,6 +159,7 @@ impl CoordinatorError {
             | Self::Unreachable { .. }
             | Self::Refused { .. }
             | Self::Broken { .. }
+            | Self::Moved { .. }
             | Self::Newer { .. }
             | Self::Value { .. } => false,
         }

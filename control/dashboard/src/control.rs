@@ -117,7 +117,7 @@ impl Control {
         log: Logger,
     ) -> Self {
         let servers =
-            Rc::new(Servers::new(settings.credentials.clone(), settings.min_replicas_to_write > 0));
+            Rc::new(Servers::new(settings.logins.clone(), settings.min_replicas_to_write > 0));
         Self {
             settings,
             proxies,

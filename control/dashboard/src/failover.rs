@@ -351,7 +351,9 @@ fn loading_for(control: &Control, group: u16, addr: &str) -> Option<Duration> {
 /// What only prevents the failover of a primary that does not answer. Its silence may be an error.
 fn obstacle_if_dead(control: &Control, group: u16, observers: Option<usize>) -> Option<String> {
     if observers.is_some_and(|count| count < 2)
-        && control.read(|product| !product.proxies().is_empty())
+        && control.read(|product| {
+            product.proxies().iter().any(|it| it.admin_addr != control.settings.model.own_proxy)
+        })
     {
         return Some(NO_SECOND_OBSERVER.to_owned());
     }

@@ -72,5 +72,6 @@ pub use product::key_count;
 pub use proxies::{SlotRequests, Unanswered};
 pub use sentinels::{MonitoredGroup, SentinelState, agreed_primaries};
 pub use servers::ServerInfo;
-pub use settings::{DashboardSettings, FailoverSettings, SentinelSettings};
+pub use settings::{DashboardSettings, FailoverSettings, Logins, SentinelSettings};
 pub use store::place::Place;
+pub use store::relocation::{Relocation, RelocationError};

@@ -18,7 +18,7 @@ use std::time::Duration;
 use net::Connector;
 use net::client::within;
 use net::liveness::silent_servers;
-use net::{ClientError, Credentials, RedisClient};
+use net::{ClientError, RedisClient};
 use routing::{BackendAddr, RoutingError};
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
@@ -30,6 +30,7 @@ use crate::events::now;
 pub use crate::product::ServerInfo;
 use crate::product::{ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed};
 use crate::proxies::Unanswered;
+use crate::settings::Logins;
 
 /// The timeout for connecting together with the requests of one question.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -114,7 +115,7 @@ struct Contact {
 
 /// See the module.
 pub(crate) struct Servers {
-    credentials: Credentials,
+    logins: Logins,
     /// Whether this dashboard sets `min-replicas-to-write`.
     limits_writes: bool,
     /// BOUND: [`Servers::retain`] removes the entries of other servers from all three.
@@ -126,14 +127,9 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
-    /// All servers of a product have the same password.
-    pub(crate) fn new(credentials: Credentials, limits_writes: bool) -> Self {
+    pub(crate) fn new(logins: Logins, limits_writes: bool) -> Self {
         let (contacts, last, recents) = Default::default();
-        Self { credentials, limits_writes, contacts, last, recents, answered: Notify::new() }
-    }
-
-    pub(crate) fn credentials(&self) -> &Credentials {
-        &self.credentials
+        Self { logins, limits_writes, contacts, last, recents, answered: Notify::new() }
     }
 
     /// The last answers, by address.
@@ -376,7 +372,10 @@ impl Servers {
 
     async fn connect(&self, addr: &str) -> Result<RedisClient, ClientError> {
         let addr: BackendAddr = addr.parse().map_err(|error| invalid_addr(&error))?;
-        Connector::new(&addr).with_credentials(&self.credentials).connect(REPLY_BYTES_MAX).await
+        Connector::new(&addr)
+            .with_credentials(&self.logins.of(addr.as_str()))
+            .connect(REPLY_BYTES_MAX)
+            .await
     }
 }
 

@@ -16,7 +16,7 @@ pub struct DashboardSettings {
     /// The password for the admin APIs of the proxies.
     pub proxy_password: Secret,
     /// The credentials for the Redis servers.
-    pub credentials: Credentials,
+    pub logins: Logins,
     /// The placement rules of a new product.
     pub placement: RuleSet,
     /// Whether slots are copied if that is possible.
@@ -37,6 +37,29 @@ pub struct DashboardSettings {
     pub timeouts: Timeouts,
     /// The certificates of this dashboard.
     pub files: net::watched::WatchedFiles,
+}
+
+/// The credentials for the Redis servers.
+#[derive(Clone, Debug, Default)]
+pub struct Logins {
+    /// For all servers that are not listed.
+    pub general: Credentials,
+    /// The setting `server_logins`.
+    pub listed: config::Servers,
+}
+
+impl Logins {
+    /// Those for one server.
+    #[must_use]
+    pub fn of(&self, addr: &str) -> Credentials {
+        match self.listed.iter().find(|url| url.addr == addr && !url.password.is_empty()) {
+            Some(url) => Credentials {
+                user: url.user.clone().unwrap_or_default(),
+                password: url.password.clone(),
+            },
+            None => self.general.clone(),
+        }
+    }
 }
 
 /// How Sentinels monitor the groups. The fields have the names of their options.

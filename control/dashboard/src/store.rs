@@ -26,6 +26,7 @@ use crate::product::{KEY_SPACE, Product, ProductChange};
 mod format;
 pub(crate) mod place;
 mod plan;
+pub(crate) mod relocation;
 
 pub(crate) use format::is_notice;
 pub(crate) use plan::Found;

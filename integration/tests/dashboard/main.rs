@@ -1,6 +1,7 @@
 //! The dashboard of Keyway with real proxies, servers and coordinators.
 
 mod access;
+mod apply;
 mod balance;
 mod codis_api;
 mod codis_product;
@@ -36,5 +37,6 @@ mod roles;
 mod scene;
 mod second_faults;
 mod sentinels;
+mod serve;
 mod server_access;
 mod tls;

@@ -13,7 +13,17 @@ const TASKS: [(&str, &[&str]); 6] = [
     ("Control a proxy", &["fill", "start", "shutdown", "loglevel", "reset"]),
     (
         "Manage servers and proxies, with a dashboard",
-        &["status", "events", "group", "proxies", "rebalance", "migrate", "migrations", "assign"],
+        &[
+            "status",
+            "events",
+            "apply",
+            "group",
+            "proxies",
+            "rebalance",
+            "migrate",
+            "migrations",
+            "assign",
+        ],
     ),
     (
         "Replace primaries, with a dashboard",

@@ -23,6 +23,18 @@ pub(crate) enum ProductCommand {
         #[arg(long, value_name = "NAME")]
         user: Option<String>,
     },
+    /// Add, fill, drain and remove servers until the product matches a file
+    ///
+    /// The file has one list for each group: groups = [["a:6379", "b:6379"], ["c:6379"]]. The first
+    /// server of a new group becomes its primary. In other groups, the order does not matter. The
+    /// command can be interrupted and repeated, and stops at every risk that needs a confirmation.
+    Apply {
+        /// The file; `-` reads standard input
+        file: std::path::PathBuf,
+        /// Make the changes; otherwise the plan is only shown
+        #[arg(long)]
+        yes: bool,
+    },
     /// Add and remove servers
     Group {
         #[command(subcommand)]
@@ -106,6 +118,9 @@ pub(crate) enum ProductCommand {
         /// Start the migrations; otherwise the plan is only shown, with its risks
         #[arg(long)]
         yes: bool,
+        /// Wait until the slots have moved, and show the progress
+        #[arg(long, requires = "yes")]
+        wait: bool,
         /// Start even if offline slots go to a group that lacks their keys, if other programs use a
         /// source, or if keys move one by one while clients use scripts
         #[arg(long, requires = "yes")]

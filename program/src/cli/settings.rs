@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context as _, anyhow};
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
-use config::{Config, ConfigError, Loaded, Loader, Origin, Topology};
+use config::{Config, ConfigError, Loaded, Loader, Origin, ServeLoader, Served, Topology};
 use routing::BackendAddr;
 
 use crate::cli::{Cli, ProxyArgs};
@@ -57,6 +57,13 @@ pub(crate) fn load_text(name: &str, text: &str, topology: Option<&str>) -> Resul
     if let Some(topology) = topology {
         loader.flag("--topology", "topology", topology);
     }
+    Ok(loader.finish().inspect_err(report_warnings)?)
+}
+
+/// Loads the text of a file for `keyway serve`.
+pub(crate) fn load_served(name: &str, text: &str) -> Result<Loaded<Served>, Failure> {
+    let mut loader = ServeLoader::new(read_secret);
+    loader.file(name, text);
     Ok(loader.finish().inspect_err(report_warnings)?)
 }
 

@@ -10,7 +10,7 @@ use config::{Config, DashboardConfig, default_file};
 use super::Cli;
 
 /// Names in the documents that only look like settings.
-const OTHER_NAMES: [&str; 1] = ["reason"];
+const OTHER_NAMES: &[&str] = &["groups", "reason"];
 
 fn program() -> Command {
     let mut command = Cli::command().disable_help_subcommand(true);
@@ -91,8 +91,12 @@ fn unknown_commands_flags_and_settings_are_found() {
 
 #[test]
 fn the_commands_and_settings_of_the_documents_exist() {
-    let (program, defaults) =
-        (program(), default_file::<Config>() + &default_file::<DashboardConfig>());
+    let (program, defaults) = (
+        program(),
+        default_file::<Config>()
+            + &default_file::<DashboardConfig>()
+            + &default_file::<config::ServeConfig>(),
+    );
     let mut unknown = Vec::new();
     let top = ["README.md", "CHANGELOG.md", "ARCHITECTURE.md"].map(|name| root().join(name));
     for page in pages(&root().join("docs")).into_iter().chain(top) {

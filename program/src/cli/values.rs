@@ -20,7 +20,7 @@ fn secure_addr(peer: Peer, text: &str) -> Result<BackendAddr, String> {
 }
 
 /// Parses the address of a Redis server.
-pub(super) fn server(text: &str) -> Result<BackendAddr, String> {
+pub(crate) fn server(text: &str) -> Result<BackendAddr, String> {
     let addr = Peer::server(text).map_err(|error| error.to_string())?;
     addr.parse::<BackendAddr>().map_err(|error| error.to_string())
 }

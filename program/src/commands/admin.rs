@@ -35,7 +35,14 @@ const STATS_PARTS: u8 = 1 | 4;
 /// Runs the command.
 pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
     let is_for_product = matches!(args.command, AdminCommand::Product(_));
+    let served = args.config.as_deref().map(load_served).transpose()?.flatten();
+    let is_own = if served.is_some() { args.dashboard.is_empty() } else { !is_for_product };
+    let login = served
+        .as_ref()
+        .filter(|it| !it.admin_auth.is_empty())
+        .map(|it| format!("{}:{}", config::ADMIN_USER, it.admin_auth.expose()));
     let config = match args.config.as_deref() {
+        _ if served.is_some() => served,
         // KEYWAY_CONFIG may name the file of a dashboard, or one that this user cannot read.
         Some(path) if is_for_product => args
             .dashboard
@@ -52,7 +59,7 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
     }
     use_as_client(
         &args.tls.settings(config.as_ref().map(Config::tls), is_https),
-        config.is_some() && args.proxy.is_empty() && !is_for_product,
+        config.is_some() && args.proxy.is_empty() && is_own,
     )?;
     for (secret, variable) in [
         (&mut args.login, "KEYWAY_LOGIN_FILE"),
@@ -61,7 +68,7 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
     ] {
         *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
     }
-
+    args.login = args.login.or(login);
     actix_rt::System::new().block_on(run_async(&args, config))
 }
 
@@ -258,6 +265,16 @@ fn check_proxies(args: &AdminArgs) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// The settings of the proxy, with the address of its dashboard, if the file is one of `keyway serve`.
+fn load_served(path: &Path) -> Result<Option<Config>, Failure> {
+    let Some(text) = settings::read(path).ok().filter(|text| config::ServeLoader::is_for(text))
+    else {
+        return Ok(None);
+    };
+    let served = settings::load_served(&path.display().to_string(), &text)?.config;
+    Ok(Some(Config { dashboards: served.dashboard.admin_addr, ..served.proxy }))
 }
 
 fn load(path: &Path) -> Result<Config, Failure> {

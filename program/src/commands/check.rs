@@ -34,6 +34,14 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
         (loaded.warnings, config::has_secrets::<DashboardConfig>(&name, &text))
     } else if services::is_services_file(file) {
         (services::read(&name, &text).inspect_err(settings::report_warnings)?.1, false)
+    } else if topology.is_none() && config::ServeLoader::is_for(&text) {
+        let config::Loaded { config, warnings } = settings::load_served(&name, &text)?;
+        risks = risks_of_served(&config)?;
+        (
+            warnings,
+            config::has_secrets::<config::ServeConfig>(&name, &text)
+                || config::has_secrets::<Config>(&name, &text),
+        )
     } else {
         let loaded = settings::load_text(&name, &text, topology)?;
         risks = risks_of_proxy(&loaded.config, &Security::of_proxy(&loaded.config)?);
@@ -55,6 +63,21 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
     };
     let line = format!("{name}: {result}\n");
     Ok(output::print(line.as_bytes())?)
+}
+
+/// With the plain names of the settings. Fails if a file or a hash is invalid.
+pub(super) fn risks_of_served(served: &config::Served) -> anyhow::Result<Vec<String>> {
+    Security::of_dashboard(&served.dashboard)?;
+    let mut risks = risks_of_proxy(&served.proxy, &Security::of_proxy(&served.proxy)?);
+    risks.extend(risks_of_dashboard(&served.dashboard));
+    let plain = |risk: String| {
+        ["`users`", "`admin_auth`", "`proxy_auth`"]
+            .iter()
+            .fold(risk.replace("session_auth", "client_password"), |risk, name| {
+                risk.replace(name, "`admin_password`")
+            })
+    };
+    Ok(risks.into_iter().map(plain).collect())
 }
 
 fn risks_of_proxy(config: &Config, security: &Security) -> Vec<String> {

@@ -35,7 +35,7 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
         warn!(log, "--ncpu is ignored: a dashboard needs one thread");
     }
     let security = security.start(config.audit_log_file.as_deref(), &log)?;
-    Ok(dashboard::run(&config, security, args.pidfile.as_deref(), &log, level, file)?)
+    Ok(dashboard::run(&config, security, args.pidfile.as_deref(), None, &log, level, file)?)
 }
 
 fn load(args: &DashboardArgs) -> Result<Loaded<DashboardConfig>, Failure> {

@@ -1,5 +1,6 @@
 //! `keyway admin --dashboard`: sends requests to a dashboard and shows the product.
 
+mod apply;
 mod client;
 mod ensure;
 mod orders;
@@ -62,11 +63,14 @@ async fn execute(
                 parse(body.as_bytes()).map_err(|error| anyhow!("{}: {error}", dashboard.addr))?;
             Ok(product::events(&events, has_colours))
         }
-        ProductCommand::Rebalance { by, yes, allow_eviction, allow_broken_scripts, .. } => {
+        ProductCommand::Apply { file, yes } => apply::run(dashboard, file, *yes, is_json).await,
+        ProductCommand::Rebalance {
+            by, yes, wait, allow_eviction, allow_broken_scripts, ..
+        } => {
             rebalance(
                 dashboard,
                 *by,
-                *yes,
+                (*yes, *wait),
                 orders::allowed(*allow_eviction, *allow_broken_scripts),
                 is_json,
             )
@@ -154,7 +158,7 @@ async fn change(dashboard: &Client<'_>, command: &ProductCommand, is_json: bool)
 async fn rebalance(
     dashboard: &Client<'_>,
     by: Share,
-    is_confirmed: bool,
+    (is_confirmed, waits): (bool, bool),
     allow: Allowed,
     is_json: bool,
 ) -> Result<String> {
@@ -171,6 +175,12 @@ async fn rebalance(
                 warn(&text);
             }
         }
+    }
+    if waits {
+        progress::wait_arrived(dashboard, &plan).await?;
+    }
+    if waits && !is_json && !plan.is_empty() {
+        return Ok(format!("{}: {} slots have moved", dashboard.addr, plan.len()));
     }
     Ok(if is_json { body } else { product::plan(&plan, by, is_confirmed) })
 }

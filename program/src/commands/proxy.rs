@@ -51,7 +51,11 @@ pub(crate) fn run(args: &ProxyArgs) -> Result<(), Failure> {
     let security = security.start(config.audit_log_file.as_deref(), &log)?;
     let workers = proxy::worker_count(&config);
     limits::fit_open_files(&mut config, workers, &log)?;
-    let result = proxy::run(config, (slots, security), dashboard, args.replace, log, level, file);
+    status_of(proxy::run(config, (slots, security), dashboard, args.replace, log, level, file))
+}
+
+/// The exit status of a proxy.
+pub(super) fn status_of(result: anyhow::Result<Progress>) -> Result<(), Failure> {
     // An operator has to change something, so service managers should not restart the proxy.
     let progress = result.map_err(|error| match error.is::<RefusedStart>() {
         true => Failure::Settings(error),

@@ -42,6 +42,8 @@ pub(crate) struct Banner<'a> {
     pub(crate) backends: &'a [Probed],
     /// Servers without slots.
     pub(crate) unused: &'a [BackendAddr],
+    /// The lines of `keyway serve`, instead of those about the admin API and the backends.
+    pub(crate) product: Option<&'a str>,
     pub(crate) origin: Origin,
     /// The directory with the state; `None` if nothing is saved.
     pub(crate) state_dir: Option<&'a Path>,
@@ -55,8 +57,18 @@ pub(crate) fn print(banner: &Banner<'_>) {
 }
 
 fn compose(banner: &Banner<'_>) -> String {
-    let Banner { listen, admin, workers, table, backends, unused, origin, state_dir, is_tls_only } =
-        *banner;
+    let Banner {
+        listen,
+        admin,
+        workers,
+        table,
+        backends,
+        unused,
+        origin,
+        state_dir,
+        is_tls_only,
+        product,
+    } = *banner;
     let mut text = String::new();
     let threads = if workers == 1 { "worker" } else { "workers" };
     let _ = writeln!(text, "\n  keyway {}  ·  {workers} {threads}\n", env!("CARGO_PKG_VERSION"));
@@ -68,6 +80,9 @@ fn compose(banner: &Banner<'_>) -> String {
         client.ip(),
         client.port()
     );
+    if let Some(lines) = product {
+        return text + lines;
+    }
     let (admin, others) = reachable(admin);
     let _ = writeln!(text, "  admin    {}{others}\n", admin_api::http::url_of(admin, "/"));
     for (addr, report) in backends {
@@ -136,6 +151,7 @@ mod tests {
             table,
             backends: &[],
             unused: &[],
+            product: None,
             origin,
             state_dir: None,
         }

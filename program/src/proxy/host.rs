@@ -30,6 +30,8 @@ pub(crate) enum Host {
         /// The process that this one replaces.
         old: Option<OldProcess>,
         progress: Progress,
+        /// Replaces the lines of the banner below the address for clients.
+        banner: Option<String>,
     },
     /// It runs several proxies, and opens their sockets.
     Shared(Sockets, SharedHost),
@@ -41,6 +43,13 @@ impl Host {
         match self {
             Self::Single { progress, .. } => progress.clone(),
             Self::Shared(..) => Progress::default(),
+        }
+    }
+
+    pub(super) fn banner(&self) -> Option<String> {
+        match self {
+            Self::Single { banner, .. } => banner.clone(),
+            Self::Shared(..) => None,
         }
     }
 

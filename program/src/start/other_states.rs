@@ -97,7 +97,7 @@ impl Stored {
 
 /// Refuses the start with `table` if another directory has other slots. `first`: the slots of the first start, unless
 /// this is the first start.
-pub(super) fn check(
+pub(crate) fn check(
     config: &Config,
     own_dir: Option<&Path>,
     table: &SlotTable,

@@ -117,6 +117,7 @@ impl Slots {
             }
             Self::Offline => SlotTable::offline_in(KEY_SPACE),
         };
+        addresses(&settings.config.server_logins.clone(), &mut settings)?;
         table.set_rules(rules);
         Ok((settings, table))
     }
@@ -183,7 +184,7 @@ pub(crate) fn load(args: &ProxyArgs, config: &Config) -> Result<Slots, Failure> 
 }
 
 /// Servers of the command line.
-fn urls(servers: &[String]) -> Result<Vec<BackendUrl>, Failure> {
+pub(crate) fn urls(servers: &[String]) -> Result<Vec<BackendUrl>, Failure> {
     let read = |(index, text): (usize, &str)| {
         text.parse().map_err(|error: BackendUrlError| {
             let text = format!("server {}: {error}", index + 1);

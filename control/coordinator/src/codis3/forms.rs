@@ -225,6 +225,9 @@ pub struct Dashboard {
     pub pwd: String,
     /// The operating system as free text.
     pub sys: String,
+    /// The admin address of the proxy that runs it, with `keyway serve`. Ignored by Codis.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub own_proxy: String,
 }
 
 /// The record of a proxy for Jodis clients.

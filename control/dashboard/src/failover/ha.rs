@@ -115,7 +115,10 @@ pub async fn read_product_name(dashboard: &OldDashboardClient, log: &Logger) -> 
 
 /// Watches the primaries and replaces dead ones.
 pub async fn replace_dead_primaries(settings: HaSettings, log: Logger) -> Infallible {
-    let servers = Rc::new(Servers::new(settings.credentials.clone(), false));
+    let servers = Rc::new(Servers::new(
+        crate::Logins { general: settings.credentials.clone(), listed: Vec::new() },
+        false,
+    ));
     let proxies = Rc::new(Proxies::new(&settings.product_name, settings.password.clone()));
     let ha = Ha {
         detector: Detector::new(Rc::clone(&servers), Rc::clone(&proxies)),

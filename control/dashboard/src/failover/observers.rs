@@ -35,8 +35,11 @@ pub(crate) struct Observers {
 }
 
 impl Observers {
-    /// This dashboard, all running ones, and the proxies.
-    pub(crate) fn of(own: &Dashboard, dashboards: &[Dashboard], proxies: Vec<Proxy>) -> Self {
+    /// This dashboard, all running ones, and the proxies. A dashboard votes for its own proxy, because both have the same network.
+    pub(crate) fn of(own: &Dashboard, dashboards: &[Dashboard], mut proxies: Vec<Proxy>) -> Self {
+        proxies.retain(|proxy| {
+            dashboards.iter().chain([own]).all(|one| one.own_proxy != proxy.admin_addr)
+        });
         let others = dashboards.iter().filter(|one| one.token != own.token);
         Self {
             own: own.admin_addr.clone(),

@@ -73,7 +73,7 @@ impl Standby {
         place: Place,
         log: &Logger,
     ) -> Self {
-        let servers = Rc::new(Servers::new(settings.credentials.clone(), false));
+        let servers = Rc::new(Servers::new(settings.logins.clone(), false));
         let proxies = Proxies::new(&settings.model.product_name, settings.proxy_password.clone());
         let watch = Rc::new(Watch {
             coordinator: RefCell::default(),

@@ -29,13 +29,13 @@ pub(crate) fn primary_of(control: &Control, group: u16) -> Option<BackendAddr> {
 /// What every transfer between two groups needs.
 pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferContext {
     let product_name = &control.settings.model.product_name;
-    let credentials = control.servers.credentials().clone();
+    let logins = control.settings.logins.clone();
     let (low, high) = (source.min(target), source.max(target));
     TransferContext {
         placement: control.read(|product| {
             routing::placement::Placement::new(KEY_SPACE, &product.placement().rules)
         }),
-        credentials_of: Rc::new(move |_| credentials.clone()),
+        credentials_of: Rc::new(move |addr| logins.of(addr.as_str())),
         // The same for every leader and both directions: a new transfer ends the connections of an old one.
         name: format!("keyway-dashboard-{product_name}-{low}-{high}"),
         log: control.log.clone(),

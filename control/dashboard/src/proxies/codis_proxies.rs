@@ -115,7 +115,7 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
 /// Whether a server lacks the commands of Codis. `None`: it does not answer.
 async fn is_stock(control: &Control, addr: &BackendAddr) -> Option<bool> {
     let asked = async {
-        let credentials = &control.settings.credentials;
+        let credentials = &control.settings.logins.of(addr.as_str());
         let mut client =
             Connector::new(addr).with_credentials(credentials).connect(REPLY_BYTES_MAX).await?;
         client.execute(&[b"COMMAND", b"INFO", MOVE_COMMAND]).await

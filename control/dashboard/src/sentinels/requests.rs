@@ -135,7 +135,8 @@ pub(crate) async fn configure(
                     .execute(&[&[b"SENTINEL".as_slice(), b"MONITOR"], &monitor[..]].concat())
                     .await?;
             }
-            let options = options(settings, known.get(group));
+            let options =
+                options(settings, &settings.logins.of(&addr.to_string()), known.get(group));
             let mut request = vec![b"SENTINEL".as_slice(), b"SET", name.as_bytes()];
             request
                 .extend(options.iter().flat_map(|(key, value)| [key.as_bytes(), value.as_bytes()]));
@@ -147,17 +148,21 @@ pub(crate) async fn configure(
 }
 
 /// The settings of a group that a Sentinel monitors. `known`: what it has already.
-fn options(settings: &DashboardSettings, known: Option<&Fields>) -> Vec<(&'static str, String)> {
+fn options(
+    settings: &DashboardSettings,
+    login: &net::Credentials,
+    known: Option<&Fields>,
+) -> Vec<(&'static str, String)> {
     let own = &settings.sentinels;
     let mut options = vec![
         ("quorum", own.quorum.to_string()),
         ("parallel-syncs", own.parallel_syncs.to_string()),
         ("down-after-milliseconds", own.down_after.as_millis().max(1).to_string()),
         ("failover-timeout", own.failover_timeout.as_millis().max(1).to_string()),
-        ("auth-pass", settings.credentials.password.expose().to_owned()),
+        ("auth-pass", login.password.expose().to_owned()),
     ];
-    if !settings.credentials.user.is_empty() {
-        options.push(("auth-user", settings.credentials.user.clone()));
+    if !login.user.is_empty() {
+        options.push(("auth-user", login.user.clone()));
     }
     // Sentinels refuse scripts by default, so they are only sent if they differ.
     for (name, script) in [

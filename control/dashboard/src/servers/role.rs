@@ -69,7 +69,7 @@ impl Servers {
         let (host, port) = place.and_then(|addr| addr.rsplit_once(':')).unwrap_or(("NO", "ONE"));
         let host = host.trim_start_matches('[').trim_end_matches(']');
         if role != NewRole::Parked {
-            add_credentials(client, &self.credentials, primary).await?;
+            add_credentials(client, &self.logins.of(primary.unwrap_or_default()), primary).await?;
         }
         if primary.is_some_and(|primary| before.follows(primary)) {
             return Ok(None);

@@ -23,10 +23,13 @@ const NOTICE_TOKEN: &str = "placement-rules";
 #[derive(Serialize, Deserialize)]
 struct FormatNode {
     format: u64,
+    /// The coordinator that has the product now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    moved_to: Option<String>,
 }
 
 fn encoded(format: u64) -> Vec<u8> {
-    serde_json::to_vec(&FormatNode { format }).unwrap_or_default()
+    serde_json::to_vec(&FormatNode { format, moved_to: None }).unwrap_or_default()
 }
 
 /// Whether a node among those of the proxies is the notice.
@@ -58,6 +61,23 @@ impl Store {
         Ok(vec![(self.document(Document::Format)?, Some(encoded(format))), notice])
     }
 
+    /// Keeps all versions from using this copy of the product.
+    pub(super) async fn mark_moved(&self, place: String) -> Result<(), CoordinatorError> {
+        let notice = serde_json::to_vec(&format!("this product has moved to {place}")).ok();
+        let node = serde_json::to_vec(&FormatNode { format: FORMAT, moved_to: Some(place) }).ok();
+        self.write_nodes(vec![
+            (self.document(Document::Format)?, node),
+            (self.paths.proxy(NOTICE_TOKEN)?, notice),
+        ])
+        .await
+    }
+
+    pub(super) async fn moved_to(&self) -> Result<Option<String>, CoordinatorError> {
+        let node =
+            serde_json::from_slice::<FormatNode>(&self.load_document(Document::Format).await?);
+        Ok(node.ok().and_then(|node| node.moved_to))
+    }
+
     /// Refuses a product with a newer format, and stores the format of a product without one.
     pub(super) async fn check_format(&self) -> Result<(), CoordinatorError> {
         let data = self.load_document(Document::Format).await?;
@@ -66,7 +86,8 @@ impl Store {
         }
         let path = self.document(Document::Format)?;
         match serde_json::from_slice(&data) {
-            Ok(FormatNode { format }) if format > FORMAT => {
+            Ok(FormatNode { moved_to: Some(place), .. }) => Err(CoordinatorError::Moved { place }),
+            Ok(FormatNode { format, .. }) if format > FORMAT => {
                 let what = format!("the product of node `{path}`");
                 Err(CoordinatorError::Newer { what, format, known: FORMAT })
             }

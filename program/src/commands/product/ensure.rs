@@ -52,7 +52,7 @@ pub(super) async fn run(dashboard: &Client<'_>, groups: &[Vec<BackendAddr>]) -> 
 }
 
 /// The group that has some of these servers.
-fn group_of(report: &ProductReport, servers: &[BackendAddr]) -> Result<Option<u16>> {
+pub(super) fn group_of(report: &ProductReport, servers: &[BackendAddr]) -> Result<Option<u16>> {
     let mut known = servers.iter().filter_map(|one| Some((one, report.group_of(one.as_str())?.id)));
     let Some((first, id)) = known.next() else { return Ok(None) };
     if let Some((other, other_id)) = known.find(|(_, other_id)| *other_id != id) {

@@ -21,6 +21,7 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
     Ok(match command {
         // These have no order, or one with a response.
         ProductCommand::Status
+        | ProductCommand::Apply { .. }
         | ProductCommand::Events { .. }
         | ProductCommand::Rebalance { .. } => {
             Order::Rebalance { is_confirmed: false, by: Share::Slots, allow: Allowed::default() }

@@ -1,8 +1,9 @@
 //! `--wait`: polls the product until migrations have ended. It can be interrupted.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use admin_api::product::{ProblemReport, ProductReport};
+use admin_api::product::{GroupReport, ProblemReport, ProductReport};
 use anyhow::{Result, bail};
 use tokio::time::sleep;
 
@@ -24,6 +25,26 @@ pub(super) async fn wait_drained(dashboard: &Client<'_>, id: u16) -> Result<()> 
         None => Ok(Step::Ended(())),
         Some(group) if !group.is_draining => bail!("the drain of group {id} was cancelled"),
         Some(group) => Ok(Step::Running(format!("group {id} has {} slots", group.slots.len()))),
+    };
+    follow(dashboard, step).await
+}
+
+/// Returns when no slot migrates. Fails unless the slots of the plan have their groups then.
+pub(super) async fn wait_arrived(dashboard: &Client<'_>, plan: &BTreeMap<u16, u16>) -> Result<()> {
+    let step = |report: &ProductReport| {
+        let is_wrong = |group: &GroupReport| {
+            group
+                .slots
+                .iter()
+                .any(|slot| plan.get(&slot.number()).is_some_and(|id| *id != group.id))
+        };
+        match report.moving_slots().len() {
+            0 if report.groups.iter().any(is_wrong) => {
+                bail!("the migration of some slots was cancelled")
+            }
+            0 => Ok(Step::Ended(())),
+            count => Ok(Step::Running(format!("{count} slots are left"))),
+        }
     };
     follow(dashboard, step).await
 }

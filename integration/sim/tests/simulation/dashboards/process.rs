@@ -12,7 +12,6 @@ use config::Secret;
 use coordinator::{Kind, Memory, MemoryStore, Timeouts};
 use dashboard::stored::Dashboard as Model;
 use dashboard::{DashboardActor, DashboardSettings, FailoverSettings, Place, SentinelSettings};
-use net::Credentials;
 use tokio::task::{JoinHandle, LocalSet};
 
 use super::admin::dashboard_addr;
@@ -136,7 +135,7 @@ impl Dashboard {
             placement: routing::placement::RuleSet::default(),
             files: net::watched::WatchedFiles::default(),
             proxy_password: Secret::new(PASSWORD),
-            credentials: Credentials::default(),
+            logins: dashboard::Logins::default(),
             copies_slots: self.copies_slots.get(),
             slots_at_once: 3,
             batches_max: 2,

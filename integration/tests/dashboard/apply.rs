@@ -1,0 +1,52 @@
+//! `keyway admin apply`.
+
+#![cfg(test)]
+
+use integration::RedisServer;
+
+use crate::serve::{Machine, count, keys_of};
+
+#[test]
+fn the_product_follows_the_file_and_keeps_its_keys() {
+    let (servers, machine) = ([(); 4].map(|()| RedisServer::start()), Machine::new(""));
+    let _running = machine.serve(&servers[0].addr().to_string());
+    let apply = |groups: &[&[usize]], flags: &str| {
+        let groups = Vec::from_iter(
+            groups
+                .iter()
+                .map(|it| Vec::from_iter(it.iter().map(|at| servers[*at].addr().to_string()))),
+        );
+        std::fs::write(machine.dir.path().join("groups.toml"), format!("groups = {groups:?}"))
+            .unwrap();
+        machine.admin(&format!("apply groups.toml {flags}"))
+    };
+    let keys = |at: usize| keys_of(&servers[at]);
+    let mut client = machine.client();
+    count(&mut client, 1);
+    assert!(apply(&[&[0, 1], &[2]], "").unwrap().contains("spread the slots evenly over 2 groups"));
+    assert_eq!([1, 2].map(keys), [0, 0]);
+
+    servers[1].client().command(&["SET", "foreign", "1"]);
+    assert!(apply(&[&[0, 1], &[2]], "--yes").unwrap_err().contains("1 key"));
+    assert_eq!(servers[1].client().text(&["DEL", "foreign"]).trim(), ":1");
+    apply(&[&[0, 1], &[2]], "--yes").unwrap();
+    assert!((30..70).contains(&keys(2)));
+    count(&mut client, 2);
+
+    machine.wait("the replica follows", |it| it["groups"][0]["servers"][1]["lag"].is_u64());
+    machine.admin(&format!("promote {}", servers[1].addr())).unwrap();
+    assert!(apply(&[&[2], &[0, 1]], "").unwrap().contains("matches"));
+    for (groups, reason) in [
+        (&[&[0][..], &[1]][..], "two groups of the file"),
+        (&[&[0, 0]], "twice"),
+        (&[], "at least one"),
+    ] {
+        assert!(apply(groups, "--yes").unwrap_err().contains(reason));
+    }
+
+    apply(&[&[3, 0]], "--yes").unwrap();
+    assert_eq!([2, 3].map(keys), [0, 100]);
+    let product = machine.wait("one group is left", |it| it["groups"][1].is_null());
+    assert_eq!(product["groups"][0]["servers"].as_array().unwrap().len(), 2);
+    count(&mut client, 3);
+}

@@ -1,0 +1,186 @@
+//! `keyway serve`: a proxy with its dashboard as a child process.
+
+#![cfg(test)]
+
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+
+use integration::log::Log;
+use integration::ports::free_port;
+use integration::process::Process;
+use integration::{DEADLINE, Etcd, RawClient, RedisServer, wait_until};
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// A state directory with a settings file.
+pub(crate) struct Machine {
+    pub(crate) dir: TempDir,
+    /// For clients, the admin API and the dashboard.
+    addrs: [SocketAddr; 3],
+}
+
+impl Machine {
+    pub(crate) fn new(settings: &str) -> Self {
+        let (dir, addrs) =
+            (TempDir::new().unwrap(), [(); 3].map(|()| ([127, 0, 0, 1], free_port()).into()));
+        let [clients, admin, page] = addrs;
+        let text = format!(
+            "proxy_addr = '{clients}'\nadmin_addr = '{admin}'\ndashboard_listen = '{page}'\nadmin_password = 'a:b'\nlog_format = 'json'\n{settings}"
+        );
+        std::fs::write(dir.path().join("keyway.toml"), text).unwrap();
+        Self { dir, addrs }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = integration::proxy::command(self.dir.path());
+        command.env("KEYWAY_CONFIG", "keyway.toml").args(line.split_whitespace());
+        command
+    }
+
+    fn spawn(&self, line: &str) -> (Process, Log) {
+        let mut process = Process::spawn(
+            "keyway",
+            self.command(line).stdout(Stdio::null()).stderr(Stdio::piped()),
+        )
+        .unwrap();
+        let log = Log::collect(process.take_stderr().unwrap());
+        (process, log)
+    }
+
+    pub(crate) fn serve(&self, arguments: &str) -> (Process, Log) {
+        let (process, log) = self.spawn(&format!("serve {arguments}"));
+        log.wait_for("the dashboard is started");
+        log.wait_for("proxy is listening");
+        self.wait("the proxy is online", |it| {
+            it["proxies"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|it| it["addr"] == self.addrs[0].to_string() && it["is_online"] == true)
+        });
+        (process, log)
+    }
+
+    fn refuses(&self, arguments: &str, reason: &str) {
+        let (mut process, log) = self.spawn(&format!("serve {arguments}"));
+        log.wait_for(reason);
+        assert!(!process.wait_exit(DEADLINE).success());
+    }
+
+    pub(crate) fn admin(&self, line: &str) -> Result<String, String> {
+        let output = self.command(&format!("admin {line}")).output().unwrap();
+        let [out, error] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+        if output.status.success() { Ok(out) } else { Err(error) }
+    }
+
+    pub(crate) fn wait(&self, what: &str, is_reached: impl Fn(&Value) -> bool) -> Value {
+        wait_until(what, DEADLINE, || {
+            let text = self.admin("--json status")?;
+            serde_json::from_str(&text).ok().filter(&is_reached).ok_or(text)
+        })
+    }
+
+    pub(crate) fn client(&self) -> RawClient {
+        RawClient::connect(self.addrs[0])
+    }
+}
+
+/// Increments counters in all parts of the slots, which must then have this value.
+pub(crate) fn count(client: &mut RawClient, value: u32) {
+    for key in 0..100 {
+        assert_eq!(client.text(&["INCR", &format!("key:{key}")]).trim(), format!(":{value}"));
+    }
+}
+
+pub(crate) fn keys_of(server: &RedisServer) -> u32 {
+    server.client().text(&["DBSIZE"]).trim()[1..].parse().unwrap()
+}
+
+fn stop((mut process, log): (Process, Log)) {
+    process.kill();
+    log.wait_for("the dashboard stops");
+    log.finish();
+}
+
+#[test]
+fn a_server_with_keys_grows_by_one_with_another_password() {
+    let (full, new) = (RedisServer::start(), RedisServer::options().password("other").start());
+    let replica = RedisServer::options().replica_of(&full).start();
+    count(&mut full.client(), 1);
+    let (machine, servers) =
+        (Machine::new(""), format!("{} redis://:other@{}", full.addr(), new.addr()));
+    let running = machine.serve(&servers);
+    machine.wait("the replica is found", |it| {
+        it["groups"][0]["servers"][1]["addr"] == replica.addr().to_string()
+    });
+    assert!(machine.admin("drill 1").unwrap().contains("1 of 1 dashboards and proxies"));
+    machine.admin("rebalance --yes --wait").unwrap();
+    assert!((30..70).contains(&keys_of(&new)));
+    count(&mut machine.client(), 2);
+    Machine::new("").refuses(&servers, "another dashboard manages");
+    stop(running);
+    machine.refuses(&format!("127.0.0.1:{}", free_port()), "none of the given servers");
+    let _running = machine.serve(&servers);
+    count(&mut machine.client(), 3);
+}
+
+#[test]
+fn a_lost_store_is_not_replaced_by_the_first_servers() {
+    let (servers, machine) =
+        ([(); 2].map(|()| RedisServer::start()), Machine::new("state_dir = 'state'"));
+    let first = servers[0].addr().to_string();
+    let running = machine.serve(&first);
+    count(&mut machine.client(), 1);
+    machine.admin(&format!("slots move --slots 0-500 --to {} --wait", servers[1].addr())).unwrap();
+    stop(running);
+    std::fs::remove_dir_all(machine.dir.path().join("state/product")).unwrap();
+    Machine::new("")
+        .refuses(&format!("{first} {}", servers[1].addr()), "their slots are not known");
+    let _running = machine.spawn(&format!("serve {first}"));
+    wait_until("the product is recovered", DEADLINE, || machine.admin("recover"));
+    machine.wait("the proxy is online", |it| it["proxies"][0]["is_online"] == true);
+    count(&mut machine.client(), 2);
+}
+
+#[test]
+fn a_client_stays_connected_from_a_plain_proxy_to_etcd() {
+    let (servers, machine, etcd) = (
+        [(); 2].map(|()| RedisServer::start()),
+        Machine::new("failover = 'on'\nadmin_auth = 'a:b'"),
+        Etcd::start(),
+    );
+    let servers_text = format!("{} {}", servers[0].addr(), servers[1].addr());
+    let plain = machine.spawn(&format!("proxy {servers_text}"));
+    plain.1.wait_for("proxy is listening");
+    let mut client = machine.client();
+    count(&mut client, 1);
+    let (_first, log) = machine.serve(&format!("--replace {servers_text}"));
+    let child = log.field_of("started the process of the dashboard", "pid").unwrap();
+    assert!(Command::new("kill").args(["-9", &child]).status().unwrap().success());
+    count(&mut client, 2);
+    log.wait_for("is started again");
+    wait_until("the dashboard is back", DEADLINE, || machine.admin("placement add job:* --yes"));
+
+    machine.refuses(&format!("--replace --etcd 127.0.0.1:{}", free_port()), "error:");
+    let with_etcd = format!("--replace --etcd {} {servers_text}", etcd.addr());
+    let (second, other) = (machine.serve(&with_etcd), Machine::new("failover = 'on'"));
+    let _other = other.serve(&with_etcd);
+    other.admin(&format!("slots move --slots 0-300 --to {} --wait", servers[1].addr())).unwrap();
+    assert!(other.admin("placement list").unwrap().contains("job:*"));
+    count(&mut client, 3);
+    count(&mut other.client(), 4);
+    stop(second);
+    machine.refuses(&servers_text, "has moved to etcd");
+}
+
+#[test]
+fn a_single_machine_replaces_a_dead_primary() {
+    let (mut primary, machine) = (RedisServer::start(), Machine::new("failover = 'on'"));
+    let _replica = RedisServer::options().replica_of(&primary).start();
+    let _running = machine.serve(&primary.addr().to_string());
+    machine.admin("durability on").unwrap();
+    count(&mut machine.client(), 1);
+    primary.kill();
+    machine.wait("the replica takes over", |it| it["failovers"][0].is_object());
+    count(&mut machine.client(), 2);
+}

@@ -1,0 +1,150 @@
+//! `keyway admin apply`: changes the product until it has the groups of a file.
+//!
+//! Each step follows from the current product, so the command keeps no state. No order has a confirmation, so all guards apply.
+//!
+//! Bounds: [`SYNC_TIMEOUT`] for replicas. Migrations take their time, and their problems are shown.
+
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use admin_api::product::ProductReport;
+use anyhow::{Context as _, Result, anyhow, ensure};
+use dashboard::{Allowed, Order};
+use routing::BackendAddr;
+use serde::Deserialize;
+
+use self::plan::{Change, Plan};
+use super::progress::{self, Step};
+use super::{Client, ensure};
+use crate::cli::{settings, values};
+use crate::commands::slots::show;
+use crate::process::output::Failure;
+
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3600);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    groups: Vec<Vec<String>>,
+}
+
+pub(super) async fn run(
+    dashboard: &Client<'_>,
+    file: &Path,
+    is_confirmed: bool,
+    is_json: bool,
+) -> Result<String> {
+    let wanted = read(file).with_context(|| format!("`{}`", file.display()))?;
+    let lines = Vec::from_iter(
+        Plan::of(&dashboard.product().await?, &wanted)?.changes.iter().map(ToString::to_string),
+    );
+    let mut done = Vec::new();
+    while is_confirmed
+        && let report = dashboard.product().await?
+        && let plan = Plan::of(&report, &wanted)?
+        && let Some(change) = plan.changes.first()
+    {
+        ensure!(
+            done.iter().filter(|it| *it == change).count() < 3,
+            "something else changes the product, and undoes this step: {change}"
+        );
+        show(&format!("{change}\n"));
+        execute(dashboard, &report, &plan, change, &wanted)
+            .await
+            .with_context(|| change.to_string())?;
+        done.push(change.clone());
+    }
+    Ok(match () {
+        () if is_json => {
+            serde_json::json!({"plan": lines, "matches": is_confirmed || lines.is_empty()})
+                .to_string()
+        }
+        () if is_confirmed || lines.is_empty() => {
+            format!("{}: the product matches the file", dashboard.addr)
+        }
+        () => lines.join("\n") + "\n\nto make these changes, repeat the command with --yes",
+    })
+}
+
+fn read(path: &Path) -> Result<Vec<Vec<BackendAddr>>> {
+    let text = if path == Path::new("-") {
+        settings::read_from("-", std::io::stdin())
+    } else {
+        settings::read(path)
+    };
+    let text = text.map_err(|failure| match failure {
+        Failure::Other(error) | Failure::Settings(error) => error,
+        Failure::Usage(_) | Failure::Status(_) => anyhow!("cannot be read"),
+    })?;
+    let (File { groups }, mut seen) = (toml::from_str(&text)?, BTreeSet::new());
+    ensure!(
+        !groups.is_empty() && !groups.iter().any(Vec::is_empty),
+        "`groups` needs at least one group, and each group a server"
+    );
+    let mut server = |text: &String| {
+        let addr = values::server(text).map_err(anyhow::Error::msg)?;
+        ensure!(seen.insert(addr.clone()), "{addr} is listed twice");
+        Ok(addr)
+    };
+    groups.iter().map(|group| group.iter().map(&mut server).collect()).collect()
+}
+
+async fn execute(
+    dashboard: &Client<'_>,
+    report: &ProductReport,
+    plan: &Plan<'_>,
+    change: &Change,
+    wanted: &[Vec<BackendAddr>],
+) -> Result<()> {
+    let (send, allow) = (
+        async |order| dashboard.migration_order(&order, false).await.map(drop),
+        Allowed::default(),
+    );
+    match change.clone() {
+        Change::KeepGroup(group) => send(Order::CancelDrain { group }).await,
+        Change::AddGroup(_) | Change::AddReplica(..) => {
+            ensure::run(dashboard, wanted).await.map(drop)
+        }
+        Change::AwaitMigrations => progress::wait_arrived(dashboard, &BTreeMap::new()).await,
+        Change::Spread(_) => {
+            let moves = plan.moves(report);
+            send(Order::Migrate { slots: moves.clone().into_iter().collect(), allow }).await?;
+            progress::wait_arrived(dashboard, &moves).await
+        }
+        Change::RemoveGroup(group) => {
+            send(Order::DrainGroup { group, allow }).await?;
+            progress::wait_drained(dashboard, group).await
+        }
+        Change::Promote(group, addr) => {
+            wait_synchronized(dashboard, plan, group).await?;
+            send(Order::Promote { group, addr }).await
+        }
+        Change::RemoveServer(group, addr) => {
+            wait_synchronized(dashboard, plan, group).await?;
+            send(Order::RemoveServer { group, addr }).await
+        }
+    }
+}
+
+/// A group must not lose a server before the listed ones have its keys.
+async fn wait_synchronized(dashboard: &Client<'_>, plan: &Plan<'_>, id: u16) -> Result<()> {
+    let step = |report: &ProductReport| {
+        let replicas = report
+            .groups
+            .iter()
+            .filter(|group| group.id == id)
+            .flat_map(|group| group.servers.iter().skip(1));
+        let behind = replicas.filter(|it| plan.lists(id, &it.addr)).find(|it| {
+            it.lag.is_none() || !(report.durability.is_off() || report.in_sync.contains(&it.addr))
+        });
+        Ok(behind.map_or(Step::Ended(()), |it| {
+            Step::Running(format!("waiting until {} has the keys of its primary", it.addr))
+        }))
+    };
+    tokio::time::timeout(SYNC_TIMEOUT, progress::follow(dashboard, step))
+        .await
+        .context("a replica has not caught up")?
+}

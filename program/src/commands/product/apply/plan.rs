@@ -1,0 +1,124 @@
+//! The difference between a product and a list of groups. Pure.
+//!
+//! A listed group is the one that has any of its servers, so a failover makes no difference. Slots are only spread if a group comes
+//! or goes, which keeps a balance by memory or load.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use admin_api::product::{GroupReport, ProductReport};
+use anyhow::{Result, ensure};
+use routing::BackendAddr;
+
+use crate::commands::product::ensure::group_of;
+use crate::start::Listed;
+
+/// In the order of execution: nothing is removed before its replacement is there.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Change {
+    KeepGroup(u16),
+    AddGroup(String),
+    AddReplica(u16, String),
+    AwaitMigrations,
+    Promote(u16, String),
+    RemoveServer(u16, String),
+    Spread(usize),
+    RemoveGroup(u16),
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::KeepGroup(id) => write!(f, "cancel the drain of group {id}"),
+            Self::AddGroup(servers) => write!(f, "add a group with {servers}"),
+            Self::AddReplica(id, addr) => write!(f, "add the replica {addr} to group {id}"),
+            Self::AwaitMigrations => write!(f, "wait for the running migrations"),
+            Self::Promote(id, addr) => write!(f, "make {addr} the primary of group {id}"),
+            Self::RemoveServer(id, addr) => write!(f, "remove {addr} from group {id}"),
+            Self::Spread(1) => write!(f, "move all slots to the listed group"),
+            Self::Spread(count) => write!(f, "spread the slots evenly over {count} groups"),
+            Self::RemoveGroup(id) => write!(f, "remove group {id} with its servers"),
+        }
+    }
+}
+
+pub(super) struct Plan<'w> {
+    pub(super) changes: Vec<Change>,
+    /// The listed servers of the groups that exist.
+    kept: BTreeMap<u16, &'w [BackendAddr]>,
+}
+
+impl<'w> Plan<'w> {
+    pub(super) fn of(report: &ProductReport, wanted: &'w [Vec<BackendAddr>]) -> Result<Self> {
+        ensure!(report.outdated_for.is_none(), "the dashboard has no contact with its coordinator");
+        ensure!(
+            report.offline.is_empty() || report.groups.is_empty(),
+            "slots {} are offline: assign them first",
+            report.offline
+        );
+        let (mut plan, mut changes) =
+            (Self { changes: Vec::new(), kept: BTreeMap::new() }, Vec::new());
+        for servers in wanted {
+            match group_of(report, servers)? {
+                Some(id) => ensure!(
+                    plan.kept.insert(id, servers).is_none(),
+                    "two groups of the file have servers of group {id}"
+                ),
+                None => changes.push(Change::AddGroup(Listed(servers, ", ").to_string())),
+            }
+        }
+        let is_uneven =
+            |group: &GroupReport| plan.kept.contains_key(&group.id) == group.slots.is_empty();
+        changes.extend(
+            (!changes.is_empty() || report.groups.iter().any(is_uneven))
+                .then_some(Change::Spread(wanted.len())),
+        );
+        changes.extend((!report.moving_slots().is_empty()).then_some(Change::AwaitMigrations));
+        for GroupReport { id, servers, is_draining, .. } in &report.groups {
+            let Some(listed) = plan.kept.get(id) else {
+                changes.push(Change::RemoveGroup(*id));
+                continue;
+            };
+            changes.extend(is_draining.then_some(Change::KeepGroup(*id)));
+            let missing = listed.iter().filter(|addr| report.group_of(addr.as_str()).is_none());
+            changes.extend(missing.map(|addr| Change::AddReplica(*id, addr.to_string())));
+            for (place, server) in
+                servers.iter().enumerate().filter(|(_, it)| !plan.lists(*id, &it.addr))
+            {
+                changes.extend(
+                    listed
+                        .first()
+                        .filter(|_| place == 0)
+                        .map(|addr| Change::Promote(*id, addr.to_string())),
+                );
+                changes.push(Change::RemoveServer(*id, server.addr.clone()));
+            }
+        }
+        changes.sort();
+        Ok(Self { changes, ..plan })
+    }
+
+    pub(super) fn lists(&self, group: u16, addr: &str) -> bool {
+        self.kept.get(&group).is_some_and(|listed| listed.iter().any(|it| it.as_str() == addr))
+    }
+
+    /// The new groups of slots. One request fills and empties all groups, so no key moves twice.
+    pub(super) fn moves(&self, report: &ProductReport) -> BTreeMap<u16, u16> {
+        let (mut groups, count) = (Vec::from_iter(&report.groups), self.kept.len());
+        groups.sort_by_key(|group| {
+            (!self.kept.contains_key(&group.id), std::cmp::Reverse(group.slots.len()))
+        });
+        let (mut spare, mut receivers) = (Vec::new(), Vec::new());
+        for (place, group) in groups.into_iter().enumerate() {
+            let share = if place < count {
+                routing::SLOTS.saturating_sub(place).div_ceil(count)
+            } else {
+                0
+            };
+            spare.extend(group.slots.iter().skip(share).map(routing::SlotId::number));
+            receivers
+                .extend(std::iter::repeat_n(group.id, share.saturating_sub(group.slots.len())));
+        }
+        spare.into_iter().zip(receivers).collect()
+    }
+}

@@ -1,0 +1,150 @@
+//! Refuses a start after which two products would use the same servers, or clients would reach other servers than the given ones.
+//!
+//! Bounds: [`PATIENCE`] for another dashboard, [`ANSWER_TIMEOUT`] for the servers. A start waits until its coordinator answers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use config::{Served, StatePath};
+use dashboard::product::Product;
+use dashboard::{Place, Relocation, RelocationError};
+use net::Connector;
+use routing::{BackendAddr, SlotTable};
+use slog::{Logger, warn};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::start::{RefusedStart, other_states, primaries};
+use crate::state::SavedSlots;
+
+/// Another dashboard may be ending, or may be creating this product.
+const PATIENCE: Duration = Duration::from_secs(6);
+const PAUSE: Duration = Duration::from_millis(500);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const CLIENT_LIST_BYTES_MAX: usize = 64 << 20;
+
+/// The servers that the last start has named. They may all have left the product since.
+const SERVERS_FILE: &str = "given-servers.txt";
+
+fn refused(text: String) -> anyhow::Error {
+    RefusedStart::OtherProduct(text).into()
+}
+
+pub(super) fn has(product: &Product, addr: &str) -> bool {
+    product.groups().flat_map(|group| &group.servers).any(|server| server.addr == addr)
+}
+
+/// The old process must continue if the new dashboard could not get the product.
+pub(super) async fn before_hot_restart(store: &Relocation) -> Result<Product> {
+    let read = timeout(ANSWER_TIMEOUT, store.read()).await;
+    match read {
+        Ok(Ok(product)) => Ok(product),
+        Ok(Err(RelocationError::Refused(text))) => Err(refused(text)),
+        _ if store.is_pending().await => {
+            Ok(read.with_context(|| format!("{} does not answer", store.place))??)
+        }
+        _ => Ok(Product::default()),
+    }
+}
+
+/// The servers from which the dashboard creates the product; none if there is one, or if the proxy has its slots.
+pub(super) async fn first_servers(
+    served: &Served,
+    store: &Relocation,
+    log: &Logger,
+) -> Result<Vec<String>> {
+    let StatePath::Directory(dir) = &served.proxy.state_dir else { return Ok(Vec::new()) };
+    let given = Vec::from_iter(served.proxy.servers.iter().map(|url| url.addr.clone()));
+    let product = unshared_product(served, store, &given, log).await?;
+    let saved = SavedSlots::read(dir)?.current.map(|table| primaries(&table)).unwrap_or_default();
+    let is_new = product.groups().next().is_none() && saved.is_empty();
+    let (file, text) = (dir.join(SERVERS_FILE), given.join("\n"));
+    let last = std::fs::read_to_string(&file).ok();
+    if given.is_empty() {
+        return Ok(given);
+    }
+    let is_known =
+        |addr: &String| has(&product, addr) || saved.iter().any(|it| it.as_str() == addr);
+    // A process that has begun with a hot restart has saved slots, but no list.
+    let is_unchanged = last.as_ref().map_or(!saved.is_empty(), |last| *last == text);
+    if is_new {
+        let addrs: Vec<BackendAddr> =
+            given.iter().map(|addr| addr.parse()).collect::<Result<_, _>>()?;
+        other_states::check(&served.proxy, Some(dir), &SlotTable::spread(&addrs)?, None, log)?;
+    } else if !is_unchanged && !given.iter().any(is_known) {
+        return Err(refused(format!(
+            "the product `{}` in {} has none of the given servers: start without servers to serve it, or choose another --product-name for a new one",
+            store.product_name, store.place
+        )));
+    }
+    if last.as_ref() != Some(&text) {
+        std::fs::create_dir_all(dir)
+            .and_then(|()| std::fs::write(&file, text))
+            .with_context(|| format!("write `{}`", file.display()))?;
+    }
+    Ok(if is_new { given } else { Vec::new() })
+}
+
+/// Reads the product. Only the dashboards of one coordinator may share servers.
+async fn unshared_product(
+    served: &Served,
+    store: &Relocation,
+    given: &[String],
+    log: &Logger,
+) -> Result<Product> {
+    let (has_coordinator, mut end) = (matches!(store.place, Place::Coordinator { .. }), None);
+    loop {
+        let product = match store.read().await {
+            Err(RelocationError::Refused(text)) => return Err(refused(text)),
+            Err(error) if has_coordinator => {
+                warn!(log, "waiting for the coordinator"; "error" => %error);
+                sleep(PAUSE).await;
+                continue;
+            }
+            read => read?,
+        };
+        let mut addrs = BTreeSet::from_iter(
+            product.groups().filter_map(|group| Some(&group.servers.first()?.addr)),
+        );
+        if addrs.is_empty() {
+            addrs.extend(given);
+        } else if has_coordinator {
+            return Ok(product);
+        }
+        let Some((server, peer)) = other_dashboard(served, addrs).await else { return Ok(product) };
+        if Instant::now() >= *end.get_or_insert(Instant::now() + PATIENCE) {
+            return Err(refused(format!(
+                "another dashboard manages {server}: it is connected from {peer}. Two products would hide each other's keys. Add a proxy with `keyway proxy --dashboard`, or give all machines the same coordinator, beginning with the one that runs"
+            )));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// A server, and a client that is a dashboard. A dashboard sends a request every second, so an idle connection has lost its machine.
+async fn other_dashboard(
+    served: &Served,
+    addrs: BTreeSet<&String>,
+) -> Option<(BackendAddr, String)> {
+    let (logins, mut questions) = (crate::dashboard::logins(&served.dashboard), JoinSet::new());
+    for addr in addrs.into_iter().filter_map(|addr| addr.parse::<BackendAddr>().ok()) {
+        let credentials = logins.of(addr.as_str());
+        questions.spawn_local(timeout(ANSWER_TIMEOUT, async move {
+            let mut client = Connector::new(&addr)
+                .with_credentials(&credentials)
+                .connect(CLIENT_LIST_BYTES_MAX)
+                .await
+                .ok()?;
+            let list = client.request(&[b"CLIENT", b"LIST"]).await.ok()?;
+            let peer = String::from_utf8_lossy(list.as_bytes()?).lines().find_map(|line| {
+                let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
+                let is_active = field("name=")? == "keyway-dashboard"
+                    && field("idle=")?.parse::<u64>().ok()? <= 3;
+                field("addr=").filter(|_| is_active).map(str::to_owned)
+            });
+            Some((addr, peer?))
+        }));
+    }
+    questions.join_all().await.into_iter().flatten().flatten().next()
+}

@@ -1,0 +1,118 @@
+//! Starts, restarts and stops the process of the dashboard.
+//!
+//! It is the program of this process, with the same arguments and another name. Its standard input is a socket, so each process
+//! notices the end of the other one.
+//!
+//! Bounds: [`RESTART_PAUSE`] between two starts; [`STOP_TIMEOUT`].
+
+use std::convert::Infallible;
+use std::os::fd::OwnedFd;
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use rustix::process::{Pid, Signal, kill_process};
+use slog::{Logger, info, warn};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, UnixStream};
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{sleep, timeout};
+
+use super::parent::{Brief, CHILD_NAME};
+use crate::hot_restart::Progress;
+
+const RESTART_PAUSE: Duration = Duration::from_secs(1);
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How often a new process checks whether the old dashboard has ended.
+const PORT_PERIOD: Duration = Duration::from_millis(50);
+
+/// See the module.
+pub(super) struct Child {
+    brief: Brief,
+    running: Option<(std::process::Child, UnixStream)>,
+    hangups: unix::Signal,
+    log: Logger,
+}
+
+impl Child {
+    pub(super) fn new(brief: Brief, log: &Logger) -> Result<Self> {
+        Ok(Self {
+            brief,
+            running: None,
+            hangups: unix::signal(SignalKind::hangup())?,
+            log: log.clone(),
+        })
+    }
+
+    /// Returns when the product has a leader.
+    pub(super) async fn start(&mut self, first_servers: Vec<String>) -> Result<()> {
+        let (socket, other) = std::os::unix::net::UnixStream::pair()?;
+        socket.set_nonblocking(true)?;
+        // In its own group, it gets no Ctrl-C before the proxy has signed off.
+        let process = Command::new("/proc/self/exe")
+            .arg0(CHILD_NAME)
+            .args(std::env::args_os().skip(1))
+            .env_remove("NOTIFY_SOCKET")
+            .process_group(0)
+            .stdin(OwnedFd::from(other))
+            .spawn()
+            .context("start the dashboard")?;
+        info!(self.log, "started the process of the dashboard"; "pid" => %process.id());
+        let (_, socket) = self.running.insert((process, UnixStream::from_std(socket)?));
+        let line = serde_json::to_string(&Brief { first_servers, ..self.brief.clone() })? + "\n";
+        socket.write_all(line.as_bytes()).await?;
+        socket
+            .read_u8()
+            .await
+            .ok()
+            .map(drop)
+            .context("the dashboard has not started: see its message on standard error")
+    }
+
+    /// After a hot restart, it first waits for the port of the old dashboard.
+    pub(super) async fn keep_running(&mut self, progress: &Progress, listen: &str) -> Infallible {
+        progress.alone().await;
+        let mut waited = Duration::ZERO;
+        while self.running.is_none()
+            && waited < STOP_TIMEOUT
+            && TcpListener::bind(listen).await.is_err()
+        {
+            sleep(PORT_PERIOD).await;
+            waited += PORT_PERIOD;
+        }
+        loop {
+            if self.running.is_none()
+                && let Err(error) = self.start(Vec::new()).await
+            {
+                warn!(self.log, "the dashboard cannot start"; "error" => format!("{error:#}"));
+            }
+            self.ended().await;
+            self.stop().await;
+            warn!(self.log, "the dashboard has ended, and is started again");
+            sleep(RESTART_PAUSE).await;
+        }
+    }
+
+    /// Meanwhile, it passes on the signal that reopens the log.
+    async fn ended(&mut self) {
+        while let Some((process, socket)) = &mut self.running {
+            tokio::select! {
+                _ = self.hangups.recv() => { let _ = kill_process(Pid::from_child(process), Signal::HUP); }
+                read = socket.read_u8() => if read.is_err() { return },
+            }
+        }
+    }
+
+    pub(super) async fn stop(&mut self) {
+        if let Some((_, socket)) = &mut self.running {
+            let _ = socket.shutdown().await;
+        }
+        let _ = timeout(STOP_TIMEOUT, self.ended()).await;
+        if let Some((mut process, _)) = self.running.take() {
+            let _ = process.kill();
+            std::thread::spawn(move || process.wait());
+        }
+    }
+}

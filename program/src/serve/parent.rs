@@ -1,0 +1,80 @@
+//! What the dashboard of `keyway serve` does for its parent: it creates the product, reports that it is ready, and ends with it.
+
+use std::io;
+use std::time::Duration;
+
+use actix::Addr;
+use anyhow::{Context as _, Result};
+use dashboard::{DashboardActor, DashboardRole, Execute, Order, QueryOverview};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+/// The name with which the program runs as the child.
+pub(super) const CHILD_NAME: &str = "keyway-serve-dashboard";
+
+const ELECTION_PAUSE: Duration = Duration::from_millis(100);
+
+/// The first line from the parent.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Brief {
+    /// The text of the settings file when the parent started. The file may have changed since.
+    pub(crate) settings: String,
+    /// The admin address of the proxy.
+    pub(crate) own_proxy: String,
+    /// The servers of a new product.
+    pub(super) first_servers: Vec<String>,
+}
+
+/// See the module.
+pub(crate) struct Parent {
+    pub(crate) brief: Brief,
+    ended: oneshot::Receiver<()>,
+}
+
+impl Parent {
+    /// `None`: this process is not the child.
+    pub(crate) fn of_process() -> Result<Option<Self>> {
+        if std::env::args_os().next().is_none_or(|name| name != CHILD_NAME) {
+            return Ok(None);
+        }
+        let brief =
+            serde_json::from_str(&io::stdin().lines().next().context("the proxy has ended")??)?;
+        let (sender, ended) = oneshot::channel();
+        std::thread::spawn(move || {
+            let _ = io::copy(&mut io::stdin(), &mut io::sink());
+            sender.send(())
+        });
+        Ok(Some(Self { brief, ended }))
+    }
+
+    /// Returns when the parent ends, or if the product cannot be created.
+    pub(crate) async fn attend(mut self, dashboard: &Addr<DashboardActor>) -> Result<()> {
+        tokio::select! {
+            _ = &mut self.ended => return Ok(()),
+            created = create_product(dashboard, self.brief.first_servers) => created?,
+        }
+        rustix::io::write(io::stdin(), b"\n")?;
+        let _ = self.ended.await;
+        Ok(())
+    }
+}
+
+async fn create_product(dashboard: &Addr<DashboardActor>, addrs: Vec<String>) -> Result<()> {
+    loop {
+        match dashboard.send(QueryOverview).await? {
+            DashboardRole::Searching(..) => tokio::time::sleep(ELECTION_PAUSE).await,
+            DashboardRole::Leading(overview)
+                if !addrs.is_empty() && overview.product.groups().next().is_none() =>
+            {
+                break;
+            }
+            DashboardRole::Leading(_) | DashboardRole::Following(_) => return Ok(()),
+        }
+    }
+    let execute = Execute {
+        order: Order::AddServers { addrs },
+        user: "keyway serve".to_owned(),
+        is_confirmed: false,
+    };
+    dashboard.send(execute).await?.map(drop).context("create the product")
+}
