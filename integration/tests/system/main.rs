@@ -25,6 +25,7 @@ mod events;
 mod forms;
 mod operator;
 mod plan;
+mod production;
 mod round;
 mod site;
 
@@ -58,12 +59,16 @@ fn run(plan: &Plan) {
 
 /// Runs the first round of the first seed that has these rows. So a test keeps its subject when the tables grow.
 fn run_first_with(rows: &str) {
+    run(&first_with(rows));
+}
+
+fn first_with(rows: &str) -> Plan {
     let shortened = |mut plan: Plan| {
         plan.rounds.truncate(1);
         plan
     };
     let mut plans = (0..100_000).map(Plan::draw).map(shortened);
-    run(&plans.find(|plan| plan.has(rows)).expect("these rows can be drawn together"));
+    plans.find(|plan| plan.has(rows)).expect("these rows can be drawn together")
 }
 
 #[test]
@@ -86,11 +91,23 @@ fn new_rules_move_keys() {
     run_first_with("store=directory groups=3 events=1 placement client:commands client:queue");
 }
 
+const CUT_OFF_REPLICAS: &str =
+    "store=directory durability=on events=1 primary:kill-ahead length=15s client:commands";
+
 #[test]
 fn a_durable_product_loses_no_write() {
-    run_first_with(
-        "store=directory durability=on events=1 primary:kill-ahead length=15s client:commands",
-    );
+    run_first_with(CUT_OFF_REPLICAS);
+}
+
+#[test]
+fn without_durability_the_same_round_loses_writes() {
+    let plan = first_with(CUT_OFF_REPLICAS);
+    note_fault();
+    let mut site = Site::start(&plan);
+    site.admin("durability off").unwrap();
+    let round = std::panic::AssertUnwindSafe(|| round::run(&mut site, &plan.rounds[0], 0));
+    let failure = std::panic::catch_unwind(round).unwrap_err().downcast::<String>().unwrap();
+    assert!(failure.starts_with("Y-1, Y-2"), "{failure}");
 }
 
 fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
