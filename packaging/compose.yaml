@@ -1,4 +1,5 @@
 # Two groups of Valkey servers with a replica each, a dashboard and two proxies, to try Keyway on one machine:
+#   docker build --file packaging/Dockerfile --tag keyway:0.3.0 .        # or load the image of a release
 #   docker compose --file packaging/compose.yaml up --detach
 #   redis-cli -p 19000 set hello world        # the second proxy has port 19001
 # The page is at http://127.0.0.1:18080/. There are no passwords, so only this machine can connect.
@@ -12,7 +13,9 @@ x-proxy: &proxy
   <<: *keyway
   command: [proxy, --dashboard, "dashboard:18080"]
   # It stops before the dashboard, so that it can sign off.
-  depends_on: [dashboard]
+  depends_on:
+    dashboard: { condition: service_started }
+    groups: { condition: service_completed_successfully }
   stop_grace_period: 30s
 
 x-server: &server
@@ -36,8 +39,10 @@ services:
 
   groups:
     <<: *keyway
-    command: [admin, --dashboard, "dashboard:18080", group, ensure, "server-1a,server-1b", "server-2a,server-2b"]
-    restart: on-failure:30
+    # One failed exit would keep the proxies from starting.
+    entrypoint: [timeout, "60", sh, -c]
+    command: ["until keyway admin --dashboard dashboard:18080 group ensure server-1a,server-1b server-2a,server-2b; do sleep 1; done"]
+    restart: "no"
     depends_on: [dashboard]
 
   proxy-1:

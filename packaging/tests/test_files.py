@@ -26,6 +26,8 @@ class Files(Case):
         self.assertNotIn(".symtab", run("objdump", "--section-headers", self.dir / "bin/keyway"))
         for path in ["man/man1/keyway-admin-slots-move.1.gz", "bash-completion/completions/keyway"]:
             self.assertGreater((self.dir / "share" / path).stat().st_size, 100)
+        for path in ["operating/production.md", "prometheus/alerts.yml", "grafana/keyway.json"]:
+            self.assertEqual((self.dir / "share/doc/keyway/docs" / path).read_text(), (ROOT / "docs" / path).read_text())
         run(self.dir / "bin/keyway", "check", self.dir / "share/keyway/proxy.toml")
 
     @release_only

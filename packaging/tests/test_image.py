@@ -48,13 +48,13 @@ class Image(Case):
             engine.set_name(name, address)
             container = Container(engine, name, address, service["image"], service.get("environment", {}), volumes)
             listener = ["--bind", "0.0.0.0"] if name.startswith("server") else []
-            container.start(container.entry_point + service["command"] + listener)
+            container.start((service.get("entrypoint") or container.entry_point) + service["command"] + listener)
             containers[name] = container
             return container
 
         for name in services.keys() - {"groups"}:
             start(name)
-        wait_until("the groups are added", lambda: start("groups").process.wait(PATIENCE) == 0)
+        self.assertEqual(start("groups").process.wait(PATIENCE), 0)
         writer = Writer(self, lambda: client(containers["proxy-1"].address, port=19000))
         writer.wait_for_progress()
         containers["proxy-1"].stop(signal.SIGKILL)
