@@ -1,5 +1,7 @@
 //! Slot migrations: requests, reports, and the locks of the proxies that take part.
 
+mod options;
+
 use std::borrow::Cow;
 use std::fmt;
 
@@ -107,6 +109,10 @@ pub enum Comparison {
     /// All.
     All,
 }
+
+/// The end of the error of a migration that has moved all other keys.
+pub const LARGE_KEYS_ADVICE: &str =
+    "repeat `slots move` with a higher `--max-key-bytes` or without one, or cancel it";
 
 /// What to do with stray keys: keys on the target in slots that it does not serve yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

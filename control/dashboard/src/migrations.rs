@@ -6,6 +6,7 @@
 //! | file            | content                                                 |
 //! |-----------------|---------------------------------------------------------|
 //! | `requests.rs`   | checks a request for migrations                         |
+//! | `options.rs`    | the options of a single request                         |
 //! | `steps.rs`      | the steps of a batch; `checks.rs` checks its servers    |
 //! | `copy.rs`       | copies pending slots; `leftovers.rs` cleans up          |
 //! | `kept_keys.rs`  | leftovers that may be the last copy                     |
@@ -25,6 +26,7 @@ mod grace;
 mod history;
 mod kept_keys;
 mod leftovers;
+mod options;
 mod problems;
 pub(crate) mod requests;
 mod running;
@@ -39,7 +41,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::moves::MoveOptions;
 use serde::{Deserialize, Serialize};
 use slog::{info, warn};
 use tokio::time::{sleep, timeout};
@@ -66,7 +67,10 @@ pub(crate) struct Migrations {
     is_paused: Cell<bool>,
     /// By the target group at the start.
     running: RefCell<BTreeMap<u16, Rc<Running>>>,
-    options: RefCell<MoveOptions>,
+    /// The limits for keys and bytes per second.
+    rates: Cell<(u64, u64)>,
+    /// Of the last request for each slot. It is not stored: with an old store, the keys of a target may be the live ones.
+    consents: RefCell<BTreeMap<u16, crate::guard::Consent>>,
     /// By group.
     drains: RefCell<BTreeMap<u16, Drain>>,
     /// Slots that have migrated and are not in the event log yet, by source and target.
@@ -119,7 +123,7 @@ impl Migrations {
         let migrations = Self { graces: Rc::clone(&control.graces), ..Self::default() };
         if let Ok(stored) = serde_json::from_slice::<Stored>(stored) {
             migrations.set_paused(stored.is_paused);
-            migrations.set_rates(stored.keys_per_second, stored.bytes_per_second);
+            migrations.set_rates(control, stored.keys_per_second, stored.bytes_per_second);
             migrations.drains.replace(stored.drains);
             migrations.run_ids.replace(stored.run_ids);
             migrations.switches.replace(stored.switches.into_iter().collect());
@@ -150,24 +154,22 @@ impl Migrations {
     }
 
     /// Limits the keys and bytes per second of each batch; 0: no limit.
-    pub(crate) fn set_rates(&self, keys_per_second: u64, bytes_per_second: u64) {
-        let mut options = self.options.borrow_mut();
-        options.keys_per_second = keys_per_second;
-        options.bytes_per_second = bytes_per_second;
+    pub(crate) fn set_rates(&self, control: &Control, keys_per_second: u64, bytes_per_second: u64) {
+        self.rates.set((keys_per_second, bytes_per_second));
         for running in self.running.borrow().values() {
+            let options = self.options_of(control, &running.progress.borrow().slots);
             running.has_new_rates.set(true);
-            running.limits.set_rates(keys_per_second, bytes_per_second);
+            running.limits.set_rates(options.keys_per_second, options.bytes_per_second);
         }
     }
 
     /// The limits for keys and bytes per second.
     pub(crate) fn rates(&self) -> (u64, u64) {
-        let options = self.options.borrow();
-        (options.keys_per_second, options.bytes_per_second)
+        self.rates.get()
     }
 
     pub(crate) fn keys_per_second(&self) -> u64 {
-        self.options.borrow().keys_per_second
+        self.rates().0
     }
 
     /// Lets the keys of running batches return to their source. False if no batch that can be cancelled has one of the
@@ -248,8 +250,12 @@ impl Migrations {
     }
 
     fn begin(&self, batch: &Batch, control: &Rc<Control>) -> Rc<Running> {
-        let running =
-            Rc::new(Running::new(batch, self.is_paused.get(), &self.options.borrow(), control));
+        let running = Rc::new(Running::new(
+            batch,
+            self.is_paused.get(),
+            &self.options_of(control, &batch.slots),
+            control,
+        ));
         self.running.borrow_mut().insert(batch.target, Rc::clone(&running));
         running
     }
@@ -258,6 +264,8 @@ impl Migrations {
         let (slots, key) = (slot_set(&batch.slots), batch.target);
         info!(control.log, "slots migrate"; "slots" => %slots, "source" => batch.source,
             "target" => batch.target, "state" => ?batch.state);
+        let verifies =
+            options::of_slots(control, &batch.slots).verify == admin_api::moves::Comparison::All;
         let mut with_user = None;
         loop {
             with_user = with_user.or(control.read(|product| batch_with_source_user(product, key)));
@@ -289,6 +297,14 @@ impl Migrations {
         self.note_arrivals(control).await;
         self.running.borrow_mut().remove(&key);
         running.report_evictions().await;
+        if let [all @ (1..), different] = running.compared.get()
+            && verifies
+        {
+            let text = format!(
+                "compare {all} keys of slots {slots} after their move: {different} differ, which clients may have changed meanwhile"
+            );
+            control.note(OWN_NAME, text, None).await;
+        }
         if let Some(text) = running.note_of_large_keys() {
             control.note(OWN_NAME, text, None).await;
         }

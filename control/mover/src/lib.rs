@@ -63,7 +63,7 @@ pub use control::{Asked, ControlError, Fleet, MoverState, ProxyControl};
 pub use error::MoverError;
 pub use journal::FILE as JOURNAL_FILE;
 pub use moves::MoverDependencies;
-pub use options::{CONCURRENCY_MAX, PROXIES_MAX};
+pub use options::PROXIES_MAX;
 pub use placement::{ChangeRules, PlanRules, SuggestRules};
 pub use record::MoveControl;
 pub use state_file::{StateDir, StateError};

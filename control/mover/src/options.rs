@@ -1,19 +1,15 @@
 //! The request for a move, with its checks.
 
-use admin_api::moves::{MethodChoice, MoveRequest};
+use admin_api::moves::MoveRequest;
 use routing::{BackendAddr, KeySpace};
 
 use crate::error::MoverError;
-
-/// The most sources that are used at the same time.
-pub const CONCURRENCY_MAX: usize = 16;
 
 /// The most proxies in one move.
 pub const PROXIES_MAX: usize = 64;
 
 /// Checks the request itself. Returns the target.
 pub(crate) fn check(request: &MoveRequest, key_space: KeySpace) -> Result<BackendAddr, MoverError> {
-    let options = &request.options;
     let wrong = |text: String| Err(MoverError::Request { text });
     if request.slots.is_empty() {
         return wrong("no slots given".to_owned());
@@ -21,30 +17,7 @@ pub(crate) fn check(request: &MoveRequest, key_space: KeySpace) -> Result<Backen
     if let Err(text) = request.slots.check(key_space) {
         return wrong(text);
     }
-    let slot_count = usize::from(key_space.slot_count());
-    if !(1..=slot_count).contains(&options.slots_at_once) {
-        return wrong(format!("`slots_at_once` is 1 to {slot_count}"));
-    }
-    if !(1..=CONCURRENCY_MAX).contains(&options.concurrency) {
-        return wrong(format!("`concurrency` is 1 to {CONCURRENCY_MAX}"));
-    }
-    if !(1..=1000).contains(&options.batch_time_ms) {
-        return wrong("`batch_time_ms` is 1 to 1000".to_owned());
-    }
-    if !(1..=10_000).contains(&options.batch_keys_max) {
-        return wrong("`batch_keys_max` is 1 to 10000".to_owned());
-    }
-    if !(1024..=64 << 20).contains(&options.batch_bytes_max) {
-        return wrong("`batch_bytes_max` is 1024 to 64 MB".to_owned());
-    }
-    if options.big_key_bytes == 0 {
-        return wrong("`big_key_bytes` is at least 1".to_owned());
-    }
-    let is_codis = matches!(options.method, MethodChoice::CodisSync | MethodChoice::CodisAsync);
-    if is_codis && options.max_key_bytes > 0 {
-        let text = "`max_key_bytes` needs the method `migrate`: a Codis server chooses the keys";
-        return wrong(text.to_owned());
-    }
+    request.options.check(key_space).map_err(|text| MoverError::Request { text })?;
     if request.proxies.len() >= PROXIES_MAX {
         return wrong(format!("more than {PROXIES_MAX} proxies"));
     }

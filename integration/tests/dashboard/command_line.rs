@@ -71,8 +71,7 @@ fn a_move_that_the_dashboard_would_run_differently_is_refused() {
     let (scene, other) = (Scene::start(2, 2, 1), Scene::start(1, 1, 0));
     let (proxy, to) = (scene.proxies[0].admin_addr(), scene.servers[1].addr());
     let line = format!("--proxy {proxy} slots move --slots 0 --to {to}");
-    check_refused(&scene, &format!("{line} --keys-per-second 5"), "migrations limit");
-    check_refused(&scene, &format!("{line} --stray delete"), "its settings apply");
+    check_refused(&scene, &format!("{line} --slots-at-once 0"), "1 to 1024");
     check_refused(&scene, &format!("{line} --group 1"), "belongs to group 2");
     check_refused(&scene, &format!("{line} --login a:b"), "add --dashboard");
     let foreign = format!("{line} --dashboard {}", other.dashboard.addr());

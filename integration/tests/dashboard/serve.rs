@@ -184,3 +184,28 @@ fn a_single_machine_replaces_a_dead_primary() {
     machine.wait("the replica takes over", |it| it["failovers"][0].is_object());
     count(&mut machine.client(), 2);
 }
+
+#[test]
+fn the_options_of_a_move_apply_to_it_alone() {
+    let (servers, machine) = ([(); 2].map(|()| RedisServer::start()), Machine::new(""));
+    let _running = machine.serve(&servers[0].addr().to_string());
+    let mut client = machine.client();
+    count(&mut client, 1);
+    client.command(&["SETRANGE", "large", "100000", "x"]);
+    machine.admin(&format!("group add {}", servers[1].addr())).unwrap();
+    servers[1].client().command(&["SET", "stray", "1"]);
+    let move_to = |at: usize, options| {
+        machine
+            .admin(&format!("slots move --slots all --to {} --wait {options}", servers[at].addr()))
+    };
+    assert!(move_to(1, "--stray delete").unwrap_err().contains("only copy"));
+    let options = "--stray delete --yes --method migrate --verify all --max-key-bytes 10kb --slots-at-once 1024";
+    assert!(move_to(1, options).unwrap_err().contains("large keys"));
+    assert_eq!(servers.each_ref().map(keys_of), [1, 100]);
+    move_to(1, "").unwrap();
+    machine
+        .wait("the keys are compared", |it| it["events"].to_string().contains("compare 101 keys"));
+    move_to(0, "").unwrap();
+    assert_eq!(servers.each_ref().map(keys_of), [101, 0]);
+    count(&mut client, 2);
+}

@@ -277,7 +277,7 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
     Ok(Some(match parts {
         ["action", "create", xauth, slot, group] => {
             let slots = vec![(number("sid", slot)?, number("gid", group)?)];
-            (*xauth, Order::Migrate { slots, allow })
+            (*xauth, Order::Migrate { slots, allow, options: None })
         }
         ["action", "create-some", xauth, source, target, count] => {
             let (source, target) = (number("src", source)?, number("dst", target)?);
@@ -292,7 +292,7 @@ fn slots_order<'p>(parts: &[&'p str], body: &[u8]) -> Parsed<'p> {
                 return Err(Refusal::new(reason));
             }
             let slots = (first..=last).map(|slot| (slot, group)).collect();
-            (*xauth, Order::Migrate { slots, allow })
+            (*xauth, Order::Migrate { slots, allow, options: None })
         }
         ["action", "remove", xauth, slot] => {
             (*xauth, Order::CancelMigrations { slots: vec![number("sid", slot)?] })

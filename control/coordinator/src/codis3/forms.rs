@@ -57,6 +57,9 @@ pub struct SlotAction {
     /// Whether keys may move one by one although clients use scripts. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub allows_scripts: bool,
+    /// The options of `slots move` that do not have their default. Ignored by Codis.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub options: serde_json::Map<String, serde_json::Value>,
 }
 
 /// A slot. A slot without a node is offline.

@@ -45,7 +45,7 @@ impl Migrations {
         batch: &Batch,
         running: &Rc<Running>,
     ) -> Result<Copied, DashboardError> {
-        let mut batches = control.read(|product| pending_batches(product, batch.source));
+        let mut batches = control.read(|product| pending_batches(product, batch));
         let Some(all) = batches.extract_if(.., |one| one.target == batch.target).next() else {
             return Ok(Copied::Ended);
         };

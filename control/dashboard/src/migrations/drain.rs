@@ -70,7 +70,9 @@ impl Migrations {
             check_no_arrivals(product, group)?;
             plan(product, group, &self.draining())
         };
-        let allow = requests::check(control, &control.read(planned)?, allow, consent).await?;
+        let allow =
+            requests::check(control, &control.read(planned)?, allow, &Default::default(), consent)
+                .await?;
         guard::check(consent, copies::risk_of_group(control, group).await)?;
         // Another drain may have begun during the checks.
         control.read(planned)?;

@@ -56,6 +56,7 @@ pub(crate) async fn check(
     control: &Control,
     slots: &[(u16, u16)],
     allow: Allowed,
+    options: &MoveOptions,
     consent: Consent,
 ) -> Result<Allowed, DashboardError> {
     let product = control.read(Product::clone);
@@ -65,12 +66,19 @@ pub(crate) async fn check(
         |(slot, _): &(u16, u16)| product.slot(*slot).is_ok_and(|slot| slot.group_id == 0);
     let offline: Vec<_> = slots.iter().copied().filter(is_offline).collect();
     guard::check(consent, guard::slots::risk(control, &product, &offline).await)?;
-    let mut transfers = transfers(control, slots, allow);
-    if control.settings.copies_slots {
+    let mut transfers = transfers(control, slots, allow, options);
+    for transfer in
+        transfers.iter().filter(|_| options.stray == admin_api::moves::StrayKeys::Delete)
+    {
+        let risk = transfer::StrayDeletion::risk(transfer, guard::COUNT_TIME).await;
+        guard::check(consent, risk.map_err(super::of_server)?)?;
+    }
+    if super::options::may_copy(control, options) {
         transfers = with_methods(transfers).await?;
     }
     // A consent to a copy is none to moving keys one by one, if the copy fails later.
-    let is_copy = control.settings.copies_slots && transfers.iter().all(KeyTransfer::is_copy);
+    let is_copy =
+        super::options::may_copy(control, options) && transfers.iter().all(KeyTransfer::is_copy);
     let allow = Allowed { scripts: allow.scripts && !is_copy, ..allow };
     if transfers.is_empty() {
         return Ok(allow);
@@ -135,7 +143,12 @@ async fn with_methods(transfers: Vec<KeyTransfer>) -> Result<Vec<KeyTransfer>, R
 }
 
 /// One transfer for each pair of groups. Offline slots have none.
-fn transfers(control: &Control, slots: &[(u16, u16)], allow: Allowed) -> Vec<KeyTransfer> {
+fn transfers(
+    control: &Control,
+    slots: &[(u16, u16)],
+    allow: Allowed,
+    options: &MoveOptions,
+) -> Vec<KeyTransfer> {
     let mut pairs: BTreeMap<(u16, u16), Vec<u16>> = BTreeMap::new();
     for (slot, target) in slots {
         if let Ok(source) = control.read(|product| product.slot(*slot).map(|slot| slot.group_id)) {
@@ -148,7 +161,7 @@ fn transfers(control: &Control, slots: &[(u16, u16)], allow: Allowed) -> Vec<Key
             source: primary_of(control, source)?,
             target: primary_of(control, target)?,
             slots: slot_set(&slots),
-            options: MoveOptions { allow_eviction, allow_scripts, ..MoveOptions::default() },
+            options: MoveOptions { allow_eviction, allow_scripts, ..options.clone() },
             keeps_target: false,
         };
         let observer = Rc::new(Checked(Rc::clone(&control.graces)));

@@ -77,6 +77,8 @@ pub(super) struct Running {
     pub(super) do_servers_answer: Cell<bool>,
     /// The first large keys that have moved, with their size.
     large_keys: RefCell<BTreeMap<String, u64>>,
+    /// The keys that were compared after their move, and the different ones.
+    pub(super) compared: Cell<[u64; 2]>,
     /// The rate limits of a copy.
     pub(super) limits: Rc<TransferLimits>,
     pub(super) has_failed_copy: Cell<bool>,
@@ -125,6 +127,7 @@ impl Running {
             obstacle: RefCell::default(),
             do_servers_answer: Cell::new(true),
             large_keys: RefCell::default(),
+            compared: Cell::default(),
             limits: Rc::new(TransferLimits::new(options)),
             has_failed_copy: Cell::new(false),
             copy_delays: RefCell::new(Backoff::new(COPY_DELAY_MIN, COPY_DELAY_MAX)),
@@ -280,6 +283,12 @@ impl TransferObserver for Running {
         let mut progress = self.progress.borrow_mut();
         progress.keys += keys;
         progress.bytes += bytes;
+    }
+
+    fn compared(&self, _: SlotId, _: u32, _: &str, result: transfer::ComparedKey) {
+        self.compared.update(|[all, different]| {
+            [all + 1, different + u64::from(result != transfer::ComparedKey::Equal)]
+        });
     }
 
     fn evicted(&self, keys: u64) {

@@ -11,7 +11,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::moves::{MoveOptions, StrayKeys};
+use admin_api::moves::{LARGE_KEYS_ADVICE, MoveOptions};
 use coordinator::codis3::ActionState;
 use routing::BackendAddr;
 use slog::{info, warn};
@@ -107,7 +107,10 @@ impl Migrations {
         check_data(control, batch).await?;
         // INVARIANT D-11.
         self.delete_leftovers(control, batch.target, Some(batch.source)).await?;
-        if transfer.is_some() && control.settings.copies_slots {
+        if transfer
+            .as_ref()
+            .is_some_and(|it| super::options::may_copy(control, &it.request().options))
+        {
             match Box::pin(self.copy(control, batch, running)).await? {
                 Copied::No => {}
                 Copied::Ended => return Ok(None),
@@ -232,6 +235,7 @@ impl Migrations {
                     () = replaced(control, batch, &transfer) => continue,
                 };
                 let left = match left {
+                    Ok(Remaining::OnlySkipped(slots)) => return Err(large_keys(&slots)),
                     Ok(left) => left,
                     Err(error) => {
                         return turns::after_failure(control, batch, &transfer, running, error)
@@ -272,11 +276,7 @@ impl Migrations {
         let (source, target): (BackendAddr, BackendAddr) =
             (addr(batch.source)?, addr(batch.target)?);
         let allow_eviction = control.read(|product| batch.allows_eviction(product));
-        let options = MoveOptions {
-            stray: StrayKeys::Refuse,
-            allow_eviction,
-            ..self.options.borrow().clone()
-        };
+        let options = MoveOptions { allow_eviction, ..self.options_of(control, &batch.slots) };
         let request = TransferRequest {
             source,
             target,
@@ -319,4 +319,8 @@ async fn update_proxies(control: &Control, batch: &Batch) {
         warn!(control.log, "a proxy does not know the state of a migration yet";
             "slots" => %slot_set(&batch.slots), "error" => %error);
     }
+}
+
+fn large_keys(slots: &admin_api::SlotSet) -> DashboardError {
+    of_server(format!("slots {slots} still have large keys: {LARGE_KEYS_ADVICE}"))
 }

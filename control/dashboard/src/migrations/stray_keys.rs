@@ -67,7 +67,11 @@ impl Migrations {
         running: &Running,
     ) -> Result<(), DashboardError> {
         StrayDeletion::fence(transfer).await.map_err(of_server)?;
-        let Some(consent) = running.stray_deletion.get() else { return Ok(()) };
+        let requested = self.requested_deletion(
+            control,
+            &Vec::from_iter(transfer.request().slots.iter().map(routing::SlotId::number)),
+        );
+        let Some(consent) = running.stray_deletion.get().or(requested) else { return Ok(()) };
         let deletion = StrayDeletion::connect(transfer).await.map_err(of_server)?;
         // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
         control.store_document(Document::Migrations, self.encode()).await?;

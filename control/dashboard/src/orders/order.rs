@@ -75,6 +75,8 @@ pub enum Order {
     RemoveProxy { token: String, is_forced: bool },
     /// Requests migrations: slots with their new groups.
     Migrate {
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        options: Option<Box<admin_api::moves::MoveOptions>>,
         slots: Vec<(u16, u16)>,
         #[serde(default, skip_serializing_if = "Allowed::is_nothing")]
         allow: Allowed,

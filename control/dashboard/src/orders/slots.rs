@@ -16,20 +16,19 @@ pub(super) async fn execute(
     order: Order,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
+    let defaults = admin_api::moves::MoveOptions::default();
     let request = async |slots: &[(u16, u16)], allow| {
-        migrations.check_targets(slots)?;
-        let allow = requests::check(control, slots, allow, consent).await?;
-        let requested = |product: &Product| {
-            migrations.check_targets(slots)?;
-            requests::changes(product, slots, allow)
-        };
-        control.change(requested).await.map(drop)
+        migrations.request(control, slots, allow, &defaults, consent).await
     };
     match order {
-        Order::Migrate { slots, allow } => request(&slots, allow).await?,
+        Order::Migrate { slots, allow, options } => {
+            migrations
+                .request(control, &slots, allow, &options.unwrap_or_default(), consent)
+                .await?;
+        }
         Order::CheckMigrations { slots, allow } => {
             migrations.check_targets(&slots)?;
-            requests::check(control, &slots, allow, consent).await?;
+            requests::check(control, &slots, allow, &defaults, consent).await?;
         }
         Order::AllowEviction => {
             control.change(|product| Ok(allow_eviction(product, all_slots().into_iter()))).await?;
@@ -52,7 +51,7 @@ pub(super) async fn execute(
             control.store_document(Document::Migrations, migrations.encode()).await?;
         }
         Order::LimitMigrations { keys_per_second, bytes_per_second } => {
-            migrations.set_rates(keys_per_second, bytes_per_second);
+            migrations.set_rates(control, keys_per_second, bytes_per_second);
             control.store_document(Document::Migrations, migrations.encode()).await?;
         }
         Order::Assign { slots } => assign(control, migrations, &slots, consent).await?,

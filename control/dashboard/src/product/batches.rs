@@ -73,9 +73,16 @@ impl Product {
         open.sort_by_key(|slot| (is_pending(slot), slot.action.index));
         let first = *open.first()?;
         let way = |slot: &Slot| (slot.group_id, slot.action.target_id, slot.action.state);
-        let limit = if is_pending(first) { slots_max } else { usize::MAX };
+        let requested = first
+            .action
+            .options
+            .get("slots_at_once")
+            .and_then(|it| usize::try_from(it.as_u64()?).ok());
+        let limit = if is_pending(first) { requested.unwrap_or(slots_max) } else { usize::MAX };
         let is_same = |slot: &Slot| {
-            way(slot) == way(first) && slot.action.allows_eviction == first.action.allows_eviction
+            way(slot) == way(first)
+                && (!is_pending(first) || slot.action.options == first.action.options)
+                && slot.action.allows_eviction == first.action.allows_eviction
         };
         let same = open.iter().filter(|slot| is_same(slot)).take(limit);
         let mut slots: Vec<u16> = same.map(|slot| slot.id).collect();
@@ -189,6 +196,14 @@ impl Batch {
                 target_id: self.source,
                 keeps_target: false,
                 has_source_user: false,
+                // All keys have to return.
+                options: slot
+                    .action
+                    .options
+                    .clone()
+                    .into_iter()
+                    .filter(|(name, _)| name != "max_key_bytes")
+                    .collect(),
                 ..slot.action.clone()
             },
             ..slot.clone()

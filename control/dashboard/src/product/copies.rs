@@ -26,11 +26,14 @@ pub(crate) fn set_held(product: &mut Product, slots: &[u16], is_held: bool) {
     }
 }
 
-/// All slots of a group that wait for their migration, by target.
-pub(crate) fn pending_batches(product: &Product, source: u16) -> Vec<Batch> {
+/// All slots of a group that wait for their migration with the same options as a batch, by target.
+pub(crate) fn pending_batches(product: &Product, like: &Batch) -> Vec<Batch> {
+    let (source, first) = (like.source, like.slots.first().and_then(|id| product.slot(*id).ok()));
     let mut targets: BTreeMap<u16, Vec<u16>> = BTreeMap::new();
     for slot in product.slots.iter().filter(|slot| slot.group_id == source) {
-        if slot.action.state == ActionState::Pending {
+        if slot.action.state == ActionState::Pending
+            && first.is_none_or(|it| it.action.options == slot.action.options)
+        {
             targets.entry(slot.action.target_id).or_default().push(slot.id);
         }
     }

@@ -111,7 +111,12 @@ async fn execute(
         Change::AwaitMigrations => progress::wait_arrived(dashboard, &BTreeMap::new()).await,
         Change::Spread(_) => {
             let moves = plan.moves(report);
-            send(Order::Migrate { slots: moves.clone().into_iter().collect(), allow }).await?;
+            send(Order::Migrate {
+                options: None,
+                slots: moves.clone().into_iter().collect(),
+                allow,
+            })
+            .await?;
             progress::wait_arrived(dashboard, &moves).await
         }
         Change::RemoveGroup(group) => {

@@ -48,7 +48,8 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
             ..
         } => {
             let allow = allowed(*allow_eviction, *allow_broken_scripts);
-            Order::Migrate { slots: slots.iter().map(|slot| (slot.number(), *to)).collect(), allow }
+            let slots = slots.iter().map(|slot| (slot.number(), *to)).collect();
+            Order::Migrate { slots, allow, options: None }
         }
         ProductCommand::Migrate {
             to,

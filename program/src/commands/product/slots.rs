@@ -3,7 +3,7 @@
 //! The dashboard runs the migrations. `--wait` only polls their progress, so it can be interrupted.
 
 use admin_api::SlotSet;
-use admin_api::moves::MoveOptions;
+use admin_api::moves::{LARGE_KEYS_ADVICE, MoveOptions};
 use admin_api::product::{GroupReport, ProductReport};
 use anyhow::{Context as _, Result, bail};
 use dashboard::Order;
@@ -57,7 +57,11 @@ async fn start(
     args: &MoveArgs,
     is_json: bool,
 ) -> Result<(), Failure> {
-    check_options(args)?;
+    let options =
+        MoveOptions { allow_eviction: false, allow_broken_scripts: false, ..options(args) };
+    options.check(routing::KeySpace::Codis).map_err(anyhow::Error::msg)?;
+    // Earlier versions refuse the field.
+    let options = (options != MoveOptions::default()).then(|| Box::new(options));
     let dashboard = dashboard.with_confirmation(Some(("--yes", args.yes)));
     if target(&report, args)?.is_none() {
         add_target(&dashboard, &report, args).await?;
@@ -69,7 +73,7 @@ async fn start(
     let mut state = if slots.is_empty() { "done" } else { "queued" };
     if !slots.is_empty() {
         let allow = super::orders::allowed(args.allow_eviction, args.allow_broken_scripts);
-        dashboard.migration_order(&Order::Migrate { slots, allow }, args.yes).await?;
+        dashboard.migration_order(&Order::Migrate { slots, allow, options }, args.yes).await?;
     }
     if args.wait {
         state = wait(&dashboard, &args.slots, id, &report).await?;
@@ -88,24 +92,6 @@ async fn start(
         "incomplete" => Err(Failure::Status(STATUS_INCOMPLETE)),
         _ => Ok(()),
     }
-}
-
-/// Refuses the options that a dashboard would ignore.
-fn check_options(args: &MoveArgs) -> Result<()> {
-    if args.keys_per_second > 0 || args.bytes_per_second > 0 {
-        bail!(
-            "a dashboard runs this move, and has one rate for all: set it with `migrations limit`"
-        );
-    }
-    if (MoveOptions { allow_eviction: false, allow_broken_scripts: false, ..options(args) })
-        != MoveOptions::default()
-    {
-        bail!(
-            "a dashboard runs this move, so its settings apply: only --slots, --to, --group, --wait, \
-             --allow-eviction, --allow-broken-scripts and --yes are possible"
-        );
-    }
-    Ok(())
 }
 
 /// The group whose primary is the target. `None`: the product does not have this server.
@@ -149,6 +135,15 @@ async fn wait(
         let own = report.groups.iter().find(|group| group.id == id).map(|group| &group.slots);
         let arrived =
             slots.iter().filter(|slot| own.is_some_and(|own| own.contains(*slot))).count();
+        let errors = report
+            .migrations
+            .iter()
+            .filter(|it| it.target == id)
+            .filter_map(|it| it.error.as_ref());
+        if let Some(error) = errors.into_iter().find(|it| it.ends_with(LARGE_KEYS_ADVICE)) {
+            warn(error);
+            return Ok(progress::Step::Ended("incomplete"));
+        }
         let moving = report.moving_slots();
         Ok(match slots.iter().any(|slot| moving.contains(slot)) {
             true => progress::Step::Running(format!("{arrived} of {} slots", slots.len())),

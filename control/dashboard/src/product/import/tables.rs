@@ -120,6 +120,7 @@ fn slot_of(form: &SlotForm, primaries: &BTreeMap<&String, u16>) -> Slot {
         return Slot { id: form.id, group_id: group, ..Slot::default() };
     };
     let action = SlotAction {
+        options: Default::default(),
         index: u32::from(form.id) + 1,
         state: ActionState::Migrating,
         target_id: group,

@@ -129,7 +129,9 @@ impl Backup {
             }
             // The slot may have moved to one of these groups since the backup.
             let leftovers = std::collections::BTreeSet::new();
-            product.apply(&[ProductChange::Slot(Slot { leftovers, ..slot.clone() })]);
+            let mut action = slot.action.clone();
+            action.options.remove("stray");
+            product.apply(&[ProductChange::Slot(Slot { action, leftovers, ..slot.clone() })]);
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ pub(super) async fn insist(site: &Rc<Site>, order: Order) {
 
 /// The order for migrations: slots with their new groups.
 pub(super) fn migration(slots: Vec<(u16, u16)>) -> Order {
-    Order::Migrate { slots, allow: Allowed::default() }
+    Order::Migrate { options: None, slots, allow: Allowed::default() }
 }
 
 /// Sends an order once.
