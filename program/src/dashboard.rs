@@ -172,13 +172,14 @@ async fn model(config: &DashboardConfig, addr: SocketAddr) -> anyhow::Result<Das
         addresses::advertised("host_admin", &config.host_admin, addr, &hostname).await?;
     Ok(Dashboard {
         token: auth::dashboard_token(&auth::mac_addresses(), &config.product_name, &listen),
-        own_proxy: String::new(),
+
         start_time: times::go_now(),
         admin_addr,
         product_name: config.product_name.clone(),
         pid: std::process::id(),
         pwd: std::env::current_dir().unwrap_or_default().display().to_string(),
         sys: format!("{sys} {}", system.machine().to_string_lossy()),
+        ..Dashboard::default()
     })
 }
 

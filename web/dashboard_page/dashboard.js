@@ -3,6 +3,7 @@
 // `actions.js` has the dialogs that change the product.
 
 import { startActions } from "./actions.js";
+import { showActivity, versionOf } from "./activity.js";
 import { SlotMap, groupColor } from "./charts.js";
 import { Unconfirmed } from "./dialog.js";
 import { address, badge, button, byId, cell, element, emptyRow, labelled, showChildren } from "./elements.js";
@@ -114,6 +115,7 @@ function show(product) {
   showSentinels(product.sentinels);
   showEvents(product.events);
   showTrends(product, request);
+  showActivity(product, request);
 }
 
 function showSlots({ groups, offline, migrations, waiting }) {
@@ -200,12 +202,13 @@ function showProxies({ proxies, leader, dashboards }) {
     const remove = button("Remove", "remove-proxy", { token: proxy.token, addr: proxy.admin_addr, ...(proxy.error && { isDown: true }) });
     const known = (text) => (proxy.error ? "–" : text);
     const row = element("tr", labelled("State", state), failing(proxy.addr, proxy.error), labelled("Live page", livePageLink(proxy.admin_addr, proxy.has_tls)),
+      labelled("Version", versionOf(proxy.admin_addr)),
       cell("Requests", known(numbers.rate(proxy.ops))), cell("Clients", known(numbers.count(proxy.clients))),
       cell("CPU", known(`${(proxy.cpu * 100).toFixed(0)} %`)), cell("Memory", known(numbers.bytes(proxy.memory))), element("td", remove));
     if (proxy.error) row.dataset.kind = "bad";
     return row;
   });
-  showChildren(byId("proxies"), rows.length > 0 ? rows : [emptyRow(8, "No proxies yet. Clients connect to proxies, not to servers.")]);
+  showChildren(byId("proxies"), rows.length > 0 ? rows : [emptyRow(9, "No proxies yet. Clients connect to proxies, not to servers.")]);
 }
 
 function showSentinels(sentinels) {

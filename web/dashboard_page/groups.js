@@ -1,5 +1,6 @@
 // The groups as cards. Their titles can be dragged to another card to migrate slots.
 
+import { fullness } from "./capacity.js";
 import { groupColor } from "./charts.js";
 import { badge, byId, button, element, showChildren } from "./elements.js";
 import * as numbers from "./numbers.js";
@@ -28,7 +29,7 @@ export function showGroups({ groups }) {
 function groupCard(group, canMigrate) {
   const { id, servers } = group;
   const items = servers.map((server, place) => serverItem(server, place, group));
-  const content = items.length > 0 ? [element("ul", ...items), trendsPlace(id)] : [part("p", "empty", "No servers")];
+  const content = items.length > 0 ? [fullness(id, servers[0]), element("ul", ...items), trendsPlace(id)] : [part("p", "empty", "No servers")];
   const made = part("article", "group", groupTitle(group, canMigrate), ...content, groupButtons(group, canMigrate));
   made.dataset.group = id;
   made.ariaLabel = `Group ${id}`;

@@ -17,6 +17,9 @@ pub struct ProductReport {
     /// The addresses of the running dashboards, if they have a coordinator.
     #[serde(default)]
     pub dashboards: Vec<String>,
+    /// By address, also for a single dashboard. Empty for a version before 0.3.0.
+    #[serde(default)]
+    pub dashboard_versions: std::collections::BTreeMap<String, String>,
     /// For how many seconds the dashboards have had no contact with the coordinator: this is the last known state. `None`:
     /// the current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -69,7 +69,7 @@ pub use orders::order::{Allowed, Order, OrderResult};
 pub use overview::{DashboardRole, LastTerm, ProductOverview};
 pub use problems::{Problem, Remedy};
 pub use product::key_count;
-pub use proxies::{SlotRequests, Unanswered};
+pub use proxies::{ProxyActivity, SlotRequests, Unanswered};
 pub use sentinels::{MonitoredGroup, SentinelState, agreed_primaries};
 pub use servers::ServerInfo;
 pub use settings::{DashboardSettings, FailoverSettings, Logins, SentinelSettings};

@@ -61,8 +61,8 @@ pub struct ProductOverview {
     pub missing_leases: BTreeMap<String, String>,
     /// The number of the leader, greater than that of every earlier one.
     pub epoch: u64,
-    /// The addresses of the running dashboards, if they have a coordinator.
-    pub dashboards: Vec<String>,
+    /// The versions of the running dashboards by their address, if they have a coordinator.
+    pub dashboards: BTreeMap<String, String>,
     /// The primaries that do not answer.
     pub silent_primaries: Vec<SilentPrimary>,
     /// The servers that answer, but do not have their role.

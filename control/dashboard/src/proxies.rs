@@ -73,6 +73,22 @@ pub struct SlotRequests {
     pub run_id: String,
     /// The counters.
     pub slot_requests: Vec<u64>,
+    /// By the admin address of each proxy that has answered.
+    #[serde(default)]
+    pub activity: std::collections::BTreeMap<String, ProxyActivity>,
+}
+
+/// The parts of the live page of a proxy that the page of the product adds up.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProxyActivity {
+    version: String,
+    run_id: String,
+    latency: Vec<serde_json::Value>,
+    /// `None`: the reader may not see the names of keys.
+    pub hot_keys: Option<Vec<serde_json::Value>>,
+    /// The same.
+    pub slow_requests: Option<Vec<serde_json::Value>>,
 }
 
 /// How long to wait for a slot update.
@@ -253,7 +269,11 @@ impl Proxies {
     pub(crate) async fn slot_requests(&self, proxy: &Proxy) -> Option<SlotRequests> {
         let client = self.client(proxy);
         let answer = timeout(STATS_TIMEOUT, client.page("/keyway/live", &[])).await;
-        answer.ok()?.and_then(|body| parse(&body)).ok()
+        let body = answer.ok()?.ok()?;
+        Some(SlotRequests {
+            activity: [(proxy.admin_addr.clone(), parse(&body).ok()?)].into(),
+            ..parse(&body).ok()?
+        })
     }
 
     /// Whether a proxy has unfinished moves of its own. A `codis-proxy` has none.

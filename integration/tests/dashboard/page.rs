@@ -2,6 +2,7 @@
 //!
 //! Screenshots are written to `target/page/`.
 
+mod activity;
 mod notices;
 mod upkeep;
 

@@ -28,13 +28,15 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 13] = [
+const FILES: [File; 15] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
         content: include_str!("../../dashboard_page/dashboard.css"),
     },
     script!("actions.js"),
+    script!("activity.js"),
+    script!("capacity.js"),
     script!("dashboard.js"),
     script!("dialog.js"),
     script!("events.js"),

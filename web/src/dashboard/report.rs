@@ -93,7 +93,11 @@ pub(super) async fn load(request: HttpRequest, admin: Data<DashboardAdmin>) -> R
         return Ok(response);
     }
     let load = admin.dashboard.send(QueryLoad).timeout(LOAD_TIMEOUT).await.ok().flatten();
-    let load = load.ok_or_else(|| refused(&DashboardError::NoLeader))?;
+    let mut load = load.ok_or_else(|| refused(&DashboardError::NoLeader))?;
+    // The proxies only show keys to those who have their password.
+    if admin.users.is_empty() && !admin.proxy_password.is_empty() {
+        load.activity.values_mut().for_each(|it| (it.hot_keys, it.slow_requests) = (None, None));
+    }
     Ok(reply::compact_json(&load))
 }
 
@@ -125,7 +129,13 @@ pub(super) fn report(
     let mut report = ProductReport {
         product_name: product_name.to_owned(),
         leader: leader.to_owned(),
-        dashboards: overview.dashboards.clone(),
+        dashboards: overview.dashboards.keys().cloned().collect(),
+        dashboard_versions: overview
+            .dashboards
+            .clone()
+            .into_iter()
+            .chain([(leader.to_owned(), env!("CARGO_PKG_VERSION").to_owned())])
+            .collect(),
         outdated_for: None,
         problems: Vec::new(),
         warnings: Vec::new(),

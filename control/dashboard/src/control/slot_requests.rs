@@ -1,6 +1,6 @@
 //! How often clients use each slot.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use coordinator::codis3::Proxy;
@@ -20,10 +20,11 @@ impl Control {
             let client = Rc::clone(&self.proxies);
             answers.spawn_local(async move { client.slot_requests(&proxy).await });
         }
-        let mut runs = BTreeSet::new();
+        let (mut runs, mut activity) = (BTreeSet::new(), BTreeMap::new());
         let mut sums = vec![0_u64; usize::from(KEY_SPACE.slot_count())];
         while let Some(answer) = answers.join_next().await {
             let Ok(Some(answer)) = answer else { continue };
+            activity.extend(answer.activity);
             runs.insert(answer.run_id);
             for (sum, count) in sums.iter_mut().zip(answer.slot_requests) {
                 *sum = sum.saturating_add(count);
@@ -31,6 +32,6 @@ impl Control {
         }
         // The sums are only comparable while the same proxies answer.
         let run_id = runs.into_iter().collect::<Vec<_>>().join(" ");
-        SlotRequests { run_id, slot_requests: sums }
+        SlotRequests { run_id, slot_requests: sums, activity }
     }
 }

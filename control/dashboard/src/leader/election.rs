@@ -50,6 +50,7 @@ pub(crate) async fn register(
     let directory = paths.dashboards();
     coordinator.create_directory(&directory).await?;
     let (lifetime, permissions) = (Lifetime::Session, Permissions::File);
+    let own = Dashboard { version: env!("CARGO_PKG_VERSION").to_owned(), ..own.clone() };
     coordinator
         .create_sequential(&directory, "", own.encode(), lifetime, permissions)
         .await

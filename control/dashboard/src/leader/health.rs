@@ -3,7 +3,7 @@
 //! Bounds: a session with each member; one check of each kind at a time, every [`PERIOD`]; [`DASHBOARDS_WANTED`] missing dashboards.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const DASHBOARDS_WANTED: usize = 3;
 /// See the module. It lives as long as the process, so a new leader misses the old one.
 pub(crate) struct Health {
     place: Place,
-    running: RefCell<BTreeSet<String>>,
+    running: RefCell<BTreeMap<String, String>>,
     /// The dashboards that have stopped and were not replaced, the last one first.
     missing: RefCell<Vec<String>>,
     /// With the cause.
@@ -41,17 +41,20 @@ impl Health {
         Self { place, running, missing, silent_members, store_fault, checking }
     }
 
-    /// The addresses of the running dashboards. Empty: the product is in a directory.
-    pub(crate) fn dashboards(&self) -> Vec<String> {
-        self.running.borrow().iter().cloned().collect()
+    /// The versions of the running dashboards, by address. Empty: the product is in a directory.
+    pub(crate) fn dashboards(&self) -> BTreeMap<String, String> {
+        self.running.borrow().clone()
     }
 
     pub(crate) fn note_dashboards(&self, dashboards: &[Dashboard]) {
-        let now = BTreeSet::from_iter(dashboards.iter().map(|one| one.admin_addr.clone()));
-        let known = Vec::from_iter(self.running.take().into_iter().chain(self.missing.take()));
+        let now = BTreeMap::from_iter(
+            dashboards.iter().map(|one| (one.admin_addr.clone(), one.version.clone())),
+        );
+        let known = Vec::from_iter(self.running.take().into_keys().chain(self.missing.take()));
         let count = known.len().min(DASHBOARDS_WANTED).saturating_sub(now.len());
-        self.missing
-            .replace(known.into_iter().filter(|addr| !now.contains(addr)).take(count).collect());
+        self.missing.replace(
+            known.into_iter().filter(|addr| !now.contains_key(addr)).take(count).collect(),
+        );
         self.running.replace(now);
     }
 
