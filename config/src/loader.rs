@@ -81,8 +81,8 @@ pub struct Loader<C = Config> {
     problems: Vec<Problem>,
     warnings: Vec<Problem>,
     read_secret: Option<ReadSecret>,
-    /// The [`REDIS_NAMES`] that were given, by our setting.
-    redis_names: Vec<(&'static str, Problem)>,
+    /// The given names that would restrict access in Redis or in `keyway serve`, by our setting.
+    foreign_names: Vec<(&'static str, Problem)>,
     /// The settings that were given with an empty text.
     emptied: BTreeSet<&'static str>,
     /// The names that are for this table, if several tables share a file.
@@ -290,7 +290,7 @@ impl<C: Table> Loader<C> {
     /// # Errors
     /// All errors in all sources.
     pub fn finish(mut self) -> Result<Loaded<C>, ConfigError> {
-        for (own, problem) in self.redis_names {
+        for (own, problem) in self.foreign_names {
             let is_set = self.origins.0.contains_key(own) && !self.emptied.contains(own);
             if is_set { &mut self.warnings } else { &mut self.problems }.push(problem);
         }
@@ -368,16 +368,23 @@ impl<C: Table> Loader<C> {
     fn unknown(&mut self, origin: Origin, name: &str, closest: Option<&str>) {
         if let Some(own) = own_name::<C>(name) {
             let text = format!("`{name}` is a setting of Redis, and has no effect: use `{own}`");
-            return self.redis_names.push((own, Problem { origin, text }));
+            return self.foreign_names.push((own, Problem { origin, text }));
         }
         let is_in_file = matches!(origin, Origin::File { .. });
         if is_in_file && self.takes.is_some() {
             return self.problems.push(Problem { origin, text: serve::unknown(name) });
         }
+        if is_in_file && is_setting::<crate::ServeConfig>(name) {
+            let problem = Problem {
+                origin,
+                text: format!("`{name}` only has an effect with `keyway serve`"),
+            };
+            return match serve::protection::<C>(name) {
+                Some(own) => self.foreign_names.push((own, problem)),
+                None => self.warnings.push(problem),
+            };
+        }
         let text = match closest {
-            _ if is_in_file && is_setting::<crate::ServeConfig>(name) => {
-                format!("`{name}` only has an effect with `keyway serve`")
-            }
             _ if is_in_file && table::key::<DashboardConfig>(name).is_some() => {
                 format!("`{name}` is not a setting of a proxy. {FOR_DASHBOARDS}")
             }

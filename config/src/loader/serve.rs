@@ -58,6 +58,19 @@ pub(super) fn unknown(name: &str) -> String {
     format!("unknown setting `{name}`{}", advice.unwrap_or_default())
 }
 
+/// The setting without which a proxy or a dashboard would be open if it ignored this plain one.
+pub(super) fn protection<C: Table>(name: &str) -> Option<&'static str> {
+    [
+        ("client_password", "session_auth"),
+        ("admin_password", "admin_auth"),
+        ("admin_password", "users"),
+        ("tls_for", "tls_listen"),
+        ("tls_for", "admin_tls"),
+    ]
+    .into_iter()
+    .find_map(|(plain, own)| (name.starts_with(plain) && is_setting::<C>(own)).then_some(own))
+}
+
 impl ServeLoader {
     /// Starts with the defaults.
     #[must_use]
@@ -293,6 +306,15 @@ mod tests {
         for text in ["", &crate::default_file::<ServeConfig>()] {
             assert_eq!(load(text, &[]).unwrap().dashboard.failover, FailoverMode::Off);
         }
+    }
+
+    #[test]
+    fn the_other_commands_do_not_ignore_its_passwords() {
+        let (mut proxy, mut dashboard) =
+            (Loader::<Config>::new(), Loader::<DashboardConfig>::new());
+        proxy.file("keyway.toml", "client_password_file = 'a'");
+        dashboard.file("keyway.toml", "admin_password = 'a'");
+        assert!(proxy.finish().is_err() && dashboard.finish().is_err());
     }
 
     #[test]
