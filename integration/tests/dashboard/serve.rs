@@ -134,7 +134,8 @@ fn a_lost_store_is_not_replaced_by_the_first_servers() {
     machine.admin(&format!("slots move --slots 0-500 --to {} --wait", servers[1].addr())).unwrap();
     stop(running);
     std::fs::remove_dir_all(machine.dir.path().join("state/product")).unwrap();
-    Machine::new("")
+    Machine::new("").refuses(&first, "one of several servers");
+    Machine::new("allow_stray_keys = true")
         .refuses(&format!("{first} {}", servers[1].addr()), "their slots are not known");
     let _running = machine.spawn(&format!("serve {first}"));
     wait_until("the product is recovered", DEADLINE, || machine.admin("recover"));

@@ -22,7 +22,7 @@ use crate::state::SavedSlots;
 const PATIENCE: Duration = Duration::from_secs(6);
 const PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-const CLIENT_LIST_BYTES_MAX: usize = 64 << 20;
+const REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The servers that the last start has named. They may all have left the product since.
 const SERVERS_FILE: &str = "given-servers.txt";
@@ -71,7 +71,21 @@ pub(super) async fn first_servers(
     if is_new {
         let addrs: Vec<BackendAddr> =
             given.iter().map(|addr| addr.parse()).collect::<Result<_, _>>()?;
-        other_states::check(&served.proxy, Some(dir), &SlotTable::spread(&addrs)?, None, log)?;
+        other_states::check(&served.proxy, Some(dir), &SlotTable::spread(&addrs)?, None, log).map_err(|error| match error {
+RefusedStart::Joined { dir, .. } => refused(format!("these servers belong to the product of `{}`: start with the earlier `product_name`, `state_dir` and coordinator. If its keys are not needed any more, delete that directory", dir.display())),
+error => error.into(),
+})?;
+        for addr in addrs.iter().filter(|_| !served.proxy.allow_stray_keys) {
+            if let Ok(Some(slots)) = timeout(ANSWER_TIMEOUT, sampled_slots(served, addr)).await
+                && let Some(gap) = unlikely_gap(&slots)
+            {
+                return Err(refused(format!(
+                    "{addr} seems to be one of several servers of a product: its keys leave out slots {}-{}. A new product would hide the keys of the others. Start with the earlier `state_dir` or coordinator, or without servers to restore a backup. If this server has all keys, set KEYWAY_ALLOW_STRAY_KEYS=true",
+                    gap.start,
+                    gap.end - 1
+                )));
+            }
+        }
     } else if !is_unchanged && !given.iter().any(is_known) {
         return Err(refused(format!(
             "the product `{}` in {} has none of the given servers: start without servers to serve it, or choose another --product-name for a new one",
@@ -133,7 +147,7 @@ async fn other_dashboard(
         questions.spawn_local(timeout(ANSWER_TIMEOUT, async move {
             let mut client = Connector::new(&addr)
                 .with_credentials(&credentials)
-                .connect(CLIENT_LIST_BYTES_MAX)
+                .connect(REPLY_BYTES_MAX)
                 .await
                 .ok()?;
             let list = client.request(&[b"CLIENT", b"LIST"]).await.ok()?;
@@ -147,4 +161,33 @@ async fn other_dashboard(
         }));
     }
     questions.join_all().await.into_iter().flatten().flatten().next()
+}
+
+/// The slots of some keys of each database.
+async fn sampled_slots(served: &Served, addr: &BackendAddr) -> Option<BTreeSet<usize>> {
+    let credentials = crate::dashboard::logins(&served.dashboard).of(addr.as_str());
+    let mut client =
+        Connector::new(addr).with_credentials(&credentials).connect(REPLY_BYTES_MAX).await.ok()?;
+    let (info, mut slots) = (client.info("keyspace").await.ok()?, BTreeSet::new());
+    for database in info.lines().filter_map(|line| line.strip_prefix("db")?.split(':').next()) {
+        client.execute(&[b"SELECT", database.as_bytes()]).await.ok()?;
+        let reply = client.execute(&[b"SCAN", b"0", b"COUNT", b"2000"]).await.ok()?;
+        slots.extend(
+            reply
+                .as_array()?
+                .get(1)?
+                .as_array()?
+                .iter()
+                .filter_map(|key| Some(routing::slot_of(key.as_bytes()?).index())),
+        );
+    }
+    Some(slots)
+}
+
+/// Consecutive slots without keys, where a server with all keys would be expected to use at least twenty.
+fn unlikely_gap(slots: &BTreeSet<usize>) -> Option<std::ops::Range<usize>> {
+    let starts = [0].into_iter().chain(slots.iter().map(|slot| slot + 1));
+    let gaps = starts.zip(slots.iter().chain([&routing::SLOTS])).map(|(start, end)| start..*end);
+    gaps.max_by_key(ExactSizeIterator::len)
+        .filter(|gap| gap.len() * slots.len() >= 20 * routing::SLOTS)
 }
