@@ -53,7 +53,10 @@ pub(crate) fn run(
         let mut child = Child::new(Brief { settings, own_proxy, first_servers: Vec::new() }, log)?;
         let old = if replaces { OldProcess::find(&served.proxy, log).await? } else { None };
         let product = match &old {
-            Some(_) => checks::before_hot_restart(&store).await?,
+            Some(_) => {
+                checks::dashboard_port(&served).await?;
+                checks::before_hot_restart(&store).await?
+            }
             None => {
                 for (what, addr) in [
                     ("clients", served.proxy.listen_addr()),
@@ -73,9 +76,19 @@ pub(crate) fn run(
             Place::Directory(_) | Place::Filesystem(_) => Source::Dashboards(vec![page]),
         });
         let host = Host::Single { dashboard, old, progress: progress.clone(), banner };
+        let (state_dir, listen) = (served.proxy.state_dir.clone(), &served.dashboard.admin_addr);
+        let supervised = async {
+            progress.alone().await;
+            if let config::StatePath::Directory(dir) = state_dir
+                && let Err(error) = std::fs::write(dir.join(checks::DASHBOARD_FILE), listen)
+            {
+                slog::warn!(log, "the address of the dashboard is not saved, which a hot restart needs"; "error" => %error);
+            }
+            child.keep_running(listen).await
+        };
         let result = tokio::select! {
             result = Box::pin(proxy::serve(served.proxy, (Slots::Offline, security), host, log.clone(), level)) => result,
-            never = child.keep_running(&progress, &served.dashboard.admin_addr) => match never {},
+            never = supervised => match never {},
         };
         // ORDER: the proxy has signed off.
         child.stop().await;

@@ -163,6 +163,7 @@ fn a_client_stays_connected_from_a_plain_proxy_to_etcd() {
     wait_until("the dashboard is back", DEADLINE, || machine.admin("placement add job:* --yes"));
 
     machine.refuses(&format!("--replace --etcd 127.0.0.1:{}", free_port()), "error:");
+    machine.refuses(&format!("--replace --dashboard-listen {}", servers[0].addr()), "in use");
     let with_etcd = format!("--replace --etcd {} {servers_text}", etcd.addr());
     let (second, other) = (machine.serve(&with_etcd), Machine::new("failover = 'on'"));
     let _other = other.serve(&with_etcd);

@@ -27,12 +27,25 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 /// The servers that the last start has named. They may all have left the product since.
 const SERVERS_FILE: &str = "given-servers.txt";
 
+/// The address on which the running dashboard listens.
+pub(super) const DASHBOARD_FILE: &str = "dashboard-listen.txt";
+
 fn refused(text: String) -> anyhow::Error {
     RefusedStart::OtherProduct(text).into()
 }
 
 pub(super) fn has(product: &Product, addr: &str) -> bool {
     product.groups().flat_map(|group| &group.servers).any(|server| server.addr == addr)
+}
+
+/// Checks a new address of the dashboard. In a hot restart, the old dashboard still listens on the last one.
+pub(super) async fn dashboard_port(served: &Served) -> Result<()> {
+    let StatePath::Directory(dir) = &served.proxy.state_dir else { return Ok(()) };
+    let (file, addr) = (dir.join(DASHBOARD_FILE), &served.dashboard.admin_addr);
+    if std::fs::read_to_string(file).ok().as_ref() != Some(addr) {
+        crate::proxy::sockets::bind("the dashboard", addr).await?;
+    }
+    Ok(())
 }
 
 /// The old process must continue if the new dashboard could not get the product.

@@ -20,7 +20,6 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
 use super::parent::{Brief, CHILD_NAME};
-use crate::hot_restart::Progress;
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
@@ -72,8 +71,7 @@ impl Child {
     }
 
     /// After a hot restart, it first waits for the port of the old dashboard.
-    pub(super) async fn keep_running(&mut self, progress: &Progress, listen: &str) -> Infallible {
-        progress.alone().await;
+    pub(super) async fn keep_running(&mut self, listen: &str) -> Infallible {
         let mut waited = Duration::ZERO;
         while self.running.is_none()
             && waited < STOP_TIMEOUT
