@@ -162,6 +162,10 @@ async fn rebalance(
     allow: Allowed,
     is_json: bool,
 ) -> Result<String> {
+    // A plan counts running migrations as finished, but they can be cancelled.
+    if waits {
+        progress::wait_arrived(dashboard, &BTreeMap::new()).await?;
+    }
     let order = Order::Rebalance { is_confirmed, by, allow };
     let body = dashboard.migration_order(&order, is_confirmed).await?;
     let plan: BTreeMap<u16, u16> =
