@@ -21,7 +21,8 @@ const SWITCH_TIME: Duration = Duration::from_secs(4);
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The problems that concern the failovers of all groups.
-const SHARED_PROBLEMS: [&str; 4] = ["store", "silent_member", "missing_dashboard", "proxy_files"];
+const SHARED_PROBLEMS: [&str; 5] =
+    ["store", "no_coordinator", "silent_member", "missing_dashboard", "proxy_files"];
 
 impl Failover {
     /// Describes the failover of a group, with its problems.

@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
+use config::FailoverMode;
 use coordinator::CoordinatorError;
 use coordinator::codis3::{Dashboard, Paths};
 use tokio::time::{Instant, sleep, timeout};
@@ -116,7 +117,20 @@ impl Health {
         }
     }
 
-    pub(crate) fn problems(&self) -> Vec<Problem> {
+    /// Without a coordinator, a failover needs every process. That only matters if they run on several machines.
+    fn single_store(&self, control: &Control) -> Option<Problem> {
+        let host = |addr: &str| addr.rsplit_once(':').map(|(host, _)| host.to_owned());
+        let own = host(&control.settings.model.admin_addr);
+        let is_at_risk = control.settings.failover.mode == FailoverMode::On
+            && !matches!(self.place, Place::Coordinator { .. })
+            && control
+                .read(|product| product.proxies().iter().any(|it| host(&it.admin_addr) != own));
+        let text = "no replica takes over if a primary is lost together with the dashboard or a proxy, as when their machine \
+                    fails: run three dashboards with etcd or ZooKeeper. In the Helm chart, set `highAvailability`";
+        is_at_risk.then(|| Problem::new("no_coordinator", text).warning())
+    }
+
+    pub(crate) fn problems(&self, control: &Control) -> Vec<Problem> {
         let fault = self.store_fault.borrow().clone().or_else(|| slowness(self.checking.get()?));
         let mut all = Vec::from_iter(
             fault.map(|text| Problem::new("store", format!("the store ({}) {text}", self.place))),
@@ -133,6 +147,7 @@ impl Health {
             );
             all.push(Problem::new("missing_dashboard", text).warning());
         }
+        all.extend(self.single_store(control));
         all
     }
 }

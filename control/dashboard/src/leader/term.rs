@@ -150,7 +150,7 @@ impl Leader {
         });
         problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
         problems.extend(in_sync::problems(control, all));
-        problems.extend(self.health.problems());
+        problems.extend(self.health.problems(control));
         problems.extend(self.migrations.problems(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
