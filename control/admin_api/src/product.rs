@@ -82,6 +82,15 @@ impl ProductReport {
         self.groups.iter().find(|group| group.servers.iter().any(|server| server.addr == addr))
     }
 
+    /// Whether a replica follows its primary and has its keys. With durable writes, it must be in the in-sync set.
+    #[must_use]
+    pub fn is_synchronized(&self, replica: &ServerReport) -> bool {
+        let has_set = |group: &GroupReport| !self.durability.is_off() && !group.slots.is_empty();
+        replica.lag.is_some()
+            && (self.in_sync.contains(&replica.addr)
+                || !self.group_of(&replica.addr).is_some_and(has_set))
+    }
+
     /// All slots that migrate or wait for it, also for an earlier version.
     #[must_use]
     pub fn moving_slots(&self) -> SlotSet {
@@ -170,6 +179,9 @@ pub struct ServerReport {
     pub error: Option<String>,
     /// The role that it reports: `master` or `slave`.
     pub role: String,
+    /// The id of its process. Empty for a dashboard before 0.3.0.
+    #[serde(default)]
+    pub run_id: String,
     /// The version of Redis or Valkey.
     pub version: String,
     /// The number of keys in all databases.

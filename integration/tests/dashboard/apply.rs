@@ -44,6 +44,17 @@ fn the_product_follows_the_file_and_keeps_its_keys() {
         assert!(apply(groups, "--yes").unwrap_err().contains(reason));
     }
 
+    // Servers outside the pattern stay, and those that are not there yet are skipped.
+    let within = |at: usize| format!("--yes --no-add --within {}", servers[at].addr());
+    let before = keys(2);
+    apply(&[&[0], &[3]], &within(3)).unwrap();
+    let product = machine.wait("the product is read", |_| true);
+    assert_eq!(product["groups"][0]["servers"].as_array().unwrap().len(), 2);
+    assert_eq!((keys(2), product["groups"][2].is_null()), (before, true));
+    apply(&[], &within(2)).unwrap();
+    assert_eq!([1, 2].map(keys), [100, 0]);
+    apply(&[&[0, 1], &[2]], "--yes").unwrap();
+
     apply(&[&[3, 0]], "--yes").unwrap();
     assert_eq!([2, 3].map(keys), [0, 100]);
     let product = machine.wait("one group is left", |it| it["groups"][1].is_null());

@@ -34,6 +34,13 @@ pub(crate) enum ProductCommand {
         /// Make the changes; otherwise the plan is only shown
         #[arg(long)]
         yes: bool,
+        /// Only remove servers whose address matches this pattern, such as `cache-*`. Other servers
+        /// that are not listed stay, and keep their slots
+        #[arg(long, value_name = "PATTERN")]
+        within: Option<String>,
+        /// Skip the listed servers that the product does not have, because they do not run yet
+        #[arg(long)]
+        no_add: bool,
     },
     /// Add and remove servers
     Group {
@@ -232,6 +239,15 @@ pub(crate) enum GroupCommand {
         /// Synchronize a server even if that deletes data which its primary does not have
         #[arg(long)]
         yes: bool,
+    },
+    /// Succeed only if a server is the primary of its group, or is synchronized with it; for probes
+    CheckServer {
+        /// The server
+        #[arg(value_name = "HOST:PORT", value_parser = values::server)]
+        server: BackendAddr,
+        /// The `run_id` in its INFO. Fail while the dashboard has only seen another process
+        #[arg(long, value_name = "ID")]
+        run_id: Option<String>,
     },
     /// Announce that the primary of a group restarts from an older file, so that no replica takes over
     ExpectRestore {

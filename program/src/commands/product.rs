@@ -1,6 +1,7 @@
 //! `keyway admin --dashboard`: sends requests to a dashboard and shows the product.
 
 mod apply;
+mod check_server;
 mod client;
 mod ensure;
 mod orders;
@@ -44,26 +45,25 @@ async fn execute(
     command: &ProductCommand,
     is_json: bool,
 ) -> Result<String> {
-    let has_colours = output::has_colours();
     match command {
         ProductCommand::Status => {
             let report = dashboard.product().await?;
-            let text = || product::status(&report, has_colours);
+            let text = || product::status(&report, output::has_colours());
             Ok(if is_json { serde_json::to_string(&report)? } else { text() })
         }
         ProductCommand::Events { limit, user } => {
-            let limit = limit.to_string();
-            let mut query = vec![("limit", limit.as_str())];
-            query.extend(user.as_deref().map(|user| ("user", user)));
-            let body = dashboard.request(Method::GET, "/api/keyway/events", &query, vec![]).await?;
-            if is_json {
-                return Ok(body);
-            }
-            let events: Vec<EventReport> =
-                parse(body.as_bytes()).map_err(|error| anyhow!("{}: {error}", dashboard.addr))?;
-            Ok(product::events(&events, has_colours))
+            events(dashboard, *limit, user.as_deref(), is_json).await
         }
-        ProductCommand::Apply { file, yes } => apply::run(dashboard, file, *yes, is_json).await,
+        ProductCommand::Apply { file, yes, within, no_add } => {
+            let wanted = apply::wanted(dashboard, file, within.clone(), *no_add).await?;
+            apply::run(dashboard, &wanted, *yes, is_json).await
+        }
+        ProductCommand::Group { command: GroupCommand::CheckServer { server, run_id } } => {
+            let report = dashboard.product().await?;
+            let role = check_server::role(&report, server.as_str(), run_id.as_deref())
+                .with_context(|| format!("{server} is not ready"))?;
+            Ok(if is_json { serde_json::to_string(role)? } else { role.to_owned() })
+        }
         ProductCommand::Rebalance {
             by, yes, wait, allow_eviction, allow_broken_scripts, ..
         } => {
@@ -100,6 +100,24 @@ async fn execute(
         }
         command => change(dashboard, command, is_json).await,
     }
+}
+
+async fn events(
+    dashboard: &Client<'_>,
+    limit: usize,
+    user: Option<&str>,
+    is_json: bool,
+) -> Result<String> {
+    let limit = limit.to_string();
+    let mut query = vec![("limit", limit.as_str())];
+    query.extend(user.map(|user| ("user", user)));
+    let body = dashboard.request(Method::GET, "/api/keyway/events", &query, vec![]).await?;
+    if is_json {
+        return Ok(body);
+    }
+    let events: Vec<EventReport> =
+        parse(body.as_bytes()).map_err(|error| anyhow!("{}: {error}", dashboard.addr))?;
+    Ok(product::events(&events, output::has_colours()))
 }
 
 /// Tries all servers, so that one refusal shows everything that `--yes` would delete.

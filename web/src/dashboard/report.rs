@@ -263,6 +263,7 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
         addr: server.addr.clone(),
         datacenter: server.datacenter.clone(),
         role: text("role"),
+        run_id: text("run_id"),
         version: text(version),
         keys: key_count(info),
         memory: number("used_memory"),

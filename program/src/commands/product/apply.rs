@@ -16,7 +16,7 @@ use dashboard::{Allowed, Order};
 use routing::BackendAddr;
 use serde::Deserialize;
 
-use self::plan::{Change, Plan};
+use self::plan::{Change, Plan, Wanted};
 use super::progress::{self, Step};
 use super::{Client, ensure};
 use crate::cli::{settings, values};
@@ -31,20 +31,42 @@ struct File {
     groups: Vec<Vec<String>>,
 }
 
-pub(super) async fn run(
+/// The groups of a file, as the options limit them.
+pub(super) async fn wanted(
     dashboard: &Client<'_>,
     file: &Path,
+    within: Option<String>,
+    skips_new: bool,
+) -> Result<Wanted> {
+    let mut groups = read(file).with_context(|| format!("`{}`", file.display()))?;
+    ensure!(
+        !groups.is_empty() || within.is_some(),
+        "`{}`: `groups` needs at least one group",
+        file.display()
+    );
+    if skips_new {
+        let report = dashboard.product().await?;
+        groups.retain_mut(|servers| {
+            servers.retain(|addr| report.group_of(addr.as_str()).is_some());
+            !servers.is_empty()
+        });
+    }
+    Ok(Wanted { groups, within })
+}
+
+pub(super) async fn run(
+    dashboard: &Client<'_>,
+    wanted: &Wanted,
     is_confirmed: bool,
     is_json: bool,
 ) -> Result<String> {
-    let wanted = read(file).with_context(|| format!("`{}`", file.display()))?;
     let lines = Vec::from_iter(
-        Plan::of(&dashboard.product().await?, &wanted)?.changes.iter().map(ToString::to_string),
+        Plan::of(&dashboard.product().await?, wanted)?.changes.iter().map(ToString::to_string),
     );
     let mut done = Vec::new();
     while is_confirmed
         && let report = dashboard.product().await?
-        && let plan = Plan::of(&report, &wanted)?
+        && let plan = Plan::of(&report, wanted)?
         && let Some(change) = plan.changes.first()
     {
         ensure!(
@@ -52,7 +74,7 @@ pub(super) async fn run(
             "something else changes the product, and undoes this step: {change}"
         );
         show(&format!("{change}\n"));
-        execute(dashboard, &report, &plan, change, &wanted)
+        execute(dashboard, &report, &plan, change, &wanted.groups)
             .await
             .with_context(|| change.to_string())?;
         done.push(change.clone());
@@ -80,10 +102,7 @@ fn read(path: &Path) -> Result<Vec<Vec<BackendAddr>>> {
         Failure::Usage(_) | Failure::Status(_) => anyhow!("cannot be read"),
     })?;
     let (File { groups }, mut seen) = (toml::from_str(&text)?, BTreeSet::new());
-    ensure!(
-        !groups.is_empty() && !groups.iter().any(Vec::is_empty),
-        "`groups` needs at least one group, and each group a server"
-    );
+    ensure!(!groups.iter().any(Vec::is_empty), "each group needs at least one server");
     let mut server = |text: &String| {
         let addr = values::server(text).map_err(anyhow::Error::msg)?;
         ensure!(seen.insert(addr.clone()), "{addr} is listed twice");
@@ -142,9 +161,8 @@ async fn wait_synchronized(dashboard: &Client<'_>, plan: &Plan<'_>, id: u16) -> 
             .iter()
             .filter(|group| group.id == id)
             .flat_map(|group| group.servers.iter().skip(1));
-        let behind = replicas.filter(|it| plan.lists(id, &it.addr)).find(|it| {
-            it.lag.is_none() || !(report.durability.is_off() || report.in_sync.contains(&it.addr))
-        });
+        let behind =
+            replicas.filter(|it| plan.lists(id, &it.addr)).find(|it| !report.is_synchronized(it));
         Ok(behind.map_or(Step::Ended(()), |it| {
             Step::Running(format!("waiting until {} has the keys of its primary", it.addr))
         }))

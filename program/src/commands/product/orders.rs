@@ -137,9 +137,9 @@ async fn group_order(dashboard: &Client<'_>, command: &GroupCommand) -> Result<O
         GroupCommand::Add { servers, .. } => {
             Order::AddServers { addrs: servers.iter().map(ToString::to_string).collect() }
         }
-        GroupCommand::Ensure { .. } | GroupCommand::Synchronize { .. } => {
-            bail!("this command has several orders")
-        }
+        GroupCommand::Ensure { .. }
+        | GroupCommand::Synchronize { .. }
+        | GroupCommand::CheckServer { .. } => bail!("this command is not one order"),
         GroupCommand::Create { group, server, datacenter } => {
             // An empty group remains if its server was refused.
             let groups = dashboard.product().await?.groups;

@@ -13,6 +13,23 @@ use routing::BackendAddr;
 use crate::commands::product::ensure::group_of;
 use crate::start::Listed;
 
+/// What the product should have.
+pub(crate) struct Wanted {
+    pub(super) groups: Vec<Vec<BackendAddr>>,
+    /// The pattern of the servers that may be removed. `None`: all.
+    pub(super) within: Option<String>,
+}
+
+impl Wanted {
+    fn may_remove(&self, addr: &str) -> bool {
+        self.within.as_ref().is_none_or(|it| command::glob_matches(it.as_bytes(), addr.as_bytes()))
+    }
+
+    fn may_remove_group(&self, group: &GroupReport) -> bool {
+        self.within.is_none() || group.servers.iter().any(|it| self.may_remove(&it.addr))
+    }
+}
+
 /// In the order of execution: nothing is removed before its replacement is there.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Change {
@@ -46,10 +63,11 @@ pub(super) struct Plan<'w> {
     pub(super) changes: Vec<Change>,
     /// The listed servers of the groups that exist.
     kept: BTreeMap<u16, &'w [BackendAddr]>,
+    wanted: &'w Wanted,
 }
 
 impl<'w> Plan<'w> {
-    pub(super) fn of(report: &ProductReport, wanted: &'w [Vec<BackendAddr>]) -> Result<Self> {
+    pub(super) fn of(report: &ProductReport, wanted: &'w Wanted) -> Result<Self> {
         ensure!(report.outdated_for.is_none(), "the dashboard has no contact with its coordinator");
         ensure!(
             report.offline.is_empty() || report.groups.is_empty(),
@@ -57,8 +75,8 @@ impl<'w> Plan<'w> {
             report.offline
         );
         let (mut plan, mut changes) =
-            (Self { changes: Vec::new(), kept: BTreeMap::new() }, Vec::new());
-        for servers in wanted {
+            (Self { changes: Vec::new(), kept: BTreeMap::new(), wanted }, Vec::new());
+        for servers in &wanted.groups {
             match group_of(report, servers)? {
                 Some(id) => ensure!(
                     plan.kept.insert(id, servers).is_none(),
@@ -69,12 +87,12 @@ impl<'w> Plan<'w> {
         }
         let is_uneven =
             |group: &GroupReport| plan.kept.contains_key(&group.id) == group.slots.is_empty();
+        let spreads = plan.changed(report).any(is_uneven) && !plan.moves(report).is_empty();
         changes.extend(
-            (!changes.is_empty() || report.groups.iter().any(is_uneven))
-                .then_some(Change::Spread(wanted.len())),
+            (!changes.is_empty() || spreads).then_some(Change::Spread(wanted.groups.len())),
         );
         changes.extend((!report.moving_slots().is_empty()).then_some(Change::AwaitMigrations));
-        for GroupReport { id, servers, is_draining, .. } in &report.groups {
+        for GroupReport { id, servers, is_draining, .. } in plan.changed(report) {
             let Some(listed) = plan.kept.get(id) else {
                 changes.push(Change::RemoveGroup(*id));
                 continue;
@@ -82,8 +100,8 @@ impl<'w> Plan<'w> {
             changes.extend(is_draining.then_some(Change::KeepGroup(*id)));
             let missing = listed.iter().filter(|addr| report.group_of(addr.as_str()).is_none());
             changes.extend(missing.map(|addr| Change::AddReplica(*id, addr.to_string())));
-            for (place, server) in
-                servers.iter().enumerate().filter(|(_, it)| !plan.lists(*id, &it.addr))
+            let is_surplus = |addr: &str| !plan.lists(*id, addr) && wanted.may_remove(addr);
+            for (place, server) in servers.iter().enumerate().filter(|(_, it)| is_surplus(&it.addr))
             {
                 changes.extend(
                     listed
@@ -98,23 +116,26 @@ impl<'w> Plan<'w> {
         Ok(Self { changes, ..plan })
     }
 
+    /// The groups that are listed or have to go. The others keep their servers and their slots.
+    fn changed<'r>(&self, report: &'r ProductReport) -> impl Iterator<Item = &'r GroupReport> {
+        let groups = report.groups.iter();
+        groups.filter(|it| self.kept.contains_key(&it.id) || self.wanted.may_remove_group(it))
+    }
+
     pub(super) fn lists(&self, group: u16, addr: &str) -> bool {
         self.kept.get(&group).is_some_and(|listed| listed.iter().any(|it| it.as_str() == addr))
     }
 
     /// The new groups of slots. One request fills and empties all groups, so no key moves twice.
     pub(super) fn moves(&self, report: &ProductReport) -> BTreeMap<u16, u16> {
-        let (mut groups, count) = (Vec::from_iter(&report.groups), self.kept.len());
+        let (mut groups, count) = (Vec::from_iter(self.changed(report)), self.kept.len());
+        let total: usize = groups.iter().map(|group| group.slots.len()).sum();
         groups.sort_by_key(|group| {
             (!self.kept.contains_key(&group.id), std::cmp::Reverse(group.slots.len()))
         });
         let (mut spare, mut receivers) = (Vec::new(), Vec::new());
         for (place, group) in groups.into_iter().enumerate() {
-            let share = if place < count {
-                routing::SLOTS.saturating_sub(place).div_ceil(count)
-            } else {
-                0
-            };
+            let share = if place < count { total.saturating_sub(place).div_ceil(count) } else { 0 };
             spare.extend(group.slots.iter().skip(share).map(routing::SlotId::number));
             receivers
                 .extend(std::iter::repeat_n(group.id, share.saturating_sub(group.slots.len())));
