@@ -13,6 +13,10 @@ clusterDomain: cluster.local
 # The name under which the product is stored. Empty: the name of the release. Never change it.
 productName: ""
 
+# Survive the loss of any node: three dashboards, three members of etcd, and the pods of each set on different nodes.
+# It needs three nodes. With `dashboard.coordinator`, that coordinator is used instead.
+highAvailability: false
+
 # Existing servers, as one list for each group: [["primary:6379", "replica:6379"], ["other:6379"]].
 groups: []
 
@@ -28,6 +32,8 @@ auth:
   clientKey: client-password
   # Empty: the servers have no password.
   serverKey: server-password
+  # Another password that the pods of Valkey accept while you change `serverKey`. Empty: none.
+  secondServerKey: ""
   # `user:password` for ZooKeeper or etcd. Empty: none.
   coordinatorKey: ""
   # The content of `acl_file`: users for clients. Empty: none.
@@ -59,7 +65,7 @@ proxy:
   affinity: {}
 
 dashboard:
-  # More than one need a coordinator. Run three for failovers that depend on no single node.
+  # More than one need a coordinator. With `highAvailability`, at least three run.
   replicas: 1
   coordinator:
     # `etcd` or `zookeeper`. Empty: the product is stored on a volume.
@@ -76,16 +82,32 @@ dashboard:
   tolerations: []
   affinity: {}
 
+# The coordinator of `highAvailability`.
+etcd:
+  image: quay.io/coreos/etcd:v3.5.21
+  # A secret with tls.crt, tls.key and ca.crt, for the members and their clients. Empty: the chart creates one.
+  secret: ""
+  volume: { size: 4Gi, storageClass: "" }
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  affinity: {}
+
 valkey:
   enabled: false
-  # It must have the C library of Debian 12 or later, because its hook runs `keyway`.
+  # It must have the C library of Debian 12 or later, because its probe and its hook run `keyway`.
   image: valkey/valkey:9
-  # Drain the last group before you lower this number.
+  # If you change this number, the keys are spread over the new number of groups.
   groups: 2
   # The replicas of each primary.
   replicas: 1
   volume: { size: 8Gi, storageClass: "" }
-  # Any settings of Valkey. Leave half of the memory of a pod for forks.
+  # Such as `4gb`. Empty: half of the memory limit of the pod, or else of its request, which leaves room for forks.
+  # Servers that already run without `maxmemory` only get it from this value.
+  maxmemory: ""
+  # Any settings of Valkey.
   settings: { appendonly: "yes", repl-ping-replica-period: 1 }
   resources:
     requests: { cpu: 250m, memory: 512Mi }

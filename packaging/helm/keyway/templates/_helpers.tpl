@@ -53,14 +53,20 @@ tolerations: {{ toJson $values.tolerations }}
 {{- with $values.affinity }}
 affinity: {{ toJson . }}
 {{- else }}
+{{- $component := index . 1 }}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "keyway.labels" (list $ $component) | fromYaml)) }}
+{{- if or (not $.Values.highAvailability) (eq $component "groups") }}
 affinity:
   podAntiAffinity:
-    preferredDuringSchedulingIgnoredDuringExecution:
-      - weight: 100
-        podAffinityTerm:
-          topologyKey: kubernetes.io/hostname
-          labelSelector:
-            matchLabels: {{- include "keyway.labels" (list $ (index . 1)) | nindent 14 }}
+    preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, podAffinityTerm: {{ toJson $term }} }]
+{{- else if eq $component "proxy" }}
+# There may be more proxies than nodes.
+topologySpreadConstraints: [{{ merge $term (dict "maxSkew" 1 "whenUnsatisfiable" "DoNotSchedule" "nodeTaintsPolicy" "Honor") | toJson }}]
+{{- else }}
+affinity:
+  podAntiAffinity:
+    requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
+{{- end }}
 {{- end }}
 {{- end }}
 
@@ -82,6 +88,47 @@ securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true
 
 {{- define "keyway.secret" -}}
 {{ .Values.auth.secret | default (include "keyway.name" .) }}
+{{- end }}
+
+{{/* Not empty if the chart runs etcd. */}}
+{{- define "keyway.hasEtcd" -}}
+{{ if and .Values.highAvailability (not .Values.dashboard.coordinator.name) }}true{{ end }}
+{{- end }}
+
+{{- define "keyway.etcdSecret" -}}
+{{ .Values.etcd.secret | default (printf "%s-etcd" (include "keyway.name" .)) }}
+{{- end }}
+
+{{/* The name of a member of etcd: (list $ POD) */}}
+{{- define "keyway.etcdHost" -}}
+{{ last . }}.{{ include "keyway.name" (first .) }}-etcd.{{ include "keyway.domain" (first .) }}
+{{- end }}
+
+{{- define "keyway.etcdMount" -}}
+{{- if include "keyway.hasEtcd" . }}
+- { name: etcd-tls, mountPath: /etc/keyway-etcd, readOnly: true }
+{{- end }}
+{{- end }}
+
+{{- define "keyway.etcdVolume" -}}
+{{- if include "keyway.hasEtcd" . }}
+- name: etcd-tls
+  secret: { secretName: {{ include "keyway.etcdSecret" . | quote }}, defaultMode: 288 }
+{{- end }}
+{{- end }}
+
+{{/* The servers of the chart, as JSON: a list for each group. */}}
+{{- define "keyway.valkeyGroups" -}}
+{{- $groups := list }}
+{{- range $group := untilStep 1 (ternary (add1 .Values.valkey.groups) 1 (not (not .Values.valkey.enabled)) | int) 1 }}
+{{- $set := printf "%s-valkey-%d" (include "keyway.name" $) $group }}
+{{- $servers := list }}
+{{- range until (add1 $.Values.valkey.replicas | int) }}
+{{- $servers = append $servers (printf "%s-%d.%s.%s:6379" $set . $set (include "keyway.domain" $)) }}
+{{- end }}
+{{- $groups = append $groups $servers }}
+{{- end }}
+{{- toJson $groups }}
 {{- end }}
 
 {{- define "keyway.podName" -}}
@@ -129,7 +176,14 @@ securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true
 {{- end }}
 {{- end }}
 {{- end }}
-{{- range $layer := concat (list (dict "admin_tls" $tls.admin "backend_tls" $tls.servers "coordinator_tls" $tls.coordinator)) (rest .) }}
+{{- $switches := dict "admin_tls" $tls.admin "backend_tls" $tls.servers "coordinator_tls" $tls.coordinator }}
+{{- if include "keyway.hasEtcd" $ }}
+{{- $_ := set $switches "coordinator_tls" true }}
+{{- range $kind, $file := dict "cert" "tls.crt" "key" "tls.key" "ca" "ca.crt" }}
+{{- $_ := set $all (printf "coordinator_tls_%s_file" $kind) (printf "/etc/keyway-etcd/%s" $file) }}
+{{- end }}
+{{- end }}
+{{- range $layer := concat (list $switches) (rest .) }}
 {{- range $name, $value := $layer }}{{ $_ := set $all $name $value }}{{ end }}
 {{- end }}
 {{- range $name, $value := $all }}

@@ -1,19 +1,25 @@
 {{- $name := include "keyway.name" . }}
 {{- $dashboard := .Values.dashboard }}
 {{- $coordinator := $dashboard.coordinator }}
+{{- if include "keyway.hasEtcd" . }}
+{{- $members := list }}
+{{- range until 3 }}{{ $members = append $members (printf "%s:2379" (include "keyway.etcdHost" (list $ (printf "%s-etcd-%d" $name .)))) }}{{ end }}
+{{- $coordinator = dict "name" "etcd" "addresses" (join "," $members) }}
+{{- end }}
 {{- $service := printf "%s-dashboard" $name }}
 {{- $hosts := printf "%s, %s.%s, %s.%s.svc, %s" $service $service .Release.Namespace $service .Release.Namespace (include "keyway.dashboard" .) }}
 {{- $defaults := dict "admin_hosts" $hosts }}
-{{- if .Values.valkey.enabled }}{{ $_ := set $defaults "failover" "on" }}{{ end }}
+{{- if or .Values.valkey.enabled .Values.highAvailability }}{{ $_ := set $defaults "failover" "on" }}{{ end }}
 {{- if $coordinator.name }}
 {{- $_ := set $defaults "coordinator_name" $coordinator.name }}
 {{- $_ := set $defaults "coordinator_addr" (required "dashboard.coordinator.addresses is required" $coordinator.addresses) }}
 {{- else if gt (int $dashboard.replicas) 1 }}
-{{- fail "several dashboards need dashboard.coordinator: each would have a product of its own" }}
+{{- fail "several dashboards need dashboard.coordinator or highAvailability: each would have a product of its own" }}
 {{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $service }}
-{{- if eq (empty .spec.volumeClaimTemplates) (empty $coordinator.name) }}
-{{- fail "the dashboard would start without its product: make a backup, delete its StatefulSet, upgrade, and restore the backup" }}
+{{- $hadEtcd := lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-etcd" $name) }}
+{{- if or (eq (empty .spec.volumeClaimTemplates) (empty $coordinator.name)) (ne (empty $hadEtcd) (empty (include "keyway.hasEtcd" $))) }}
+{{- fail "the dashboard would start without its product: make a backup, delete its StatefulSet, upgrade with --no-hooks, and restore the backup" }}
 {{- end }}
 {{- end }}
 {{- $own := deepCopy $dashboard.settings }}
@@ -41,7 +47,7 @@ kind: StatefulSet
 metadata: {{- include "keyway.metadata" (list . "dashboard" "-dashboard") | nindent 2 }}
 spec:
   serviceName: {{ $name }}-dashboards
-  replicas: {{ $dashboard.replicas }}
+  replicas: {{ max $dashboard.replicas (ternary 3 0 (not (not .Values.highAvailability))) }}
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "keyway.labels" (list . "dashboard") | nindent 6 }}
@@ -78,10 +84,12 @@ spec:
             - { name: data, mountPath: /var/lib/keyway }
             - { name: copies, mountPath: /tmp }
             {{- include "keyway.tlsMount" . | indent 12 }}
+            {{- include "keyway.etcdMount" . | indent 12 }}
       volumes:
         - { name: settings, configMap: { name: {{ $name }}-dashboard } }
         - { name: copies, emptyDir: {} }
         {{- include "keyway.tlsVolume" . | indent 8 }}
+        {{- include "keyway.etcdVolume" . | indent 8 }}
   {{- if $coordinator.name }}
         - { name: data, emptyDir: {} }
   {{- else }}

@@ -1,5 +1,6 @@
 {{- $name := include "keyway.name" . }}
 {{- $proxy := .Values.proxy }}
+{{- if and .Values.highAvailability (lt (int $proxy.replicas) 2) }}{{ fail "highAvailability needs proxy.replicas of 2 or more" }}{{ end }}
 {{- $defaults := dict "state_dir" "" }}
 {{- if .Values.auth.aclFileKey }}{{ $_ := set $defaults "acl_file" "/etc/keyway-users/users.acl" }}{{ end }}
 {{- $settings := include "keyway.settings" (list . $defaults $proxy.settings) }}
@@ -73,12 +74,14 @@ spec:
           volumeMounts:
             - { name: settings, mountPath: /etc/keyway, readOnly: true }
             {{- include "keyway.tlsMount" . | indent 12 }}
+            {{- include "keyway.etcdMount" . | indent 12 }}
             {{- if $auth.aclFileKey }}
             - { name: users, mountPath: /etc/keyway-users, readOnly: true }
             {{- end }}
       volumes:
         - { name: settings, configMap: { name: {{ $name }}-proxy } }
         {{- include "keyway.tlsVolume" . | indent 8 }}
+        {{- include "keyway.etcdVolume" . | indent 8 }}
         {{- if $auth.aclFileKey }}
         - name: users
           secret:

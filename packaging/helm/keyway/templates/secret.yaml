@@ -11,7 +11,7 @@ metadata:
   # It stays like the volumes, which a new installation uses again.
   annotations: { helm.sh/resource-policy: keep }
 data:
-  {{- range compact (list $auth.adminKey $auth.viewerKey $auth.clientKey $auth.serverKey) | uniq }}
+  {{- range compact (list $auth.adminKey $auth.viewerKey $auth.clientKey $auth.serverKey $auth.secondServerKey) | uniq }}
   {{ . }}: {{ get $stored . | default (randAlphaNum 32 | b64enc) }}
   {{- end }}
 {{- end }}

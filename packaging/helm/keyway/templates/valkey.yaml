@@ -1,7 +1,26 @@
+{{/* Half of a quantity of Kubernetes, in bytes. */}}
+{{- define "keyway.half" -}}
+{{- $units := dict "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- if not (hasKey $units $unit) }}{{ fail (printf "cannot compute half of the memory %v: set valkey.maxmemory" .) }}{{ end }}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit) 0.5 | int64 }}
+{{- end }}
+
 {{- if .Values.valkey.enabled }}
 {{- $name := include "keyway.name" . }}
 {{- $valkey := .Values.valkey }}
 {{- $tls := .Values.tls.servers }}
+{{- if and .Values.highAvailability (not (int $valkey.replicas)) }}{{ fail "highAvailability needs valkey.replicas of 1 or more" }}{{ end }}
+{{- $maxmemory := $valkey.maxmemory }}
+{{- /* A limit could stop the writes of servers that run without one. Without access to the cluster, there may be such servers. */}}
+{{- if and (empty $maxmemory) (not (kindIs "float64" $maxmemory)) (not (kindIs "int64" $maxmemory)) (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-valkey-1" $name) }}
+{{- $resources := $valkey.resources | default dict }}
+{{- $memory := dig "limits" "memory" (dig "requests" "memory" "" $resources) $resources }}
+{{- if and $memory (or (not $running) (has "--maxmemory" (first $running.spec.template.spec.containers).args)) }}
+{{- $maxmemory = include "keyway.half" $memory }}
+{{- end }}
+{{- end }}
 {{- range $group := untilStep 1 (add1 $valkey.groups | int) 1 }}
 {{- $component := printf "valkey-%d" $group }}
 {{- $host := printf "$(POD_NAME).%s-%s.%s" $name $component (include "keyway.domain" $) }}
@@ -45,6 +64,7 @@ spec:
             {{- if $.Values.auth.serverKey }}
             {{- $all = merge $all (dict "requirepass" "$(REDISCLI_AUTH)" "masterauth" "$(REDISCLI_AUTH)") }}
             {{- end }}
+            {{- with $maxmemory }}{{ $_ := set $all "maxmemory" . }}{{ end }}
             {{- if $tls }}
             {{- $all = merge $all (dict "port" "0" "tls-port" "6379" "tls-replication" "yes" "tls-cluster" "yes"
               "tls-cert-file" "/etc/keyway-tls/tls.crt" "tls-key-file" "/etc/keyway-tls/tls.key"
@@ -59,13 +79,18 @@ spec:
             - {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
             {{- end }}
             {{- end }}
+            {{- if $.Values.auth.secondServerKey }}
+            {{- $_ := required "auth.secondServerKey needs auth.serverKey" $.Values.auth.serverKey }}
+            {{- toYaml (list "--user" "default" "on" ">$(REDISCLI_AUTH)" ">$(SECOND_PASSWORD)" "~*" "&*" "+@all") | nindent 12 }}
+            {{- end }}
           env:
             {{- include "keyway.podName" $ | nindent 12 }}
             - { name: SERVER, value: "{{ $host }}:6379" }
-            {{- include "keyway.secrets" (list $ (dict "REDISCLI_AUTH" $.Values.auth.serverKey)) | indent 12 }}
+            {{- include "keyway.secrets" (list $ (dict "REDISCLI_AUTH" $.Values.auth.serverKey "SECOND_PASSWORD" $.Values.auth.secondServerKey)) | indent 12 }}
             {{- include "keyway.adminVariables" $ | indent 12 }}
           ports: [{ name: redis, containerPort: 6379 }]
-          # An update continues when a server has loaded its data, and a replica has that of its primary.
+          # Every pod starts as a primary, so only the dashboard knows whether this process has the keys of its group.
+          # Updates and drains wait for that.
           readinessProbe:
             exec:
               command:
@@ -74,12 +99,13 @@ spec:
                 - |
                   info=$(valkey-cli -h 127.0.0.1 {{- if $tls }} --tls --cacert /etc/keyway-tls/ca.crt --cert /etc/keyway-tls/tls.crt --key /etc/keyway-tls/tls.key{{ end }} info) &&
                     echo "$info" | grep -q '^loading:0' &&
-                    echo "$info" | grep -qE '^(role:master|master_link_status:up)'
+                    /keyway/keyway admin group check-server "$SERVER" --run-id "$(echo "$info" | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')"
             periodSeconds: 2
             timeoutSeconds: 5
           {{- if $valkey.replicas }}
           lifecycle:
-            # A primary hands over to a replica first, so that no write is lost.
+            # A primary hands over to a replica first, so that no write is lost. There is nothing to wait for if the
+            # server has left the product, or if the service of the dashboard is deleted.
             preStop:
               exec:
                 command:
@@ -87,7 +113,16 @@ spec:
                   - "90"
                   - sh
                   - -c
-                  - until /keyway/keyway admin maintenance "$SERVER"; do sleep 1; done
+                  - |
+                    misses=0
+                    until /keyway/keyway admin maintenance "$SERVER"; do
+                      if product=$(/keyway/keyway admin --json status); then
+                        case $product in *'"groups":[]'* | *"\"addr\":\"$SERVER\""*) ;; *) exit 0 ;; esac
+                      fi
+                      if getent hosts "${KEYWAY_DASHBOARD%:*}"; then misses=0; else misses=$((misses + 1)); fi
+                      [ "$misses" -lt 10 ] || exit 0
+                      sleep 1
+                    done
           {{- end }}
           resources: {{ toJson $valkey.resources }}
           volumeMounts:
