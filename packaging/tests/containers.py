@@ -4,7 +4,6 @@ All use the loopback interface. So each gets an address of its own, which replac
 variables, and a shared hosts file stands for the name service.
 """
 
-import itertools
 import json
 import os
 import random
@@ -22,7 +21,8 @@ class Engine:
         self.case, self.names = case, {}
         self.root, self.config = case.unpack_image()
         network = f"127.{random.randint(1, 250)}.{random.randint(1, 250)}"
-        self.addresses = (f"{network}.{number}" for number in itertools.count(1))
+        self.addresses = map(f"{network}.{{}}".format, range(1, 224))
+        self.services = f"{network}.224/27"
         self.hosts, self.nsswitch = case.dir / "hosts", case.dir / "nsswitch.conf"
         self.hosts.touch()
         self.nsswitch.write_text("hosts: files\n")
@@ -40,10 +40,12 @@ class Engine:
             file.write(text.encode().ljust(4096))
 
     def image(self, name):
-        """The mounts, the variables and the entry point of an image. That of Valkey is this machine with Valkey."""
+        """The mounts, the variables and the entry point of an image. Those of Valkey and etcd are this machine."""
         if name.startswith("keyway:"):
             variables = dict(line.split("=", 1) for line in self.config["Env"])
             return mounts_of(self.root), variables, self.config["Entrypoint"]
+        if "/etcd:" in name:
+            return mounts_of(Path("/")), {"PATH": "/usr/bin"}, []
         assert name.startswith("valkey/valkey:"), name
         server = Path(os.environ.get("KEYWAY_VALKEY_SERVER", ROOT / "target/valkey/bin/valkey-server"))
         mounts = mounts_of(Path("/")) + ["--ro-bind", server.parents[1], "/opt/valkey"]

@@ -27,8 +27,8 @@ def dist(pattern):
     return path
 
 
-def tool(name):
-    return ROOT / "target" / name / "bin" / name
+def tool(name, package=None):
+    return ROOT / "target" / (package or name) / "bin" / name
 
 
 def run(*command, timeout=PATIENCE, **options):
@@ -80,8 +80,8 @@ class Writer:
                 connection.set(f"key:{number}", number)
                 self.confirmed.append(number)
             except (OSError, redis.RedisError) as error:
-                self.errors.append(error)
-                connection = None
+                self.errors.append(error.with_traceback(None))
+                connection = connection and connection.close()
 
     def wait_for_progress(self):
         """So many writes in a row that each group has some."""

@@ -1,36 +1,30 @@
-"""The Helm chart."""
+"""The Helm chart: its values, and its releases in a cluster while a client writes."""
 
 import base64
-import json
-import random
 
-from containers import Engine
-from kubernetes import DOMAIN, Cluster, fetch, render
-from support import (
-    Case,
-    Writer,
-    client,
-    dist,
-    free_port,
-    release_only,
-    run,
-    tool,
-    wait_until,
-)
+import redis
+from kubelet import fetch
+from kubernetes import DOMAIN, Cluster, render
+from network import matches
+from support import Case, Writer, client, dist, run, tool, wait_until
 
 VALUES = {
     "valkey": {"enabled": True, "settings": {"repl-diskless-sync-delay": 3}},
-    "proxy": {"drainSeconds": 0, "settings": {"dashboard_retry_delay": "200ms"}},
-    "monitoring": {"serviceMonitor": True, "alertRules": True},
+    "proxy": {"drainSeconds": 1},
 }
+MONITORING = {"monitoring": {"serviceMonitor": True, "alertRules": True}}
 
 
-class Chart(Case):
+def with_valkey(values, **changes):
+    return values | {"valkey": values["valkey"] | changes}
+
+
+class Values(Case):
     def test_lint_accepts_it_with_and_without_its_options(self):
-        options = "valkey.enabled=true,monitoring.serviceMonitor=true,monitoring.alertRules=true"
+        options = "valkey.enabled=true,highAvailability=true,monitoring.serviceMonitor=true,monitoring.alertRules=true"
         for arguments in [[], ["--set", options]]:
             run(tool("helm"), "lint", "--strict", dist("*-chart.tgz"), *arguments)
-        groups = render(VALUES)["PrometheusRule", "keyway"]["spec"]["groups"]
+        groups = render(MONITORING)["PrometheusRule", "keyway"]["spec"]["groups"]
         self.assertEqual([group["name"] for group in groups], ["keyway", "keyway-product"])
 
     def test_values_that_cannot_work_are_refused(self):
@@ -39,31 +33,164 @@ class Chart(Case):
             ({"tls": {"clients": True}}, "TLS needs tls.secret"),
             ({"image": {"tag": 20261227}}, "image.tag must be text"),
             ({"groups": [["server:6379"]]}, "set auth.secret"),
+            ({"valkey": {"enable": True}}, "'enable' not allowed"),
+            ({"valkey": {"maxmemory": "4Gi"}}, "does not match pattern"),
+            (with_valkey(VALUES, replicas=0) | {"highAvailability": True}, "needs valkey.replicas"),
+            ({"highAvailability": True, "proxy": {"replicas": 1}}, "needs proxy.replicas"),
         ]:
             self.assertRaisesRegex(AssertionError, reason, render, values)
 
-    def test_no_write_is_lost_when_all_pods_are_replaced(self):
-        cluster = Cluster(Engine(self), {})
-        cluster.apply(VALUES)
-        self.check_release(cluster, VALUES, {"password": cluster.secrets["keyway"]["client-password"]})
 
-    @release_only
-    def test_the_same_with_etcd_tls_and_existing_secrets(self):
-        port, peer = free_port(), f"http://127.0.0.1:{free_port()}"
-        urls = [f"--{kind}-client-urls=http://127.0.0.1:{port}" for kind in ["listen", "advertise"]]
-        peers = [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
-        self.start("etcd", "etcd", *urls, *peers, f"--initial-cluster=default={peer}")
+class Release(Case):
+    def install(self, values, secrets=None, **login):
+        self.cluster = Cluster(self, secrets or {})
+        self.cluster.upgrade(values)
+        login = login or {"password": self.secret("client-password")}
+        self.writer = Writer(self, lambda: client(self.cluster.network.services["keyway"]["clusterIP"], **login))
+        self.wait_healthy(2)
+
+    def tearDown(self):
+        if cluster := getattr(self, "cluster", None):
+            cluster.stop()
+
+    def secret(self, key):
+        return self.cluster.kubelets.data("secrets", "keyway")[key]
+
+    def server(self, name, key="server-password"):
+        return client(self.cluster.pod(name).address, password=self.secret(key))
+
+    def wait_healthy(self, groups):
+        def attempt():
+            product = self.cluster.product()
+            lags = [server["lag"] for group in product["groups"] for server in group["servers"][1:]]
+            assert not product["problems"] and not product["moving"], product["problems"]
+            assert len(product["proxies"]) == 2 and len(lags) == groups and None not in lags, product
+            return product
+
+        product = wait_until("the product is healthy", attempt)
+        self.writer.wait_for_progress()
+        return product
+
+    def check_groups(self, slots):
+        """Holds as soon as Helm returns."""
+        product = self.cluster.product()
+        counts = []
+        for group in product["groups"]:
+            ranges = [[int(end) for end in part.split("-")] for part in group["slots"].split(",")]
+            counts.append(sum(ends[-1] - ends[0] + 1 for ends in ranges))
+        self.assertEqual((sorted(counts), product["moving"]), (slots, ""))
+        self.wait_healthy(len(slots))
+
+    def drain_a_primary(self):
+        node = self.cluster.pod(self.cluster.product()["groups"][0]["servers"][0]["addr"]).node
+        self.cluster.kubectl("drain", node, "--delete-emptydir-data", "--timeout=300s")
+        self.writer.wait_for_progress()
+        self.cluster.kubectl("uncordon", node)
+        self.wait_healthy(2)
+
+    def check_end(self):
+        self.assertEqual(self.cluster.kubelets.failed_hooks, [])
+        self.writer.check()
+
+    def test_groups_come_and_go_without_an_error_for_clients(self):
+        self.install(VALUES)
+        self.assertEqual([one["kind"] for one in self.cluster.product()["details"]], ["no_coordinator"])
+        self.assertEqual(self.server("keyway-valkey-1-0").info()["maxmemory"], 256 << 20)
+        self.check_metrics(VALUES)
+        self.writer.errors.clear()
+        three = with_valkey(VALUES, groups=3)
+        for change, slots in [
+            (lambda: self.cluster.upgrade(three), [341, 341, 342]),
+            (lambda: self.cluster.helm("rollback", "keyway"), [512, 512]),
+            (lambda: self.cluster.helm("rollback", "keyway"), [341, 341, 342]),
+            (lambda: self.cluster.upgrade(VALUES), [512, 512]),
+        ]:
+            change()
+            self.check_groups(slots)
+
+        # The keys do not fit into one group, so its pods have to stay.
+        proxy = self.writer.connect()
+        for number in range(1000):
+            proxy.set(f"large:{number}", "x" * 100_000)
+        for server in map(self.server, ["keyway-valkey-1-0", "keyway-valkey-1-1"]):
+            server.config_set("maxmemory", server.info()["used_memory"] + (20 << 20))
+        with self.assertRaisesRegex(AssertionError, "pre-upgrade hooks failed"):
+            self.cluster.upgrade(with_valkey(VALUES, groups=1))
+        self.check_groups([512, 512])
+        self.assertEqual(self.writer.errors, [])
+        self.check_end()
+
+    def test_no_write_is_lost_in_a_drain_and_a_change_of_the_password(self):
+        self.install(VALUES)
+        old = self.secret("server-password")
+        self.drain_a_primary()
+        self.check_eviction_waits_for_the_replica()
+        for used, second in [("server-password", "new"), ("new", "server-password"), ("new", "")]:
+            self.cluster.upgrade(VALUES | {"auth": {"serverKey": used, "secondServerKey": second}})
+            self.wait_healthy(2)
+            if second:
+                self.assertTrue(self.server("keyway-valkey-1-0", second).ping())
+        # Only the replacement of a proxy is noticed.
+        self.assertEqual([error for error in self.writer.errors if type(error) is not redis.ConnectionError], [])
+        server = client(self.cluster.pod("keyway-valkey-1-0").address, password=old)
+        self.assertRaises(redis.AuthenticationError, server.ping)
+        self.check_end()
+
+        # No hook runs into its time limit, although the dashboard is deleted.
+        self.cluster.helm("uninstall", "keyway")
+        wait_until("all pods have ended", lambda: not self.cluster.kubelets.pods)
+        self.assertEqual(self.cluster.kubelets.failed_hooks, [])
+
+    def check_eviction_waits_for_the_replica(self):
+        primary, replica = (one["addr"].split(".")[0] for one in self.cluster.product()["groups"][0]["servers"])
+        self.server(primary).config_set("repl-diskless-sync-delay", 3600)
+        old = self.cluster.pod(replica).uid
+        self.cluster.kubectl("delete", "pod", replica)
+        wait_until("the replica runs again", lambda: self.cluster.pod(replica).uid != old)
+        wait_until("it asks for the keys", lambda: self.server(replica).info().get("master_link_status") == "down")
+        self.cluster.kubelets.last_failures.pop(replica, None)
+        failures = self.cluster.kubelets.last_failures
+        wait_until("its probe fails", lambda: "is not synchronized" in failures.get(replica, ""))
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": primary}}
+        self.assertRaisesRegex(OSError, "429", self.cluster.kubelets.call, "POST", f"pods/{primary}/eviction", eviction)
+        self.server(primary).config_set("repl-diskless-sync-delay", 3)
+        self.wait_healthy(2)
+
+    def test_with_high_availability_a_lost_node_leads_to_a_failover(self):
         values = VALUES | {
+            "highAvailability": True,
             "auth": {"secret": "passwords", "clientKey": "", "aclFileKey": "users"},
             "tls": {"secret": "certificate", "clients": True, "admin": True, "servers": True},
-            "dashboard": {"replicas": 3, "coordinator": {"name": "etcd", "addresses": f"127.0.0.1:{port}"}},
         }
         passwords = {f"{name}-password": f"{name}:$!" for name in ["admin", "viewer", "server"]}
         passwords["users"] = "user default off\nuser shop on >secret ~* &* +@all\n"
-        cluster = Cluster(Engine(self), {"passwords": passwords, "certificate": self.certificate()})
-        cluster.apply(values)
+        secrets = {"passwords": passwords, "certificate": self.certificate()}
         tls = {"ssl": True, "ssl_ca_certs": str(self.dir / "ca.crt"), "ssl_check_hostname": False}
-        self.check_release(cluster, values, {"username": "shop", "password": "secret"} | tls)
+        self.install(values, secrets, username="shop", password="secret", **tls)
+        self.assertEqual(self.cluster.product()["warnings"], [])
+        self.check_metrics(values)
+        self.cluster.admin("durability", "on")
+        self.cluster.upgrade(with_valkey(values, groups=3))
+        self.check_groups([341, 341, 342])
+        self.cluster.helm("rollback", "keyway")
+        self.check_groups([512, 512])
+        self.drain_a_primary()
+
+        # The node of the leader also has a member of etcd, and gets a primary.
+        product = wait_until("all dashboards run", lambda: len((it := self.cluster.product())["dashboards"]) == 3 and it)
+        node = self.cluster.pod(product["leader"]).node
+        servers = [(group["id"], one["addr"]) for group in product["groups"] for one in group["servers"]]
+        group, primary = next(one for one in servers if self.cluster.pod(one[1]).node == node)
+        if primary not in [one["servers"][0]["addr"] for one in product["groups"]]:
+            self.cluster.admin("promote", primary)
+        wait_until("all replicas are in sync", lambda: len(self.cluster.product()["in_sync"]) == 2)
+        self.cluster.kubelets.lost.add(node)
+        failovers = wait_until("a replica takes over", lambda: self.cluster.product()["failovers"])
+        self.assertIn(group, [one["group"] for one in failovers])
+        self.writer.wait_for_progress()
+        self.cluster.kubelets.lost.clear()
+        self.wait_healthy(2)
+        self.check_end()
 
     def certificate(self):
         """With the names that the manual lists."""
@@ -76,52 +203,29 @@ class Chart(Case):
         run(*request, "-subj", "/CN=keyway", "-keyout", "tls.key", "-out", "tls.crt", cwd=self.dir)
         return {name: (self.dir / name).read_text() for name in ["ca.crt", "tls.crt", "tls.key"]}
 
-    def check_release(self, cluster, values, login):
-        def connect():
-            [port] = cluster.objects["Service", "keyway"]["spec"]["ports"]
-            pod = random.choice(cluster.endpoints("keyway"))
-            return client(pod.address, port=pod.port(port["targetPort"]), **login)
-
-        def is_healthy(groups):
-            product = json.loads(cluster.admin("--json", "status"))
-            lags = [server["lag"] for group in product["groups"] for server in group["servers"][1:]]
-            assert not product["problems"] and not product["moving"], product
-            assert len(product["proxies"]) == 2 and len(lags) == groups and None not in lags, product
-            return all(group["slots"] for group in product["groups"])
-
-        writer = Writer(self, connect)
-        wait_until("the replicas follow", lambda: is_healthy(2))
-        self.check_metrics(cluster)
-        for pod in cluster.set_of("proxy") + cluster.set_of("dashboard") + cluster.set_of("valkey"):
-            writer.wait_for_progress()
-            pod.delete()
-            cluster.recreate(pod)
-
-        # A proxy ends with its node, and cannot sign off.
-        proxy = cluster.set_of("proxy")[0]
-        proxy.delete(is_crash=True)
-        cluster.recreate(proxy)
-        wait_until("nothing is blocked", lambda: is_healthy(2))
-
-        cluster.apply(values | {"valkey": values["valkey"] | {"groups": 3}})
-        cluster.admin("rebalance", "--yes")
-        wait_until("the new group has slots", lambda: is_healthy(3))
-        writer.check()
-
-    def check_metrics(self, cluster):
+    def check_metrics(self, values):
         """Prometheus gets them as the monitors describe it."""
+        objects = render(values | MONITORING)
+
+        def secret(reference):
+            name = reference["name"]
+            texts = objects.get(("Secret", name), {}).get("stringData") or self.cluster.kubelets.data("secrets", name)
+            return texts[reference["key"]]
+
         for component, service in [("proxy", "keyway-proxies"), ("dashboard", "keyway-dashboards")]:
-            spec = cluster.objects["ServiceMonitor", f"keyway-{component}"]["spec"]
-            services = [one["metadata"] for (kind, _), one in cluster.objects.items() if kind == "Service"]
-            selected = [one for one in services if spec["selector"]["matchLabels"].items() <= one["labels"].items()]
+            spec = objects["ServiceMonitor", f"keyway-{component}"]["spec"]
+            services = [one["metadata"] for (kind, _), one in objects.items() if kind == "Service"]
+            selected = [one for one in services if matches(spec["selector"]["matchLabels"], one["labels"])]
             self.assertEqual([one["name"] for one in selected], [service])
             [endpoint] = spec["endpoints"]
             if login := endpoint.get("basicAuth"):
-                text = ":".join(cluster.secret(login[part]) for part in ["username", "password"])
+                text = ":".join(secret(login[part]) for part in ["username", "password"])
                 header = f"Basic {base64.b64encode(text.encode()).decode()}"
             else:
-                header = f"Bearer {cluster.secret(endpoint['authorization']['credentials'])}"
-            for pod in cluster.endpoints(service):
+                header = f"Bearer {secret(endpoint['authorization']['credentials'])}"
+            pods = [self.cluster.pod(pod["metadata"]["name"]) for pod in self.cluster.network.endpoints(service)]
+            self.assertTrue(pods)
+            for pod in pods:
                 url = f"{endpoint.get('scheme', 'http')}://{pod.address}:{pod.port(endpoint['port'])}/metrics"
                 self.assertIn("keyway_", fetch(url, {"Authorization": header}))
                 self.assertRaisesRegex(OSError, "401", fetch, url)
