@@ -39,7 +39,7 @@ export function forecast(room, { values, seconds }) {
  * @param {{ error: ?string, memory: number, memory_max: number }} primary
  */
 export function fullness(group, { error, memory, memory_max: limit }) {
-  if (error || limit === 0) return part("div", "fullness hint", `Fullness unknown${error ? "" : ": the primary has no maxmemory"}`);
+  if (error || !limit) return part("div", "fullness hint", `Fullness unknown${error ? "" : ": the primary has no maxmemory"}`);
   const bar = Object.assign(element("meter"), { low: 0.75, high: 0.9, optimum: 0, value: memory / limit, ariaLabel: "Used memory" });
   return part("div", "fullness", bar, `${Math.floor((100 * memory) / limit)} %, ${forecast(limit - memory, memoryHistory(group))}`);
 }
