@@ -28,18 +28,27 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
     let mut questions = JoinSet::new();
     for other in members.iter().filter(|other| *other != addr).cloned() {
         let (servers, is_primary) = (Rc::clone(&control.servers), other == *primary);
-        questions.spawn_local(async move { Some((is_primary, servers.info(&other).await.ok()?)) });
+        questions.spawn_local(async move {
+            Some((is_primary, servers.info(&other).await.ok()?, other))
+        });
     }
-    let others: Vec<(bool, ServerInfo)> =
+    let others: Vec<(bool, ServerInfo, String)> =
         questions.join_all().await.into_iter().flatten().collect();
     let Some(own) = own else {
-        let text = format!(
-            "no server of group {group} answers, so {addr} may have the only copy of its keys"
-        );
-        return others.is_empty().then_some(text);
+        let has_keys =
+            |(_, info, other): &(bool, ServerInfo, String)| is_in_sync(control, group, other, info);
+        return match others.is_empty() {
+            true => Some(format!(
+                "no server of group {group} answers, so {addr} may have the only copy of its keys"
+            )),
+            false if !is_awaited(control, group, addr) || others.iter().any(has_keys) => None,
+            false => Some(format!(
+                "{addr} does not answer, and may have the only copy of acknowledged writes of group {group}"
+            )),
+        };
     };
     let is_linked = own.get("master_link_status").is_some_and(|status| status == "up");
-    let has_copy = |(is_primary, other): &(bool, ServerInfo)| {
+    let has_copy = |(is_primary, other, _): &(bool, ServerInfo, String)| {
         (*is_primary && is_linked) || has_history_of(other, &own)
     };
     let keys = KeyCount { keys: key_count(&own), is_complete: true };
@@ -49,6 +58,17 @@ pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) ->
              them, promote this server"
         )
     })
+}
+
+/// Whether durable writes have waited for a server.
+fn is_awaited(control: &Control, group: u16, addr: &str) -> bool {
+    control.read(|it| it.durability().members(group)).is_some_and(|it| it.contains_key(addr))
+}
+
+/// Whether the process with this INFO has all acknowledged writes.
+fn is_in_sync(control: &Control, group: u16, addr: &str, info: &ServerInfo) -> bool {
+    let is_member = |id| control.read(|it| it.durability().has_member(group, addr, id));
+    info.get("run_id").and_then(is_member) == Some(true)
 }
 
 /// The risk of removing a group after its slots have migrated: its primary may have keys of other slots.
