@@ -25,8 +25,10 @@ use super::{BackendRole, ConnMode, Target, connect};
 use crate::server_state::in_sync::Confirmers;
 use crate::worker::Worker;
 
-/// A larger reply is only held alone.
 const HELD_BYTES_MAX: usize = 64 << 20;
+
+/// What a larger reply counts, so that a single one does not fail the writes of other clients. At most four are held.
+const COUNTED_BYTES_MAX: usize = HELD_BYTES_MAX / 4;
 
 /// What a waiter counts besides its replies.
 const WAITER_BYTES: usize = 256;
@@ -80,8 +82,8 @@ pub(crate) fn hold(
         actix_rt::spawn(keeper.run(Rc::clone(&gate)));
         gate
     });
-    let bytes = bytes + WAITER_BYTES;
-    if gate.bytes.get() > 0 && gate.bytes.get() + bytes > HELD_BYTES_MAX {
+    let bytes = bytes.min(COUNTED_BYTES_MAX) + WAITER_BYTES;
+    if gate.bytes.get() >= HELD_BYTES_MAX {
         return finish(false);
     }
     gate.bytes.update(|sum| sum + bytes);
