@@ -150,7 +150,7 @@ async fn remove_server(
     consent: Consent,
 ) -> Result<(), DashboardError> {
     control.read(|product| product.remove_server(group, addr))?;
-    control.read(|product| product.check_spare_member(group, addr))?;
+    roles::strict::check_spare(control, group, addr).await?;
     guard::check(consent, copies::risk_of_server(control, group, addr).await)?;
     one(control, |product| product.remove_server(group, addr)).await?;
     resend_group(control, group).await

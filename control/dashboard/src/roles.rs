@@ -15,6 +15,7 @@ pub(crate) mod maintenance;
 pub(crate) mod min_replicas;
 pub(crate) mod replication;
 mod requests;
+pub(crate) mod strict;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

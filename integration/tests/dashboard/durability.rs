@@ -311,3 +311,72 @@ fn new_rules_move_no_key_to_a_group_whose_replica_is_cut_off() {
     assert!(refusal.contains("no in-sync replica of group 1"), "{refusal}");
     assert_eq!(scene.ask(&format!("EXISTS {}", keys.join(" "))), ":20");
 }
+
+#[test]
+fn the_silent_member_of_an_emptied_primary_is_only_removed_with_a_confirmation() {
+    let mut scene = Scene::start("on", "10m", "");
+    scene.servers[1].freeze();
+    scene.servers[0].kill();
+    scene.servers[0].restart();
+    scene.wait("the group waits", |it| it["problems"].to_string().contains("only it may have"));
+    let order = json!({"order": "remove_server", "group": 1, "addr": scene.servers[1].addr()});
+    assert!(
+        scene.dashboard.order(&order).unwrap_err().contains("only copy of acknowledged writes")
+    );
+}
+
+#[test]
+fn strict_refuses_planned_steps_that_would_stop_writes() {
+    let mut scene = Scene::start("strict", "10m", "");
+    let (never, second) =
+        (RedisServer::options().option("replica-priority", "0").start(), RedisServer::start());
+    for server in [&never, &second] {
+        scene.dashboard.expect(&json!({"order": "add_replica", "group": 1, "addr": server.addr()}));
+    }
+    scene.wait("one has joined", |it| {
+        it["in_sync"][2].is_string() && it["groups"][0]["servers"][2]["lag"].is_u64()
+    });
+    let refusal =
+        scene.dashboard.order(&json!({"order": "promote", "group": 1, "addr": never.addr()}));
+    assert!(refusal.unwrap_err().contains("writes would be refused"));
+
+    let lone = RedisServer::start();
+    scene.dashboard.add_servers(&[lone.addr()]);
+    let slot = routing::slot_of(tagged("{x}").as_bytes()).index();
+    scene
+        .dashboard
+        .confirm(&json!({"order": "migrate", "slots": [[slot, 3]], "allow": {"scripts": true}}))
+        .unwrap();
+    integration::log::note_fault();
+    scene.wait("the move waits", |it| {
+        it["problems"].to_string().contains("they move when it has one")
+    });
+    assert_eq!(scene.ask("INCR {x}old"), ":2");
+    scene.dashboard.expect(&json!({"order": "cancel_migrations", "slots": [slot]}));
+
+    scene.servers[1].kill();
+    let refusal = scene
+        .dashboard
+        .confirm(&json!({"order": "remove_server", "group": 1, "addr": second.addr()}));
+    assert!(refusal.unwrap_err().contains("its writes are refused"));
+}
+
+#[test]
+fn a_large_reply_waits_beside_small_ones() {
+    let mut scene = Scene::start("on", "10m", "workers = 1");
+    assert_eq!(scene.ask("SETRANGE {x}large 69999999 x"), ":70000000");
+    scene.servers[1].freeze();
+    let mut clients =
+        [("SET {x}1 1", 4), ("GETDEL {x}large", 3), ("SET {x}2 1", 4)].map(|(line, keys)| {
+            let mut client = scene.proxy.client();
+            client.send(encode(&Vec::from_iter(tagged(line).split(' '))));
+            wait_until("the primary has executed it", DEADLINE, || {
+                (ask(scene.servers[0].client(), "DBSIZE") == format!(":{keys}"))
+                    .then_some(())
+                    .ok_or(())
+            });
+            client
+        });
+    scene.servers[1].thaw();
+    assert_eq!(clients.each_mut().map(|client| client.read_reply()[0]), *b"+$+");
+}

@@ -142,12 +142,7 @@ pub(super) fn report(
         details: Vec::new(),
         failover: overview.failover.to_string(),
         durability: overview.product.durability().mode,
-        in_sync: overview
-            .product
-            .groups()
-            .flat_map(|it| overview.product.durability().replicas(it))
-            .cloned()
-            .collect(),
+        in_sync: product.groups().flat_map(|group| in_sync(group, overview)).cloned().collect(),
         groups: product.groups().map(group).collect(),
         offline: slots(&|slot| slot.group_id == 0),
         proxies: product.proxies().into_iter().map(|one| proxy(one, overview)).collect(),
@@ -277,6 +272,19 @@ fn server(server: &GroupServer, group: &Group, overview: &ProductOverview) -> Se
         is_in_maintenance: overview.maintained.contains(&server.addr),
         error,
     }
+}
+
+/// A member that has restarted stays in its set until the primary answers.
+fn in_sync<'g>(
+    group: &'g Group,
+    overview: &'g ProductOverview,
+) -> impl Iterator<Item = &'g String> {
+    let durability = overview.product.durability();
+    durability.replicas(group).filter(move |addr| {
+        let info = overview.observations.servers.get(*addr).and_then(|it| it.answer.as_ref().ok());
+        let run_id = info.and_then(|info| info.get("run_id"));
+        run_id.is_none_or(|id| durability.has_member(group.id, addr, id) == Some(true))
+    })
 }
 
 /// The bytes that a replica has not received.

@@ -118,6 +118,7 @@ impl Migrations {
             }
         }
         if let Some(transfer) = &transfer {
+            crate::roles::strict::check_target(control, batch.target)?;
             self.handle_stray_keys(control, transfer, running).await?;
             self.find_blocking_keys(control, transfer, running).await;
         }

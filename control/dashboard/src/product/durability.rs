@@ -64,7 +64,8 @@ impl Durability {
     }
 
     /// Whether a process has all acknowledged writes of a group; `None` with the mode `off`.
-    pub(crate) fn has_member(&self, group: u16, addr: &str, run_id: &String) -> Option<bool> {
+    #[must_use]
+    pub fn has_member(&self, group: u16, addr: &str, run_id: &String) -> Option<bool> {
         self.members(group).map(|members| members.get(addr) == Some(run_id))
     }
 
@@ -104,21 +105,6 @@ impl Product {
 
         let is_protected = self.durability.replicas(group).next().is_some();
         Some(AwaitedGroup { primary: group.servers.first()?.addr.clone(), awaited, is_protected })
-    }
-
-    /// Refuses to take a server out of use if `strict` would then refuse the writes of its group.
-    pub(crate) fn check_spare_member(&self, group: u16, addr: &str) -> Result<(), Refusal> {
-        let members = self.durability.set_of(group).members;
-        if self.durability.mode == DurabilityMode::Strict
-            && members.len() == 2
-            && members.contains_key(addr)
-            && self.used_groups().contains(&group)
-        {
-            return Err(Refusal::new(format!(
-                "without {addr}, group {group} has no in-sync replica, and its writes are refused: add a replica, or run `durability on` first"
-            )));
-        }
-        Ok(())
     }
 
     /// Refuses changes after which a failover could lose acknowledged writes, and takes removed servers out of their sets.

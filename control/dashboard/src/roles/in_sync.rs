@@ -24,7 +24,7 @@ use transfer::Confirmation;
 use super::histories;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::OWN_NAME;
+use crate::events::{OWN_NAME, now};
 use crate::problems::Problem;
 use crate::product::durability::InSyncSet;
 use crate::product::{
@@ -123,7 +123,7 @@ fn next_set(
             Sight::Answer(state) => {
                 !can_take_over(state) || known.is_some_and(|id| *id != state.run_id)
             }
-            Sight::Silent(time) => time >= after,
+            Sight::Silent(time) => time >= after || was_just_replaced(control, addr),
             Sight::Unasked => false,
         };
         if must_leave
@@ -144,6 +144,12 @@ fn next_set(
         set.members.append(&mut set.joining);
     }
     Some(set)
+}
+
+/// A failover has already waited for such a server, and the writes of its group must not wait again.
+fn was_just_replaced(control: &Control, addr: &str) -> bool {
+    let since = now().saturating_sub(control.settings.failover.after.as_secs());
+    control.losses.records().iter().any(|it| it.old == addr && it.time >= since)
 }
 
 /// Servers before Redis 4.0 do not report their history.
@@ -322,7 +328,10 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
         let problem = |group: &Group| {
             let (id, mut replicas) = (group.id, durability.replicas(group).peekable());
             if replicas.peek().is_none() {
-let remedy = if durability.set_of(id).joining.is_empty() { "repair or add a replica" } else { "a replica joins as soon as all proxies answer or are removed" };
+                let remedy = match durability.set_of(id).joining.is_empty() {
+                    true => "repair or add a replica",
+                    false => "a replica joins as soon as all proxies answer or are removed",
+                };
                 let text = format!("group {id} has no in-sync replica, so {effect}, and no replica takes over by itself: {remedy}");
                 return Some(Problem::new("not_in_sync", text).of_group(id));
             }

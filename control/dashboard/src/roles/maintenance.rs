@@ -38,7 +38,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, DashboardError> {
     let group = control.read(|product| product.group_of_server(addr).cloned());
     let group = group.ok_or_else(|| Refusal::new(format!("no group has the server {addr}")))?;
-    control.read(|product| product.check_spare_member(group.id, addr))?;
+    super::strict::check_spare(control, group.id, addr).await?;
     if let Some(other) = other_in_maintenance(control, &group, addr) {
         let text = format!(
             "{addr} cannot be stopped now: {other} of group {} is in maintenance; restart it first, or remove it from \
