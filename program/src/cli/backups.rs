@@ -14,7 +14,7 @@ pub(crate) enum BackupCommand {
     },
     /// Replace the groups and slots of the product by those of a backup
     Restore {
-        /// The file
+        /// The file; `-`: standard input
         file: PathBuf,
         /// Give each slot to the group that has its keys now
         #[arg(long)]

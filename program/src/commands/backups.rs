@@ -3,7 +3,7 @@
 //! Bounds: a backup has at most [`BACKUP_BYTES_MAX`] bytes.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
@@ -50,7 +50,12 @@ pub(super) async fn save(dashboard: &Client<'_>, file: &Path, is_json: bool) -> 
 
 fn read(file: &Path) -> Result<serde_json::Value> {
     let mut bytes = Vec::new();
-    File::open(file)?.take(BACKUP_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    let input: Box<dyn Read> = if file == Path::new("-") {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(File::open(file)?)
+    };
+    input.take(BACKUP_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     ensure!(bytes.len() as u64 <= BACKUP_BYTES_MAX, "it has more than {BACKUP_BYTES_MAX} bytes");
     Ok(serde_json::from_slice(&bytes)?)
 }
