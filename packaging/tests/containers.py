@@ -84,10 +84,10 @@ class Container:
         with open(reader) as info:
             self.pid = json.load(info)["child-pid"]
 
-    def execute(self, *command, timeout=PATIENCE):
+    def execute(self, *command, **options):
         """Runs another command in it, for which 127.0.0.1 is the container."""
         command = [word.replace("127.0.0.1", self.address) for word in command]
-        return run(*self.sandbox, *command, env=self.variables, timeout=timeout)
+        return run(*self.sandbox, *command, env=self.variables, **options)
 
     def stop(self, number=signal.SIGTERM):
         """Returns its exit status."""

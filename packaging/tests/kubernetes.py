@@ -52,7 +52,9 @@ class Cluster:
         return self.run(tool("kubectl", "kubernetes"), *arguments)
 
     def helm(self, *arguments, **options):
-        return self.run(tool("helm"), *arguments, "--wait", f"--timeout={ROLLOUT_SECONDS}s", **options)
+        """Without hooks, it does not wait."""
+        wait = [] if "--no-hooks" in arguments else ["--wait", f"--timeout={ROLLOUT_SECONDS}s"]
+        return self.run(tool("helm"), *arguments, *wait, **options)
 
     def upgrade(self, values, *options):
         """Installs or upgrades the release, and waits until it is ready."""
@@ -66,7 +68,7 @@ class Cluster:
         assert pod and pod.container, f"{name} does not run"
         return pod
 
-    def admin(self, *arguments):
+    def admin(self, *arguments, **options):
         """Runs `keyway admin` in the pod of a dashboard."""
 
         def dashboard():
@@ -75,7 +77,7 @@ class Cluster:
 
         name = wait_until("a dashboard is ready", dashboard)[0]
         address = f"{name}.keyway-dashboards.{DOMAIN}:18080"
-        return self.pod(name).container.execute("keyway", "admin", "--dashboard", address, *arguments)
+        return self.pod(name).container.execute("keyway", "admin", "--dashboard", address, *arguments, **options)
 
     def product(self):
         return json.loads(self.admin("--json", "status"))

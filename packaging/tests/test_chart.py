@@ -42,16 +42,18 @@ class Values(Case):
 
 
 class Release(Case):
+    cluster = None
+
     def install(self, values, secrets=None, **login):
-        self.cluster = Cluster(self, secrets or {})
+        self.cluster = self.cluster or Cluster(self, secrets or {})
         self.cluster.upgrade(values)
         login = login or {"password": self.secret("client-password")}
         self.writer = Writer(self, lambda: client(self.cluster.network.services["keyway"]["clusterIP"], **login))
         self.wait_healthy(2)
 
     def tearDown(self):
-        if cluster := getattr(self, "cluster", None):
-            cluster.stop()
+        if self.cluster:
+            self.cluster.stop()
 
     def secret(self, key):
         return self.cluster.kubelets.data("secrets", "keyway")[key]
@@ -140,6 +142,26 @@ class Release(Case):
         self.cluster.helm("uninstall", "keyway")
         wait_until("all pods have ended", lambda: not self.cluster.kubelets.pods)
         self.assertEqual(self.cluster.kubelets.failed_hooks, [])
+
+    def test_a_release_gets_replicas_and_then_a_coordinator(self):
+        def primaries():
+            return [self.cluster.pod(f"keyway-valkey-{group}-0").uid for group in (1, 2)]
+
+        self.cluster = Cluster(self, {})
+        self.cluster.upgrade(with_valkey(VALUES, replicas=0))
+        before = primaries()
+        self.install(VALUES)
+        backup = self.cluster.admin("backup", "-")
+        self.cluster.kubectl("delete", "statefulset", "keyway-dashboard", "--cascade=foreground")
+        self.cluster.upgrade(VALUES | {"highAvailability": True}, "--no-hooks")
+        wait_until("the new dashboards have an empty store", lambda: self.cluster.product()["groups"] == [])
+        self.cluster.admin("restore", "-", input=backup)
+        self.wait_healthy(2)
+        self.assertEqual(primaries(), before)
+        self.cluster.upgrade(VALUES | {"highAvailability": True})
+        self.assertEqual(self.wait_healthy(2)["warnings"], [])
+        self.assertEqual([error for error in self.writer.errors if type(error) is not redis.ConnectionError], [])
+        self.check_end()
 
     def check_eviction_waits_for_the_replica(self):
         primary, replica = (one["addr"].split(".")[0] for one in self.cluster.product()["groups"][0]["servers"])

@@ -105,7 +105,7 @@ valkey:
   replicas: 1
   volume: { size: 8Gi, storageClass: "" }
   # Such as `4gb`. Empty: half of the memory limit of the pod, or else of its request, which leaves room for forks.
-  # Servers that already run without `maxmemory` only get it from this value.
+  # Servers that run without `maxmemory`, or find existing volumes, only get it from this value.
   maxmemory: ""
   # Any settings of Valkey.
   settings: { appendonly: "yes", repl-ping-replica-period: 1 }

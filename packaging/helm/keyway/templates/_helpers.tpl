@@ -96,6 +96,7 @@ securityContext: { allowPrivilegeEscalation: false, readOnlyRootFilesystem: true
 {{- end }}
 
 {{- define "keyway.etcdSecret" -}}
+{{- $_ := required "the values of `etcd` are missing: use --reset-then-reuse-values instead of --reuse-values" .Values.etcd -}}
 {{ .Values.etcd.secret | default (printf "%s-etcd" (include "keyway.name" .)) }}
 {{- end }}
 

@@ -1,6 +1,6 @@
 {{- if include "keyway.hasEtcd" . }}
 {{- $name := printf "%s-etcd" (include "keyway.name" .) }}
-{{- $etcd := required "the values of `etcd` are missing: use --reset-then-reuse-values instead of --reuse-values" .Values.etcd }}
+{{- $etcd := .Values.etcd }}
 {{- $host := include "keyway.etcdHost" (list . "$(POD_NAME)") }}
 {{- $members := list }}
 {{- range until 3 }}

@@ -11,13 +11,14 @@
 {{- $valkey := .Values.valkey }}
 {{- $tls := .Values.tls.servers }}
 {{- if and .Values.highAvailability (not (int $valkey.replicas)) }}{{ fail "highAvailability needs valkey.replicas of 1 or more" }}{{ end }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-valkey-1" $name) }}
 {{- $maxmemory := $valkey.maxmemory }}
 {{- /* A limit could stop the writes of servers that run without one. Without access to the cluster, there may be such servers. */}}
 {{- if and (empty $maxmemory) (not (kindIs "float64" $maxmemory)) (not (kindIs "int64" $maxmemory)) (lookup "apps/v1" "StatefulSet" .Release.Namespace "") }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-valkey-1" $name) }}
+{{- $claim := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-valkey-1-0" $name) }}
 {{- $resources := $valkey.resources | default dict }}
 {{- $memory := dig "limits" "memory" (dig "requests" "memory" "" $resources) $resources }}
-{{- if and $memory (or (not $running) (has "--maxmemory" (first $running.spec.template.spec.containers).args)) }}
+{{- if and $memory (or (not (or $running $claim)) (and $running (has "--maxmemory" (first $running.spec.template.spec.containers).args))) }}
 {{- $maxmemory = include "keyway.half" $memory }}
 {{- end }}
 {{- end }}
@@ -38,6 +39,9 @@ spec:
   replicas: {{ add1 $valkey.replicas }}
   podManagementPolicy: Parallel
   minReadySeconds: 10
+  # While the product moves to another store, no primary could hand over. The next upgrade replaces the pods.
+  {{- $isMoving := and $running (not (lookup "apps/v1" "StatefulSet" $.Release.Namespace (printf "%s-dashboard" $name))) }}
+  updateStrategy: { rollingUpdate: { partition: {{ if $isMoving }}{{ add1 $valkey.replicas }}{{ else }}0{{ end }} } }
   selector:
     matchLabels: {{- include "keyway.labels" (list $ $component) | nindent 6 }}
   template:
@@ -102,10 +106,9 @@ spec:
                     /keyway/keyway admin group check-server "$SERVER" --run-id "$(echo "$info" | sed -n 's/^run_id:\([0-9a-f]*\).*/\1/p')"
             periodSeconds: 2
             timeoutSeconds: 5
-          {{- if $valkey.replicas }}
           lifecycle:
             # A primary hands over to a replica first, so that no write is lost. There is nothing to wait for if the
-            # server has left the product, or if the service of the dashboard is deleted.
+            # group has no replica, the server has left the product, or the service of the dashboard is deleted.
             preStop:
               exec:
                 command:
@@ -115,7 +118,9 @@ spec:
                   - -c
                   - |
                     misses=0
-                    until /keyway/keyway admin maintenance "$SERVER"; do
+                    until refusal=$(/keyway/keyway admin maintenance "$SERVER" 2>&1); do
+                      echo "$refusal"
+                      case $refusal in *'the group has no replica'*) exit 0 ;; esac
                       if product=$(/keyway/keyway admin --json status); then
                         case $product in *'"groups":[]'* | *"\"addr\":\"$SERVER\""*) ;; *) exit 0 ;; esac
                       fi
@@ -123,7 +128,6 @@ spec:
                       [ "$misses" -lt 10 ] || exit 0
                       sleep 1
                     done
-          {{- end }}
           resources: {{ toJson $valkey.resources }}
           volumeMounts:
             - { name: data, mountPath: /data }
