@@ -99,9 +99,13 @@ struct Position {
 }
 
 impl Position {
-    /// From the INFO of a primary.
+    /// From the INFO of a primary. One that was just made a replica keeps its position until it has reached its new primary,
+    /// unless it accepts writes, which its offset would not count.
     fn of_primary(info: &str) -> Option<Self> {
-        info_field(info, "role").filter(|role| *role == "master")?;
+        let has = |name, value| info_field(info, name) == Some(value);
+        let is_unchanged =
+            has("master_link_down_since_seconds", "-1") && has("slave_read_only", "1");
+        (has("role", "master") || is_unchanged).then_some(())?;
         let offset = info_field(info, "master_repl_offset")?.parse().ok()?;
         Some(Self { id: info_field(info, "master_replid")?.to_owned(), offset })
     }
@@ -284,5 +288,17 @@ mod tests {
             assert_eq!(Position { id: id.into(), offset }.is_in(info), is_in, "{id} {offset}");
         }
         assert!(Position::of_primary(info).is_none());
+    }
+
+    #[test]
+    fn a_demoted_primary_has_its_position_until_it_follows_or_accepts_writes() {
+        for (down_since, is_read_only, has_position) in
+            [(-1, 1, true), (0, 1, false), (-1, 0, false)]
+        {
+            let info = format!(
+                "role:slave\r\nmaster_link_down_since_seconds:{down_since}\r\nslave_read_only:{is_read_only}\r\nmaster_replid:a\r\nmaster_repl_offset:90\r\n"
+            );
+            assert_eq!(Position::of_primary(&info).is_some(), has_position, "{info}");
+        }
     }
 }

@@ -380,3 +380,15 @@ fn a_large_reply_waits_beside_small_ones() {
     scene.servers[1].thaw();
     assert_eq!(clients.each_mut().map(|client| client.read_reply()[0]), *b"+$+");
 }
+
+#[test]
+fn the_replies_of_a_primary_that_was_just_demoted_are_still_confirmed() {
+    let mut scene = Scene::start("on", "10m", "");
+    scene.dashboard.freeze();
+    // So its offset stays the one that the replica has.
+    ask(scene.servers[0].client(), "CONFIG SET repl-ping-replica-period 3600");
+    assert_eq!(scene.ask("SET {x}old 2"), "+OK");
+    ask(scene.servers[0].client(), &format!("REPLICAOF 127.0.0.1 {}", free_port()));
+    assert!(scene.ask("SET {x}old 3").starts_with("-READONLY"));
+    scene.dashboard.thaw();
+}
