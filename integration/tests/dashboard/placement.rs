@@ -162,3 +162,61 @@ fn the_next_leader_completes_an_interrupted_change() {
     assert_eq!(client.read_replies(2000), b":2\r\n".repeat(2000));
     assert_eq!(servers.iter().map(keys).min(), Some(0));
 }
+
+#[test]
+fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_empty() {
+    let (dir, mut primaries) = (TempDir::new().unwrap(), [(); 2].map(|()| RedisServer::start()));
+    let replicas = primaries.each_ref().map(|it| RedisServer::options().replica_of(it).start());
+    let mut dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.add_servers(&primaries.each_ref().map(RedisServer::addr));
+    let proxy = proxy_of(&dashboard);
+    let (mut client, requests) =
+        (proxy.client(), String::from_iter((0..200).map(|id| format!("INCR job:{id}\r\n"))));
+    client.send(&requests);
+    assert_eq!(client.read_replies(200), b":1\r\n".repeat(200));
+    dashboard.wait_product("the replicas have the keys", DEADLINE, |it| {
+        let keys = |group: usize| it["groups"][group]["servers"][1]["keys"].as_u64().unwrap_or(0);
+        keys(0) + keys(1) == 200
+    });
+    for server in &primaries {
+        server.client().command(&["CLIENT", "PAUSE", "100000", "WRITE"]);
+    }
+    integration::log::note_fault();
+    let mut command = integration::proxy::command(dir.path());
+    command.args([
+        "admin",
+        "--dashboard",
+        &dashboard.addr().to_string(),
+        "placement",
+        "add",
+        "job:*",
+    ]);
+    // Without a dashboard, the replicas would copy the empty primaries.
+    replicas
+        .iter()
+        .for_each(|it| drop(it.client().command(&["CONFIG", "SET", "masterauth", "wrong"])));
+    primaries
+        .iter()
+        .for_each(|it| drop(it.client().command(&["CLIENT", "KILL", "TYPE", "replica"])));
+    std::thread::scope(|scope| {
+        scope.spawn(|| command.output().unwrap());
+        dashboard.wait_product("it has begun", DEADLINE, |it| it["placement"]["next"].is_array());
+        dashboard.kill();
+    });
+    for server in &mut primaries {
+        server.kill();
+        server.restart();
+    }
+    dashboard = KeywayDashboard::in_directory(dir.path());
+    dashboard.log().wait_for("may not have the data of group");
+    for (group, replica) in (1..).zip(&replicas) {
+        dashboard
+            .confirm(&json!({"order": "promote", "group": group, "addr": replica.addr()}))
+            .unwrap();
+    }
+    dashboard.wait_product("it has the rule", DEADLINE, |it| {
+        it["placement"] == json!({"rules": ["job:*"]})
+    });
+    client.send(&requests);
+    assert_eq!(client.read_replies(200), b":2\r\n".repeat(200));
+}

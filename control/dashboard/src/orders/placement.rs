@@ -3,6 +3,7 @@
 //! Pending rules are stored like others, and no slot changes its group meanwhile. No proxy gets the new rules before they are stored.
 //! The leader completes a change that an error, a failover or the end of another leader has interrupted.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
 use crate::migrations::arrivals::context;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
-use crate::roles::in_sync;
+use crate::roles::{histories, in_sync};
 
 /// The pause before an incomplete change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -57,6 +58,7 @@ async fn resume(control: &Control) -> Result<(), String> {
     let mut rules = RuleSet::of(pending.rules.clone());
     if pending.wait_ms.is_some() {
         control.fill(&[]).await.map_err(|error| error.to_string())?;
+        let processes = checked_processes(control, &before).await?;
         let check_driver = &|| check_servers(control, &before);
         let change = RuleChange {
             old: &pending.rules,
@@ -67,6 +69,7 @@ async fn resume(control: &Control) -> Result<(), String> {
             confirmation: &|primary| in_sync::confirmation(control, primary),
         };
         rules = Box::pin(change.resume()).await?;
+        check_same(control, &processes).await?;
     }
     let verb = if rules.rules == *new { "complete" } else { "undo" };
     set(control, &before, rules).await?;
@@ -104,10 +107,45 @@ pub(super) async fn change(
     let plan = change.plan(&proxies).await.map_err(Refusal::new)?;
     let Some(consent) = consent else { return Ok(OrderResult::RulePlan(plan)) };
     guard::check(consent, plan.risk.clone())?;
-    Box::pin(change.run(&plan, &proxies, async |rules| set(control, &before, rules).await))
-        .await
-        .map_err(Refusal::new)?;
+    let processes = checked_processes(control, &before).await.map_err(Refusal::new)?;
+    let step = async |rules: RuleSet| {
+        if rules.next.is_none() {
+            check_same(control, &processes).await?;
+        }
+        set(control, &before, rules).await
+    };
+    Box::pin(change.run(&plan, &proxies, step)).await.map_err(Refusal::new)?;
     Ok(OrderResult::Done)
+}
+
+/// The primaries between which keys may move, each with its run id if it answers.
+type Processes = BTreeMap<String, Option<String>>;
+
+/// Fails while a primary may lack the keys of its group. No search would find them, and they would stay on the wrong server when a
+/// replica takes over.
+async fn checked_processes(control: &Control, product: &Product) -> Result<Processes, String> {
+    let groups = product.used_groups().into_iter().filter(|_| !primaries(product).are_same());
+    let groups =
+        BTreeMap::from_iter(groups.filter_map(|id| Some((product.primary(id)?.to_owned(), id))));
+    let processes = run_ids(control, groups.keys()).await;
+    for id in groups.into_values() {
+        histories::check_primary(control, id).await.map_err(|error| error.to_string())?;
+    }
+    Ok(processes)
+}
+
+/// Fails if one of them has restarted since.
+async fn check_same(control: &Control, before: &Processes) -> Result<(), String> {
+    let now = run_ids(control, before.keys()).await;
+    let restarted = now.into_iter().find(|(addr, id)| id.is_some() && before.get(addr) != Some(id));
+    restarted.map_or(Ok(()), |(addr, _)| Err(format!("{addr} has restarted")))
+}
+
+async fn run_ids(control: &Control, addrs: impl Iterator<Item = &String> + Clone) -> Processes {
+    control.servers.refresh(addrs.clone().cloned().collect()).await;
+    let last = control.servers.last();
+    let run_id = |addr: &String| Some(last.get(addr)?.state.as_ref()?.run_id.clone());
+    addrs.map(|addr| (addr.clone(), run_id(addr))).collect()
 }
 
 /// Stores a step of the change that began with `before`, and gives it to all proxies.
