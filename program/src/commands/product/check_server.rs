@@ -32,6 +32,7 @@ pub(super) fn role(
 
 #[cfg(test)]
 mod tests {
+    use admin_api::SlotSet;
     use admin_api::product::{GroupReport, ServerReport};
     use routing::durability::DurabilityMode;
 
@@ -46,8 +47,11 @@ mod tests {
             ..ServerReport::default()
         };
         let servers = vec![server("a:1", "master", None), server("b:1", "slave", Some(0))];
-        let groups =
-            vec![GroupReport { servers, slots: "0-9".parse().unwrap(), ..GroupReport::default() }];
+        let groups = vec![GroupReport {
+            servers,
+            slots: SlotSet::of(crate::start::slots::KEY_SPACE.slots().collect()),
+            ..GroupReport::default()
+        }];
         let mut report = ProductReport { groups, ..ProductReport::default() };
         change(&mut report);
         for (addr, expected) in ["a:1", "b:1"].into_iter().zip(expected) {
