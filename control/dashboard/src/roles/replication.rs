@@ -112,7 +112,7 @@ pub(crate) async fn promote(
         return Err(Refusal::new(text).into());
     }
     if cause == Cause::Planned {
-        super::strict::check_successor(control, group, replica)?;
+        super::strict::check_successor(control, group, replica).await?;
         let servers = control.read(|product| product.existing_group(group).cloned())?.servers;
         for follower in servers.iter().filter(|one| one.addr != replica) {
             control.servers.check_port(&follower.addr).await.map_err(Refusal::new)?;

@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use routing::durability::{DurabilityMode, RunIds};
+use tokio::time::timeout;
 
 use crate::control::Control;
 use crate::product::Refusal;
 
 /// The time for a member to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The time for a replica that has just caught up to join its set.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn is_strict(control: &Control) -> bool {
     control.read(|product| product.durability().mode == DurabilityMode::Strict)
@@ -39,8 +43,19 @@ pub(crate) async fn check_spare(control: &Control, group: u16, addr: &str) -> Re
 }
 
 /// Before a planned promotion. The set of a new primary that was no member begins without replicas.
-pub(crate) fn check_successor(control: &Control, group: u16, addr: &str) -> Result<(), Refusal> {
-    match needed_members(control, group).is_none_or(|it| it.len() < 2 || it.contains_key(addr)) {
+pub(crate) async fn check_successor(
+    control: &Control,
+    group: u16,
+    addr: &str,
+) -> Result<(), Refusal> {
+    let joined = async {
+        while needed_members(control, group)
+            .is_some_and(|it| it.len() > 1 && !it.contains_key(addr))
+        {
+            control.changed.notified().await;
+        }
+    };
+    match timeout(JOIN_TIMEOUT, joined).await.is_ok() {
         true => Ok(()),
         false => Err(Refusal::new(format!(
             "{addr} is not in sync, so writes would be refused after its promotion: wait until it is, or run `durability on` first"
