@@ -139,7 +139,7 @@ fn sample_of_old_keys(site: &Site, without: Option<usize>) -> BTreeSet<String> {
     let request = |at: usize| {
         let mut client = site.servers[at].client();
         let sent = client.try_send(
-            [encode(&["SELECT", &OLD_DATABASE.to_string()]), encode(&["KEYS", "*0"])].concat(),
+            [encode(&["SELECT", &OLD_DATABASE.to_string()]), encode(&["KEYS", "old:*0"])].concat(),
         );
         sent.map(|()| client)
     };
