@@ -84,7 +84,7 @@ pub type SaveSlots = Arc<dyn Fn(&SlotTable) -> std::io::Result<()> + Send + Sync
 pub struct AddRouter(pub Addr<RouterActor>);
 
 /// Assigns slots, on all workers or on none.
-#[derive(Message)]
+#[derive(Clone, Debug, Message)]
 #[rtype(result = "Result<Filled, FillError>")]
 pub struct FillSlots {
     /// The slots and their new assignments. If a slot occurs twice, the last assignment counts.
@@ -444,6 +444,7 @@ impl TopologyActor {
         self.is_filling = true;
         self.epoch += 1;
         self.limit_new_round();
+        plan.limited_by.iter().for_each(|fill| self.limit_round_before(fill));
         self.held = plan.changes.iter().map(|(slot, _)| *slot).collect();
         let mut table = self.table.clone();
         // Newer than the table's: rounds run one at a time (T-4).

@@ -7,7 +7,7 @@ use std::time::Duration;
 use routing::BackendAddr;
 
 use super::round::ask_all;
-use super::{FillSlots, Order, TopologyActor};
+use super::{FillSlots, Order, SetRules, TopologyActor};
 use crate::router::fill::CutOff;
 
 impl TopologyActor {
@@ -38,7 +38,8 @@ impl TopologyActor {
     /// The same for a new round, with all fills that wait.
     pub(super) fn limit_new_round(&self) {
         for (order, _) in &self.waiting {
-            if let Order::Fill(fill) = order {
+            if let Order::Fill(fill) | Order::Rules(SetRules { next_fill: Some(fill), .. }) = order
+            {
                 self.limit_round_before(fill);
             }
         }

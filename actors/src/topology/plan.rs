@@ -8,7 +8,7 @@ use routing::placement::RuleSet;
 use routing::slot_lock::{LockOrder, LockState};
 use routing::{BackendAddr, SlotAssignment, SlotId, SlotLock, SlotSource, SlotTable};
 
-use super::{ChangeLock, FillError, Order, PrimarySwitch, SWITCH_DRAIN_TIMEOUT};
+use super::{ChangeLock, FillError, FillSlots, Order, PrimarySwitch, SWITCH_DRAIN_TIMEOUT};
 
 /// See the module.
 #[derive(Debug)]
@@ -22,6 +22,8 @@ pub(super) struct Plan {
     pub(super) rules: Option<Arc<RuleSet>>,
     /// When the connections of requests in flight are closed; `None`: never.
     pub(super) cut_off_after: Option<Duration>,
+    /// A fill that follows, and whose limit applies to its own servers.
+    pub(super) limited_by: Option<FillSlots>,
     /// The table is saved before the update takes effect instead of after it.
     pub(super) is_saved_first: bool,
 }
@@ -51,7 +53,8 @@ impl Plan {
                     return Err(FillError::Migrating(slot));
                 }
                 let all = table.assignments().map(|(slot, same)| (slot, same.clone())).collect();
-                Self { rules: Some(Arc::new(set.rules)), ..Self::plain(all, None) }
+                let limited_by = set.next_fill;
+                Self { rules: Some(Arc::new(set.rules)), limited_by, ..Self::plain(all, None) }
             }
             Order::Fill(fill) | Order::Begin(fill) => {
                 let slots: Vec<SlotId> = fill.changes.iter().map(|(slot, _)| *slot).collect();
@@ -79,7 +82,15 @@ impl Plan {
 
     fn plain(changes: Assignments, cut_off_after: Option<Duration>) -> Self {
         let (locks, lock, is_saved_first) = (None, None, false);
-        Self { changes: changes.into(), locks, lock, rules: None, cut_off_after, is_saved_first }
+        Self {
+            changes: changes.into(),
+            locks,
+            lock,
+            rules: None,
+            limited_by: None,
+            cut_off_after,
+            is_saved_first,
+        }
     }
 
     /// Whether the lock has the requested state already.

@@ -3,7 +3,7 @@
 use actix::prelude::*;
 use routing::placement::RuleSet;
 
-use super::{FillError, Filled, Order, TopologyActor};
+use super::{FillError, FillSlots, Filled, Order, TopologyActor};
 
 /// Sets the placement rules, on all workers or on none. The sender makes sure that they hide no key.
 #[derive(Message)]
@@ -13,12 +13,15 @@ pub struct SetRules {
     pub rules: RuleSet,
     /// Those of a dashboard are never refused: a new proxy gets them while slots migrate.
     pub is_from_dashboard: bool,
+    /// The fill that is sent afterwards. Its limit for servers that hang applies at once.
+    pub next_fill: Option<FillSlots>,
 }
 
 impl Handler<SetRules> for TopologyActor {
     type Result = ResponseFuture<Result<Filled, FillError>>;
 
     fn handle(&mut self, set: SetRules, ctx: &mut Self::Context) -> Self::Result {
+        set.next_fill.iter().for_each(|fill| self.limit_round_before(fill));
         self.take(Order::Rules(set), ctx)
     }
 }

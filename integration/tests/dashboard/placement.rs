@@ -220,3 +220,33 @@ fn an_interrupted_change_waits_for_the_keys_of_primaries_that_have_restarted_emp
     client.send(&requests);
     assert_eq!(client.read_replies(200), b":2\r\n".repeat(200));
 }
+
+#[test]
+fn new_rules_do_not_wait_for_a_primary_that_hangs() {
+    let (dir, mut primary) = (TempDir::new().unwrap(), RedisServer::start());
+    let replica = RedisServer::options().replica_of(&primary).start();
+    let dashboard = KeywayDashboard::with_failover(
+        dir.path(),
+        None,
+        &[("KEYWAY_DASHBOARD_FAILOVER_AFTER", "3s")],
+    );
+    dashboard.add_servers(&[primary.addr()]);
+    let proxy = proxy_of(&dashboard);
+    let mut client = proxy.client();
+    client.command(&["SET", "job:1", "1"]);
+    dashboard.wait_product("the replica has the key", DEADLINE, |it| {
+        it["groups"][0]["servers"][1]["keys"] == 1
+    });
+    primary.freeze();
+    client.send("GET job:1\r\n");
+    // The failover may refuse the change, but the proxy must not be stuck with it.
+    let result = dashboard.order(&json!({"order": "change_placement", "add": ["job:*"]}));
+    assert!(
+        !result.as_ref().is_err_and(|it| it.contains("has not updated its slots")),
+        "{result:?}"
+    );
+    dashboard.wait_product("the replica has taken over", DEADLINE, |it| {
+        it["failovers"][0]["new"] == json!(replica.addr())
+    });
+    assert_eq!(proxy.client().text(&["GET", "job:1"]), "$1\r\n1\r\n");
+}

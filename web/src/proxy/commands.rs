@@ -111,7 +111,8 @@ pub(crate) async fn fill_slots(
     }
     let fill = FillSlots { changes, cut_off_after: cut_off(&request)? };
     // The slots must not be used with other rules, so they are only sent afterwards.
-    if placement::follow(announcement.as_ref().and_then(|it| it.placement.as_ref()), &admin).await?
+    let rules = announcement.as_ref().and_then(|it| it.placement.as_ref());
+    if placement::follow(rules, Some(&fill), &admin).await?
         && let Some(number) = request.headers().get(UPDATE_HEADER)
     {
         order.check(number.to_str().unwrap_or_default()).map_err(refused)?;

@@ -2,7 +2,7 @@
 
 use actix_web::web::Payload;
 use actix_web::{HttpRequest, web};
-use actors::topology::SetRules;
+use actors::topology::{FillSlots, SetRules};
 use admin_api::placement::{KNOWS_RULES_HEADER, PlacementReport, PlacementRequest, UsedKeys};
 use config::CrossSlotTransactions;
 use mover::{ChangeRules, PlanRules, SuggestRules};
@@ -50,8 +50,10 @@ pub(crate) fn separated_links<'u>(admin: &Admin, usage: &'u KeyUsage) -> Vec<&'u
 /// `PUT placement`: a step of the change that a proxy runs. It does not look at the keys.
 pub(crate) async fn set(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     let rules = accepted(&request, &admin, body, "placement").await?;
-    let set =
-        admin.topology.send(SetRules { rules, is_from_dashboard: false }).timeout(FILL_TIMEOUT);
+    let set = admin
+        .topology
+        .send(SetRules { rules, is_from_dashboard: false, next_fill: None })
+        .timeout(FILL_TIMEOUT);
     set.await.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
     Ok(reply::ok())
 }
@@ -111,11 +113,19 @@ pub(crate) fn check_sender(request: &HttpRequest, admin: &Admin) -> Result<(), R
 }
 
 /// Sets the rules of a dashboard, in the order of its updates. Returns whether it had to wait for that.
-pub(crate) async fn follow(rules: Option<&RuleSet>, admin: &Admin) -> Result<bool, Refusal> {
+pub(crate) async fn follow(
+    rules: Option<&RuleSet>,
+    next_fill: Option<&FillSlots>,
+    admin: &Admin,
+) -> Result<bool, Refusal> {
     let Some(rules) = rules.filter(|rules| !admin.shared.placement.request(rules)) else {
         return Ok(false);
     };
-    let set = admin.topology.send(SetRules { rules: rules.clone(), is_from_dashboard: true });
+    let set = admin.topology.send(SetRules {
+        rules: rules.clone(),
+        is_from_dashboard: true,
+        next_fill: next_fill.cloned(),
+    });
     set.timeout(FILL_TIMEOUT).await.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
     Ok(true)
 }

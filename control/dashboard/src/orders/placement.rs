@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use transfer::{ProxyReports, RuleChange, SlotPrimaries, usage_of};
 
 use super::order::OrderResult;
-use crate::control::Control;
+use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
@@ -162,7 +162,8 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
         ))
     };
     control.change(plan).await.map_err(|error| error.to_string())?;
-    control.fill(&[]).await.map_err(|error| error.to_string())?;
+    // New rules wait for the requests of all slots. An update only ends those of a primary that hangs if it names its slots.
+    control.fill(&all_slots()).await.map_err(|error| error.to_string())?;
     if set.next.is_none() {
         return Ok(());
     }
