@@ -86,7 +86,12 @@ impl DedicatedConn {
             .find(|conn| !demotion.is_outdated(conn.opened));
         let conn = match idle {
             Some(conn) => conn,
-            None => open_conn(&worker, &key.0, key.1, limit).await?,
+            // The handshake with a server that hangs must not delay its failover.
+            None => tokio::select! {
+                biased;
+                conn = open_conn(&worker, &key.0, key.1, limit) => conn?,
+                _ = reservation.recalled(Recall::Drop) => return Err(RequestFailure::BackendDown),
+            },
         };
         Ok(Self { worker, key, conn, is_demoted: false, script_user: None, reservation })
     }

@@ -392,3 +392,14 @@ fn the_replies_of_a_primary_that_was_just_demoted_are_still_confirmed() {
     assert!(scene.ask("SET {x}old 3").starts_with("-READONLY"));
     scene.dashboard.thaw();
 }
+
+#[test]
+fn a_handshake_with_a_primary_that_hangs_does_not_delay_its_failover() {
+    let mut scene = Scene::start("on", "3s", "backend_connect_timeout = '10m'");
+    scene.servers[0].freeze();
+    // Its connection has to select this database first.
+    let mut client = scene.proxy.client();
+    client.send(tagged("SELECT 5\r\nBLPOP {x}list 0\r\n"));
+    scene.wait("the replica takes over", |it| it["failovers"][0].is_object());
+    assert_eq!(scene.ask("GET {x}old"), "$1\r\n1");
+}
