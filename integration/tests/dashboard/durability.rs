@@ -340,6 +340,7 @@ fn strict_refuses_planned_steps_that_would_stop_writes() {
         scene.dashboard.order(&json!({"order": "promote", "group": 1, "addr": never.addr()}));
     assert!(refusal.unwrap_err().contains("writes would be refused"));
 
+    integration::log::note_fault();
     let lone = RedisServer::start();
     scene.dashboard.add_servers(&[lone.addr()]);
     let slot = routing::slot_of(tagged("{x}").as_bytes()).index();
@@ -347,7 +348,6 @@ fn strict_refuses_planned_steps_that_would_stop_writes() {
         .dashboard
         .confirm(&json!({"order": "migrate", "slots": [[slot, 3]], "allow": {"scripts": true}}))
         .unwrap();
-    integration::log::note_fault();
     scene.wait("the move waits", |it| {
         it["problems"].to_string().contains("they move when it has one")
     });
