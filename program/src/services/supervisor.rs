@@ -253,17 +253,17 @@ impl Supervisor {
 
     /// Called when a thread has ended.
     fn ended(&mut self, name: &str, thread: u64, ended: anyhow::Result<()>) {
-        if self.is_stopping {
-            let ended = ended.with_context(|| format!("service `{name}`"));
-            return self.stop_all(ended);
-        }
-        let Some(entry) = self.entries.get_mut(name) else { return };
-        if entry.starting.take_if(|starting| starting.thread == thread).is_some() {
+        let entry = self.entries.get_mut(name);
+        let was_running = entry
+            .as_ref()
+            .is_some_and(|it| it.running.as_ref().is_some_and(|it| it.thread == thread));
+        // An attempt that fails during the shutdown is no failure of the shutdown.
+        if entry.and_then(|it| it.starting.take_if(|it| it.thread == thread)).is_some() {
             self.not_started(
                 name,
                 ended.err().unwrap_or_else(|| anyhow::anyhow!("it was stopped")),
             );
-        } else if entry.running.as_ref().is_some_and(|running| running.thread == thread) {
+        } else if was_running || self.is_stopping {
             // By a signal, or by a request of its own admin API.
             let ended = ended.with_context(|| format!("service `{name}`"));
             self.stop_all(ended);
