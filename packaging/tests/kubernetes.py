@@ -49,7 +49,7 @@ class Cluster:
             raise AssertionError(f"{error}\nlast failed probes: {self.kubelets.last_failures}") from None
 
     def kubectl(self, *arguments):
-        return self.run(tool("kubectl", "kubernetes"), *arguments)
+        return self.run(tool("kubectl"), *arguments)
 
     def helm(self, *arguments, **options):
         """Without hooks, it does not wait."""
