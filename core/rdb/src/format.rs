@@ -2,12 +2,35 @@
 
 use std::fmt;
 
-use crc::{CRC_64_REDIS, Crc, Table};
+use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
 use crate::RdbError;
 
 /// The checksum of snapshots and payloads.
 pub(crate) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+
+/// The same checksum for other bytes.
+#[derive(Clone)]
+pub struct Checksum(Digest<'static, u64, Table<16>>);
+
+impl Default for Checksum {
+    fn default() -> Self {
+        Self(CHECKSUM.digest())
+    }
+}
+
+impl Checksum {
+    /// Adds bytes.
+    pub fn add(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// That of the bytes so far.
+    #[must_use]
+    pub fn value(&self) -> u64 {
+        self.0.clone().finalize()
+    }
+}
 
 /// The first format of Valkey alone. It continues format 11, so types above 21 differ from those of Redis.
 const VALKEY: u16 = 80;

@@ -1,4 +1,4 @@
-//! Reads the snapshots (RDB) and the `DUMP` payloads of Redis 3.2 to 8.8 and Valkey 7.2 to 9.1.
+//! Reads the snapshots (RDB) and the `DUMP` payloads of Redis 2.8 to 8.8 and Valkey 7.2 to 9.1.
 //!
 //! A [`Visitor`] chooses keys, and receives each value in a form that its destination accepts: as one payload for
 //! `RESTORE` if it is small and the destination has its encoding, otherwise element by element.
@@ -31,7 +31,7 @@ use std::borrow::Cow;
 
 use thiserror::Error;
 
-pub use format::RdbFormat;
+pub use format::{Checksum, RdbFormat};
 pub use snapshot::filter::SnapshotFilter;
 pub use snapshot::{SnapshotReader, read_payload};
 pub use stream::StreamId;
@@ -153,4 +153,14 @@ pub trait Visitor {
 
     /// Receives the next part of a key.
     fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>);
+
+    /// Receives the code of a function library.
+    fn library(&mut self, code: &[u8]) {
+        let _ = code;
+    }
+
+    /// Whether it receives hashes whose fields expire field by field, even if they are small.
+    fn needs_field_deadlines(&self) -> bool {
+        false
+    }
 }

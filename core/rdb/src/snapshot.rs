@@ -4,7 +4,7 @@
 //! header ─► (database | deadline | other data | type, key, value)* ─► end, checksum
 //! ```
 //!
-//! Functions, and the data of modules that belongs to no key, are skipped.
+//! The data of modules that belongs to no key is skipped.
 
 pub(crate) mod filter;
 
@@ -61,12 +61,13 @@ pub struct SnapshotReader {
     /// The length of `unread` at which the next step is tried.
     awaited: usize,
     digest: Digest<'static, u64, Table<16>>,
+    position: u64,
 }
 
 impl Default for SnapshotReader {
     fn default() -> Self {
         let parser = SnapshotParser::new(SnapshotStep::Header, RdbFormat(0), KeyHeader::default());
-        Self { parser, unread: Vec::new(), awaited: 0, digest: CHECKSUM.digest() }
+        Self { parser, unread: Vec::new(), awaited: 0, digest: CHECKSUM.digest(), position: 0 }
     }
 }
 
@@ -93,6 +94,7 @@ impl SnapshotReader {
         let read = self.parser.read(&mut cursor, visitor);
         self.digest.update(cursor.since(start));
         let used = cursor.since(start).len();
+        self.position += used as u64;
         let checked = read.and_then(|()| Ok(u64::from_le_bytes(cursor.array()?)));
         match checked {
             Err(RdbError::Incomplete) if !is_last => self.keep_rest(used),
@@ -100,10 +102,17 @@ impl SnapshotReader {
             // 0: `rdbchecksum no`.
             Ok(checksum) if checksum == 0 || checksum == self.digest.clone().finalize() => {
                 self.parser.step = SnapshotStep::Over;
+                self.position += size_of_val(&checksum) as u64;
                 Ok(())
             }
             Ok(_) => Err(RdbError::Invalid("its checksum is wrong")),
         }
+    }
+
+    /// The bytes that it has read: after an error up to the element that has caused it, and at the end those of the snapshot.
+    #[must_use]
+    pub fn position(&self) -> u64 {
+        self.position
     }
 
     /// The database of the changes that follow the snapshot, until the first SELECT. Servers record it since Redis 4.
@@ -211,8 +220,9 @@ impl SnapshotParser {
         visitor: &mut impl Visitor,
     ) -> Result<SnapshotStep, RdbError> {
         match cursor.byte()? {
-            // A function library.
-            245 => drop(cursor.string()?),
+            // The sizes of a slot of Redis Cluster.
+            244 => cursor.skip_lengths(3)?,
+            245 => visitor.library(&cursor.string()?.text()?),
             247 => cursor.skip_module_data()?,
             // The idle time and the frequency of the next key.
             248 => cursor.skip_lengths(1)?,
@@ -261,6 +271,9 @@ impl SnapshotParser {
         match encoding.indivisible_type() {
             Some(feature) if !is_known => return Err(unsupported(&self.key.name, feature)),
             None if !is_known || encoding == Encoding::Text => return Ok(in_elements),
+            None if encoding.has_field_deadlines() && visitor.needs_field_deadlines() => {
+                return Ok(in_elements);
+            }
             _ => {}
         }
         let mut end = *cursor;

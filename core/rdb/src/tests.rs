@@ -96,6 +96,35 @@ fn a_snapshot_can_be_split_at_any_byte() {
 }
 
 #[test]
+fn a_snapshot_of_a_cluster_node_has_its_libraries_and_keys() {
+    struct Libraries(Vec<Vec<u8>>);
+    impl Visitor for Libraries {
+        fn destination(&mut self, _: u32, _: &[u8]) -> Option<RdbFormat> {
+            None
+        }
+        fn visit(&mut self, _: &KeyHeader, _: ValuePart<'_>) {}
+        fn library(&mut self, code: &[u8]) {
+            self.0.push(code.to_vec());
+        }
+    }
+    let bytes = snapshot("REDIS0012", &[b"\xf5\x04code\xf4\x07\x01\x00\x00\x01a\x01b"]);
+    assert_eq!(read(&bytes, 1, OLDEST).unwrap(), ["b", "a in 0 None"]);
+    let (mut reader, mut seen) = (SnapshotReader::default(), Libraries(vec![]));
+    bytes.chunks(1).for_each(|byte| reader.read(byte, false, &mut seen).unwrap());
+    reader.read(b"", true, &mut seen).unwrap();
+    assert_eq!((seen.0, reader.position()), (vec![b"code".to_vec()], bytes.len() as u64));
+}
+
+#[test]
+fn the_position_of_an_error_is_that_of_its_entry() {
+    let bytes = snapshot("REDIS0006", &[b"\x00\x01a\x01b", b"\x70\x01c"]);
+    let mut reader = SnapshotReader::default();
+    let mut seen = Described { destination: OLDEST, lines: vec![] };
+    reader.read(&bytes, true, &mut seen).unwrap_err();
+    assert_eq!((reader.position(), seen.lines.len()), (14, 2));
+}
+
+#[test]
 fn a_snapshot_names_the_database_of_the_changes_after_it() {
     let cases: [(&[u8], _); 4] = [
         (b"\xfa\x0erepl-stream-db\xc0\x07", Some(7)),
