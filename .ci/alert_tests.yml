@@ -39,6 +39,7 @@ tests:
       - { series: 'keyway_product_groups', values: 2+0x10 }
       - { series: 'keyway_product_slots{state="offline"}', values: 5+0x10 }
       - { series: 'keyway_product_migration_stuck', values: 1+0x10 }
+      - { series: 'keyway_product_backup_age_seconds', values: 100000+60x10 }
       - { series: 'keyway_product_in_sync_replicas{group="1"}', values: 0+0x10 }
       - { series: 'keyway_product_in_sync_replicas{group="2"}', values: 1+0x10 }
     promql_expr_test:
@@ -63,4 +64,5 @@ tests:
           - { labels: '{alertname="KeywayProxyUnreachable"}', value: 1 }
           - { labels: '{alertname="KeywayOfflineSlots"}', value: 1 }
           - { labels: '{alertname="KeywayMigrationStuck"}', value: 1 }
+          - { labels: '{alertname="KeywayBackupOld"}', value: 1 }
           - { labels: '{alertname="KeywayNoReplicaInSync"}', value: 1 }

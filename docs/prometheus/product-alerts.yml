@@ -139,6 +139,14 @@ groups:
           summary: "{{ $value }} slots belong to no group"
           description: "Requests for them fail. Assign them to a group."
 
+      - alert: KeywayBackupOld
+        expr: keyway_product_backup_age_seconds > 26 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The last backup of the keys is {{ $value | humanizeDuration }} old"
+          description: "Look at the output of the job that runs `keyway admin keys save`."
+
       - alert: KeywayMigrationStuck
         expr: keyway_product_migration_stuck > 0
         for: 5m

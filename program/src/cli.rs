@@ -8,6 +8,7 @@ mod backups;
 mod dashboard;
 mod ha;
 mod help;
+mod keys;
 mod placement;
 mod product;
 mod serve;
@@ -31,6 +32,7 @@ pub(crate) use admin::{AdminArgs, AdminCommand, MoveArgs, SlotsCommand};
 pub(crate) use backups::BackupCommand;
 pub(crate) use dashboard::{DashboardArgs, DashboardCommand, ImportArgs};
 pub(crate) use ha::HaArgs;
+pub(crate) use keys::{ImportCommand, KeysCommand};
 pub(crate) use placement::{ChangeArgs, PlacementCommand};
 pub(crate) use product::{
     GroupCommand, MigrationsCommand, ProductCommand, ProxiesCommand, SentinelsCommand,

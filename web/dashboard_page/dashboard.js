@@ -9,6 +9,7 @@ import { Unconfirmed } from "./dialog.js";
 import { address, badge, button, byId, cell, element, emptyRow, labelled, showChildren } from "./elements.js";
 import { showEvents } from "./events.js";
 import { showGroups } from "./groups.js";
+import { showImport } from "./import.js";
 import { addLoad, busiestSlots, loadColors, loadOf } from "./load.js";
 import { showNotices, startNotices, statusOf } from "./notices.js";
 import * as numbers from "./numbers.js";
@@ -107,6 +108,7 @@ function show(product) {
   showNotices(product);
   byId("welcome").hidden = product.groups.length > 0;
   for (const id of ["slots-card", "history-card", "groups-card", "placement-card"]) byId(id).hidden = product.groups.length === 0;
+  showImport(product.import);
   showSlots(product);
   showMigrations(product);
   showGroups(product);

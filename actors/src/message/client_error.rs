@@ -51,6 +51,10 @@ pub enum RequestFailure {
     Unconfirmed,
     /// The durability is `strict`, and no replica is in sync.
     NoReplicas,
+    /// An import follows its sources, so only reads are allowed.
+    ReadOnly,
+    /// An import has not copied all keys yet.
+    Loading,
     /// The backend did not reply within its deadline.
     BackendTimeout,
     /// The backend sent a malformed reply.
@@ -65,7 +69,7 @@ pub enum RequestFailure {
 
 impl RequestFailure {
     /// Every failure, in the order of the variants.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
         Self::SlotOffline,
         Self::SlotHeld,
         Self::HeldTooLong,
@@ -86,6 +90,8 @@ impl RequestFailure {
         Self::BackendLost,
         Self::Unconfirmed,
         Self::NoReplicas,
+        Self::ReadOnly,
+        Self::Loading,
         Self::BackendTimeout,
         Self::BackendGarbled,
         Self::NoSuchDatabase,
@@ -117,6 +123,8 @@ impl RequestFailure {
             Self::BackendLost => "backend_lost",
             Self::Unconfirmed => "unconfirmed",
             Self::NoReplicas => "no_replicas",
+            Self::ReadOnly => "read_only",
+            Self::Loading => "loading",
             Self::BackendTimeout => "backend_timeout",
             Self::BackendGarbled => "backend_garbled",
             Self::NoSuchDatabase => "no_such_database",
@@ -165,6 +173,8 @@ impl RequestFailure {
             | Self::NoReply
             | Self::Unconfirmed
             | Self::NoReplicas
+            | Self::ReadOnly
+            | Self::Loading
             | Self::ProxyTimeout => self.to_redis_client(),
         }
     }
@@ -228,6 +238,8 @@ impl RequestFailure {
                 "ERR the replicas did not confirm the write, the request may have been executed"
             }
             Self::NoReplicas => "NOREPLICAS no replica is in sync, the request was not sent",
+            Self::ReadOnly => "READONLY an import is not finished, the request was not sent",
+            Self::Loading => "LOADING an import copies the keys, the request was not sent",
             Self::BackendLost => {
                 "ERR backend connection was lost, the request may have been executed"
             }

@@ -1,4 +1,4 @@
-//! The servers that must confirm writes, as the dashboard has last sent them.
+//! The servers that must confirm writes, and what clients may do, as the dashboard has last sent them.
 //!
 //! With the mode `off`, requests only read one flag.
 
@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use routing::durability::{DurabilityForm, DurabilityMode};
+use routing::durability::{ClientAccess, DurabilityForm, DurabilityMode};
 use routing::{BackendAddr, RoutingError};
 use tokio::sync::watch;
 
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 #[derive(Debug, Default)]
 pub struct InSyncSets {
     is_on: AtomicBool,
+    is_closed: AtomicBool,
     pub(crate) table: watch::Sender<InSyncTable>,
 }
 
@@ -41,6 +42,18 @@ impl InSyncSets {
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.is_on.load(Ordering::SeqCst)
+    }
+
+    /// Whether an import refuses some requests.
+    #[inline]
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// What clients may do.
+    #[must_use]
+    pub fn access(&self) -> ClientAccess {
+        self.table.borrow().form.access
     }
 
     /// The current sets.
@@ -76,6 +89,7 @@ impl InSyncSets {
         }
         self.table.send_modify(|table| {
             *table = InSyncTable { form: form.clone(), groups, is_new: true };
+            self.is_closed.store(!form.access.is_open(), Ordering::SeqCst);
             self.is_on.store(!form.mode.is_off(), Ordering::SeqCst);
         });
         Ok(true)

@@ -165,7 +165,9 @@ impl DedicatedConn {
 
     /// Fails if a write must not be sent.
     pub(crate) fn admit(&self, is_write: bool) -> Result<(), RequestFailure> {
-        if is_write && self.worker.shared.in_sync.refuses_writes(self.server()) {
+        if is_write && self.worker.shared.in_sync.is_closed() {
+            Err(RequestFailure::ReadOnly)
+        } else if is_write && self.worker.shared.in_sync.refuses_writes(self.server()) {
             Err(RequestFailure::NoReplicas)
         } else {
             Ok(())

@@ -79,6 +79,7 @@ stages! {
     refusals::PasswordRefusal,
     permissions::PermissionRefusal,
     refusals::SubscriberRefusal,
+    refusals::ImportRefusal,
     queueing::TransactionRefusal,
     auditing::AuditTrail,
     evalsha::ScriptKeeping,

@@ -1,4 +1,4 @@
-//! The body of a slot update in a product with durable writes. Other products send the array of slots alone.
+//! The body of a slot update in a product with durable writes or an import. Other products send the array of slots alone.
 //!
 //! A proxy that does not know this form refuses it, so it gets no slots of such a product.
 
@@ -19,7 +19,7 @@ struct Body<S, D> {
 /// # Errors
 /// Those of JSON.
 pub fn join(slots: &[SlotForm], durability: &DurabilityForm) -> serde_json::Result<Vec<u8>> {
-    if durability.mode.is_off() {
+    if durability.is_optional() {
         serde_json::to_vec(slots)
     } else {
         serde_json::to_vec(&Body { slots, durability })

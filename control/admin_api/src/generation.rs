@@ -13,7 +13,7 @@
 //!
 //! Bounds: the last [`EPOCHS_MAX`] leaders that have changed the product.
 
-use routing::durability::DurabilityMode;
+use routing::durability::{ClientAccess, DurabilityMode};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
@@ -133,6 +133,8 @@ pub struct RegistrationStats {
     pub is_out_of_files: bool,
     /// Its mode. `None` from versions without durable writes.
     pub durability: Option<DurabilityMode>,
+    /// What its clients may do. `None` from versions without imports.
+    pub access: Option<ClientAccess>,
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@
 //! | `moves.rs`     | slot migrations                                                 |
 //! | `model.rs`     | the description of a proxy                                      |
 //! | `product.rs`   | the state of a product, from a dashboard                        |
+//! | `keys.rs`      | backups and imports of keys                                     |
 //! | `stats.rs`     | the statistics of a proxy                                       |
 //! | `servers.rs`   | the backends of a proxy, and the location of keys               |
 //! | `lease.rs`     | the leases of proxies                                           |
@@ -35,6 +36,7 @@ pub mod durability;
 pub mod generation;
 pub mod hot_keys;
 pub mod http;
+pub mod keys;
 pub mod lease;
 pub mod liveness;
 mod model;

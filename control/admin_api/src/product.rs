@@ -71,6 +71,15 @@ pub struct ProductReport {
     /// The last failovers, the newest first.
     #[serde(default)]
     pub failovers: Vec<FailoverReport>,
+    /// The running import.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import: Option<crate::keys::ImportReport>,
+    /// The last import has opened the product with its keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_import_finished: bool,
+    /// The moment of the last backup of the keys, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<u64>,
     /// The last changes, the newest first.
     pub events: Vec<EventReport>,
 }

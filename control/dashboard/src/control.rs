@@ -41,6 +41,7 @@ use self::notes::{Configuration, DepartedProxies, MaintainedServers, RefusedProx
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
 use crate::failover::losses::Losses;
+use crate::keys::backups::Reservations;
 use crate::product::copies::without_lost_leftovers;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
 use crate::proxies::leases::Leases;
@@ -98,6 +99,7 @@ pub(crate) struct Control {
     /// Proxies that do not belong to the product.
     pub(crate) departed: DepartedProxies,
     pub(crate) refused_proxies: RefusedProxies,
+    pub(crate) reservations: Reservations,
     standing: Standing,
     /// The time that primaries get for big keys.
     pub(crate) graces: Rc<Graces>,
@@ -142,6 +144,7 @@ impl Control {
             sentinels: Configuration::default(),
             departed: DepartedProxies::default(),
             refused_proxies: RefusedProxies::default(),
+            reservations: Reservations::default(),
             standing: Standing::default(),
             graces: Rc::default(),
             has_resigned: Cell::new(false),
@@ -166,6 +169,7 @@ impl Control {
     ) -> Result<Vec<ProductChange>, DashboardError> {
         let _turn = self.turn.lock().await;
         let changes = self.read(plan)?;
+        self.read(|product| self.reservations.check(product, &changes))?;
         let changes =
             self.read(|product| product.keep_durable(without_lost_leftovers(product, changes)))?;
         self.store(&changes).await?;

@@ -24,6 +24,7 @@
 //! | `failover`   | finds and replaces primaries that are dead or have lost their data |
 //! | `sentinels`  | configures and follows Redis Sentinels |
 //! | `migrations` | runs slot migrations |
+//! | `keys`       | imports, and the part of a dashboard in backups of keys |
 //! | `problems`   | what needs attention, with remedies |
 //! | `events`     | the log of all changes |
 //! | `overview`   | what a dashboard knows about its product |
@@ -37,6 +38,7 @@ mod error;
 mod events;
 mod failover;
 mod guard;
+mod keys;
 mod leader;
 mod migrations;
 mod observer;
@@ -62,10 +64,11 @@ pub use events::{ProductEvent, RequestCounts};
 pub use failover::SilentPrimary;
 pub use failover::ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
 pub use failover::losses::FailoverRecord;
+pub use keys::LATER;
 pub use migrations::BatchProgress;
 pub use observer::{Observations, Observed};
 pub use orders::old_product::{ImportError, OldProduct, read_old_product};
-pub use orders::order::{Allowed, Order, OrderResult};
+pub use orders::order::{Allowed, KeysResult, Order, OrderResult, SourceUrl};
 pub use overview::{DashboardRole, LastTerm, ProductOverview};
 pub use problems::{Problem, Remedy};
 pub use product::key_count;

@@ -29,7 +29,7 @@ mod leftovers;
 mod options;
 mod problems;
 pub(crate) mod requests;
-mod running;
+pub(crate) mod running;
 pub(crate) mod source_users;
 mod steps;
 mod stray_keys;

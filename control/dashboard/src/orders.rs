@@ -17,6 +17,7 @@ use routing::placement::RuleEdit;
 use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::guard::{self, Consent, copies};
+use crate::keys::imports::Imports;
 use crate::migrations::Migrations;
 use crate::orders::order::{Order, OrderResult};
 use crate::product::{Product, ProductChange, Refusal, plan_import};
@@ -31,13 +32,18 @@ use record::Record;
 /// Executes an order, and adds it to the event log if it is a change.
 pub(crate) async fn execute_and_note(
     control: &Control,
-    migrations: &Migrations,
+    (migrations, imports): (&Migrations, &Imports),
     order: Order,
     user: &str,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
     let record = Record::begin(control, migrations, &order);
-    let executed = Box::pin(execute(control, migrations, order, consent));
+    let executed = Box::pin(async {
+        match crate::keys::execute(control, imports, &order, consent).await {
+            Some(result) => result,
+            None => execute(control, migrations, order, consent).await,
+        }
+    });
     let (done, risks) = guard::with_accepted_risks(executed).await;
     if let Some(record) = record {
         record.end(control, user, &done, &risks).await;

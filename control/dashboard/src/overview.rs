@@ -71,6 +71,12 @@ pub struct ProductOverview {
     pub restart_losses: BTreeMap<u16, RestartLoss>,
     /// The servers in maintenance.
     pub maintained: BTreeSet<String>,
+    /// The running import.
+    pub import: Option<admin_api::keys::ImportReport>,
+    /// The last import has opened the product with its keys.
+    pub is_import_finished: bool,
+    /// The moment of the last backup of the keys, in milliseconds since 1970.
+    pub last_backup_ms: Option<u64>,
     /// The last failovers, the oldest one first.
     pub failovers: Vec<FailoverRecord>,
 }

@@ -30,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::SlotSet;
 use coordinator::codis3::{Group, GroupId, Proxy, Sentinels, Slot};
 use routing::KeySpace;
+use routing::durability::ClientAccess;
 use routing::placement::RuleSet;
 use thiserror::Error;
 
@@ -112,6 +113,8 @@ pub enum ProductChange {
     Placement(RuleSet),
     /// The mode for durable writes or an in-sync set has changed.
     Durability(Durability),
+    /// An import has changed what clients may do.
+    Access(ClientAccess),
 }
 
 /// See the module.
@@ -125,6 +128,7 @@ pub struct Product {
     sentinels: Sentinels,
     placement: RuleSet,
     durability: Durability,
+    access: ClientAccess,
     /// Slots that are locked for the switch of a copy. Not stored.
     held: BTreeSet<u16>,
 }
@@ -139,6 +143,7 @@ impl Default for Product {
             sentinels: Sentinels::default(),
             placement: RuleSet::default(),
             durability: Durability::default(),
+            access: ClientAccess::Open,
             held: BTreeSet::new(),
         }
     }
@@ -167,6 +172,7 @@ impl Product {
                 ProductChange::Sentinels(sentinels) => self.sentinels = sentinels.clone(),
                 ProductChange::Placement(rules) => self.placement = rules.clone(),
                 ProductChange::Durability(new) => self.durability = new.clone(),
+                ProductChange::Access(new) => self.access = *new,
             }
         }
     }
@@ -212,6 +218,12 @@ impl Product {
     #[must_use]
     pub fn placement(&self) -> &RuleSet {
         &self.placement
+    }
+
+    /// What clients may do. It is open unless an import runs.
+    #[must_use]
+    pub fn access(&self) -> ClientAccess {
+        self.access
     }
 
     /// A new or restarted proxy. A known proxy keeps its number.

@@ -55,6 +55,12 @@ pub(crate) enum Document {
     Placement,
     /// The mode for durable writes, and the in-sync sets.
     Durability,
+    /// What clients may do.
+    Access,
+    /// The sources of an import.
+    Import,
+    /// The time of the last backup of the keys.
+    Backup,
     /// The generations that the product has had.
     Generations,
     /// The proxies whose slots are newer than the product.
@@ -77,6 +83,9 @@ impl Document {
             Self::Format => "format",
             Self::Placement => "placement",
             Self::Durability => "durability",
+            Self::Access => "access",
+            Self::Import => "import",
+            Self::Backup => "backup",
             Self::Generations => "generations",
             Self::NewerProxies => "newer",
             Self::Departed => "departed",
@@ -105,8 +114,8 @@ pub(crate) struct Store {
     /// The versions of all known nodes.
     versions: RefCell<BTreeMap<NodePath, Version>>,
     generations: RefCell<Generations>,
-    /// Those that the placement rules and the durability need.
-    formats: Cell<[u64; 2]>,
+    /// Those that the placement rules, the durability and an import need.
+    formats: Cell<[u64; 3]>,
 }
 
 impl Store {
@@ -124,7 +133,7 @@ impl Store {
             changes_max,
             versions,
             generations,
-            formats: Cell::new([1; 2]),
+            formats: Cell::new([1; 3]),
         }
     }
 
@@ -194,6 +203,7 @@ impl Store {
         let changes = [
             rules,
             ProductChange::Durability(self.load_json(Document::Durability, "in-sync sets").await?),
+            ProductChange::Access(self.load_json(Document::Access, "an access").await?),
         ];
         self.formats.set(self.formats_after(&changes));
         product.apply(&changes);
@@ -391,6 +401,10 @@ impl Store {
             ProductChange::Sentinels(sentinels) => (paths.sentinels(), Some(sentinels.encode())),
             ProductChange::Durability(new) => (
                 self.document(Document::Durability)?,
+                Some(serde_json::to_vec(new).unwrap_or_default()),
+            ),
+            ProductChange::Access(new) => (
+                self.document(Document::Access)?,
                 Some(serde_json::to_vec(new).unwrap_or_default()),
             ),
             ProductChange::Placement(rules) => (

@@ -173,7 +173,10 @@ pub(crate) async fn check_databases(
 }
 
 /// The error with which a server refuses a database.
-async fn refusal_of(conn: &mut ServerConn, database: u32) -> Result<Option<String>, ServerError> {
+pub(crate) async fn refusal_of(
+    conn: &mut ServerConn,
+    database: u32,
+) -> Result<Option<String>, ServerError> {
     match conn.select(database).await {
         Ok(()) => Ok(None),
         Err(ServerError::Refused { reply, .. })

@@ -9,6 +9,8 @@
 //! the key in between, so a difference can be correct. It is reported as `changed`, and a key that
 //! does not exist on the target as `missing`.
 
+pub(crate) mod details;
+
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use resp::value::Value;
@@ -30,7 +32,7 @@ pub(crate) fn is_in_sample(key: &[u8]) -> bool {
 }
 
 /// The types whose content is part of the fingerprint.
-const COMPARED_TYPES: [&str; 6] = ["string", "hash", "set", "list", "zset", "stream"];
+pub(crate) const COMPARED_TYPES: [&str; 6] = ["string", "hash", "set", "list", "zset", "stream"];
 
 /// What another server has of a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -147,7 +149,9 @@ fn fingerprint(kind: &str, expires: bool, content: &Value) -> Option<u64> {
     match kind {
         "none" => return None,
         // The bytes of a HyperLogLog depend on the settings of its server.
-        "string" if content.as_bytes()?.starts_with(b"HYLL") => {}
+        "string" if let Some(registers) = details::registers(content.as_bytes()?) => {
+            registers.hash(&mut hasher);
+        }
         "string" => content.as_bytes()?.hash(&mut hasher),
         "hash" => {
             let items = texts(content);
@@ -163,9 +167,7 @@ fn fingerprint(kind: &str, expires: bool, content: &Value) -> Option<u64> {
         "list" => texts(content).hash(&mut hasher),
         "zset" => {
             for [member, score] in texts(content).as_chunks().0 {
-                // Versions differ in the number of digits, and in the sign of zero.
-                let score = String::from_utf8_lossy(score).parse::<f64>().ok();
-                (member, score.map(|score| (score + 0.0).to_bits())).hash(&mut hasher);
+                (member, score_bits(score)).hash(&mut hasher);
             }
         }
         "stream" => {
@@ -183,6 +185,11 @@ fn fingerprint(kind: &str, expires: bool, content: &Value) -> Option<u64> {
         || content.as_array().is_some_and(<[Value]>::is_empty)
         || *content == Value::Integer(0);
     (!is_deleted).then(|| hasher.finish())
+}
+
+/// Versions differ in the number of digits, and in the sign of zero.
+fn score_bits(score: &[u8]) -> Option<u64> {
+    String::from_utf8_lossy(score).parse::<f64>().ok().map(|score| (score + 0.0).to_bits())
 }
 
 /// A field of a list of names and values.

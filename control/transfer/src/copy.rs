@@ -13,7 +13,10 @@
 //! | `choice.rs`    | whether slots can be copied                                      |
 //! | `attempts.rs`  | what earlier attempts have found out                             |
 //! | `source.rs`    | the source: its markers, and the server that gives the snapshot  |
-//! | `feed.rs`      | reads the snapshot and the changes at full speed                 |
+//! | `follower.rs`  | keeps targets equal to a source; imports use it, too             |
+//! | `feed.rs`      | reads the snapshot and the changes at full speed; `link.rs`      |
+//! | `tracking.rs`  | the feed for a source without SYNC                               |
+//! | `route.rs`     | the target of each key                                           |
 //! | `values.rs`    | converts values to requests; `records.rs` has their stored form  |
 //! | `spool.rs`     | holds what the targets have not taken yet                        |
 //! | `changes.rs`   | the keys and the effects of a change; `forms.rs` simplifies it   |
@@ -30,33 +33,34 @@
 //! Bounds: [`HOLD_MAX`] for the time in which clients wait. Each file states those of its memory.
 
 pub(crate) mod attempts;
-mod changes;
+pub(crate) mod changes;
 pub(crate) mod choice;
-mod expiry;
+pub(crate) mod expiry;
 mod feed;
-mod forms;
-mod growth;
+pub(crate) mod follower;
+pub(crate) mod forms;
+pub(crate) mod growth;
 pub(crate) mod leftovers;
-mod proof;
-mod records;
+pub(crate) mod link;
+pub(crate) mod proof;
+pub(crate) mod records;
 mod repair;
-mod replay;
+pub(crate) mod replay;
+pub(crate) mod route;
 pub(crate) mod source;
-mod spool;
-mod target;
+pub(crate) mod spool;
+pub(crate) mod target;
+mod tracking;
 pub(crate) mod values;
-mod verify;
+pub(crate) mod verify;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::moves::{CopyPhase, CopyReport};
-use bytes::{Buf as _, Bytes};
+use admin_api::moves::{Comparison, CopyPhase};
 use net::Backoff;
-use rdb::RdbFormat;
 use resp::value::Value;
 use slog::info;
 use tokio::time::{Instant, sleep, timeout};
@@ -64,15 +68,11 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
 use crate::server::{ServerConn, ServerError};
-use changes::Changes;
 pub(crate) use changes::command_table;
-use expiry::Expiring;
-use feed::Feed;
-use forms::FormContext;
+use follower::Follower;
 use leftovers::owner::SwitchMark;
-use records::CopyRecord;
-use replay::Replay;
-use source::CopySource;
+pub(crate) use route::Route;
+use source::{CopySource, Marking};
 use target::CopyTarget;
 
 /// The longest time for which slots are locked, from the moment at which all proxies have locked them.
@@ -102,35 +102,20 @@ const IDLE_PAUSE: Duration = Duration::from_millis(50);
 const HOLD_DELAY_MIN: Duration = Duration::from_millis(500);
 const HOLD_DELAY_MAX: Duration = Duration::from_secs(10);
 
+/// A proof is valid for this time, or for as long as it has taken.
+const VALIDITY_MIN: Duration = Duration::from_secs(10);
+
 /// A replica that passes on no marker in this many holds in a row is not read again.
 const SILENT_HOLDS_MAX: u32 = 2;
 
 /// A database and the name of a key.
-type KeyId = (u32, Vec<u8>);
-
-/// Returns the index and the format of the target of a key. `None`: it stays on the source.
-type Route = Rc<dyn Fn(u32, &[u8]) -> Option<(usize, RdbFormat)>>;
-
-/// How far the records are applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Goal {
-    SnapshotEnd,
-    Marker(u64),
-}
+pub(crate) type KeyId = (u32, Vec<u8>);
 
 /// See the module.
 pub struct SlotCopy {
-    source: CopySource,
-    feed: Feed,
-    /// The rest of the records that were taken from the spool last.
-    unapplied: Bytes,
-    changes: Changes,
-    replay: Replay,
+    follower: Follower,
     /// Afterwards, a hold needs a new proof.
     proven_until: Option<Instant>,
-    /// How often large keys were read again.
-    large_reads: BTreeMap<KeyId, u32>,
-    phase: CopyPhase,
     hold_delays: Backoff,
     has_held: bool,
     failed_holds: u32,
@@ -152,31 +137,26 @@ impl SlotCopy {
     ) -> Result<Self, TransferError> {
         let first =
             transfers.first().ok_or_else(|| failed("there is nothing to copy".to_owned()))?;
-        let source = CopySource::connect(first).await?;
+        let source = CopySource::connect(first, Marking::Messages).await?;
         let mut targets = Vec::with_capacity(transfers.len());
         for transfer in transfers {
-            targets.push(CopyTarget::connect(transfer).await?);
+            let conn = leftovers::connect(transfer, &transfer.request.target).await?;
+            targets.push(CopyTarget::new(transfer, conn).await?);
         }
-        let route = route(first, &targets);
+        let route = route::by_slots(&first.context.placement, &targets);
         Ok(Self {
-            feed: Feed::new(Rc::clone(&route), directory),
-            unapplied: Bytes::new(),
-            changes: Changes::default(),
-            replay: Replay::new(targets, route, first.attempts(|it| it.withheld_shapes.clone())),
-            large_reads: BTreeMap::new(),
+            follower: Follower::new(source, targets, route, directory, 1),
             proven_until: None,
-            phase: CopyPhase::Starting,
             hold_delays: Backoff::new(HOLD_DELAY_MIN, HOLD_DELAY_MAX),
             has_held: false,
             failed_holds: 0,
             silent_holds: 0,
-            source,
         })
     }
 
     /// The mark of each target, for the deletion on the source. It is complete when [`Self::settle`] has returned true.
     pub fn switch_marks(&self) -> impl Iterator<Item = &SwitchMark> {
-        self.replay.targets.iter().map(|target| &target.switch)
+        self.follower.replay.targets.iter().map(|target| &target.switch)
     }
 
     /// Copies the snapshot, and follows the changes until a hold would be short. Waits while the observer says that it must
@@ -185,46 +165,47 @@ impl SlotCopy {
     /// # Errors
     /// A server has failed, or a key cannot be copied.
     pub async fn catch_up(&mut self) -> Result<(), TransferError> {
-        self.prepare_hold().await.map_err(|error| self.source.transfer.count_failure(error))
+        self.prepare_hold()
+            .await
+            .map_err(|error| self.follower.source.transfer.count_failure(error))
     }
 
     async fn prepare_hold(&mut self) -> Result<(), TransferError> {
-        if self.phase == CopyPhase::Starting {
-            self.report();
-            self.feed.start(&self.source).await?;
-            self.apply_until(Goal::SnapshotEnd).await?;
+        if self.follower.phase == CopyPhase::Starting {
+            self.follower.copy_snapshot().await?;
         }
-        self.phase = CopyPhase::Following;
+        self.follower.phase = CopyPhase::Following;
         let delay = if self.has_held { self.hold_delays.next_delay() } else { Duration::ZERO };
         let not_before = Instant::now() + delay;
         self.has_held = true;
         loop {
             self.follow().await?;
-            let reason = self.awaited_replica().await?;
+            let reason = self.follower.awaited_replica().await?;
             self.waits(reason.as_deref());
             if reason.is_some() {
                 // Large keys are not what delays the switch.
-                self.large_reads.clear();
+                self.follower.large_reads.clear();
             }
             if reason.is_some() || Instant::now() < not_before {
                 sleep(IDLE_PAUSE).await;
             } else if self.proven_until.is_some_and(|end| Instant::now() < end) {
                 return Ok(());
             } else {
-                Box::pin(self.prove()).await?;
+                self.prove().await?;
             }
         }
     }
 
-    /// Why a replica of a target is not ready for a hold.
-    async fn awaited_replica(&mut self) -> Result<Option<String>, TransferError> {
-        let mut reason = self.replay.unconfirmed().await?;
-        for target in &mut self.replay.targets {
-            if reason.is_none() {
-                reason = target.readers.awaited(&mut target.conn, &target.transfer).await?;
-            }
-        }
-        Ok(reason)
+    /// Compares the names of all keys, and the first time also the values that the options demand.
+    async fn prove(&mut self) -> Result<(), TransferError> {
+        let begun = Instant::now();
+        let values = match self.proven_until {
+            None => self.follower.source.transfer.request.options.verify,
+            Some(_) => Comparison::None,
+        };
+        Box::pin(self.follower.prove(values)).await?;
+        self.proven_until = Some(Instant::now() + begun.elapsed().max(VALIDITY_MIN));
+        Ok(())
     }
 
     /// Applies changes until few are left.
@@ -232,8 +213,8 @@ impl SlotCopy {
         let (mut steady, mut growing, mut rounds, mut last) = (0, 0, 0, Duration::MAX);
         loop {
             let begun = Instant::now();
-            self.advance().await?;
-            self.repair().await?;
+            self.follower.advance().await?;
+            self.follower.repair().await?;
             let round = begun.elapsed();
             steady = if round <= STEADY_ROUND { steady + 1 } else { 0 };
             if steady >= STEADY_ROUNDS || (steady > 0 && round <= QUICK_ROUND) {
@@ -255,13 +236,13 @@ impl SlotCopy {
         &mut self,
         unlock: impl Future<Output = ()>,
     ) -> Result<bool, TransferError> {
-        self.hold(unlock).await.map_err(|error| self.source.transfer.count_failure(error))
+        self.hold(unlock).await.map_err(|error| self.follower.source.transfer.count_failure(error))
     }
 
     async fn hold(&mut self, unlock: impl Future<Output = ()>) -> Result<bool, TransferError> {
-        self.phase = CopyPhase::Holding;
-        self.report();
-        let ticks = Rc::clone(&self.feed.ticks);
+        self.follower.phase = CopyPhase::Holding;
+        self.follower.report();
+        let ticks = Rc::clone(&self.follower.feed.ticks);
         let marker = ticks.last_marker.get();
         let is_silent = {
             let mut completed = pin!(self.complete());
@@ -285,9 +266,10 @@ impl SlotCopy {
 
     /// A replica that follows the source through a proxy receives nothing while that proxy has locked slots.
     fn check_replica(&self) -> Result<(), TransferError> {
-        let silent = self.feed.replica.as_ref().filter(|_| self.silent_holds >= SILENT_HOLDS_MAX);
+        let silent =
+            self.follower.feed.replica.as_ref().filter(|_| self.silent_holds >= SILENT_HOLDS_MAX);
         let Some(replica) = silent else { return Ok(()) };
-        self.source.transfer.attempts(|it| it.failed_replicas.insert(replica.clone()));
+        self.follower.source.transfer.attempts(|it| it.failed_replicas.insert(replica.clone()));
         Err(failed(format!(
             "the replica {replica} receives no changes while the slots are locked: the next attempt reads another server"
         )))
@@ -300,145 +282,44 @@ impl SlotCopy {
             return Ok(true);
         }
         let deadline = Instant::now() + HOLD_MAX;
-        self.advance().await?;
-        self.compare_recent_keys().await?;
-        while self.replay.has_suspects() {
+        self.follower.advance().await?;
+        self.follower.compare_recent_keys().await?;
+        while self.follower.replay.has_suspects() {
             if Instant::now() >= deadline {
                 return Ok(false);
             }
-            self.repair().await?;
+            self.follower.repair().await?;
         }
-        self.replay.write_withheld_deadlines().await?;
-        for target in &mut self.replay.targets {
-            target.copy_functions(&mut self.source.conn).await?;
+        self.follower.replay.write_withheld_deadlines().await?;
+        for target in &mut self.follower.replay.targets {
+            target.copy_functions(&mut self.follower.source.conn).await?;
             let info = target.check().await?;
             target.switch.complete(&info);
         }
-        self.source.check().await?;
-        while self.replay.unconfirmed().await?.is_some() {
+        self.follower.source.check().await?;
+        while self.follower.replay.unconfirmed().await?.is_some() {
             if Instant::now() >= deadline {
                 return Ok(false);
             }
             sleep(Duration::from_millis(1)).await;
         }
-        let transfer = &self.source.transfer;
+        let transfer = &self.follower.source.transfer;
         info!(transfer.context.log, "a copy is complete"; "source" => %transfer.request.source);
         Ok(true)
     }
 
-    /// Applies all changes that the source has executed so far.
-    async fn advance(&mut self) -> Result<(), TransferError> {
-        let marker = self.source.mark().await?;
-        self.apply_until(Goal::Marker(marker)).await
-    }
-
-    /// Afterwards the targets have executed everything before the goal, and nothing after it.
-    async fn apply_until(&mut self, goal: Goal) -> Result<(), TransferError> {
-        let earlier_ticks = self.feed.ticks.last_sent.get();
-        loop {
-            if self.unapplied.is_empty() {
-                self.flush().await?;
-                match timeout(IDLE_PAUSE, self.feed.spool.wait()).await {
-                    Ok(()) => self.unapplied = self.feed.spool.take().await?,
-                    Err(_) => continue,
-                }
-            }
-            let unapplied = self.unapplied.clone();
-            let (record, len) = CopyRecord::decode(&unapplied)?;
-            self.unapplied.advance(len);
-            let reached = match record {
-                CopyRecord::Value(piece) => {
-                    self.phase = CopyPhase::Copying;
-                    self.replay.write(&piece, true);
-                    None
-                }
-                CopyRecord::Change { database, request } => {
-                    self.apply_change(database, request).await?;
-                    None
-                }
-                CopyRecord::Tick(number) if number > earlier_ticks => {
-                    let source = self.source.conn.addr();
-                    return Err(failed(format!(
-                        "{source} has not replicated a marker: it may have loaded its data again"
-                    )));
-                }
-                CopyRecord::Tick(number) => {
-                    self.feed.ticks.pass(number);
-                    None
-                }
-                CopyRecord::SnapshotEnd => Some(Goal::SnapshotEnd),
-                CopyRecord::Marker(number) => Some(Goal::Marker(number)),
-            };
-            if reached == Some(goal) {
-                return self.flush().await;
-            }
-            if self.replay.is_full() {
-                self.flush().await?;
-            }
-        }
-    }
-
-    async fn apply_change(&mut self, database: u32, request: &[u8]) -> Result<(), TransferError> {
-        let now = self.feed.ticks.time_of_changes(&self.source);
-        let versions = self.replay.targets.iter().map(|target| target.version.redis);
-        let context = FormContext {
-            version: versions.min().unwrap_or_default(),
-            has_field_deadlines: &|key| {
-                self.replay.expiring.contains(Expiring::Fields, &(database, key.to_vec()))
-            },
-        };
-        let changes = self.changes.read(database, request, &mut self.source, &context).await?;
-        changes.into_iter().for_each(|change| self.replay.change(change, now));
-        Ok(())
-    }
-
-    /// Sends the collected requests. Then waits for the rate limits, and for the end of a pause.
-    async fn flush(&mut self) -> Result<(), TransferError> {
-        loop {
-            self.replay.flush().await?;
-            self.report();
-            let delays =
-                self.replay.targets.iter().map(|target| match target.transfer.must_stop() {
-                    true => IDLE_PAUSE,
-                    false => target.transfer.limits.delay(Instant::now()).min(IDLE_PAUSE),
-                });
-            let delay = delays.max().unwrap_or_default();
-            if delay.is_zero() || self.phase == CopyPhase::Holding {
-                return Ok(());
-            }
-            self.feed.spool.check()?;
-            sleep(delay).await;
-        }
-    }
-
-    fn report(&self) {
-        let lag_ms = u64::try_from(self.feed.ticks.lag().as_millis()).unwrap_or(u64::MAX);
-        let report = CopyReport { phase: self.phase, lag_ms, spool_bytes: self.feed.spool.bytes() };
-        self.replay.targets.iter().for_each(|target| target.transfer.observer.copies(report));
-    }
-
     fn waits(&self, reason: Option<&str>) {
         let reason = reason.or((self.failed_holds >= SLOW_HOLDS_MAX).then_some(TOO_FAST));
-        self.replay
+        self.follower
+            .replay
             .targets
             .iter()
             .for_each(|target| target.transfer.observer.waits(reason.map(str::to_owned)));
     }
 }
 
-fn route(first: &KeyTransfer, targets: &[CopyTarget]) -> Route {
-    let placement = first.context.placement.clone();
-    let of_slot = |slot| {
-        let mut targets = targets.iter().enumerate();
-        let found = targets.find(|(_, target)| target.transfer.request.slots.contains(slot));
-        found.map(|(index, target)| (index, target.version.format()))
-    };
-    let by_slot: Vec<_> = placement.key_space().slots().map(of_slot).collect();
-    Rc::new(move |database, key| *by_slot.get(placement.of(database).slot_of(key).index())?)
-}
-
 /// The error for a reply that the server should not have sent.
-fn check_reply<'v>(
+pub(crate) fn check_reply<'v>(
     conn: &ServerConn,
     command: &str,
     reply: Option<&'v Value>,

@@ -73,7 +73,7 @@ async fn check_counts(source: &mut ServerConn, target: &mut ServerConn) -> Resul
 }
 
 /// The names and the code of all libraries. None if the server is older than Redis 7, or does not permit `FUNCTION`.
-async fn libraries(
+pub(crate) async fn libraries(
     server: &mut ServerConn,
     log: &Logger,
 ) -> Result<Option<BTreeSet<(String, Vec<u8>)>>, ServerError> {

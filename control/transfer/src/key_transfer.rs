@@ -3,10 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use admin_api::keys::KeyGroup;
+use admin_api::moves::MoveOptions;
 use routing::BackendAddr;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{TransferError, key_text};
+use crate::error::{TransferError, key_text, unfit};
 use crate::memory::TransferNotes;
 use crate::observer::{self, ComparedKey, TransferObserver};
 use crate::rate_limiter::TransferLimits;
@@ -36,6 +38,8 @@ pub struct KeyTransfer {
     pub(crate) is_target_new: bool,
     /// What an operator can do about stray keys.
     pub(crate) stray_advice: StrayAdvice,
+    /// The keys come from outside of the product.
+    pub(crate) is_inbound: bool,
     /// The slots are copied.
     pub(crate) is_copy: bool,
     /// Why they are not, although the options allow it.
@@ -61,6 +65,7 @@ impl KeyTransfer {
             has_source_user: false,
             is_target_new: false,
             stray_advice: StrayAdvice::default(),
+            is_inbound: false,
             is_copy: false,
             copy_refusal: None,
         }
@@ -70,6 +75,29 @@ impl KeyTransfer {
     #[must_use]
     pub fn planned(request: TransferRequest, context: TransferContext) -> Self {
         Self::new(request, context, Rc::new(observer::Unobserved))
+    }
+
+    /// A transfer that only writes to a group. Without a source, the keys come from files.
+    pub(crate) fn inbound(
+        source: Option<&BackendAddr>,
+        group: &KeyGroup,
+        context: &TransferContext,
+        observer: Rc<dyn TransferObserver>,
+    ) -> Result<Self, TransferError> {
+        let target = primary_of(group)?;
+        let request = TransferRequest {
+            source: source.unwrap_or(&target).clone(),
+            target,
+            slots: group.slots.clone(),
+            options: MoveOptions::default(),
+            keeps_target: false,
+        };
+        Ok(Self { is_inbound: true, ..Self::new(request, context.clone(), observer) })
+    }
+
+    /// What its keys do, for errors.
+    pub(crate) fn verb(&self) -> &'static str {
+        if self.is_inbound { "be written" } else { "move" }
     }
 
     /// Which keys move, and how.
@@ -218,6 +246,10 @@ impl KeyTransfer {
         let slot = self.context.placement.of(database).slot_of(key);
         self.observer.compared(slot, database, &key_text(key), result);
     }
+}
+
+pub(crate) fn primary_of(group: &KeyGroup) -> Result<BackendAddr, TransferError> {
+    group.primary.parse().map_err(|error| unfit(format!("group {}: {error}", group.id)))
 }
 
 async fn fence_server(addr: &BackendAddr, context: &TransferContext) -> Result<(), ServerError> {

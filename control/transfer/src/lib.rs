@@ -1,4 +1,4 @@
-//! Moves the keys of slots from one server to another, and checks the result.
+//! Moves the keys of slots from one server to another, and checks the result. Imports and backups use the same parts.
 //!
 //! This crate only talks to servers. Its driver decides which slots move and informs the proxies: the mover of a proxy, or
 //! a dashboard. A [`KeyTransfer`] chooses the method. [`SlotCopy`] copies slots; otherwise keys move one by one:
@@ -12,6 +12,8 @@
 //! |----------------------|----------------------------------------------------------------------|
 //! | `key_transfer.rs`    | a transfer and its connections; `request.rs`, `error.rs`             |
 //! | `copy.rs`            | copies slots: a snapshot, and the changes since                      |
+//! | `import.rs`          | copies foreign servers into a product, and follows them              |
+//! | `backup.rs`          | saves all keys in files, and loads such files                        |
 //! | `steps.rs`           | the steps when keys move one by one                                  |
 //! | `checks.rs`          | refuses transfers and rollbacks that would lose keys                 |
 //! | `other_clients.rs`   | programs that use a source without its proxies; `monitor.rs`         |
@@ -37,6 +39,7 @@
 //!
 //! Bounds: one connection to each server for moving keys. Every request has a time limit.
 
+mod backup;
 mod batch_size;
 mod blocking;
 mod bulk;
@@ -48,6 +51,7 @@ mod confirm;
 mod copy;
 mod error;
 mod functions;
+mod import;
 mod key_transfer;
 mod look;
 mod memory;
@@ -68,17 +72,25 @@ mod steps;
 mod stray;
 mod trial;
 
+pub use backup::{
+    Existing, KeyFiles, KeyLoad, LoadOptions, LoadPlan, Loaded, MANIFEST_NAME, Manifest, positions,
+    save_keys,
+};
 pub use blocking::BlockingKeys;
 pub use census::{KeyCensus, KeyCount};
 pub use checks::{
     check_batch, check_clients, check_migrate, check_request, check_scripts, one_way_reason,
     reason_to_turn, rollback_refusal,
 };
+pub use compare::details::registers as hyperloglog_registers;
 pub use confirm::Replicas;
 pub use copy::SlotCopy;
 pub use copy::leftovers::Leftovers;
 pub use copy::leftovers::owner::{RunIds, SwitchMark};
 pub use error::TransferError;
+pub use import::{
+    ClusterView, Finish, ImportSource, ImportTargets, KeyImport, Origins, SourceNotes,
+};
 pub use key_transfer::{KeyTransfer, fence};
 pub use look::count_keys;
 pub use memory::{Obstacle, ObstacleKind, TransferNotes};

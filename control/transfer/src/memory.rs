@@ -179,6 +179,11 @@ pub(crate) fn check_room(
 /// The error for a full target of a copy.
 pub(crate) fn no_room(transfer: &KeyTransfer, evicts: bool, state: &str) -> ServerError {
     let target = &transfer.request.target;
+    if transfer.is_inbound {
+        return ServerError::Unfit(format!(
+            "{target} {state}: raise its `maxmemory`, or add groups"
+        ));
+    }
     let text = format!(
         "{target} {state}, so the copy is deleted: raise its `maxmemory`, or move fewer slots"
     );
@@ -188,7 +193,7 @@ pub(crate) fn no_room(transfer: &KeyTransfer, evicts: bool, state: &str) -> Serv
     })
 }
 
-fn megabytes(bytes: u64) -> String {
+pub(crate) fn megabytes(bytes: u64) -> String {
     format!("{}.{} MB", bytes >> 20, ((bytes % (1 << 20)) * 10) >> 20)
 }
 

@@ -24,6 +24,7 @@ pub(crate) struct Scan {
     placement: Placement,
     cursor: Vec<u8>,
     pattern: Option<Vec<u8>>,
+    kind: Option<&'static str>,
     is_over: bool,
     /// The keys so far, of all slots.
     pub(crate) seen: u64,
@@ -35,6 +36,7 @@ impl Scan {
             placement: placement.clone(),
             cursor: b"0".to_vec(),
             pattern: None,
+            kind: None,
             is_over: false,
             seen: 0,
         }
@@ -43,6 +45,11 @@ impl Scan {
     /// Lets the server leave out the keys that do not match a glob pattern. [`Self::seen`] is then an estimate.
     pub(crate) fn matching(self, pattern: Vec<u8>) -> Self {
         Self { pattern: Some(pattern), ..self }
+    }
+
+    /// Lets the server leave out the keys of other types. That needs Redis 6.
+    pub(crate) fn of_type(self, kind: Option<&'static str>) -> Self {
+        Self { kind, ..self }
     }
 
     /// True at the end of the scan.
@@ -55,6 +62,7 @@ impl Scan {
         let count = SCAN_COUNT.to_string();
         let mut request: Vec<&[u8]> = vec![b"SCAN", &self.cursor, b"COUNT", count.as_bytes()];
         request.extend(self.pattern.iter().flat_map(|pattern| [b"MATCH", &pattern[..]]));
+        request.extend(self.kind.iter().flat_map(|kind| [b"TYPE", kind.as_bytes()]));
         let answer = conn.expect(&request).await?;
         let Value::Array(parts) = answer else {
             return Err(conn.odd("SCAN"));

@@ -19,6 +19,8 @@ use resp::value::Value;
 use routing::BackendAddr;
 use thiserror::Error;
 
+use crate::copy::choice::is_temporary;
+
 /// The limit for connecting and authenticating.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -49,6 +51,12 @@ pub(crate) enum ServerError {
     /// The reply has an unexpected type.
     #[error("{addr}: `{command}` is answered by something unexpected")]
     Odd { addr: BackendAddr, command: &'static str },
+    /// The connection on which it sends its data has failed.
+    #[error("{addr}: `SYNC`: {reason}")]
+    Unlinked { addr: BackendAddr, reason: String },
+    /// Its replication stream is no longer the one that a copy follows.
+    #[error("{0} has restarted, or another server has taken over from it")]
+    Replaced(BackendAddr),
     /// The servers do not meet a condition. The text says what to do.
     #[error("{0}")]
     Unfit(String),
@@ -63,10 +71,21 @@ const PASSWORD_ADVICE: &str = "correct the password or the user. Keyway logs in 
     server only. Change the settings of all proxies, and restart them";
 
 impl ServerError {
+    /// Whether the server or the network has a fault that may end by itself.
+    pub(crate) fn is_outage(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } | Self::Lost { .. } | Self::Unlinked { .. } => true,
+            Self::Refused { reply, .. } => is_temporary(reply),
+            _ => false,
+        }
+    }
+
     /// The error, and what to do about it.
     pub(crate) fn with_advice(&self) -> String {
         let advice = match self {
             Self::Unfit(text) | Self::Unconfirmed(text) => return text.clone(),
+            Self::Replaced(_) => return self.to_string(),
+            Self::Unlinked { .. } => "the log of this server may have the cause",
             Self::Unreachable { .. } => "start this server, or check its address and the network",
             Self::Lost { .. } => {
                 "check whether this server is overloaded, then try again. A server with TLS needs `rediss://`"
@@ -98,6 +117,8 @@ pub(crate) struct ServerConn {
     client: RedisClient,
     /// The selected database.
     database: u32,
+    /// A request has failed, so its reply may still arrive.
+    is_broken: bool,
 }
 
 impl ServerConn {
@@ -121,7 +142,7 @@ impl ServerConn {
         };
         let addr = addr.clone();
         match within(CONNECT_TIMEOUT, connected).await {
-            Ok(client) => Ok(Self { addr, client, database: 0 }),
+            Ok(client) => Ok(Self { addr, client, database: 0, is_broken: false }),
             Err(ClientError::Refused { command, reply }) => {
                 Err(ServerError::Refused { addr, command, reply })
             }
@@ -169,20 +190,36 @@ impl ServerConn {
         &mut self,
         questions: &Questions,
     ) -> Result<Vec<Value>, ServerError> {
+        self.post(questions).await?;
+        self.replies(questions.command, questions.count).await
+    }
+
+    /// Sends several requests. [`Self::replies`] must follow.
+    pub(crate) async fn post(&mut self, questions: &Questions) -> Result<(), ServerError> {
+        let sent = within(ANSWER_TIMEOUT, self.client.send(&questions.bytes)).await;
+        sent.map_err(|error| self.lost(questions.command.to_owned(), &error))
+    }
+
+    /// Reads so many replies. `command` names their requests in errors.
+    pub(crate) async fn replies(
+        &mut self,
+        command: &str,
+        count: usize,
+    ) -> Result<Vec<Value>, ServerError> {
         let client = &mut self.client;
-        let exchanged = async {
-            client.send(&questions.bytes).await?;
-            let mut answers = Vec::with_capacity(questions.count);
-            while answers.len() < questions.count {
+        let read = async {
+            let mut answers = Vec::with_capacity(count);
+            while answers.len() < count {
                 answers.push(client.read_reply().await?);
             }
             Ok(answers)
         };
-        let answers = within(ANSWER_TIMEOUT, exchanged).await;
-        answers.map_err(|error| self.lost(questions.command.to_owned(), &error))
+        let answers = within(ANSWER_TIMEOUT, read).await;
+        answers.map_err(|error| self.lost(command.to_owned(), &error))
     }
 
-    fn lost(&self, command: String, error: &ClientError) -> ServerError {
+    fn lost(&mut self, command: String, error: &ClientError) -> ServerError {
+        self.is_broken = true;
         ServerError::Lost { addr: self.addr.clone(), command, reason: error.to_string() }
     }
 
@@ -226,7 +263,12 @@ impl ServerConn {
 
     /// Whether the connection is open.
     pub(crate) fn is_idle(&mut self) -> bool {
-        self.client.is_idle()
+        !self.is_broken && self.client.is_idle()
+    }
+
+    /// The client, for a connection that also receives messages.
+    pub(crate) fn into_client(self) -> RedisClient {
+        self.client
     }
 
     /// The socket, for a connection that does not consist of requests and replies.

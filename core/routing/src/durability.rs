@@ -1,4 +1,4 @@
-//! Which servers must have a write before a proxy acknowledges it. The dashboard decides that, and sends it with each slot update.
+//! Which servers must have a write before a proxy acknowledges it, and whether clients may write at all. The dashboard decides that, and sends it with each slot update.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,6 +48,27 @@ impl FromStr for DurabilityMode {
     }
 }
 
+/// What clients may do. During an import, a product behaves like a replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ClientAccess {
+    /// Everything.
+    #[default]
+    Open,
+    /// They may read.
+    ReadOnly,
+    /// The keys are incomplete, so they may not use any.
+    Loading,
+}
+
+impl ClientAccess {
+    /// Whether clients may write.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        *self == Self::Open
+    }
+}
+
 /// Run ids by the address of their server.
 pub type RunIds = BTreeMap<String, String>;
 
@@ -58,6 +79,17 @@ pub struct DurabilityForm {
     pub mode: DurabilityMode,
     /// Empty with the mode `off`.
     pub groups: Vec<AwaitedGroup>,
+    /// What clients may do.
+    #[serde(default, skip_serializing_if = "ClientAccess::is_open")]
+    pub access: ClientAccess,
+}
+
+impl DurabilityForm {
+    /// Whether a proxy that does not know this form behaves correctly.
+    #[must_use]
+    pub fn is_optional(&self) -> bool {
+        self.mode.is_off() && self.access.is_open()
+    }
 }
 
 /// The servers that confirm the writes of a group.

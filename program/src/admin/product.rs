@@ -29,6 +29,7 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
         parts.push(lay_out(&rows.collect::<Vec<_>>(), has_colours));
     }
     parts.extend(migrations(report, has_colours));
+    parts.extend(report.import.as_ref().map(super::import::status));
     let mut text = joined(parts);
     if !report.offline.is_empty() {
         text.push_str(&format!("\noffline slots: {}\n", report.offline));
@@ -39,6 +40,11 @@ pub(crate) fn status(report: &ProductReport, has_colours: bool) -> String {
             report.dashboards.join(", "),
             report.leader
         ));
+    }
+    if let Some(time) =
+        report.last_backup.and_then(|it| UNIX_EPOCH.checked_add(Duration::from_secs(it)))
+    {
+        text.push_str(&format!("\nlast backup of the keys: {}\n", admin_api::times::rfc3339(time)));
     }
     let effect = match report.failover.as_str() {
         "on" => "a replica replaces a dead primary",

@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 const GENERAL_OPTIONS: &str = "General options";
 
 /// The headings and their commands.
-const TASKS: [(&str, &[&str]); 6] = [
+const TASKS: [(&str, &[&str]); 7] = [
     ("Look at a proxy", &["stats", "backends", "find", "hotkeys", "model", "ping"]),
     ("Move slots, with or without a dashboard", &["slots", "readiness", "placement"]),
     ("Control a proxy", &["fill", "start", "shutdown", "loglevel", "reset"]),
@@ -29,6 +29,7 @@ const TASKS: [(&str, &[&str]); 6] = [
         "Replace primaries, with a dashboard",
         &["promote", "maintenance", "drill", "durability", "sentinels"],
     ),
+    ("Save, load and import keys, with a dashboard", &["keys", "import"]),
     ("Save the state of a dashboard", &["backup", "restore", "recover"]),
 ];
 

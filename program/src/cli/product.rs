@@ -154,6 +154,16 @@ pub(crate) enum ProductCommand {
         #[command(subcommand)]
         command: SentinelsCommand,
     },
+    /// Save all keys in files, or load such files
+    Keys {
+        #[command(subcommand)]
+        command: super::KeysCommand,
+    },
+    /// Copy the keys of a server, a Redis Cluster or a managed service, and follow their changes
+    Import {
+        #[command(subcommand)]
+        command: super::ImportCommand,
+    },
     #[command(flatten)]
     Backups(super::BackupCommand),
 }
@@ -177,6 +187,7 @@ impl ProductCommand {
             }
             | Self::Migrations { command: MigrationsCommand::DeleteStray { yes, .. } }
             | Self::Proxies { command: ProxiesCommand::Add { yes, .. } } => Some(("--yes", *yes)),
+            Self::Import { command } => Some(("--yes", command.is_confirmed())),
             Self::Backups(command) => Some(("--yes", command.is_confirmed())),
             _ => None,
         }

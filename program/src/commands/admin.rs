@@ -7,7 +7,8 @@ use admin_api::Model;
 use admin_api::servers::BackendReport;
 use admin_api::slots::{is_saved_file, parse_file, parse_request, saved_rules};
 use anyhow::{Context as _, Result, anyhow, bail};
-use config::{Config, DashboardConfig, Secret};
+use config::{Config, DashboardConfig, Secret, TlsSettings};
+use dashboard::Logins;
 use routing::{BackendAddr, KeySpace};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -20,7 +21,7 @@ use crate::admin::dashboards::choose_dashboard;
 use crate::admin::tables;
 use crate::cli::settings;
 use crate::cli::settings::usage_error_of;
-use crate::cli::{AdminArgs, AdminCommand, PlacementCommand, SlotsCommand};
+use crate::cli::{AdminArgs, AdminCommand, PlacementCommand, ProductCommand, SlotsCommand};
 use crate::process::output;
 use crate::process::output::Failure;
 use crate::process::security::use_as_client;
@@ -57,10 +58,21 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
         is_https |= addr.is_tls();
         *addr = addr.with_tls(false);
     }
-    use_as_client(
-        &args.tls.settings(config.as_ref().map(Config::tls), is_https),
-        config.is_some() && args.proxy.is_empty() && is_own,
-    )?;
+    let (mut tls, mut servers) =
+        (args.tls.settings(config.as_ref().map(Config::tls), is_https), Logins::default());
+    if let AdminCommand::Product(ProductCommand::Keys { .. }) = args.command {
+        let of_servers;
+        (servers, of_servers) =
+            product::keys::access::load(args.config.as_deref(), args.product_auth.as_deref())?;
+        tls = TlsSettings {
+            own: tls.own,
+            is_for_admin: tls.is_for_admin,
+            coordinator: tls.coordinator,
+            is_for_coordinators: false,
+            ..of_servers
+        };
+    }
+    use_as_client(&tls, config.is_some() && args.proxy.is_empty() && is_own)?;
     for (secret, variable) in [
         (&mut args.login, "KEYWAY_LOGIN_FILE"),
         (&mut args.admin_auth, "KEYWAY_ADMIN_AUTH_FILE"),
@@ -69,10 +81,14 @@ pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
         *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
     }
     args.login = args.login.or(login);
-    actix_rt::System::new().block_on(run_async(&args, config))
+    actix_rt::System::new().block_on(run_async(&args, config, &servers))
 }
 
-async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failure> {
+async fn run_async(
+    args: &AdminArgs,
+    config: Option<Config>,
+    servers: &Logins,
+) -> Result<(), Failure> {
     if let AdminCommand::Product(command) = &args.command {
         let mut dashboard = dashboard_addr(args, config.as_ref()).await?;
         if let Some(addr) = args.proxy.first().map(BackendAddr::as_str) {
@@ -81,7 +97,8 @@ async fn run_async(args: &AdminArgs, config: Option<Config>) -> Result<(), Failu
                 dashboard_of_proxy(args, config.as_ref(), (addr, &proxy), dashboard).await?;
             dashboard = found.with_context(|| format!("the proxy {addr} has no dashboard of Keyway: `stats`, `slots` and `backends` show its state"))?;
         }
-        return product::run(&dashboard, args.login.as_deref(), command, args.json).await;
+        return product::run(&dashboard, (args.login.as_deref(), servers), command, args.json)
+            .await;
     }
     run_for_proxy(args, config).await
 }

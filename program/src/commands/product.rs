@@ -4,6 +4,8 @@ mod apply;
 mod check_server;
 mod client;
 mod ensure;
+mod import;
+pub(super) mod keys;
 mod orders;
 mod progress;
 pub(super) mod slots;
@@ -15,7 +17,7 @@ use admin_api::http::Method;
 use admin_api::product::EventReport;
 use anyhow::{Context as _, Result, anyhow};
 use dashboard::product::Share;
-use dashboard::{Allowed, Order};
+use dashboard::{Allowed, Logins, Order};
 use routing::BackendAddr;
 
 use super::slots::warn;
@@ -31,12 +33,18 @@ use orders::order;
 /// Runs the command.
 pub(crate) async fn run(
     addr: &BackendAddr,
-    login: Option<&str>,
+    (login, servers): (Option<&str>, &Logins),
     command: &ProductCommand,
     is_json: bool,
 ) -> Result<(), Failure> {
     let dashboard = Client::new(addr, login).with_confirmation(command.confirmation());
-    let text = execute(&dashboard, command, is_json).await?;
+    let text = match command {
+        ProductCommand::Keys { command } => {
+            keys::run(&dashboard, command, servers, is_json).await?
+        }
+        ProductCommand::Import { command } => import::run(&dashboard, command, is_json).await?,
+        command => execute(&dashboard, command, is_json).await?,
+    };
     Ok(output::print(format!("{}\n", text.trim_end()).as_bytes())?)
 }
 

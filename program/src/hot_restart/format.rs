@@ -5,7 +5,7 @@
 //! |      1 | those without a number                                          |
 //! |      2 | also `Subscriber` and `Released`                                |
 //! |      3 | the slots may have placement rules                              |
-//! |      4 | the slots may have in-sync sets                                 |
+//! |      4 | the slots may have in-sync sets, and be closed for an import    |
 //!
 //! `Begin` has the newest format that the new process reads, and is itself in the oldest format that this process
 //! accepts. The old process answers in the newest format that both have. So both an upgrade and a rollback work, and

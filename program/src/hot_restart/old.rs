@@ -228,7 +228,7 @@ impl Replaceable {
             primaries: self.shared.expected_primaries.current().map(web::primaries::form_of),
             password: self.shared.users.freeze_password(),
             script_calls: self.shared.script_calls(),
-            durability: Some(self.shared.in_sync.form()).filter(|it| !it.mode.is_off()),
+            durability: Some(self.shared.in_sync.form()).filter(|it| !it.is_optional()),
             key_usage: Some(self.shared.key_usage()),
             joined: self.registration.joined(),
         };
@@ -256,6 +256,10 @@ impl Replaceable {
             (
                 self.shared.in_sync.is_on() && !format.has_durability(),
                 "the product has durable writes, which the new version does not know: run `durability off` first",
+            ),
+            (
+                !self.shared.in_sync.access().is_open() && !format.has_durability(),
+                "an import runs, which the new version does not know: finish it first",
             ),
             (
                 table.locks().iter().any(routing::SlotLock::is_open),

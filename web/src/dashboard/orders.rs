@@ -40,6 +40,8 @@ fn response(answer: OrderResult) -> HttpResponse {
         OrderResult::Done => reply::ok(),
         OrderResult::Text(text) => reply::json(&text),
         OrderResult::RulePlan(plan) => reply::json(&plan),
+        OrderResult::Layout(layout) => reply::json(&layout),
+        OrderResult::Moment(moment) => reply::json(&moment),
         OrderResult::Advice(advice) => reply::json(&advice),
         OrderResult::Plan(plan) => {
             let plan = plan.into_iter().map(|(slot, group)| (slot.to_string(), json!(group)));

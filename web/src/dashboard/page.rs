@@ -28,7 +28,7 @@ macro_rules! script {
     };
 }
 
-const FILES: [File; 15] = [
+const FILES: [File; 16] = [
     File {
         name: "dashboard.css",
         content_type: "text/css; charset=utf-8",
@@ -43,6 +43,7 @@ const FILES: [File; 15] = [
     script!("group_dialogs.js"),
     script!("groups.js"),
     script!("notices.js"),
+    script!("import.js"),
     script!("placement.js"),
     script!("product.js"),
     script!("ranges.js"),

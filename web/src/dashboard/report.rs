@@ -158,6 +158,9 @@ pub(super) fn report(
         is_paused: overview.is_paused,
         silent_primaries: overview.silent_primaries.iter().map(silent_primary).collect(),
         failovers: overview.failovers.iter().rev().map(failover).collect(),
+        import: overview.import.clone(),
+        is_import_finished: overview.is_import_finished,
+        last_backup: overview.last_backup_ms.map(|time| time / 1000),
         events: overview.events.iter().rev().map(event).collect(),
     };
     set_problems(&mut report, overview.problems.iter().map(problem).collect());

@@ -1,7 +1,7 @@
 //! The metrics of a dashboard: the state of its product.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use admin_api::product::{FailoverReport, MigrationReport, ProductReport, ServerReport};
 use dashboard::RequestCounts;
@@ -38,6 +38,8 @@ metrics! {
     FAILOVER_LOST_TIME: Gauge, "keyway_product_failover_lost_seconds", ["group"], "Time in which the old primary had accepted these writes, as far as it is known.";
     RESTART_TIME: Gauge, "keyway_product_restart_loss_timestamp_seconds", ["group"], "When the primary last came back with less data while no other server had it, in seconds since 1970.";
     RESTART_LOSS: Gauge, "keyway_product_restart_lost_keys", ["group"], "How many fewer keys it had then. Absent if it had as many, but older ones.";
+    BACKUP_AGE: Gauge, "keyway_product_backup_age_seconds", [], "Age of the last complete backup of the keys. Absent if there is none.";
+    IMPORT_LAG: Gauge, "keyway_product_import_lag_seconds", [], "Age of the oldest change of a source that an import has not applied. Absent unless it follows.";
     PAUSED: Gauge, "keyway_product_migrations_paused", [], "1 while migrations are paused.";
     MIGRATED_KEYS: Gauge, "keyway_product_migration_keys", ["source", "target"], "Keys that a running migration has moved, without those that requests have moved.";
     MIGRATION_KEYS: Gauge, "keyway_product_migration_keys_expected", ["source", "target"], "Estimated number of keys of a running migration.";
@@ -75,6 +77,7 @@ pub(crate) fn render(
         restarts(&mut text, product);
         proxies(&mut text, product);
         migrations(&mut text, product);
+        keys(&mut text, product);
     }
     security.write(&mut text);
     text.finish()
@@ -220,6 +223,15 @@ fn proxies(text: &mut Exposition, product: &ProductReport) {
     for proxy in &product.proxies {
         online.sample(&[&proxy.admin_addr], u8::from(proxy.is_online));
     }
+}
+
+fn keys(text: &mut Exposition, product: &ProductReport) {
+    let (now, mut age) =
+        (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), text.family(&BACKUP_AGE));
+    product.last_backup.inspect(|time| age.sample(&[], now.saturating_sub(*time)));
+    let (lag_ms, mut lag) =
+        (product.import.as_ref().and_then(|it| it.lag_ms), text.family(&IMPORT_LAG));
+    lag_ms.inspect(|ms| lag.sample(&[], Duration::from_millis(*ms).as_secs_f64()));
 }
 
 fn migrations(text: &mut Exposition, product: &ProductReport) {

@@ -144,6 +144,7 @@ impl Registration {
             has_dashboard_argument: self.has_dashboard_argument,
             has_ended: state.has_ended,
             durability: Some(shared.in_sync.form().mode),
+            access: Some(shared.in_sync.access()),
             placement: shared.placement.rules(),
             placement_problem: shared.placement.problem(),
             refusals: shared

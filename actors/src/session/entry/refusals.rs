@@ -1,11 +1,13 @@
 //! The stages that refuse requests because of the protocol or the state of their client.
 
-use command::Command;
+use command::{Command, Plan};
+use routing::durability::ClientAccess;
 use slog::info;
 
 use super::execution::is_exec;
 use super::{Outcome, Request, Stage};
-use crate::message::client_error::{CloseReason, text};
+use crate::backend_conn::writes::may_write;
+use crate::message::client_error::{CloseReason, RequestFailure, text};
 use crate::session::dialect_rules::{DialectRules, Unauthenticated};
 use crate::session::pushes::refusal_for_subscriber;
 use crate::session::{SessionActor, authentication};
@@ -107,4 +109,63 @@ impl Stage for SubscriberRefusal {
         }
         Outcome::Continue
     }
+}
+
+/// Refuses what a replica would refuse, while the product imports its keys.
+pub(super) struct ImportRefusal;
+
+impl Stage for ImportRefusal {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        !session.worker.shared.in_sync.is_closed()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        if Self::may_skip(session) {
+            Outcome::Continue
+        } else {
+            refuse_for_import(session, request)
+        }
+    }
+}
+
+#[cold]
+fn refuse_for_import(session: &mut SessionActor, request: &Request<'_>) -> Outcome {
+    let Request { commands, planned, args, .. } = request;
+    let is_exec = is_exec(&planned.plan);
+    let (is_write, is_read) = match planned.plan {
+        Plan::Reject(_) => (false, false),
+        _ if is_exec => {
+            let mut queued =
+                session.client.transaction.queued().into_iter().flat_map(|it| it.each_request());
+            (queued.any(|it| may_write(&session.worker, it)), session.client.transaction.is_open())
+        }
+        // The sequence of a replica would be incomplete, too.
+        _ => (
+            commands.may_change_data(args),
+            planned.command.is_none_or(|it| {
+                it.is_readonly() || it.runs_script() || it.name().ends_with("sync")
+            }),
+        ),
+    };
+    let failure = match session.worker.shared.in_sync.access() {
+        ClientAccess::Loading if is_write || is_read => RequestFailure::Loading,
+        ClientAccess::ReadOnly if is_write => RequestFailure::ReadOnly,
+        _ => return Outcome::Continue,
+    };
+    session.worker.counters.count_failed(failure);
+    session.client.transaction.abort();
+    if is_exec {
+        session.client.transaction.take();
+        session.client.watched.take();
+        session
+            .client
+            .update_primary_reads(&session.worker.settings, session.worker.clock.now_ms());
+    }
+    let error =
+        [if is_exec { text::EXEC_REFUSED } else { "" }, failure.to_client(commands.dialect())]
+            .concat();
+    session.reply(request.ticket, |reply| reply.error(&error));
+    Outcome::Answered
 }

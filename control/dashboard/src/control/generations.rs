@@ -22,7 +22,7 @@ use admin_api::generation::{Announcement, Generation};
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
-use routing::durability::DurabilityMode;
+use routing::durability::{ClientAccess, DurabilityMode};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use slog::warn;
@@ -53,6 +53,8 @@ pub(crate) struct ProxyTable {
     pub(crate) placement: RuleSet,
     #[serde(default)]
     durability: DurabilityMode,
+    #[serde(default)]
+    access: ClientAccess,
     /// Empty if they are unknown.
     pub(crate) slots: Vec<SlotForm>,
 }
@@ -71,6 +73,7 @@ impl ProxyTable {
                 .as_ref()
                 .and_then(|it| it.durability)
                 .unwrap_or_default(),
+            access: stats.registration.as_ref().and_then(|it| it.access).unwrap_or_default(),
             sentinels,
             placement,
             slots,
@@ -220,6 +223,15 @@ impl Control {
         });
         let is_current = self.standing.is_current()
             && accepted.iter().all(|it| self.store.generations().includes(*it));
+        if is_current {
+            self.read(|product| self.reservations.check_free(product))?;
+        }
+        // An import that an outdated store remembers may have ended. It must not delete the keys again.
+        let newest = self
+            .newer_proxies()
+            .into_iter()
+            .max_by_key(|it| (it.generation.epoch, it.generation.number));
+        changes.push(ProductChange::Access(newest.map(|it| it.access).unwrap_or_default()));
         let kept = if is_current {
             self.read(|it| it.durability().with_mode(mode))
         } else {
@@ -227,7 +239,7 @@ impl Control {
         };
         changes.extend((!mode.is_off()).then_some(ProductChange::Durability(kept)));
         let changes = self.read(|product| product.keep_durable(changes))?;
-        let mut obsolete = vec![Document::NewerProxies, Document::Maintenance];
+        let mut obsolete = vec![Document::NewerProxies, Document::Maintenance, Document::Import];
         self.read(|product| obsolete.extend(product.groups().map(|it| Document::History(it.id))));
         let mut generations = self.store.generations();
         generations.count(self.epoch(), accepted);
@@ -296,7 +308,7 @@ impl Control {
 
     /// Sends the in-sync sets to a proxy that may have missed a change, before it gets a lease (INVARIANT I-4).
     pub(super) async fn send_sets(&self, proxy: &Proxy) -> Result<(), String> {
-        if self.read(|product| product.durability().mode.is_off()) {
+        if self.proxies.durability.borrow().is_optional() {
             return Ok(());
         }
         self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await

@@ -11,6 +11,7 @@ use crate::error::DashboardError;
 use crate::events::Events;
 use crate::failover::{Failover, SilentPrimary};
 use crate::guard::Consent;
+use crate::keys::imports::Imports;
 use crate::leader::health::Health;
 use crate::leader::isolation;
 use crate::leader::standby::Standby;
@@ -34,6 +35,7 @@ use crate::store::{Document, Found, Store};
 pub(crate) struct Leader {
     pub(crate) control: Rc<Control>,
     migrations: Rc<Migrations>,
+    imports: Rc<Imports>,
     observer: Rc<Observer>,
     failover: Rc<Failover>,
     roles: Rc<Roles>,
@@ -67,12 +69,15 @@ impl Leader {
         let failovers = store.load_document(Document::Failovers).await?;
         let maintained = store.load_document(Document::Maintenance).await?;
         let leased = store.load_document(Document::Leases).await?;
+        let imports = Rc::new(Imports::restore(&store.load_document(Document::Import).await?));
+        let backup = store.load_document(Document::Backup).await?;
         let store = Rc::new(store);
         let leases = Leases::new(Rc::clone(&store), Rc::clone(&proxies), lease_source, &leased);
         let log = log.clone();
         let control = Control::new(settings, proxies, store, leases, product, events, log);
         control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
         control.losses.restore(&failovers);
+        control.reservations.last_backup.set(serde_json::from_slice(&backup).ok());
         let control = Rc::new(control);
         histories::load(&control).await?;
         proxy_orders::begin(&control).await?;
@@ -84,6 +89,7 @@ impl Leader {
         let leader = Rc::new(Self {
             control: Rc::clone(&control),
             migrations,
+            imports,
             observer,
             failover,
             roles,
@@ -105,6 +111,7 @@ impl Leader {
         let (control, shared, observer) =
             (&self.control, || Rc::clone(&self.control), || Rc::clone(&self.observer));
         control.spawn(Rc::clone(&self.migrations).run(shared()));
+        control.spawn(Rc::clone(&self.imports).run(shared()));
         control.spawn(replication::run(shared()));
         control.spawn(Rc::clone(&self.failover).run(shared()));
         control.spawn(Rc::clone(&self.roles).run(shared(), Rc::clone(&self.failover)));
@@ -132,8 +139,14 @@ impl Leader {
                 self.failover.drill(&self.control, group, || self.overview().problems).await
             }
             order => {
-                orders::execute_and_note(&self.control, &self.migrations, order, user, consent)
-                    .await
+                orders::execute_and_note(
+                    &self.control,
+                    (&self.migrations, &self.imports),
+                    order,
+                    user,
+                    consent,
+                )
+                .await
             }
         }
     }
@@ -152,6 +165,7 @@ impl Leader {
         problems.extend(in_sync::problems(control, all));
         problems.extend(self.health.problems(control));
         problems.extend(self.migrations.problems(control));
+        problems.extend(self.imports.problem(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
         problems.extend(control.read(|product| problems::of_slots(control, product)));
@@ -184,6 +198,9 @@ impl Leader {
             epoch: self.control.epoch(),
             silent_primaries,
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
+            import: self.imports.report(&self.control),
+            is_import_finished: self.imports.is_finished(),
+            last_backup_ms: self.control.reservations.last_backup.get(),
             failovers: self.control.losses.records(),
         }
     }

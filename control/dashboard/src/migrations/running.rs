@@ -217,7 +217,7 @@ impl Running {
 }
 
 /// The replicas of a group, if one may take over by itself. `is_manual`: also if only an operator would promote one.
-pub(super) fn replicas_of(control: &Control, group: u16, is_manual: bool) -> Option<Rc<Replicas>> {
+pub(crate) fn replicas_of(control: &Control, group: u16, is_manual: bool) -> Option<Rc<Replicas>> {
     if control.settings.failover.mode != FailoverMode::On && !is_manual {
         return None;
     }

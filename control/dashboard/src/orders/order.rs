@@ -1,5 +1,6 @@
 //! The requests of operators, and their results. `orders.rs` executes them.
 
+use admin_api::keys::{KeyLayout, KeyMoment};
 use admin_api::placement::{PlacementAdvice, RuleChangePlan};
 use routing::durability::DurabilityMode;
 use routing::placement::{PlacementRule, RuleEdit, RuleReplacement};
@@ -152,6 +153,48 @@ pub enum Order {
         #[serde(default)]
         keeps_product: bool,
     },
+    /// Keeps slots and rules as they are for some seconds, and returns where the keys are. A repetition extends that.
+    ReserveKeys { id: String, is_load: bool },
+    /// Holds all slots for a moment, and returns the positions of the primaries.
+    MarkKeys { id: String },
+    /// Ends a reservation.
+    ReleaseKeys { id: String, result: Option<KeysResult> },
+    /// Begins to copy and to follow foreign servers. The product refuses writes from then on.
+    StartImport { sources: Vec<SourceUrl> },
+    /// Begins to compare all keys, and returns the id that the result will have.
+    VerifyImport,
+    /// Begins to take the last changes, and returns such an id. With `is_forced`, opens the product in any case.
+    FinishImport {
+        #[serde(default)]
+        is_forced: bool,
+    },
+    /// Deletes all keys, and opens the product.
+    CancelImport,
+}
+
+/// What has happened under a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeysResult {
+    /// A backup of this moment is complete, in milliseconds since 1970.
+    Saved(u64),
+    /// So many keys were loaded.
+    Loaded(u64),
+}
+
+/// The address of a source, perhaps with a password.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceUrl(pub String);
+
+impl std::fmt::Debug for SourceUrl {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(
+            &self
+                .0
+                .parse()
+                .map_or("an invalid address".to_owned(), |it: config::BackendUrl| it.addr),
+        )
+    }
 }
 
 impl Order {
@@ -165,6 +208,7 @@ impl Order {
                 | Self::Rebalance { .. }
                 | Self::DrainGroup { .. }
                 | Self::DeleteStrayKeys { .. }
+                | Self::FinishImport { is_forced: false }
         )
     }
 
@@ -204,6 +248,10 @@ pub enum OrderResult {
     Advice(Box<PlacementAdvice>),
     /// What a change of the placement rules would do.
     RulePlan(RuleChangePlan),
+    /// Where the keys are.
+    Layout(KeyLayout),
+    /// The moment of a backup.
+    Moment(KeyMoment),
 }
 
 /// The risks that an operator accepts for a migration.

@@ -27,6 +27,10 @@ impl Record {
         | Order::CheckMigrations { .. }
         | Order::SuggestPlacement
         | Order::PlanPlacement { .. }
+        | Order::ReserveKeys { .. }
+        | Order::MarkKeys { .. }
+        | Order::ReleaseKeys { result: None, .. }
+        | Order::VerifyImport
         | Order::Backup = order
         {
             return None;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use routing::placement::{PlacementRule, RuleReplacement};
 
-use super::order::{Order, RESTORE_TEXT};
+use super::order::{KeysResult, Order, RESTORE_TEXT};
 use crate::events::slots_text;
 use crate::product::Share;
 
@@ -31,9 +31,7 @@ impl fmt::Display for Order {
                 f.write_str(&restore(*group, *is_expected))
             }
             Self::SetDurability { mode } => write!(f, "set the durability to {mode}"),
-            Self::Drill { group } => {
-                write!(f, "simulate the death of the primary of group {group}")
-            }
+            Self::Drill { group } => f.write_str(&drill(*group)),
             Self::SetReplicaReads { group, addr, is_enabled } => {
                 f.write_str(&replica_reads(*group, addr.as_deref(), *is_enabled))
             }
@@ -78,8 +76,33 @@ impl fmt::Display for Order {
             Self::Restore { .. } => f.write_str(RESTORE_TEXT),
             Self::Recover { keeps_product: false } => write!(f, "take the state from the proxies"),
             Self::Recover { .. } => write!(f, "replace the newer slots of the proxies"),
+            order => f.write_str(&of_keys(order)),
         }
     }
+}
+
+fn of_keys(order: &Order) -> String {
+    match order {
+        Order::ReleaseKeys { result: Some(KeysResult::Saved(_)), .. } => "save all keys".to_owned(),
+        Order::ReleaseKeys { result: Some(KeysResult::Loaded(keys)), .. } => {
+            format!("load {keys} keys")
+        }
+        Order::StartImport { sources } => {
+            format!(
+                "import {}",
+                Vec::from_iter(sources.iter().map(|it| format!("{it:?}"))).join(", ")
+            )
+        }
+        Order::VerifyImport => "verify the import".to_owned(),
+        Order::FinishImport { is_forced: false } => "finish the import".to_owned(),
+        Order::FinishImport { .. } => "finish the import, forced".to_owned(),
+        Order::CancelImport => "cancel the import".to_owned(),
+        _ => "reserve the keys".to_owned(),
+    }
+}
+
+fn drill(group: u16) -> String {
+    format!("simulate the death of the primary of group {group}")
 }
 
 fn restore(group: u16, is_expected: bool) -> String {

@@ -91,7 +91,7 @@ impl Product {
     /// What proxies wait for.
     pub(crate) fn durability_form(&self) -> DurabilityForm {
         let groups = self.groups().filter_map(|group| self.awaited(group.id));
-        DurabilityForm { mode: self.durability.mode, groups: groups.collect() }
+        DurabilityForm { mode: self.durability.mode, groups: groups.collect(), access: self.access }
     }
 
     pub(crate) fn awaited(&self, group: u16) -> Option<AwaitedGroup> {

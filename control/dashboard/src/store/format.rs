@@ -11,13 +11,13 @@ use super::plan::NewNode;
 use super::{Document, Store};
 use crate::product::ProductChange;
 
-/// The newest format that this version reads, which durable writes need. `RuleSet::stored_format` has the others.
+/// The newest format that this version reads, which durable writes and imports need. `RuleSet::stored_format` has the others.
 const FORMAT: u64 = 4;
 
 /// Codis and release 08a45204 ignore the format. With rules, they find this text instead of a proxy, and cannot read the product.
 const NOTICE: &[u8] = br#""this product has placement rules, which need Keyway 0.2 or later""#;
 const DURABLE_NOTICE: &[u8] =
-    br#""this product has durable writes, which need Keyway 0.3 or later""#;
+    br#""this product has durable writes or an import, which need Keyway 0.3 or later""#;
 const NOTICE_TOKEN: &str = "placement-rules";
 
 #[derive(Serialize, Deserialize)]
@@ -38,12 +38,17 @@ pub(crate) fn is_notice(path: &NodePath) -> bool {
 }
 
 impl Store {
-    pub(super) fn formats_after(&self, changes: &[ProductChange]) -> [u64; 2] {
-        changes.iter().fold(self.formats.get(), |[rules, durability], change| match change {
-            ProductChange::Placement(new) => [new.stored_format(), durability],
-            ProductChange::Durability(new) => [rules, if new.mode.is_off() { 1 } else { FORMAT }],
-            _ => [rules, durability],
-        })
+    pub(super) fn formats_after(&self, changes: &[ProductChange]) -> [u64; 3] {
+        let newest_unless = |is_old| if is_old { 1 } else { FORMAT };
+        changes.iter().fold(
+            self.formats.get(),
+            |[rules, durability, access], change| match change {
+                ProductChange::Placement(new) => [new.stored_format(), durability, access],
+                ProductChange::Durability(new) => [rules, newest_unless(new.mode.is_off()), access],
+                ProductChange::Access(new) => [rules, durability, newest_unless(new.is_open())],
+                _ => [rules, durability, access],
+            },
+        )
     }
 
     /// The node of the format and the notice after some changes, if they concern them.
@@ -55,7 +60,7 @@ impl Store {
         if formats == self.formats.get() {
             return Ok(Vec::new());
         }
-        let format = formats[0].max(formats[1]);
+        let format = formats.into_iter().max().unwrap_or(1);
         let text = if format == FORMAT { DURABLE_NOTICE } else { NOTICE };
         let notice = (self.paths.proxy(NOTICE_TOKEN)?, (format > 1).then(|| text.to_vec()));
         Ok(vec![(self.document(Document::Format)?, Some(encoded(format))), notice])

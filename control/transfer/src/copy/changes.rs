@@ -12,12 +12,14 @@ use std::sync::LazyLock;
 use command::{Args, Command, CommandTable};
 use resp::request::{Framed, RequestFramer, RequestLimits, Span};
 use resp::value::Value;
+use routing::BackendAddr;
 
 use super::forms::{FormContext, rewrite};
 use super::growth::Growth;
 use super::source::CopySource;
 use super::{KeyId, Route};
 use crate::error::{TransferError, failed, key_text, unfit};
+use crate::server::{ServerConn, ServerError};
 
 const DESCRIBED_MAX: usize = 1024;
 
@@ -32,7 +34,7 @@ pub(crate) fn command_table() -> Option<&'static CommandTable> {
 }
 
 /// A framer for the requests that a server replicates.
-pub(super) fn framer() -> RequestFramer {
+pub(crate) fn framer() -> RequestFramer {
     let bytes_max = u32::MAX as usize;
     let limits = RequestLimits {
         bulk_bytes_max: bytes_max,
@@ -43,12 +45,12 @@ pub(super) fn framer() -> RequestFramer {
 }
 
 /// Whether a request changes no key in any database.
-pub(super) fn has_no_effect(args: &Args<'_>) -> bool {
+pub(crate) fn has_no_effect(args: &Args<'_>) -> bool {
     WITHOUT_EFFECT.iter().any(|name| args.is_word(0, name))
 }
 
 /// False if a change certainly writes no key that moves.
-pub(super) fn may_concern(database: u32, args: &Args<'_>, route: &Route) -> bool {
+pub(crate) fn may_concern(database: u32, args: &Args<'_>, route: &Route) -> bool {
     match TABLE.as_ref().and_then(|table| table.replicated(args)) {
         // They can write to another database, in which the key may have another slot.
         Some((command, _)) if matches!(command.name(), "move" | "copy") => true,
@@ -62,14 +64,14 @@ pub(super) fn may_concern(database: u32, args: &Args<'_>, route: &Route) -> bool
 
 /// When a key expires, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Expiry {
+pub(crate) enum Expiry {
     At(u64),
     After(u64),
 }
 
 /// What a change does, as far as the replay has to know it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     /// Its result depends on its keys, and it sets no deadline.
     #[default]
     Edits,
@@ -101,22 +103,22 @@ pub(super) enum Effect {
 
 /// A replicated request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Change<'a> {
-    pub(super) database: u32,
+pub(crate) struct Change<'a> {
+    pub(crate) database: u32,
     /// The name of its command.
-    pub(super) command: Cow<'static, str>,
-    pub(super) request: Cow<'a, [u8]>,
+    pub(crate) command: Cow<'static, str>,
+    pub(crate) request: Cow<'a, [u8]>,
     /// Its keys, and whether it writes each.
-    pub(super) keys: Vec<(KeyId, bool)>,
-    pub(super) effect: Effect,
+    pub(crate) keys: Vec<(KeyId, bool)>,
+    pub(crate) effect: Effect,
     /// The fields of a hash on which its result depends.
-    pub(super) fields: Vec<Vec<u8>>,
-    pub(super) growth: Growth,
+    pub(crate) fields: Vec<Vec<u8>>,
+    pub(crate) growth: Growth,
 }
 
 impl Change<'_> {
     /// Whether its result is the same for every earlier value of the key with this index.
-    pub(super) fn replaces(&self, index: usize) -> bool {
+    pub(crate) fn replaces(&self, index: usize) -> bool {
         match self.effect {
             Effect::Deletes | Effect::Overwrites(_) => true,
             Effect::Stores => self.keys.get(index).is_some_and(|(_, is_written)| *is_written),
@@ -126,7 +128,7 @@ impl Change<'_> {
     }
 
     /// Whether the key with this index may be missing afterwards.
-    pub(super) fn may_remove(&self, index: usize) -> bool {
+    pub(crate) fn may_remove(&self, index: usize) -> bool {
         match self.effect {
             Effect::Shrinks | Effect::Passes | Effect::Duplicates => index == 0,
             Effect::Stores => self.replaces(index),
@@ -137,58 +139,97 @@ impl Change<'_> {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Changes {
+pub(crate) struct Changes {
     spans: Vec<Span>,
-    /// Whether a command that the table lacks has one key, in its first argument.
-    described: BTreeMap<Vec<u8>, bool>,
+    known: OtherCommands,
+}
+
+/// Whether a command that the table lacks has one key, in its first argument.
+#[derive(Default)]
+pub(crate) struct OtherCommands(BTreeMap<Vec<u8>, bool>);
+
+impl OtherCommands {
+    /// The change of such a request, with the keys that a server finds in it.
+    pub(crate) async fn describe<'a>(
+        &mut self,
+        database: u32,
+        request: &'a [u8],
+        args: &Args<'_>,
+        conn: &mut ServerConn,
+    ) -> Result<Change<'a>, ServerError> {
+        let keys = ask_keys(args, &mut self.0, conn).await?;
+        Ok(Change {
+            database,
+            command: key_text(args.get(0).unwrap_or_default()).into(),
+            request: request.into(),
+            keys: keys.into_iter().map(|key| ((database, key), true)).collect(),
+            effect: Effect::MayExpire(None),
+            fields: Vec::new(),
+            growth: Growth::UNKNOWN,
+        })
+    }
 }
 
 impl Changes {
     /// The changes of a request: one for each key if it can be split.
-    pub(super) async fn read<'a>(
+    pub(crate) async fn read<'a>(
         &mut self,
         database: u32,
         request: &'a [u8],
         source: &mut CopySource,
         context: &FormContext<'_>,
     ) -> Result<Vec<Change<'a>>, TransferError> {
-        if !matches!(framer().next(request, &mut self.spans), Ok(Framed::Request { .. })) {
-            return Err(failed("the spool of the copy is damaged".to_owned()));
-        }
-        let args = Args::new(request, &self.spans);
-        let addr = &source.transfer.request.source;
-        if args.is_word(0, "eval") || args.is_word(0, "evalsha") {
-            let remedy = match source.version.redis >= (5, 0) {
-                true => "CONFIG SET lua-replicate-commands yes",
-                false => "DEBUG lua-always-replicate-commands 1",
-            };
-            let reason =
-                format!("{addr} replicates scripts instead of their effects: run `{remedy}` on it");
+        let args = arguments(request, &mut self.spans)?;
+        if let Some(reason) = script_refusal(&args, source.conn.addr(), source.version.redis) {
             return Err(source.transfer.cannot_copy(reason));
         }
-        let mut changes = described_by_table(database, request, &args, context);
-        if changes.is_none() {
-            let keys = ask_keys(&args, &mut self.described, source).await?;
-            let keys = keys.into_iter().map(|key| ((database, key), true)).collect();
-            let (request, effect) = (request.into(), Effect::MayExpire(None));
-            let (fields, growth) = (Vec::new(), Growth::UNKNOWN);
-            let command = key_text(args.get(0).unwrap_or_default()).into();
-            changes =
-                Some(vec![Change { database, command, request, keys, effect, fields, growth }]);
+        let changes = match described_by_table(database, request, &args, context) {
+            Some(changes) => changes,
+            None => {
+                source.keep_connected().await?;
+                vec![self.known.describe(database, request, &args, &mut source.conn).await?]
+            }
+        };
+        if changes.iter().all(|change| !change.keys.is_empty()) {
+            return Ok(changes);
         }
-        changes.filter(|changes| changes.iter().all(|change| !change.keys.is_empty())).ok_or_else(
-            || {
-                let command = key_text(args.get(0).unwrap_or_default()).to_uppercase();
-                unfit(format!(
-                    "{} has executed `{command}`, which a copy cannot follow: avoid it during the move",
-                    source.conn.addr()
-                ))
-            },
-        )
+        let (addr, command) = (source.conn.addr(), key_text(args.get(0).unwrap_or_default()));
+        let text = format!("{addr} has executed `{}`", command.to_uppercase());
+        Err(match source.transfer.is_inbound {
+            true => failed(text),
+            false => unfit(format!("{text}, which a copy cannot follow: avoid it during the move")),
+        })
     }
 }
 
-fn described_by_table<'a>(
+/// The arguments of a request that was complete when it was stored.
+pub(crate) fn arguments<'a>(
+    request: &'a [u8],
+    spans: &'a mut Vec<Span>,
+) -> Result<Args<'a>, TransferError> {
+    match framer().next(request, spans) {
+        Ok(Framed::Request { .. }) => Ok(Args::new(request, spans)),
+        _ => Err(failed("the spool of the copy is damaged".to_owned())),
+    }
+}
+
+/// Why a change that is a script cannot be repeated.
+pub(crate) fn script_refusal(
+    args: &Args<'_>,
+    addr: &BackendAddr,
+    version: (u32, u32),
+) -> Option<String> {
+    let remedy = match version >= (5, 0) {
+        true => "CONFIG SET lua-replicate-commands yes",
+        false => "DEBUG lua-always-replicate-commands 1",
+    };
+    (args.is_word(0, "eval") || args.is_word(0, "evalsha")).then(|| {
+        format!("{addr} replicates scripts instead of their effects: run `{remedy}` on it")
+    })
+}
+
+/// The changes of a request, if the table has its command.
+pub(crate) fn described_by_table<'a>(
     database: u32,
     request: &'a [u8],
     args: &Args<'_>,
@@ -292,26 +333,23 @@ fn fields(name: &str, args: &Args<'_>) -> Vec<Vec<u8>> {
 }
 
 /// The index of the first of some options, from an index on.
-pub(super) fn option(args: &Args<'_>, from: usize, names: &[&str]) -> Option<usize> {
+pub(crate) fn option(args: &Args<'_>, from: usize, names: &[&str]) -> Option<usize> {
     (from..args.len()).find(|index| names.iter().any(|name| args.is_word(*index, name)))
 }
 
-pub(super) fn number(args: &Args<'_>, index: usize) -> Option<u64> {
+pub(crate) fn number(args: &Args<'_>, index: usize) -> Option<u64> {
     std::str::from_utf8(args.get(index)?).ok()?.parse().ok()
 }
 
-/// Asks the source for the keys of a request.
+/// Asks a server for the keys of a request.
 async fn ask_keys(
     args: &Args<'_>,
     described: &mut BTreeMap<Vec<u8>, bool>,
-    source: &mut CopySource,
-) -> Result<Vec<Vec<u8>>, TransferError> {
+    conn: &mut ServerConn,
+) -> Result<Vec<Vec<u8>>, ServerError> {
     let name = args.get(0).unwrap_or_default();
-    if described.get(name) != Some(&true) {
-        source.keep_connected().await?;
-    }
     if !described.contains_key(name) && described.len() < DESCRIBED_MAX {
-        let reply = source.conn.expect(&[b"COMMAND", b"INFO", name]).await?;
+        let reply = conn.expect(&[b"COMMAND", b"INFO", name]).await?;
         let has_one_key = reply.as_array().and_then(<[_]>::first).is_some_and(has_one_key);
         described.insert(name.to_vec(), has_one_key);
     }
@@ -320,7 +358,7 @@ async fn ask_keys(
     }
     let request: Vec<&[u8]> =
         [b"COMMAND".as_slice(), b"GETKEYS"].into_iter().chain(args.iter()).collect();
-    let reply = source.conn.ask(&request, crate::server::ANSWER_TIMEOUT).await?;
+    let reply = conn.ask(&request, crate::server::ANSWER_TIMEOUT).await?;
     let keys = reply.as_array().unwrap_or_default().iter().filter_map(Value::as_bytes);
     Ok(keys.map(<[u8]>::to_vec).collect())
 }

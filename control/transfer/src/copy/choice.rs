@@ -15,7 +15,7 @@ use net::client::info_field;
 use net::migrate::ServerMemory;
 use tokio::time::Instant;
 
-use super::source::{CopySource, ServerVersion, server_time};
+use super::source::{CopySource, Marking, ServerVersion, server_time};
 use crate::checks::{ESTIMATE_TIME, check_databases};
 use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
@@ -24,7 +24,7 @@ use crate::server::{Questions, ServerConn, ServerError};
 use crate::{functions, memory, stray};
 
 /// Deadlines are copied as they are, so keys expire earlier or later by the difference of the clocks.
-pub(super) const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(1);
 
 impl KeyTransfer {
     /// Chooses between a copy and moving keys one by one, for slots that do not migrate yet.
@@ -88,7 +88,10 @@ impl KeyTransfer {
     }
 
     /// The error for a copy that has turned out to be impossible. The next choice considers it.
-    pub(super) fn cannot_copy(&self, reason: String) -> TransferError {
+    pub(crate) fn cannot_copy(&self, reason: String) -> TransferError {
+        if self.is_inbound {
+            return TransferError::Unfit { text: reason };
+        }
         let text = format!("the slots cannot be copied: {reason}");
         self.exclude_copy(reason);
         TransferError::Unfit { text }
@@ -143,7 +146,7 @@ async fn check_possible(
         check_clocks(&mut source, target).await?;
         target.fence_if(|_| false).await?;
         source.fence_if(|_| false).await?;
-        CopySource::connect(transfer).await?;
+        CopySource::connect(transfer, Marking::Messages).await?;
         check_sync(source).await
     };
     probed.await.map_err(|error| match &error {
@@ -155,7 +158,7 @@ async fn check_possible(
 }
 
 /// Whether a server may accept a refused request later.
-pub(super) fn is_temporary(reply: &str) -> bool {
+pub(crate) fn is_temporary(reply: &str) -> bool {
     let codes = [
         "BUSY",
         "LOADING",
@@ -169,7 +172,10 @@ pub(super) fn is_temporary(reply: &str) -> bool {
     reply.split(' ').next().is_some_and(|code| codes.contains(&code))
 }
 
-async fn check_clocks(source: &mut ServerConn, target: &mut ServerConn) -> Result<(), ServerError> {
+pub(crate) async fn check_clocks(
+    source: &mut ServerConn,
+    target: &mut ServerConn,
+) -> Result<(), ServerError> {
     let begun = Instant::now();
     let difference = server_time(source).await?.abs_diff(server_time(target).await?);
     if Duration::from_millis(difference) <= CLOCK_DIFFERENCE_MAX + begun.elapsed() {

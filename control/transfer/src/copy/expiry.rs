@@ -28,39 +28,46 @@ fn hash(value: impl Hash) -> u64 {
 
 /// What of a key may expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Expiring {
+pub(crate) enum Expiring {
     Key,
     Fields,
 }
 
 /// A Bloom filter of the keys that have ever had a deadline. It uses no memory before the first one.
 #[derive(Default)]
-pub(super) struct ExpiringKeys {
+pub(crate) struct ExpiringKeys {
     words: Vec<u64>,
     /// The hashes of some keys that the source is known to lack.
     deleted: Vec<u64>,
     /// Otherwise the target may not even know deadlines of fields.
     has_fields: bool,
+    /// Each step halves the filter.
+    halvings: u32,
 }
 
 impl ExpiringKeys {
-    fn bits(what: Expiring, key: &KeyId) -> impl Iterator<Item = (usize, u64)> {
-        let hash = hash((what, key));
+    /// One of so many filters that share the memory.
+    pub(crate) fn one_of(count: usize) -> Self {
+        Self { halvings: count.next_power_of_two().ilog2().min(8), ..Self::default() }
+    }
+
+    fn bits(&self, what: Expiring, key: &KeyId) -> impl Iterator<Item = (usize, u64)> + use<> {
+        let (hash, mask) = (hash((what, key)), (FILTER_BITS >> self.halvings) - 1);
         (0..FILTER_HASHES).map(move |round| {
-            let bit = hash.wrapping_add(round * (hash >> 32)) % FILTER_BITS;
+            let bit = hash.wrapping_add(round * (hash >> 32)) & mask;
             (usize::try_from(bit / 64).unwrap_or(0), 1 << (bit % 64))
         })
     }
 
-    pub(super) fn insert(&mut self, what: Expiring, key: &KeyId) {
+    pub(crate) fn insert(&mut self, what: Expiring, key: &KeyId) {
         if self.words.is_empty() {
-            self.words = vec![0; usize::try_from(FILTER_BITS / 64).unwrap_or(0)];
+            self.words = vec![0; usize::try_from((FILTER_BITS >> self.halvings) / 64).unwrap_or(0)];
             self.deleted = vec![0; DELETED_MAX];
         }
         self.has_fields |= what == Expiring::Fields;
         // A hash disappears with its last field.
-        let whole = (what == Expiring::Fields).then(|| Self::bits(Expiring::Key, key));
-        for (index, bit) in Self::bits(what, key).chain(whole.into_iter().flatten()) {
+        let whole = (what == Expiring::Fields).then(|| self.bits(Expiring::Key, key));
+        for (index, bit) in self.bits(what, key).chain(whole.into_iter().flatten()) {
             if let Some(word) = self.words.get_mut(index) {
                 *word |= bit;
             }
@@ -68,15 +75,16 @@ impl ExpiringKeys {
     }
 
     /// False if the key has certainly never had such a deadline.
-    pub(super) fn contains(&self, what: Expiring, key: &KeyId) -> bool {
+    pub(crate) fn contains(&self, what: Expiring, key: &KeyId) -> bool {
         !self.words.is_empty()
             && (self.has_fields || what == Expiring::Key)
-            && Self::bits(what, key)
+            && self
+                .bits(what, key)
                 .all(|(index, bit)| self.words.get(index).is_some_and(|word| word & bit != 0))
     }
 
     /// Notes whether a key is known to be missing on the source after a change.
-    pub(super) fn note_write(&mut self, key: &KeyId, is_missing: bool) {
+    pub(crate) fn note_write(&mut self, key: &KeyId, is_missing: bool) {
         if let Some((index, hash)) = self.place_of(key)
             && let Some(place) = self.deleted.get_mut(index)
             && (is_missing || *place == hash)
@@ -86,7 +94,7 @@ impl ExpiringKeys {
     }
 
     /// Whether it is known to be correct that the target lacks a key.
-    pub(super) fn is_missing(&self, key: &KeyId) -> bool {
+    pub(crate) fn is_missing(&self, key: &KeyId) -> bool {
         self.place_of(key).is_some_and(|(index, hash)| self.deleted.get(index) == Some(&hash))
     }
 
@@ -98,7 +106,7 @@ impl ExpiringKeys {
 
 /// A part of a value that can be copied by itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ValuePart {
+pub(crate) enum ValuePart {
     /// A field of a hash, with its deadline.
     Field(Vec<u8>),
     /// The number of entries that a consumer group has read.
@@ -113,51 +121,51 @@ impl ValuePart {
 }
 
 /// The parts of a value that may be wrong; none: the whole key may be.
-pub(super) type SuspectParts = BTreeSet<ValuePart>;
+pub(crate) type SuspectParts = BTreeSet<ValuePart>;
 
 /// A key, or one of its parts.
-pub(super) type Suspect = (KeyId, Option<ValuePart>);
+pub(crate) type Suspect = (KeyId, Option<ValuePart>);
 
 /// Why a whole key is a suspect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Suspicion {
+pub(crate) struct Suspicion {
     /// The first command that may have had another result on the target.
-    pub(super) command: Cow<'static, str>,
+    pub(crate) command: Cow<'static, str>,
     /// The shape of the key that may have expired there.
-    pub(super) expired: Option<u64>,
+    pub(crate) expired: Option<u64>,
 }
 
 /// The keys that have to be copied again.
 #[derive(Default)]
-pub(super) struct Suspects {
+pub(crate) struct Suspects {
     keys: BTreeMap<KeyId, (SuspectParts, Suspicion)>,
     bytes: usize,
 }
 
 impl Suspects {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    pub(super) fn is_overfull(&self) -> bool {
+    pub(crate) fn is_overfull(&self) -> bool {
         self.bytes > SUSPECT_BYTES_MAX
     }
 
-    pub(super) fn get(&self, key: &KeyId) -> Option<&SuspectParts> {
+    pub(crate) fn get(&self, key: &KeyId) -> Option<&SuspectParts> {
         self.keys.get(key).map(|(parts, _)| parts)
     }
 
-    pub(super) fn suspicion(&self, key: &KeyId) -> Option<&Suspicion> {
+    pub(crate) fn suspicion(&self, key: &KeyId) -> Option<&Suspicion> {
         self.keys.get(key).map(|(_, suspicion)| suspicion)
     }
 
     /// The last one in their order.
-    pub(super) fn last(&self) -> Option<Suspect> {
+    pub(crate) fn last(&self) -> Option<Suspect> {
         self.keys.last_key_value().map(|(key, (parts, _))| (key.clone(), parts.last().cloned()))
     }
 
     /// Those that follow one in their order, or all.
-    pub(super) fn after(&self, cursor: Option<&Suspect>) -> impl Iterator<Item = Suspect> {
+    pub(crate) fn after(&self, cursor: Option<&Suspect>) -> impl Iterator<Item = Suspect> {
         let keys = self.keys.range((cursor.map_or(Unbounded, |(key, _)| Included(key)), Unbounded));
         keys.flat_map(move |(key, (parts, _))| {
             let passed = cursor.filter(|(passed, _)| passed == key).map(|(_, part)| part.as_ref());
@@ -167,7 +175,7 @@ impl Suspects {
         })
     }
 
-    pub(super) fn add_key(&mut self, key: KeyId, suspicion: Suspicion) {
+    pub(crate) fn add_key(&mut self, key: KeyId, suspicion: Suspicion) {
         if self.get(&key).is_some_and(SuspectParts::is_empty) {
             return;
         }
@@ -176,7 +184,7 @@ impl Suspects {
         self.keys.insert(key, (SuspectParts::new(), suspicion));
     }
 
-    pub(super) fn add_part(&mut self, key: &KeyId, part: ValuePart) {
+    pub(crate) fn add_part(&mut self, key: &KeyId, part: ValuePart) {
         match self.get(key) {
             Some(parts) if parts.is_empty() || parts.contains(&part) => return,
             Some(_) => {}
@@ -186,14 +194,14 @@ impl Suspects {
         self.keys.entry(key.clone()).or_default().0.insert(part);
     }
 
-    pub(super) fn remove(&mut self, key: &KeyId) {
+    pub(crate) fn remove(&mut self, key: &KeyId) {
         if let Some((parts, _)) = self.keys.remove(key) {
             self.bytes -= size(&key.1) + parts.iter().map(ValuePart::size).sum::<usize>();
         }
     }
 
     /// False if the part is no suspect of its own.
-    pub(super) fn remove_part(&mut self, key: &KeyId, part: &ValuePart) -> bool {
+    pub(crate) fn remove_part(&mut self, key: &KeyId, part: &ValuePart) -> bool {
         let Some((parts, _)) = self.keys.get_mut(key).filter(|(parts, _)| parts.contains(part))
         else {
             return false;

@@ -1,62 +1,54 @@
-//! Reads a server like a replica, and puts what concerns the slots into the spool.
+//! Reads a server like a replica, and puts what concerns the targets into the spool.
 //!
-//! ```text
-//! SYNC ─► newlines ─► `$LENGTH` or `$EOF:MARK` ─► snapshot ─► (MARK, then we send ACK) ─► changes
-//! ```
+//! A second task sets ticks. They show how far the copy lags, and when a change was executed. If the markers are offsets,
+//! each change is followed by one, and a link that is cut continues where it has ended.
 //!
-//! The reader acknowledges no offset, so `WAIT` never counts it. A second task publishes ticks. They show how far the copy
-//! lags, and when a change was executed.
-//!
-//! Bounds: [`SILENCE_MAX`] for each read, [`TICKS_MAX`] ticks, and the limits of the request framer for a change.
+//! Bounds: [`TICKS_MAX`] ticks, [`RESUME_TIME_MAX`] without a link, and the limits of the request framer for a change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
+use admin_api::keys::StreamPosition;
+use bytes::Buf as _;
 use command::Args;
-use net::socket::Socket;
-use rdb::{SnapshotLimit, SnapshotReader};
+use net::Backoff;
+use rdb::SnapshotReader;
 use resp::request::Framed;
 use routing::BackendAddr;
 use slog::info;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::task::{JoinSet, yield_now};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use super::Route;
-use super::changes::{framer, has_no_effect, may_concern};
+use super::changes::{has_no_effect, may_concern, number};
 use super::choice::is_temporary;
+use super::link::{ReplicaLink, Wanted};
 use super::records::CopyRecord;
-use super::source::{CopySource, Markers, Series};
+use super::source::{CopySource, Markers, Marking, Series, ServerVersion};
 use super::spool::Spool;
 use super::values::{Converted, ValueWriter, refusal};
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
-
-/// The default of `repl-timeout`.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// The size of a read. The thread has other tasks, which wait while it is converted.
-const READ_BYTES: usize = 64 << 10;
-
-/// A server ignores an acknowledgement that arrives before it has noticed the end of its snapshot.
-const ACK_PERIOD: Duration = Duration::from_millis(10);
-const ACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$1\r\n0\r\n";
+use crate::server::ServerError;
 
 /// The period of ticks, and that for sources whose changes have times to live: it is the precision of their deadlines.
 const TICK_PERIOD: Duration = Duration::from_millis(500);
 const PRECISE_TICK_PERIOD: Duration = Duration::from_millis(100);
 
-/// The most ticks that are published and not applied.
+/// The most ticks that are set and not applied.
 const TICKS_MAX: usize = 200_000;
+
+/// The default of `repl-backlog-ttl`.
+const RESUME_TIME_MAX: Duration = Duration::from_hours(1);
+const RESUME_DELAY_MIN: Duration = Duration::from_millis(50);
+const RESUME_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// The ticks that are not applied yet.
 #[derive(Default)]
-pub(super) struct Ticks {
+pub(crate) struct Ticks {
     /// The number of each, when it was sent, and when the source had executed it.
     sent: RefCell<VecDeque<(u64, Instant, Option<Instant>)>>,
     /// One has arrived, so those from before the snapshot are removed.
@@ -87,7 +79,7 @@ impl Ticks {
         source.time_at(next.filter(|_| self.has_arrived.get()).unwrap_or_else(Instant::now))
     }
 
-    async fn publish(&self, transfer: &KeyTransfer, markers: &Markers, period: Duration) {
+    async fn set(&self, transfer: &KeyTransfer, markers: &Markers, period: Duration) {
         let mut kept = None;
         for number in 1.. {
             let conn = match kept.take() {
@@ -97,12 +89,21 @@ impl Ticks {
             if let Ok(mut conn) = conn
                 && self.sent.borrow().len() < TICKS_MAX
             {
-                self.last_sent.set(number);
-                self.sent.borrow_mut().push_back((number, Instant::now(), None));
-                if markers.publish(&mut conn, Series::Tick, number).await.is_ok() {
+                let begun = Instant::now();
+                // A message can arrive before its reply.
+                if markers.marking == Marking::Messages {
+                    self.last_sent.set(number);
+                    self.sent.borrow_mut().push_back((number, begun, None));
+                }
+                if let Ok(number) = markers.set(&mut conn, Series::Tick, number).await {
                     kept = Some(conn);
-                    if let Some((.., executed)) = self.sent.borrow_mut().back_mut() {
-                        *executed = Some(Instant::now());
+                    let (mut sent, now) = (self.sent.borrow_mut(), Some(Instant::now()));
+                    match sent.back_mut() {
+                        _ if markers.marking == Marking::Offsets => {
+                            sent.push_back((number, begun, now));
+                        }
+                        Some((.., executed)) => *executed = now,
+                        None => {}
                     }
                 }
             }
@@ -112,43 +113,46 @@ impl Ticks {
 }
 
 /// See the module. Its tasks end when it is dropped.
-pub(super) struct Feed {
-    pub(super) spool: Rc<Spool>,
+pub(crate) struct Feed {
+    pub(crate) spool: Rc<Spool>,
     pub(super) ticks: Rc<Ticks>,
     /// The server that it reads, unless that is the source itself.
     pub(super) replica: Option<BackendAddr>,
+    /// Why it has no link at the moment.
+    pub(super) cut: Rc<RefCell<Option<String>>>,
     route: Route,
     tasks: JoinSet<()>,
 }
 
 impl Feed {
-    pub(super) fn new(route: Route, directory: PathBuf) -> Self {
-        let spool = Rc::new(Spool::new(directory));
-        Self { spool, ticks: Rc::default(), replica: None, route, tasks: JoinSet::new() }
+    pub(super) fn new(route: Route, spool: Spool) -> Self {
+        let (spool, ticks, cut) = (Rc::new(spool), Rc::default(), Rc::default());
+        Self { spool, ticks, replica: None, cut, route, tasks: JoinSet::new() }
     }
 
     /// Requests a snapshot from a replica of the source, or from the source.
     pub(super) async fn start(&mut self, source: &CopySource) -> Result<(), TransferError> {
         let (transfer, markers) = (source.transfer.clone(), source.markers.clone());
-        let primary = &transfer.request.source;
         let has_failed = |addr: &BackendAddr| {
             transfer.attempts(|it| it.needs_primary || it.failed_replicas.contains(addr))
         };
-        let replica = source.current_replica(has_failed).await?;
+        let replica = match markers.marking {
+            Marking::Messages => source.current_replica(has_failed).await?,
+            Marking::Offsets => None,
+        };
         self.replica.clone_from(&replica);
-        let addr = replica.clone().unwrap_or_else(|| primary.clone());
-        let valkey = source.version.valkey.clone();
-        let (route, spool, ticks) = (self.route.clone(), self.spool.clone(), self.ticks.clone());
-        let mut reader = FeedReader {
-            addr,
+        let reader = FeedReader {
+            addr: replica.clone().unwrap_or_else(|| transfer.request.source.clone()),
+            version: source.version.clone(),
             transfer: transfer.clone(),
             markers: markers.clone(),
-            route,
-            spool,
-            ticks,
+            route: Rc::clone(&self.route),
+            spool: Rc::clone(&self.spool),
+            ticks: Rc::clone(&self.ticks),
+            cut: Rc::clone(&self.cut),
         };
         self.tasks.spawn_local(async move {
-            let Err(mut error) = reader.run(valkey).await;
+            let Err(mut error) = reader.run().await;
             // The next attempt uses another server.
             if let Some(replica) = replica {
                 reader.transfer.attempts(|it| it.failed_replicas.insert(replica));
@@ -161,117 +165,134 @@ impl Feed {
         let is_precise = !source.version.has_absolute_deadlines();
         let period = if is_precise { PRECISE_TICK_PERIOD } else { TICK_PERIOD };
         let ticks = Rc::clone(&self.ticks);
-        self.tasks.spawn_local(async move { ticks.publish(&transfer, &markers, period).await });
+        self.tasks.spawn_local(async move { ticks.set(&transfer, &markers, period).await });
         Ok(())
     }
 }
 
 struct FeedReader {
     addr: BackendAddr,
+    version: ServerVersion,
     transfer: KeyTransfer,
     markers: Markers,
     route: Route,
     spool: Rc<Spool>,
     ticks: Rc<Ticks>,
+    cut: Rc<RefCell<Option<String>>>,
 }
 
 impl FeedReader {
-    async fn run(&mut self, valkey: Option<String>) -> Result<Infallible, TransferError> {
-        let mut conn = self.transfer.connect(&self.addr).await?;
-        conn.expect(&[b"REPLCONF", b"capa", b"eof"]).await?;
-        if let Some(version) = valkey {
-            // Otherwise Valkey 9 writes an old format, which lacks types. Valkey 7 refuses the option.
-            conn.ask(&[b"REPLCONF", b"version", version.as_bytes()], SILENCE_MAX).await?;
-        }
-        let (mut socket, mut unread) = (conn.into_socket(), BytesMut::new());
-        self.send(&mut socket, b"*1\r\n$4\r\nSYNC\r\n").await?;
-        let limit = self.read_header(&mut socket, &mut unread).await?;
+    async fn run(&self) -> Result<Infallible, TransferError> {
+        let has_offsets = self.markers.marking == Marking::Offsets;
+        let wanted = if has_offsets { Wanted::Psync } else { Wanted::Sync };
+        let mut link = self.open(wanted).await.map_err(|error| self.refusal(error))?;
         info!(self.transfer.context.log, "a snapshot arrives"; "server" => %self.addr);
-        let needs_ack = matches!(limit, SnapshotLimit::Mark(_));
-        let database = self.read_snapshot(&mut socket, &mut unread, limit).await?;
-        let deadline = Instant::now() + SILENCE_MAX;
-        while needs_ack && unread.is_empty() && Instant::now() < deadline {
-            self.send(&mut socket, ACK).await?;
-            timeout(ACK_PERIOD, self.receive(&mut socket, &mut unread)).await.unwrap_or(Ok(()))?;
+        let mut position = link.start.clone();
+        if let Some(start) = &position {
+            self.markers.history.get_or_init(|| start.history.clone());
+            self.ticks.has_arrived.set(true);
         }
-        self.read_changes(&mut socket, &mut unread, database).await
+        let mut database = self.read_snapshot(&mut link).await?;
+        loop {
+            self.convert_changes(&mut link, &mut database, &mut position).await?;
+            if let Err(error) = link.receive().await {
+                let Some(position) = &position else { return Err(error.into()) };
+                link = self.resume(position, error).await?;
+            }
+        }
     }
 
-    async fn read_header(
-        &self,
-        socket: &mut Socket,
-        unread: &mut BytesMut,
-    ) -> Result<SnapshotLimit, TransferError> {
-        let line = loop {
-            let (used, limit) = SnapshotLimit::read(unread);
-            unread.advance(used);
-            match limit {
-                Some(Ok(limit)) => return Ok(limit),
-                Some(Err(line)) => break line,
-                None => self.receive(socket, unread).await?,
+    async fn open(&self, wanted: Wanted<'_>) -> Result<ReplicaLink, ServerError> {
+        ReplicaLink::open(self.transfer.connect(&self.addr).await?, &self.version, wanted).await
+    }
+
+    fn refusal(&self, error: ServerError) -> TransferError {
+        match &error {
+            ServerError::Refused { command, reply, .. } if command == "SYNC" => {
+                match is_temporary(reply) {
+                    true => failed(error.to_string()),
+                    false => self.transfer.cannot_copy(error.to_string()),
+                }
             }
-        };
-        let reply = line.trim_start_matches('-');
-        let text = format!("{}: `SYNC` is answered by `{}`", self.addr, reply.escape_debug());
-        Err(if is_temporary(reply) { failed(text) } else { self.transfer.cannot_copy(text) })
+            _ => error.into(),
+        }
+    }
+
+    async fn resume(
+        &self,
+        position: &StreamPosition,
+        mut error: ServerError,
+    ) -> Result<ReplicaLink, TransferError> {
+        let deadline = Instant::now() + RESUME_TIME_MAX;
+        let mut delays = Backoff::new(RESUME_DELAY_MIN, RESUME_DELAY_MAX);
+        while Instant::now() < deadline && !matches!(error, ServerError::Unfit(_)) {
+            self.cut.replace(Some(error.to_string()));
+            sleep(delays.next_delay()).await;
+            match self.open(Wanted::Rest(position)).await {
+                Ok(link) => {
+                    info!(self.transfer.context.log, "the changes continue"; "server" => %self.addr);
+                    self.cut.take();
+                    return Ok(link);
+                }
+                Err(next) => error = next,
+            }
+        }
+        Err(failed(error.to_string()))
     }
 
     /// Returns the database of the first changes. A replica passes on the stream of its primary, and adds no SELECT.
-    async fn read_snapshot(
-        &self,
-        socket: &mut Socket,
-        unread: &mut BytesMut,
-        mut limit: SnapshotLimit,
-    ) -> Result<Option<u32>, TransferError> {
+    async fn read_snapshot(&self, link: &mut ReplicaLink) -> Result<Option<u32>, TransferError> {
         let mut reader = SnapshotReader::default();
         let mut writer = ValueWriter::new(Rc::clone(&self.route));
         loop {
-            let (len, is_last) = match &mut limit {
-                SnapshotLimit::Length(left) => {
-                    let len = unread.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
-                    *left -= len as u64;
-                    (len, *left == 0)
-                }
-                SnapshotLimit::Mark(mark) if unread.ends_with(mark) => (unread.len(), true),
-                SnapshotLimit::Mark(mark) => (unread.len().saturating_sub(mark.len()), false),
-            };
-            let read = reader.read(&unread.split_to(len), is_last, &mut writer);
+            let (piece, is_last) = link.snapshot_piece().await?;
+            let read = reader.read(&piece, is_last, &mut writer);
             read.map_err(|error| refusal(&self.transfer, &error))?;
             let mut converted = writer.take();
             if is_last {
                 CopyRecord::SnapshotEnd.encode(&mut converted.records);
+                if let Some(start) = &link.start {
+                    CopyRecord::Marker(start.offset).encode(&mut converted.records);
+                }
                 return self.spool.push(converted).await.map(|()| reader.stream_database());
             }
             self.spool.push(converted).await?;
-            self.receive(socket, unread).await?;
         }
     }
 
-    async fn read_changes(
+    /// Converts the complete requests that have arrived.
+    async fn convert_changes(
         &self,
-        socket: &mut Socket,
-        unread: &mut BytesMut,
-        mut database: Option<u32>,
-    ) -> Result<Infallible, TransferError> {
-        let (mut framer, mut spans) = (framer(), Vec::new());
+        link: &mut ReplicaLink,
+        database: &mut Option<u32>,
+        position: &mut Option<StreamPosition>,
+    ) -> Result<(), TransferError> {
+        let mut records = Vec::new();
         loop {
-            let mut records = Vec::new();
-            loop {
-                match framer.next(unread, &mut spans).map_err(|error| self.lost(&error))? {
-                    Framed::Request { len } => {
-                        let request = unread.split_to(len);
-                        let record =
-                            self.record(&request, Args::new(&request, &spans), &mut database)?;
-                        record.inspect(|record| record.encode(&mut records));
-                    }
-                    Framed::Skip { len } => unread.advance(len),
-                    Framed::Inline { .. } => return Err(self.lost(&"it has sent no request")),
-                    Framed::Incomplete { .. } => break,
+            let framed = link.framer.next(&link.unread, &mut link.spans);
+            let len = match framed.map_err(|error| link.lost(&error))? {
+                Framed::Request { len } => {
+                    let request = link.unread.split_to(len);
+                    let record = self.record(&request, Args::new(&request, &link.spans), database);
+                    let record = record.map_err(|reason| link.lost(&reason))?;
+                    record.inspect(|record| record.encode(&mut records));
+                    len
                 }
+                Framed::Skip { len } => {
+                    link.unread.advance(len);
+                    len
+                }
+                Framed::Inline { .. } => return Err(link.lost(&"it has sent no request").into()),
+                Framed::Incomplete { .. } => break,
+            };
+            if let Some(position) = position {
+                position.offset += len as u64;
+                CopyRecord::Marker(position.offset).encode(&mut records);
             }
-            self.spool.push(Converted { records, ..Converted::default() }).await?;
-            self.receive(socket, unread).await?;
         }
+        self.spool.push(Converted { records, ..Converted::default() }).await?;
+        position.as_ref().inspect(|position| self.ticks.last_marker.set(position.offset));
+        Ok(())
     }
 
     /// The record for a replicated request, if it needs one.
@@ -280,11 +301,11 @@ impl FeedReader {
         request: &'r [u8],
         args: Args<'_>,
         database: &mut Option<u32>,
-    ) -> Result<Option<CopyRecord<'r>>, TransferError> {
+    ) -> Result<Option<CopyRecord<'r>>, &'static str> {
         let argument = |index| args.get(index).unwrap_or_default();
         if args.is_word(0, "select") {
-            let number = std::str::from_utf8(argument(1)).ok().and_then(|text| text.parse().ok());
-            *database = Some(number.ok_or_else(|| self.lost(&"it has selected no database"))?);
+            let number = number(&args, 1).and_then(|number| number.try_into().ok());
+            *database = Some(number.ok_or("it has selected no database")?);
             return Ok(None);
         }
         if args.is_word(0, "publish") || args.is_word(0, "spublish") {
@@ -305,36 +326,8 @@ impl FeedReader {
             return Ok(None);
         }
         // INVARIANT M-5.
-        let database =
-            database.ok_or_else(|| self.lost(&"it has sent a change without a database"))?;
+        let database = database.ok_or("it has sent a change without a database")?;
         Ok(may_concern(database, &args, &self.route)
             .then_some(CopyRecord::Change { database, request }))
-    }
-
-    async fn send(&self, socket: &mut Socket, bytes: &[u8]) -> Result<(), TransferError> {
-        let sent = timeout(SILENCE_MAX, socket.write_all(bytes)).await;
-        sent.map_err(|error| self.lost(&error))?.map_err(|error| self.lost(&error))
-    }
-
-    async fn receive(
-        &self,
-        socket: &mut Socket,
-        unread: &mut BytesMut,
-    ) -> Result<(), TransferError> {
-        yield_now().await;
-        unread.reserve(READ_BYTES);
-        match timeout(SILENCE_MAX, socket.take(READ_BYTES as u64).read_buf(unread)).await {
-            Ok(Ok(0)) => Err(self.lost(&"the server closed the connection")),
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(self.lost(&error)),
-            Err(_) => Err(self.lost(&format!("nothing has arrived for {SILENCE_MAX:?}"))),
-        }
-    }
-
-    fn lost(&self, reason: &dyn std::fmt::Display) -> TransferError {
-        failed(format!(
-            "{}: `SYNC`: {reason}; the log of this server may have the cause",
-            self.addr
-        ))
     }
 }

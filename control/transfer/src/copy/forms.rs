@@ -10,18 +10,18 @@ use command::Args;
 use super::changes::{number, option};
 
 /// The words of a request.
-pub(super) type Words<'a> = Vec<&'a [u8]>;
+pub(crate) type Words<'a> = Vec<&'a [u8]>;
 
 /// What a rewrite has to know beyond the request.
-pub(super) struct FormContext<'c> {
+pub(crate) struct FormContext<'c> {
     /// The version of Redis whose commands all targets have.
-    pub(super) version: (u32, u32),
+    pub(crate) version: (u32, u32),
     /// Whether fields of a hash may have deadlines.
-    pub(super) has_field_deadlines: &'c dyn Fn(&[u8]) -> bool,
+    pub(crate) has_field_deadlines: &'c dyn Fn(&[u8]) -> bool,
 }
 
 /// The requests that replace one with the command `name`. `None`: it stays as it is.
-pub(super) fn rewrite<'a>(
+pub(crate) fn rewrite<'a>(
     name: &str,
     args: &Args<'a>,
     context: &FormContext<'_>,

@@ -12,18 +12,18 @@ const ROOM_DIVISOR: u64 = 8;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Growth {
+pub(crate) struct Growth {
     /// The bytes that are needed unless the values are that large already.
-    pub(super) named: u64,
+    pub(crate) named: u64,
     guessed: u64,
 }
 
 impl Growth {
     /// Of a request that is not described.
-    pub(super) const UNKNOWN: Self = Self { named: 0, guessed: UNKNOWN_BYTES };
+    pub(crate) const UNKNOWN: Self = Self { named: 0, guessed: UNKNOWN_BYTES };
 
     /// Of a request with this command. `offset`: its third argument as a number. `reads_keys`: it has keys that it does not write.
-    pub(super) fn of(name: &str, offset: impl FnOnce() -> Option<u64>, reads_keys: bool) -> Self {
+    pub(crate) fn of(name: &str, offset: impl FnOnce() -> Option<u64>, reads_keys: bool) -> Self {
         let named = |bytes: Option<u64>| Self { named: bytes.unwrap_or(0), guessed: 0 };
         match name {
             "setbit" => named(offset().map(|bits| bits / 8)),
@@ -35,7 +35,7 @@ impl Growth {
     }
 
     /// Whether the pipeline must end, for a target with this room.
-    pub(super) fn is_enough_for(self, room: u64) -> bool {
+    pub(crate) fn is_enough_for(self, room: u64) -> bool {
         self.named.saturating_add(self.guessed) > room / ROOM_DIVISOR
     }
 }

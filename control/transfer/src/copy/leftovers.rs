@@ -48,15 +48,21 @@ pub(crate) async fn fence(
 }
 
 /// The only connection to a server that writes or deletes keys of the slots of a transfer.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     transfer: &KeyTransfer,
     addr: &BackendAddr,
 ) -> Result<ServerConn, ServerError> {
-    let slots = &transfer.request.slots;
-    let name = format!("{NAME_PREFIX}{:08x}:{slots}", fastrand::u32(..));
-    let mut conn =
-        ServerConn::connect(addr, &(transfer.context.credentials_of)(addr), Some(&name)).await?;
-    fence(&mut conn, transfer, slots).await.map(|()| conn)
+    let mut conn = connect_beside(transfer, addr).await?;
+    fence(&mut conn, transfer, &transfer.request.slots).await.map(|()| conn)
+}
+
+/// A further connection of the same driver.
+pub(crate) async fn connect_beside(
+    transfer: &KeyTransfer,
+    addr: &BackendAddr,
+) -> Result<ServerConn, ServerError> {
+    let name = format!("{NAME_PREFIX}{:08x}:{}", fastrand::u32(..), transfer.request.slots);
+    ServerConn::connect(addr, &(transfer.context.credentials_of)(addr), Some(&name)).await
 }
 
 /// The deletion of the keys of slots on the *source* of a transfer. Its target must serve the slots (INVARIANT M-3).

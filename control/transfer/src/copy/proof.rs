@@ -19,17 +19,14 @@ use tokio::time::Instant;
 
 use super::target::CopyTarget;
 use super::verify::SMALL_BYTES_MAX;
-use super::{KeyId, Route, SlotCopy, check_reply};
+use super::{Follower, KeyId, Route, check_reply};
 use crate::compare::{BYTES_MAX, is_in_sample};
 use crate::error::TransferError;
 use crate::scan::Scan;
-use crate::server::{Questions, ServerConn, ServerError};
+use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn, ServerError};
 
 /// How long servers are scanned before the next changes are applied.
 const FOLLOW_PERIOD: Duration = Duration::from_millis(100);
-
-/// A proof is valid for this time, or for as long as it has taken.
-const VALIDITY_MIN: Duration = Duration::from_secs(10);
 
 const SAMPLE_KEYS_MAX: usize = 10_000;
 
@@ -42,14 +39,9 @@ enum Scanned {
     Target(usize),
 }
 
-impl SlotCopy {
-    /// Compares the names of all keys, and the first time also the values that the options demand.
-    pub(super) async fn prove(&mut self) -> Result<(), TransferError> {
-        let begun = Instant::now();
-        let values = match self.proven_until {
-            None => self.source.transfer.request.options.verify,
-            Some(_) => Comparison::None,
-        };
+impl Follower {
+    /// Compares the names of all keys, and these values.
+    pub(super) async fn prove(&mut self, values: Comparison) -> Result<(), TransferError> {
         if values == Comparison::Sample {
             self.compare(self.replay.large_keys().cloned().collect(), BYTES_MAX, true).await?;
         }
@@ -63,7 +55,6 @@ impl SlotCopy {
         for database in self.source.conn.databases().await? {
             self.walk(Scanned::Source, database, values).await?;
         }
-        self.proven_until = Some(Instant::now() + begun.elapsed().max(VALIDITY_MIN));
         Ok(())
     }
 
@@ -143,7 +134,7 @@ async fn lacked_by_targets(
 }
 
 /// The keys that a server does not have.
-pub(super) async fn lacked_by(
+pub(crate) async fn lacked_by(
     conn: &mut ServerConn,
     database: u32,
     names: Names,
@@ -155,7 +146,8 @@ pub(super) async fn lacked_by(
     let request =
         Vec::from_iter([&b"EXISTS"[..]].into_iter().chain(names.iter().map(Vec::as_slice)));
     let mut lacked = Names::new();
-    if conn.expect(&request).await?.as_integer() == i64::try_from(names.len()).ok() {
+    // A node of Redis Cluster refuses keys of several slots.
+    if conn.ask(&request, ANSWER_TIMEOUT).await?.as_integer() == i64::try_from(names.len()).ok() {
         return Ok(lacked);
     }
     let mut questions = Questions::new("EXISTS");

@@ -20,7 +20,7 @@ const HAS_FIELD_DEADLINES: u8 = 0x10;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CopyRecord<'a> {
+pub(crate) enum CopyRecord<'a> {
     Value(ValuePiece<'a>),
     SnapshotEnd,
     /// A request that the source has replicated.
@@ -34,29 +34,29 @@ pub(super) enum CopyRecord<'a> {
 
 /// A request that writes a value or a part of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ValuePiece<'a> {
-    pub(super) database: u32,
-    pub(super) key: &'a [u8],
+pub(crate) struct ValuePiece<'a> {
+    pub(crate) database: u32,
+    pub(crate) key: &'a [u8],
     /// Empty if the earlier pieces have everything.
-    pub(super) request: &'a [u8],
+    pub(crate) request: &'a [u8],
     /// The length of the string that it creates. Never in the last piece.
-    pub(super) allocates: u64,
+    pub(crate) allocates: u64,
     /// Only in the last piece.
-    pub(super) end: Option<ValueEnd>,
+    pub(crate) end: Option<ValueEnd>,
 }
 
 /// What is known of a whole value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ValueEnd {
-    pub(super) deadline: Option<u64>,
+pub(crate) struct ValueEnd {
+    pub(crate) deadline: Option<u64>,
     /// Reading it again would block the source.
-    pub(super) is_large: bool,
-    pub(super) has_field_deadlines: bool,
+    pub(crate) is_large: bool,
+    pub(crate) has_field_deadlines: bool,
 }
 
 impl<'a> CopyRecord<'a> {
     /// Appends the record. Its key and its request have less than 4 GB each.
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         let (kind, database, number, key, request): (_, _, _, &[u8], &[u8]) = match *self {
             Self::Value(ValuePiece { database, key, request, allocates, end }) => {
                 let flags = end.map_or(0, |end| {
@@ -84,7 +84,7 @@ impl<'a> CopyRecord<'a> {
     }
 
     /// The first record, and its length.
-    pub(super) fn decode(bytes: &'a [u8]) -> Result<(Self, usize), TransferError> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<(Self, usize), TransferError> {
         Self::parse(bytes).ok_or_else(|| failed("the spool of the copy is damaged".to_owned()))
     }
 

@@ -18,10 +18,11 @@ use resp::value::Value;
 
 use super::changes::{Change, Effect};
 use super::expiry::{Suspect, Suspicion, ValuePart};
+use super::follower::Goal;
 use super::records::CopyRecord;
 use super::source::{CopySource, Series, time_of};
 use super::values::{ValueWriter, refusal};
-use super::{Goal, KeyId, SlotCopy, check_reply};
+use super::{Follower, KeyId, check_reply};
 use crate::error::{TransferError, failed, key_text, unfit};
 use crate::scan::sizes;
 use crate::server::Questions;
@@ -34,9 +35,9 @@ const KEY_BYTES_MAX: u64 = 16 << 20;
 
 const LARGE_READS_MAX: u32 = 16;
 
-impl SlotCopy {
+impl Follower {
     /// Tries once to copy each suspect again.
-    pub(super) async fn repair(&mut self) -> Result<(), TransferError> {
+    pub(crate) async fn repair(&mut self) -> Result<(), TransferError> {
         let (last, mut cursor) = (self.replay.suspects.last(), None);
         while cursor < last {
             let mut suspects = self.next_suspects(cursor.as_ref()).await?;
@@ -52,17 +53,12 @@ impl SlotCopy {
         source.conn.select(*database).await?;
         let (first, second) = (source.next_marker(), source.next_marker());
         let mut questions = Questions::new("DUMP");
-        let marker = |questions: &mut Questions, number| {
-            let [command, channel, message] = source.markers.request(Series::Marker, number);
-            questions.push(&[&command, &channel, &message]);
-        };
-        marker(&mut questions, first);
+        source.markers.request(&mut questions, Series::Marker, first);
         suspects.iter().for_each(|suspect| ask(&mut questions, suspect, source));
-        marker(&mut questions, second);
+        source.markers.request(&mut questions, Series::Marker, second);
         let replies = source.conn.ask_all(&questions).await?;
-        for reply in [replies.first(), replies.last()] {
-            check_reply(&source.conn, "PUBLISH", reply)?;
-        }
+        let first = source.markers.number(&source.conn, first, replies.first())?;
+        let second = source.markers.number(&source.conn, second, replies.last())?;
         self.apply_until(Goal::Marker(first)).await?;
         self.replay.watched = suspects.iter().map(|(key, _)| (key.clone(), false)).collect();
         self.apply_until(Goal::Marker(second)).await?;
@@ -117,6 +113,7 @@ impl SlotCopy {
             key.0
         );
         match expired {
+            _ if self.source.transfer.is_inbound => failed(text),
             Some(shape) if self.source.transfer.attempts(|it| it.withhold(shape)) => {
                 failed(format!(
                     "{text}. A key has expired too early there, which the next attempt prevents"
@@ -129,7 +126,7 @@ impl SlotCopy {
     }
 
     /// Writes what [`ask`] has read.
-    fn rewrite(
+    pub(super) fn rewrite(
         &mut self,
         (key, part): &Suspect,
         replies: &[Value; 3],
@@ -177,7 +174,9 @@ impl SlotCopy {
         self.replay.suspects.remove(key);
         self.replay.expiring.note_write(key, value.is_null());
         self.replay.write_request(key, &[b"DEL", name]);
-        let Some(payload) = value.as_bytes() else { return Ok(()) };
+        // -2: it has expired between the two requests.
+        let payload = value.as_bytes().filter(|_| expiry.as_integer() != Some(-2));
+        let Some(payload) = payload else { return Ok(()) };
         let mut writer = ValueWriter::new(Rc::clone(&self.replay.route));
         let header = KeyHeader { database: key.0, name: name.to_vec(), deadline };
         let read = rdb::read_payload(header, payload, &mut writer);
@@ -234,7 +233,7 @@ impl SlotCopy {
 }
 
 /// Adds three requests: for the value, for the deadline of the key, and for that of the field or the time.
-fn ask(questions: &mut Questions, ((_, name), part): &Suspect, source: &CopySource) {
+pub(super) fn ask(questions: &mut Questions, ((_, name), part): &Suspect, source: &CopySource) {
     match part {
         Some(ValuePart::Field(field)) => questions.push(&[b"HGET", name, field]),
         Some(ValuePart::Group(_)) => questions.push(&[b"XINFO", b"GROUPS", name]),

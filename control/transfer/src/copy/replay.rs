@@ -53,29 +53,30 @@ enum Awaited {
 }
 
 /// See the module.
-pub(super) struct Replay {
-    pub(super) targets: Vec<CopyTarget>,
-    pub(super) route: Route,
+pub(crate) struct Replay {
+    pub(crate) targets: Vec<CopyTarget>,
+    pub(crate) route: Route,
     /// In the order of the source, with the index of the target.
     awaited: Vec<(usize, Awaited)>,
-    pub(super) expiring: ExpiringKeys,
-    pub(super) suspects: Suspects,
+    pub(crate) expiring: ExpiringKeys,
+    pub(crate) suspects: Suspects,
     /// Large keys with their real deadlines.
     withheld: BTreeMap<KeyId, Option<u64>>,
     /// The shapes of further such keys.
     withheld_shapes: BTreeSet<u64>,
     /// Keys, and whether a change has written each since it was added.
-    pub(super) watched: BTreeMap<KeyId, bool>,
-    pub(super) recent: VecDeque<KeyId>,
+    pub(crate) watched: BTreeMap<KeyId, bool>,
+    pub(crate) recent: VecDeque<KeyId>,
 }
 
 impl Replay {
-    pub(super) fn new(
+    pub(crate) fn new(
         targets: Vec<CopyTarget>,
         route: Route,
         withheld_shapes: BTreeSet<u64>,
+        expiring: ExpiringKeys,
     ) -> Self {
-        let (awaited, expiring, suspects, withheld, watched, recent) = Default::default();
+        let (awaited, suspects, withheld, watched, recent) = Default::default();
         Self {
             targets,
             route,
@@ -89,16 +90,16 @@ impl Replay {
         }
     }
 
-    pub(super) fn has_suspects(&self) -> bool {
+    pub(crate) fn has_suspects(&self) -> bool {
         !self.suspects.is_empty()
     }
 
-    pub(super) fn large_keys(&self) -> impl Iterator<Item = &KeyId> {
+    pub(crate) fn large_keys(&self) -> impl Iterator<Item = &KeyId> {
         self.withheld.keys()
     }
 
     /// Whether the collected requests must be sent.
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.awaited.len() >= REQUESTS_MAX
             || self.targets.iter().any(|target| {
                 let (keys, bytes) = target.copied;
@@ -119,7 +120,7 @@ impl Replay {
     }
 
     /// Adds a request for a key that must succeed.
-    pub(super) fn write_request(&mut self, key: &KeyId, request: &[&[u8]]) {
+    pub(crate) fn write_request(&mut self, key: &KeyId, request: &[&[u8]]) {
         if let Some((index, target)) = self.target_of(key.0, &key.1) {
             target.requests.push(request);
             self.awaited.push((index, Awaited::Piece(key.clone())));
@@ -127,7 +128,7 @@ impl Replay {
     }
 
     /// Adds a piece of a value. `is_counted`: it belongs to the snapshot.
-    pub(super) fn write(&mut self, piece: &ValuePiece<'_>, is_counted: bool) {
+    pub(crate) fn write(&mut self, piece: &ValuePiece<'_>, is_counted: bool) {
         let Some((index, target)) = self.target_of(piece.database, piece.key) else { return };
         target.growth.named = target.growth.named.saturating_add(piece.allocates);
         if is_counted {
@@ -151,7 +152,7 @@ impl Replay {
         }
     }
 
-    pub(super) fn write_deadline(&mut self, key: &KeyId, deadline: u64) {
+    pub(crate) fn write_deadline(&mut self, key: &KeyId, deadline: u64) {
         let deadline = self.deadline_on_target(key, deadline);
         self.write_request(key, &[b"PEXPIREAT", &key.1, deadline.as_bytes()]);
     }
@@ -170,7 +171,7 @@ impl Replay {
     }
 
     /// Adds a change that the source has executed at this time, or shortly before.
-    pub(super) fn change(&mut self, change: Change<'_>, time: u64) {
+    pub(crate) fn change(&mut self, change: Change<'_>, time: u64) {
         let Change { database, command, request, keys, effect, fields, growth } = change;
         let Some((first, _)) = keys.first().cloned() else { return };
         let target = |key: &KeyId| (self.route)(key.0, &key.1).map(|(index, _)| index);
@@ -227,10 +228,13 @@ impl Replay {
     }
 
     /// Sends the collected requests, and examines their replies.
-    pub(super) async fn flush(&mut self) -> Result<(), TransferError> {
+    pub(crate) async fn flush(&mut self) -> Result<(), TransferError> {
         let (begun, mut replies) = (Instant::now(), Vec::with_capacity(self.targets.len()));
         for target in &mut self.targets {
-            replies.push(target.send().await?.into_iter());
+            target.post().await?;
+        }
+        for target in &mut self.targets {
+            replies.push(target.collect().await?.into_iter());
         }
         let elapsed_ms =
             i64::try_from((begun.elapsed() + ROUNDING).as_millis()).unwrap_or(i64::MAX);
@@ -271,7 +275,7 @@ impl Replay {
     }
 
     /// Replaces the placeholders with the real deadlines.
-    pub(super) async fn write_withheld_deadlines(&mut self) -> Result<(), TransferError> {
+    pub(crate) async fn write_withheld_deadlines(&mut self) -> Result<(), TransferError> {
         let with_deadline =
             |(key, deadline): (&KeyId, &Option<u64>)| Some((key.clone(), (*deadline)?));
         let withheld: Vec<_> = self.withheld.iter().filter_map(with_deadline).collect();
@@ -298,8 +302,17 @@ impl Replay {
         self.flush().await
     }
 
+    /// The same for good, so that clients can read the deadlines while the copy continues.
+    pub(crate) async fn release_deadlines(&mut self) -> Result<(), TransferError> {
+        if !self.withheld.is_empty() {
+            self.write_withheld_deadlines().await?;
+            self.withheld.clear();
+        }
+        Ok(())
+    }
+
     /// Why a replica of a target might lack writes of the copy.
-    pub(super) async fn unconfirmed(&mut self) -> Result<Option<String>, TransferError> {
+    pub(crate) async fn unconfirmed(&mut self) -> Result<Option<String>, TransferError> {
         for target in &mut self.targets {
             if let Some(reason) = target.unconfirmed().await? {
                 return Ok(Some(reason));
@@ -309,7 +322,7 @@ impl Replay {
     }
 }
 
-fn check_piece(
+pub(crate) fn check_piece(
     target: &CopyTarget,
     key: &KeyId,
     reply: Option<&Value>,
@@ -317,10 +330,11 @@ fn check_piece(
     match reply.and_then(Value::as_error).filter(|error| !is_temporary(error)) {
         Some(error) => Err(TransferError::Unfit {
             text: format!(
-                "the key `{}` of database {} cannot move: {} answers `{error}`. The target may lack a module, a feature or a \
+                "the key `{}` of database {} cannot {}: {} answers `{error}`. The target may lack a module, a feature or a \
                  permission that the key needs",
                 key_text(&key.1),
                 key.0,
+                target.transfer.verb(),
                 target.conn.addr()
             ),
         }),

@@ -2,7 +2,12 @@
 //!
 //! A marker is a message that the driver publishes on the source. Replicas receive it in its place among the changes. Where
 //! servers have shard channels, it uses one, so that subscribers of patterns do not receive it.
+//!
+//! A foreign source gets no messages, and a node of Redis Cluster would not replicate them. Its markers are the offsets of its
+//! replication stream.
 
+use std::cell::OnceCell;
+use std::rc::Rc;
 use std::time::Duration;
 
 use net::client::info_field;
@@ -12,9 +17,10 @@ use resp::value::Value;
 use routing::BackendAddr;
 use tokio::time::{Instant, timeout};
 
+use super::check_reply;
 use crate::error::{TransferError, failed};
 use crate::key_transfer::KeyTransfer;
-use crate::server::{ServerConn, ServerError};
+use crate::server::{Questions, ServerConn, ServerError};
 
 /// The channel of the markers.
 const CHANNEL: &[u8] = b"keyway:copy";
@@ -29,8 +35,8 @@ const REPLICA_LAG_BYTES_MAX: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct ServerVersion {
     /// The version of Redis whose commands it has.
-    pub(super) redis: (u32, u32),
-    pub(super) valkey: Option<String>,
+    pub(crate) redis: (u32, u32),
+    pub(crate) valkey: Option<String>,
 }
 
 impl ServerVersion {
@@ -65,7 +71,7 @@ pub(crate) async fn server_time(conn: &mut ServerConn) -> Result<u64, ServerErro
 }
 
 /// The reply to `TIME`, in milliseconds since 1970.
-pub(super) fn time_of(reply: &Value) -> Option<u64> {
+pub(crate) fn time_of(reply: &Value) -> Option<u64> {
     let number = |index| reply.as_array()?.get(index).and_then(Value::as_str)?.parse::<u64>().ok();
     number(0)?.checked_mul(1000)?.checked_add(number(1)? / 1000)
 }
@@ -78,44 +84,81 @@ async fn vector_writes(conn: &mut ServerConn) -> Result<Option<String>, ServerEr
 
 /// The two series of markers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Series {
+pub(crate) enum Series {
     /// The driver waits for each one.
     Marker,
     /// They are published periodically, and show the time of the changes.
     Tick,
 }
 
-/// The messages of one copy.
+/// What the markers of a source are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Marking {
+    Messages,
+    Offsets,
+}
+
+/// The markers of one copy.
 #[derive(Clone, Debug)]
-pub(super) struct Markers {
+pub(crate) struct Markers {
+    pub(crate) marking: Marking,
     command: &'static [u8],
-    /// Distinguishes them from those of other copies.
+    /// Distinguishes its messages from those of other copies.
     id: String,
+    /// The history in which the offsets count, as soon as the feed knows it.
+    pub(crate) history: Rc<OnceCell<String>>,
 }
 
 impl Markers {
-    /// The request that publishes a marker.
-    pub(super) fn request(&self, series: Series, number: u64) -> [Vec<u8>; 3] {
+    /// Adds the request for a marker.
+    pub(crate) fn request(&self, questions: &mut Questions, series: Series, number: u64) {
         let letter = if series == Series::Tick { 't' } else { 'm' };
-        [
-            self.command.to_vec(),
-            CHANNEL.to_vec(),
-            format!("{}{letter}{number}", self.id).into_bytes(),
-        ]
+        match self.marking {
+            Marking::Messages => {
+                let message = format!("{}{letter}{number}", self.id);
+                questions.push(&[self.command, CHANNEL, message.as_bytes()]);
+            }
+            Marking::Offsets => questions.push(&[b"INFO", b"replication"]),
+        }
     }
 
-    pub(super) async fn publish(
+    /// The number that the marker of such a request has among the changes.
+    pub(crate) fn number(
+        &self,
+        conn: &ServerConn,
+        number: u64,
+        reply: Option<&Value>,
+    ) -> Result<u64, ServerError> {
+        if self.marking == Marking::Messages {
+            return check_reply(conn, &String::from_utf8_lossy(self.command), reply)
+                .map(|_| number);
+        }
+        let info = check_reply(conn, "INFO", reply)?.as_str().unwrap_or_default();
+        let is_other = |id| self.history.get().is_some_and(|history| history != id);
+        if info_field(info, "role") != Some("master")
+            || info_field(info, "master_replid").is_some_and(is_other)
+        {
+            return Err(ServerError::Replaced(conn.addr().clone()));
+        }
+        let offset = info_field(info, "master_repl_offset").and_then(|text| text.parse().ok());
+        offset.ok_or_else(|| conn.odd("INFO"))
+    }
+
+    /// Sets a marker, and returns its number among the changes.
+    pub(crate) async fn set(
         &self,
         conn: &mut ServerConn,
         series: Series,
         number: u64,
-    ) -> Result<(), ServerError> {
-        let [command, channel, message] = self.request(series, number);
-        conn.expect(&[&command, &channel, &message]).await.map(drop)
+    ) -> Result<u64, ServerError> {
+        let mut questions = Questions::new("marker");
+        self.request(&mut questions, series, number);
+        let replies = conn.ask_all(&questions).await?;
+        self.number(conn, number, replies.first())
     }
 
     /// The marker in a published message, if it belongs to this copy.
-    pub(super) fn find(&self, channel: &[u8], message: &[u8]) -> Option<(Series, u64)> {
+    pub(crate) fn find(&self, channel: &[u8], message: &[u8]) -> Option<(Series, u64)> {
         let rest = message.strip_prefix(self.id.as_bytes()).filter(|_| channel == CHANNEL)?;
         let (letter, number) = rest.split_first()?;
         let series = if *letter == b't' { Series::Tick } else { Series::Marker };
@@ -124,11 +167,11 @@ impl Markers {
 }
 
 /// See the module.
-pub(super) struct CopySource {
-    pub(super) transfer: KeyTransfer,
-    pub(super) conn: ServerConn,
-    pub(super) version: ServerVersion,
-    pub(super) markers: Markers,
+pub(crate) struct CopySource {
+    pub(crate) transfer: KeyTransfer,
+    pub(crate) conn: ServerConn,
+    pub(crate) version: ServerVersion,
+    pub(crate) markers: Markers,
     last_marker: u64,
     /// Its [`vector_writes`] when the copy began.
     vector_writes: Option<String>,
@@ -137,16 +180,20 @@ pub(super) struct CopySource {
 }
 
 impl CopySource {
-    pub(super) async fn connect(transfer: &KeyTransfer) -> Result<Self, ServerError> {
+    pub(crate) async fn connect(
+        transfer: &KeyTransfer,
+        marking: Marking,
+    ) -> Result<Self, ServerError> {
         let mut conn = transfer.connect(&transfer.request.source).await?;
         let version = ServerVersion::of(&mut conn).await?;
         let id = format!("{:016x}", fastrand::u64(..));
-        let mut markers = Markers { command: b"SPUBLISH", id };
-        if let Err(ServerError::Refused { .. }) =
-            markers.publish(&mut conn, Series::Marker, 0).await
+        let mut markers = Markers { marking, command: b"SPUBLISH", id, history: Rc::default() };
+        if marking == Marking::Messages
+            && let Err(ServerError::Refused { .. }) =
+                markers.set(&mut conn, Series::Marker, 0).await
         {
             markers.command = b"PUBLISH";
-            markers.publish(&mut conn, Series::Marker, 0).await?;
+            markers.set(&mut conn, Series::Marker, 0).await?;
         }
         let asked = Instant::now();
         let clock = (server_time(&mut conn).await?, asked);
@@ -163,7 +210,7 @@ impl CopySource {
     }
 
     /// Connects again if necessary. A server closes idle connections after its `timeout`.
-    pub(super) async fn keep_connected(&mut self) -> Result<(), ServerError> {
+    pub(crate) async fn keep_connected(&mut self) -> Result<(), ServerError> {
         if !self.conn.is_idle() {
             self.conn = self.transfer.connect(&self.transfer.request.source).await?;
         }
@@ -171,27 +218,36 @@ impl CopySource {
     }
 
     /// The number of a new marker.
-    pub(super) fn next_marker(&mut self) -> u64 {
+    pub(crate) fn next_marker(&mut self) -> u64 {
         self.last_marker += 1;
         self.last_marker
     }
 
-    /// Publishes a marker, and returns its number.
-    pub(super) async fn mark(&mut self) -> Result<u64, ServerError> {
+    /// Sets a marker, and returns its number.
+    pub(crate) async fn mark(&mut self) -> Result<u64, ServerError> {
         self.keep_connected().await?;
         let number = self.next_marker();
-        self.markers.publish(&mut self.conn, Series::Marker, number).await.map(|()| number)
+        self.markers.set(&mut self.conn, Series::Marker, number).await
     }
 
     /// Its clock at an instant, in milliseconds since 1970.
-    pub(super) fn time_at(&self, instant: Instant) -> u64 {
+    pub(crate) fn time_at(&self, instant: Instant) -> u64 {
         let later = instant.saturating_duration_since(self.clock.1).as_millis();
         self.clock.0.saturating_add(u64::try_from(later).unwrap_or(u64::MAX))
     }
 
+    /// Whether it has executed changes that it may not have replicated.
+    pub(crate) fn has_vector_writes(&self) -> bool {
+        self.vector_writes.is_some()
+    }
+
+    pub(crate) async fn has_new_vector_writes(&mut self) -> Result<bool, ServerError> {
+        Ok(vector_writes(&mut self.conn).await? != self.vector_writes)
+    }
+
     /// Fails if changes may be missing before its last marker: it has not replicated them, or has become a replica.
-    pub(super) async fn check(&mut self) -> Result<(), TransferError> {
-        if vector_writes(&mut self.conn).await? != self.vector_writes {
+    pub(crate) async fn check(&mut self) -> Result<(), TransferError> {
+        if self.has_new_vector_writes().await? {
             let reason = format!(
                 "clients send `VADD` to {}, which does not replicate all its effects",
                 self.conn.addr()
@@ -205,7 +261,7 @@ impl CopySource {
     }
 
     /// A current replica of the source, which can give the snapshot instead. A full source may be unable to fork.
-    pub(super) async fn current_replica(
+    pub(crate) async fn current_replica(
         &self,
         is_excluded: impl Fn(&BackendAddr) -> bool,
     ) -> Result<Option<BackendAddr>, ServerError> {

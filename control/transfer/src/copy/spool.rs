@@ -57,24 +57,31 @@ struct Queue {
 }
 
 /// See the module.
-pub(super) struct Spool {
+pub(crate) struct Spool {
     directory: PathBuf,
+    memory_bytes_max: u64,
     queue: RefCell<Queue>,
     changed: Notify,
 }
 
 impl Spool {
-    pub(super) fn new(directory: PathBuf) -> Self {
-        Self { directory, queue: RefCell::default(), changed: Notify::new() }
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        Self::one_of(1, directory)
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    /// One of so many spools that share the memory.
+    pub(crate) fn one_of(count: usize, directory: PathBuf) -> Self {
+        let memory_bytes_max = MEMORY_BYTES_MAX / count.max(1) as u64;
+        Self { directory, memory_bytes_max, queue: RefCell::default(), changed: Notify::new() }
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
         let queue = self.queue.borrow();
         queue.memory_bytes + queue.disk_bytes
     }
 
     /// Adds records.
-    pub(super) async fn push(&self, converted: Converted) -> Result<(), TransferError> {
+    pub(crate) async fn push(&self, converted: Converted) -> Result<(), TransferError> {
         let Converted { groups, mut records, open_stream } = converted;
         if let Some(groups) = groups {
             let mut queue = self.queue.borrow_mut();
@@ -94,7 +101,8 @@ impl Spool {
     }
 
     async fn append(&self, records: Vec<u8>) -> Result<(), TransferError> {
-        let Some((number, bytes)) = self.queue.borrow_mut().append(records) else { return Ok(()) };
+        let spilled = self.queue.borrow_mut().append(records, self.memory_bytes_max);
+        let Some((number, bytes)) = spilled else { return Ok(()) };
         let chunk = self.write(bytes).await.map_err(|error| self.failure(&error))?;
         self.queue.borrow_mut().fill(number, chunk);
         Ok(())
@@ -129,18 +137,18 @@ impl Spool {
     }
 
     /// Ends the spool. Its records are useless without those that would follow.
-    pub(super) fn fail(&self, error: TransferError) {
+    pub(crate) fn fail(&self, error: TransferError) {
         self.queue.replace(Queue { error: Some(error), ..Queue::default() });
         self.changed.notify_one();
     }
 
     /// Fails if the spool has ended.
-    pub(super) fn check(&self) -> Result<(), TransferError> {
+    pub(crate) fn check(&self) -> Result<(), TransferError> {
         self.queue.borrow().error.clone().map_or(Ok(()), Err)
     }
 
     /// Returns when [`Self::take`] has a result.
-    pub(super) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let is_empty = |queue: &Queue| matches!(queue.chunks.front(), None | Some(Chunk::Reserved));
         while is_empty(&self.queue.borrow()) && self.check().is_ok() {
             self.changed.notified().await;
@@ -148,7 +156,7 @@ impl Spool {
     }
 
     /// The next records. Call [`Self::wait`] first.
-    pub(super) async fn take(&self) -> Result<Bytes, TransferError> {
+    pub(crate) async fn take(&self) -> Result<Bytes, TransferError> {
         self.check()?;
         let chunk = self.queue.borrow_mut().take();
         match chunk {
@@ -177,7 +185,7 @@ impl Spool {
 
 impl Queue {
     /// Adds records. Returns a chunk that has to go to the disk, with its number.
-    fn append(&mut self, mut records: Vec<u8>) -> Option<(usize, Vec<u8>)> {
+    fn append(&mut self, mut records: Vec<u8>, bytes_max: u64) -> Option<(usize, Vec<u8>)> {
         if records.is_empty() {
             return None;
         }
@@ -190,7 +198,7 @@ impl Queue {
             std::mem::swap(last, &mut records);
             self.chunks.pop_back();
         }
-        if records.len() >= CHUNK_BYTES && self.memory_bytes > MEMORY_BYTES_MAX {
+        if records.len() >= CHUNK_BYTES && self.memory_bytes > bytes_max {
             self.memory_bytes -= records.len() as u64;
             return Some((self.reserve(), records));
         }

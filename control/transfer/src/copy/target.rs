@@ -14,10 +14,10 @@ use net::probe::listed_replicas;
 use resp::value::Value;
 use tokio::time::Instant;
 
+use super::check_reply;
 use super::growth::Growth;
 use super::leftovers::owner::SwitchMark;
 use super::source::ServerVersion;
-use super::{check_reply, leftovers};
 use crate::confirm::ReadReplicas;
 use crate::error::{TransferError, failed, unfit};
 use crate::key_transfer::KeyTransfer;
@@ -33,28 +33,41 @@ const WAIT_MS: &[u8] = b"200";
 /// The commands that remove keys without naming them.
 const FLUSHES: [&str; 3] = ["cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"];
 
+/// Requests whose replies are not read yet.
+#[derive(Clone, Copy, Default)]
+struct Posted {
+    count: usize,
+    /// The last one asks for the memory.
+    has_info: bool,
+    copied: (u64, u64),
+}
+
 /// See the module.
-pub(super) struct CopyTarget {
-    pub(super) transfer: KeyTransfer,
-    pub(super) conn: ServerConn,
-    pub(super) version: ServerVersion,
+pub(crate) struct CopyTarget {
+    pub(crate) transfer: KeyTransfer,
+    pub(crate) conn: ServerConn,
+    pub(crate) version: ServerVersion,
     /// The requests that are not sent yet.
-    pub(super) requests: Questions,
+    pub(crate) requests: Questions,
     /// The keys and bytes of the snapshot among them.
-    pub(super) copied: (u64, u64),
+    pub(crate) copied: (u64, u64),
     /// What the changes among them need.
-    pub(super) growth: Growth,
-    pub(super) switch: SwitchMark,
-    pub(super) readers: ReadReplicas,
+    pub(crate) growth: Growth,
+    pub(crate) switch: SwitchMark,
+    pub(crate) readers: ReadReplicas,
     memory: ServerMemory,
     /// Its evictions and its flushes before the copy.
     counts: Option<(u64, u64)>,
     checked_at: Instant,
+    posted: Posted,
 }
 
 impl CopyTarget {
-    pub(super) async fn connect(transfer: &KeyTransfer) -> Result<Self, TransferError> {
-        let mut conn = leftovers::connect(transfer, &transfer.request.target).await?;
+    /// `conn` has a name by which a newer driver finds it.
+    pub(crate) async fn new(
+        transfer: &KeyTransfer,
+        mut conn: ServerConn,
+    ) -> Result<Self, TransferError> {
         let mut target = Self {
             transfer: transfer.clone(),
             version: ServerVersion::of(&mut conn).await?,
@@ -67,45 +80,69 @@ impl CopyTarget {
             memory: ServerMemory::default(),
             counts: None,
             checked_at: Instant::now(),
+            posted: Posted::default(),
         };
         target.check().await.map(|_| target)
     }
 
     /// Whether its memory must be checked before it gets further requests.
-    pub(super) fn may_fill_up(&self) -> bool {
+    pub(crate) fn may_fill_up(&self) -> bool {
         memory::room_for_copy(self.memory).is_some_and(|room| self.growth.is_enough_for(room))
     }
 
+    /// Whether [`Self::post`] would check it first.
+    pub(crate) fn needs_check(&self) -> bool {
+        self.checked_at.elapsed() >= CHECK_PERIOD
+    }
+
     /// Sends the requests, and returns their replies.
-    pub(super) async fn send(&mut self) -> Result<Vec<Value>, TransferError> {
-        if self.checked_at.elapsed() >= CHECK_PERIOD {
+    pub(crate) async fn send(&mut self) -> Result<Vec<Value>, TransferError> {
+        self.post().await?;
+        self.collect().await
+    }
+
+    /// Sends the requests. Nothing else may use the connection before [`Self::collect`].
+    pub(crate) async fn post(&mut self) -> Result<(), TransferError> {
+        if self.needs_check() {
             self.check().await?;
         }
         let mut requests = replace(&mut self.requests, Questions::new("copy"));
         if requests.count() == 0 {
-            return Ok(Vec::new());
+            return Ok(());
         }
         // For a moment, it has both the requests and their values.
         let needed = take(&mut self.growth).named.saturating_add(2 * requests.bytes() as u64);
         memory::check_room(&self.transfer, self.memory, needed)?;
-        let has_limit = self.memory.limit > 0;
-        if has_limit {
+        let has_info = self.memory.limit > 0;
+        if has_info {
             requests.push(&[b"INFO", b"memory"]);
         }
-        let mut replies = self.conn.ask_all(&requests).await?;
-        if let Some(info) = replies.pop_if(|_| has_limit) {
+        self.posted = Posted { count: requests.count(), has_info, copied: take(&mut self.copied) };
+        Ok(self.conn.post(&requests).await?)
+    }
+
+    /// The replies to the requests that were posted, if any.
+    pub(crate) async fn collect(&mut self) -> Result<Vec<Value>, TransferError> {
+        let Posted { count, has_info, copied: (keys, bytes) } = take(&mut self.posted);
+        let mut replies = self.conn.replies("copy", count).await?;
+        if let Some(info) = replies.pop_if(|_| has_info) {
             let info = check_reply(&self.conn, "INFO", Some(&info))?;
             self.memory = ServerMemory::parse(info.as_str().unwrap_or_default());
         }
-        let (keys, bytes) = take(&mut self.copied);
         if keys > 0 || bytes > 0 {
             self.transfer.note_moved(keys, bytes);
         }
         Ok(replies)
     }
 
+    /// Accepts the flushes and evictions so far. It has no keys of the copy yet.
+    pub(crate) async fn begin(&mut self) -> Result<(), TransferError> {
+        self.counts = None;
+        self.check().await.map(drop)
+    }
+
     /// Gives it the current libraries of the source. Neither the snapshot nor the changes are used for them.
-    pub(super) async fn copy_functions(
+    pub(crate) async fn copy_functions(
         &mut self,
         source: &mut ServerConn,
     ) -> Result<(), ServerError> {
@@ -116,7 +153,7 @@ impl CopyTarget {
     }
 
     /// Fails if it may have lost keys of the copy. Returns its INFO.
-    pub(super) async fn check(&mut self) -> Result<String, TransferError> {
+    pub(crate) async fn check(&mut self) -> Result<String, TransferError> {
         let mut questions = Questions::new("INFO");
         for section in ["memory", "stats", "replication", "commandstats"] {
             questions.push(&[b"INFO", section.as_bytes()]);
@@ -152,7 +189,7 @@ impl CopyTarget {
     }
 
     /// Why a replica that takes over from it might lack writes of the copy (INVARIANT M-2).
-    pub(super) async fn unconfirmed(&mut self) -> Result<Option<String>, ServerError> {
+    pub(crate) async fn unconfirmed(&mut self) -> Result<Option<String>, ServerError> {
         let info = self.conn.info("replication").await?;
         if let Some(replicas) = self.transfer.observer.replicas() {
             return Ok(replicas.missing(self.conn.addr(), &info, &self.transfer).await);

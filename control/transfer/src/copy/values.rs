@@ -19,16 +19,16 @@ const ZEROS: &[u8] = &[0; 1024];
 
 /// Records in the order in which they are applied.
 #[derive(Debug, Default)]
-pub(super) struct Converted {
+pub(crate) struct Converted {
     /// The first records of the stream that was open before.
-    pub(super) groups: Option<Vec<u8>>,
-    pub(super) records: Vec<u8>,
+    pub(crate) groups: Option<Vec<u8>>,
+    pub(crate) records: Vec<u8>,
     /// A stream is open from this position on. Its first records are not known yet.
-    pub(super) open_stream: Option<usize>,
+    pub(crate) open_stream: Option<usize>,
 }
 
 /// See the module.
-pub(super) struct ValueWriter {
+pub(crate) struct ValueWriter {
     route: Route,
     converted: Converted,
     /// The last request. It becomes a record when it is known whether the value ends with it.
@@ -39,16 +39,27 @@ pub(super) struct ValueWriter {
     count: usize,
     /// The fields among these elements that expire.
     deadlines: Vec<(Vec<u8>, u64)>,
+    /// Each deadline of a field gets a request.
+    pub(crate) shows_field_deadlines: bool,
 }
 
 impl ValueWriter {
-    pub(super) fn new(route: Route) -> Self {
+    pub(crate) fn new(route: Route) -> Self {
         let (converted, request, elements, deadlines) = Default::default();
-        Self { route, converted, request, command: b"", elements, count: 0, deadlines }
+        Self {
+            route,
+            converted,
+            request,
+            command: b"",
+            elements,
+            count: 0,
+            deadlines,
+            shows_field_deadlines: false,
+        }
     }
 
     /// The records since the last call.
-    pub(super) fn take(&mut self) -> Converted {
+    pub(crate) fn take(&mut self) -> Converted {
         take(&mut self.converted)
     }
 
@@ -129,6 +140,10 @@ impl Visitor for ValueWriter {
         (self.route)(database, name).map(|(_, format)| format)
     }
 
+    fn needs_field_deadlines(&self) -> bool {
+        self.shows_field_deadlines
+    }
+
     fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>) {
         let name = key.name.as_slice();
         match part {
@@ -201,13 +216,14 @@ pub(crate) fn requests_for(
 }
 
 /// The error for a snapshot or a value that cannot be converted.
-pub(super) fn refusal(transfer: &KeyTransfer, error: &RdbError) -> TransferError {
+pub(crate) fn refusal(transfer: &KeyTransfer, error: &RdbError) -> TransferError {
     let source = &transfer.request.source;
     match error {
         RdbError::Unsupported { key, .. } => TransferError::Unfit {
             text: format!(
-                "the key `{}` of {source} cannot move: {error}. Choose another target, or delete the key",
-                key_text(key)
+                "the key `{}` of {source} cannot {}: {error}. Choose another target, or delete the key",
+                key_text(key),
+                transfer.verb()
             ),
         },
         RdbError::UnknownType { .. } | RdbError::TooLarge => {

@@ -1,11 +1,11 @@
-//! Compares keys on the source with their copies. A difference ends the copy.
+//! Compares keys on the source with their copies. A difference ends a copy of slots, and an import reports it.
 //!
 //! ```text
 //! watch ─► read the source ─► marker ─► apply up to it ─► read the target ─► compare those without a change
 //! ```
 //!
 //! `proof.rs` chooses the keys before the hold. The keys that were written last are compared during
-//! the hold, when no change is in flight. Of a large key, only the number of its elements is compared.
+//! the hold, when no change is in flight.
 //!
 //! Bounds: [`KEYS_MAX`] keys and about [`BYTES_MAX`] at once.
 
@@ -13,12 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use admin_api::moves::Comparison;
+use resp::value::Value;
 use tokio::time::Instant;
 
 use super::choice::CLOCK_DIFFERENCE_MAX;
 use super::expiry::Expiring;
-use super::{KeyId, SlotCopy};
-use crate::compare::{BYTES_MAX, fingerprints};
+use super::{Follower, KeyId};
+use crate::compare::{BYTES_MAX, COMPARED_TYPES, details, fingerprints};
 use crate::error::{TransferError, failed, key_text, unfit};
 use crate::observer::ComparedKey;
 use crate::scan::{lengths, sizes};
@@ -27,14 +28,39 @@ use crate::server::{Questions, ServerConn, ServerError};
 const KEYS_MAX: usize = 256;
 
 /// The limit for the keys whose contents are compared when that has to be quick.
-pub(super) const SMALL_BYTES_MAX: u64 = BYTES_MAX / 64;
+pub(crate) const SMALL_BYTES_MAX: u64 = BYTES_MAX / 64;
+
+/// How much of a key is compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// Whether it expires. Above so many bytes, only its length.
+    Quick(u64),
+    /// Everything, whatever its size: `compare/details.rs`.
+    Full,
+}
+
+/// The result for a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Equal,
+    /// Its content cannot be read.
+    EqualInType,
+    /// It has changed, or may have expired.
+    Undecided,
+    Missing,
+    Changed,
+    OtherDeadline,
+}
 
 /// Keys of one database and one target.
+#[derive(Default)]
 struct ComparedKeys {
-    /// Their contents are compared.
+    /// Their contents are read at once.
     small: Vec<Vec<u8>>,
-    /// Their lengths are compared.
+    /// Their lengths are compared, or their details.
     large: Vec<Vec<u8>>,
+    /// Those of the small ones whose contents cannot be read.
+    opaque: BTreeSet<Vec<u8>>,
 }
 
 impl ComparedKeys {
@@ -42,18 +68,32 @@ impl ComparedKeys {
         self.small.iter().chain(&self.large)
     }
 
-    /// A number for each key. `None`: it is missing.
-    async fn read(&self, conn: &mut ServerConn) -> Result<Vec<Option<u64>>, ServerError> {
+    /// The time to live of each key, and a number for its value. `None`: it is missing.
+    async fn read(
+        &self,
+        conn: &mut ServerConn,
+        depth: Depth,
+    ) -> Result<Vec<(Option<u128>, Option<u64>)>, ServerError> {
+        let mut questions = Questions::new("PTTL");
+        self.all().for_each(|name| questions.push(&[b"PTTL", name]));
+        let ttls = conn.ask_all(&questions).await?;
         let small: Vec<&[u8]> = self.small.iter().map(Vec::as_slice).collect();
         let mut found = fingerprints(conn, &small).await?;
-        found.extend(lengths(conn, &self.large).await?);
-        Ok(found)
+        match depth {
+            Depth::Quick(_) => found.extend(lengths(conn, &self.large).await?),
+            Depth::Full => {
+                for name in &self.large {
+                    found.push(details::fingerprint(conn, name).await?);
+                }
+            }
+        }
+        Ok(ttls.iter().map(|ttl| ttl.as_integer()?.try_into().ok()).zip(found).collect())
     }
 }
 
-impl SlotCopy {
+impl Follower {
     /// Compares the keys that were written last. Clients wait meanwhile, so fewer bytes are read.
-    pub(super) async fn compare_recent_keys(&mut self) -> Result<(), TransferError> {
+    pub(crate) async fn compare_recent_keys(&mut self) -> Result<(), TransferError> {
         if self.source.transfer.request.options.verify == Comparison::None {
             return Ok(());
         }
@@ -61,13 +101,39 @@ impl SlotCopy {
         self.compare(keys, SMALL_BYTES_MAX, false).await
     }
 
-    /// Keys above `bytes_max` are large. `is_counted`: the observer also learns of equal keys.
-    pub(super) async fn compare(
+    /// Fails for a difference. Keys above `bytes_max` are large. `is_counted`: the observer also learns of equal keys.
+    pub(crate) async fn compare(
         &mut self,
         keys: BTreeSet<KeyId>,
         bytes_max: u64,
         is_counted: bool,
     ) -> Result<(), TransferError> {
+        for ((database, name), verdict) in self.judge(keys, Depth::Quick(bytes_max)).await? {
+            let index = (self.replay.route)(database, &name).map(|(index, _)| index);
+            let Some(target) = index.and_then(|it| self.replay.targets.get(it)) else { continue };
+            let result = match verdict {
+                Verdict::Equal | Verdict::EqualInType if is_counted => ComparedKey::Equal,
+                Verdict::Equal | Verdict::EqualInType | Verdict::Undecided => continue,
+                Verdict::Missing => ComparedKey::Missing,
+                Verdict::Changed | Verdict::OtherDeadline => ComparedKey::Changed,
+            };
+            target.transfer.note_compared(database, &name, result);
+            if result != ComparedKey::Equal {
+                let (name, addr) = (key_text(&name), target.conn.addr());
+                return Err(self.difference(&format!(
+                    "the key `{name}` of database {database} on {addr} differs from that of the source"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The verdict for each key that has a target.
+    pub(crate) async fn judge(
+        &mut self,
+        keys: BTreeSet<KeyId>,
+        mut depth: Depth,
+    ) -> Result<Vec<(KeyId, Verdict)>, TransferError> {
         let mut groups: BTreeMap<(usize, u32), Vec<Vec<u8>>> = BTreeMap::new();
         for (database, name) in keys {
             if let Some((target, _)) = (self.replay.route)(database, &name) {
@@ -77,74 +143,103 @@ impl SlotCopy {
         // Redis 5 cannot report the whole state of a stream.
         let versions = self.replay.targets.iter().map(|target| &target.version);
         let is_limited = versions.chain([&self.source.version]).any(|version| version.redis.0 == 5);
-        let bytes_max = if is_limited { 0 } else { bytes_max };
+        if is_limited && depth != Depth::Full {
+            depth = Depth::Quick(0);
+        }
+        let mut verdicts = Vec::new();
         for ((target, database), names) in groups {
             for names in names.chunks(KEYS_MAX) {
-                self.source.conn.select(database).await?;
-                let sizes = sizes(&mut self.source.conn, names).await?;
-                let mut sized = names.iter().cloned().zip(sizes).peekable();
-                while sized.peek().is_some() {
-                    let (mut keys, mut bytes) =
-                        (ComparedKeys { small: Vec::new(), large: Vec::new() }, 0);
-                    while let Some((name, size)) = sized.next_if(|_| bytes < BYTES_MAX) {
-                        if size > Some(bytes_max) {
-                            keys.large.push(name);
-                        } else {
-                            bytes += size.unwrap_or(0);
-                            keys.small.push(name);
-                        }
-                    }
-                    self.compare_batch(target, database, &keys, is_counted).await?;
+                for keys in self.batches(database, names, depth).await? {
+                    verdicts.extend(self.judge_batch(target, database, &keys, depth).await?);
                 }
             }
         }
-        Ok(())
+        Ok(verdicts)
     }
 
-    async fn compare_batch(
+    async fn batches(
+        &mut self,
+        database: u32,
+        names: &[Vec<u8>],
+        depth: Depth,
+    ) -> Result<Vec<ComparedKeys>, ServerError> {
+        let (conn, mut questions) = (&mut self.source.conn, Questions::new("TYPE"));
+        conn.select(database).await?;
+        let sizes = sizes(conn, names).await?;
+        names.iter().filter(|_| depth == Depth::Full).for_each(|it| questions.push(&[b"TYPE", it]));
+        let mut kinds = conn.ask_all(&questions).await?.into_iter();
+        let (mut batches, mut bytes) = (Vec::<ComparedKeys>::new(), BYTES_MAX);
+        for (name, size) in names.iter().cloned().zip(sizes) {
+            if bytes >= BYTES_MAX {
+                batches.push(ComparedKeys::default());
+                bytes = 0;
+            }
+            let (Some(keys), kind) = (batches.last_mut(), kinds.next()) else { break };
+            let is_large = match (depth, kind.as_ref().and_then(Value::as_str)) {
+                (Depth::Quick(bytes_max), _) => size > Some(bytes_max),
+                (_, Some("stream")) => true,
+                (_, Some(kind)) if kind != "none" && !COMPARED_TYPES.contains(&kind) => {
+                    !keys.opaque.insert(name.clone())
+                }
+                _ => {
+                    size > Some(BYTES_MAX)
+                        || self
+                            .replay
+                            .expiring
+                            .contains(Expiring::Fields, &(database, name.clone()))
+                }
+            };
+            if is_large {
+                keys.large.push(name);
+            } else {
+                bytes += size.unwrap_or(0);
+                keys.small.push(name);
+            }
+        }
+        Ok(batches)
+    }
+
+    async fn judge_batch(
         &mut self,
         index: usize,
         database: u32,
         keys: &ComparedKeys,
-        is_counted: bool,
-    ) -> Result<(), TransferError> {
+        depth: Depth,
+    ) -> Result<Vec<(KeyId, Verdict)>, TransferError> {
         let begun = Instant::now();
         self.replay.watched = keys.all().map(|name| ((database, name.clone()), false)).collect();
         self.source.conn.select(database).await?;
-        let mut questions = Questions::new("PTTL");
-        keys.all().for_each(|name| questions.push(&[b"PTTL", name]));
-        let ttls = self.source.conn.ask_all(&questions).await?;
-        let expected = keys.read(&mut self.source.conn).await?;
+        let expected = keys.read(&mut self.source.conn, depth).await?;
         self.advance().await?;
         let watched = take(&mut self.replay.watched);
-        let Some(target) = self.replay.targets.get_mut(index) else { return Ok(()) };
+        let Some(target) = self.replay.targets.get_mut(index) else { return Ok(Vec::new()) };
         target.conn.select(database).await?;
-        let found = keys.read(&mut target.conn).await?;
+        let found = keys.read(&mut target.conn, depth).await?;
         let uncertain_ms = (begun.elapsed() + CLOCK_DIFFERENCE_MAX).as_millis();
-        for (((name, ttl), expected), found) in keys.all().zip(ttls).zip(expected).zip(found) {
+        let verdicts = keys.all().zip(expected).zip(found).map(|((name, expected), found)| {
             let key = (database, name.clone());
-            let ttl = ttl.as_integer().and_then(|ttl| u128::try_from(ttl).ok());
-            let may_have_expired = ttl.is_some_and(|ttl| ttl <= uncertain_ms)
-                || self.replay.expiring.contains(Expiring::Fields, &key);
-            if watched.get(&key) != Some(&false) || self.replay.suspects.get(&key).is_some() {
-                continue;
-            }
-            if found == expected {
-                if is_counted {
-                    target.transfer.note_compared(database, name, ComparedKey::Equal);
+            let may_have_expired = expected.0.is_some_and(|ttl| ttl <= uncertain_ms)
+                || (depth != Depth::Full && self.replay.expiring.contains(Expiring::Fields, &key));
+            let has_other_deadline = match (expected.0, found.0) {
+                (Some(expected), Some(found)) => expected.abs_diff(found) > uncertain_ms,
+                (expected, found) => expected != found,
+            };
+            let verdict = match () {
+                () if watched.get(&key) != Some(&false)
+                    || self.replay.suspects.get(&key).is_some() =>
+                {
+                    Verdict::Undecided
                 }
-            } else if !may_have_expired {
-                let result =
-                    if found.is_none() { ComparedKey::Missing } else { ComparedKey::Changed };
-                target.transfer.note_compared(database, name, result);
-                let (name, addr) = (key_text(name), target.conn.addr());
-                let text = format!(
-                    "the key `{name}` of database {database} on {addr} differs from that of the source"
-                );
-                return Err(self.difference(&text));
-            }
-        }
-        Ok(())
+                () if found.1 != expected.1 && may_have_expired => Verdict::Undecided,
+                () if found.1.is_none() && expected.1.is_some() => Verdict::Missing,
+                () if depth == Depth::Full && has_other_deadline => Verdict::OtherDeadline,
+                () if found.1 != expected.1 => Verdict::Changed,
+                () if keys.opaque.contains(name) => Verdict::EqualInType,
+                () => Verdict::Equal,
+            };
+            (key, verdict)
+        });
+        Ok(verdicts.collect())
     }
 
     /// The error for a difference (INVARIANT M-8).

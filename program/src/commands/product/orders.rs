@@ -23,6 +23,8 @@ pub(super) async fn order(dashboard: &Client<'_>, command: &ProductCommand) -> R
         ProductCommand::Status
         | ProductCommand::Apply { .. }
         | ProductCommand::Events { .. }
+        | ProductCommand::Keys { .. }
+        | ProductCommand::Import { .. }
         | ProductCommand::Rebalance { .. } => {
             Order::Rebalance { is_confirmed: false, by: Share::Slots, allow: Allowed::default() }
         }

@@ -60,7 +60,7 @@ pub(super) async fn follow<T>(
             // Without its coordinator, a dashboard shows an earlier state.
             Ok(report) if report.outdated_for.is_some() && failed < FAILED_POLLS_MAX => failed += 1,
             Ok(report) if report.outdated_for.is_some() => {
-                bail!("the dashboard has lost its coordinator, the migrations may continue later");
+                bail!("the dashboard has lost its coordinator, its work may continue later");
             }
             Ok(report) => {
                 failed = 0;
@@ -83,7 +83,7 @@ pub(super) async fn follow<T>(
                 last_problems = problems;
             }
             Err(error) if failed >= FAILED_POLLS_MAX => {
-                bail!("cannot read the progress, the migrations may still run: {error:#}");
+                bail!("cannot read the progress, the work may still run: {error:#}");
             }
             Err(_) => failed += 1,
         }

@@ -79,13 +79,7 @@ pub(crate) async fn add_proxy(
         control.accept(generation).await?;
     }
     control.meet(&proxy, &stats).await?;
-    codis_proxies::check_joining(control, &proxy).await?;
-    crate::orders::durability::check_proxy(
-        &proxy,
-        &stats,
-        control.read(|it| it.durability().mode),
-    )?;
-    placement::check_proxy(control, &proxy).await?;
+    check_features(control, &proxy, &stats).await?;
     let brought = brought_table(control, &proxy, &stats, consent).await;
     if let Err(DashboardError::Unconfirmed(risk)) = &brought {
         control.refused_proxies.note(&proxy.admin_addr, risk.clone());
@@ -130,6 +124,20 @@ pub(crate) async fn add_proxy(
         control.fill(&all_slots()).await?;
     }
     Ok(())
+}
+
+/// Refuses a proxy that lacks a feature which the product uses.
+async fn check_features(
+    control: &Control,
+    proxy: &Proxy,
+    stats: &Stats,
+) -> Result<(), DashboardError> {
+    codis_proxies::check_joining(control, proxy).await?;
+    crate::orders::durability::check_proxy(proxy, stats, control.read(|it| it.durability().mode))?;
+    if !control.read(|product| product.access().is_open()) {
+        crate::keys::imports::check_proxy(proxy, stats)?;
+    }
+    Ok(placement::check_proxy(control, proxy).await?)
 }
 
 /// The table that the product takes over. `None`: the proxy gets the slots of the product.

@@ -1,0 +1,137 @@
+//! What a dashboard and `keyway admin keys` exchange while keys are saved or loaded, and the state of an import.
+
+use routing::placement::PlacementRule;
+use serde::{Deserialize, Serialize};
+
+use crate::slot_set::SlotSet;
+
+/// Where the keys of a product are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyLayout {
+    /// The name of the product.
+    pub product_name: String,
+    /// The groups that have slots.
+    pub groups: Vec<KeyGroup>,
+    /// The placement rules.
+    pub rules: Vec<PlacementRule>,
+}
+
+/// A group with slots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyGroup {
+    /// Its number.
+    pub id: u16,
+    /// The address of its primary.
+    pub primary: String,
+    /// Its slots.
+    pub slots: SlotSet,
+}
+
+/// A position in the replication stream of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamPosition {
+    /// The replication id.
+    pub history: String,
+    /// The bytes before it.
+    pub offset: u64,
+}
+
+/// A moment at which no request of a client was in flight.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyMoment {
+    /// Milliseconds since 1970.
+    pub time_ms: u64,
+    /// How long clients have waited for it.
+    pub held_ms: u64,
+    /// The position of each group of the layout.
+    pub positions: Vec<StreamPosition>,
+}
+
+/// What an import is doing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImportPhase {
+    /// It examines the sources, or waits for its next attempt.
+    #[default]
+    Connecting,
+    /// It copies all keys.
+    Copying,
+    /// It applies the changes of the sources.
+    Following,
+    /// It compares all keys, and follows meanwhile.
+    Verifying,
+    /// It takes the last changes.
+    Finishing,
+}
+
+/// How the changes of a source are followed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImportFeed {
+    /// By PSYNC.
+    #[default]
+    Replication,
+    /// By client tracking.
+    Tracking,
+    /// Not at all.
+    None,
+}
+
+/// A running import.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportReport {
+    /// The addresses that the operator has given.
+    pub given: Vec<String>,
+    /// The primaries that it reads, with their feeds.
+    pub sources: Vec<(String, ImportFeed)>,
+    /// What it is doing.
+    pub phase: ImportPhase,
+    /// Whether clients can read.
+    pub serves_reads: bool,
+    /// The keys that it has copied or compared in this phase.
+    pub keys: u64,
+    /// The keys of the sources.
+    pub keys_total: u64,
+    /// The estimated remaining seconds of this phase.
+    pub seconds_left: Option<u64>,
+    /// The age of the oldest change that is not applied. `None`: it is unknown.
+    pub lag_ms: Option<u64>,
+    /// The full copies that this leader has begun.
+    pub copies: u64,
+    /// Why the last of them was necessary, unless it is the first.
+    pub restart_reason: Option<String>,
+    /// Why it makes no progress.
+    pub error: Option<String>,
+    /// That is an outage of a source, after which it continues.
+    pub is_cut: bool,
+    /// That needs an operator.
+    pub is_stuck: bool,
+    /// The last `verify` or `finish` that has ended without opening the product.
+    pub last_check: Option<ImportCheck>,
+}
+
+/// The result of `import verify`, or of an `import finish` that was refused.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportCheck {
+    /// The id that the order has returned.
+    pub id: String,
+    /// The comparison, if one was made.
+    pub comparison: Option<KeyComparison>,
+    /// Why the product was not opened, or the keys were not compared.
+    pub refusal: Option<String>,
+}
+
+/// The comparison of all keys of the sources and of the product.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyComparison {
+    /// Keys that are equal.
+    pub equal: u64,
+    /// Keys of modules and of newer types, of which only the type and the deadline are known to be equal.
+    pub equal_in_type: u64,
+    /// Keys that have changed or expired during each attempt to compare them.
+    pub changing: u64,
+    /// Keys and function libraries that differ, are missing on one side, or are on two sources.
+    pub differing: u64,
+    /// The first of them.
+    pub examples: Vec<String>,
+}

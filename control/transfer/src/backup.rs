@@ -1,0 +1,32 @@
+//! Saves the keys of all groups as of one moment, and loads such files into any groups (decision 21).
+//!
+//! ```text
+//! save:  each primary ─► PSYNC ─► group-N.rdb, then group-N.changes up to the moment ─► manifest.json
+//! load:  files ─► survey ─► values ─┬─ whole, and without changes ─────────────────────────► the key
+//!                                   └─ staging name ─► its changes ─► its deadlines ─► RENAME ─┘
+//! ```
+//!
+//! | file          | content                                                        |
+//! |---------------|----------------------------------------------------------------|
+//! | `manifest.rs` | the description of a backup                                    |
+//! | `save.rs`     | writes the files                                               |
+//! | `files.rs`    | reads them, with positions in errors                           |
+//! | `changed.rs`  | the keys and the functions that the changes of a group concern |
+//! | `survey.rs`   | checks files and groups before a load writes                   |
+//! | `load.rs`     | the steps of a load                                            |
+//! | `writer.rs`   | its requests, and their replies                                |
+
+mod changed;
+mod files;
+mod load;
+mod manifest;
+mod save;
+mod survey;
+mod writer;
+
+pub use files::KeyFiles;
+pub use load::{Existing, KeyLoad, LoadOptions};
+pub use manifest::{MANIFEST_NAME, Manifest};
+pub use save::{positions, save_keys};
+pub use survey::LoadPlan;
+pub use writer::Loaded;

@@ -1,0 +1,190 @@
+//! The keys and the functions that the changes of a group concern.
+//!
+//! Keys that occur in one change are a *family*. A load writes a family to one server, under staging names, and repeats its
+//! changes there. So it does not matter which groups get the keys, or which of them are wanted.
+//!
+//! Bounds: the names of the keys that have changed in the seconds between the snapshot and the moment.
+
+use std::collections::BTreeMap;
+
+use command::Args;
+use routing::BackendAddr;
+
+use crate::copy::KeyId;
+use crate::copy::changes::{Change, described_by_table, script_refusal};
+use crate::copy::forms::FormContext;
+use crate::error::{TransferError, failed, key_text, unfit};
+
+/// Fails for a change that a load could not repeat.
+pub(super) fn check_replayable(
+    args: &Args<'_>,
+    addr: &BackendAddr,
+    version: (u32, u32),
+) -> Result<(), TransferError> {
+    if let Some(reason) = script_refusal(args, addr, version) {
+        return Err(unfit(reason));
+    }
+    // The patterns of SORT name further keys.
+    let is_pattern = |at| {
+        (args.is_word(at, "by") || args.is_word(at, "get"))
+            && args.get(at + 1).is_some_and(|it| it.contains(&b'*'))
+    };
+    let is_opaque = |change: &Change<'_>| {
+        change.keys.is_empty() || (change.command == "sort" && (2..args.len()).any(is_pattern))
+    };
+    let is_refused = match args.is_word(0, "function") {
+        true => args.is_word(1, "restore"),
+        false => described_by_table(0, b"", args, &forms(version))
+            .is_some_and(|all| all.iter().any(is_opaque)),
+    };
+    match is_refused {
+        true => Err(failed(format!(
+            "{addr} has executed `{}` during the backup, in a form that a load could not repeat",
+            key_text(args.get(0).unwrap_or_default()).to_uppercase()
+        ))),
+        false => Ok(()),
+    }
+}
+
+/// For targets with the commands of this version.
+pub(super) fn forms(version: (u32, u32)) -> FormContext<'static> {
+    FormContext {
+        version,
+        has_field_deadlines: if version >= (7, 2) { &|_| true } else { &|_| false },
+    }
+}
+
+/// The code of function libraries by their names.
+#[derive(Clone, Default)]
+pub(super) struct Libraries(pub(super) BTreeMap<Vec<u8>, Vec<u8>>);
+
+impl Libraries {
+    /// Its first line is such as `#!lua name=NAME`.
+    pub(super) fn add(&mut self, code: &[u8]) {
+        let line = code.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let name = line.split(u8::is_ascii_whitespace).find_map(|word| {
+            word.split_at_checked(b"name=".len())
+                .filter(|(it, _)| it.eq_ignore_ascii_case(b"name="))
+        });
+        let name = name.map_or(line, |(_, name)| name).iter().filter(|byte| !b"'\"".contains(byte));
+        self.0.insert(name.copied().collect(), code.to_vec());
+    }
+
+    /// Repeats a `FUNCTION` request.
+    pub(super) fn change(&mut self, args: &Args<'_>) {
+        let last = args.iter().last().unwrap_or_default();
+        match () {
+            () if args.is_word(1, "load") => self.add(last),
+            () if args.is_word(1, "delete") => drop(self.0.remove(last)),
+            () if args.is_word(1, "flush") => self.0.clear(),
+            () => {}
+        }
+    }
+}
+
+/// Where a family is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stage {
+    /// Distinguishes the staging name of a key from all others.
+    pub(super) number: usize,
+    /// The number of the key that stands for the family.
+    pub(super) family: usize,
+    pub(super) target: usize,
+}
+
+/// See the module. A name has one number in all databases, because MOVE keeps it.
+#[derive(Default)]
+pub(super) struct ChangedKeys {
+    /// The number of each name, and its databases.
+    names: BTreeMap<Vec<u8>, (usize, Vec<u32>)>,
+    /// For each number, another one of its family. That of the family has itself.
+    parents: Vec<usize>,
+    /// For each number of a family with a wanted key.
+    targets: BTreeMap<usize, usize>,
+}
+
+impl ChangedKeys {
+    /// Adds the keys of a change.
+    pub(super) fn add(&mut self, keys: impl Iterator<Item = KeyId>) {
+        let mut first = None;
+        for (database, name) in keys {
+            let next = self.parents.len();
+            let (number, databases) = self.names.entry(name).or_insert((next, Vec::new()));
+            databases.extend(Some(database).filter(|it| !databases.contains(it)));
+            let number = *number;
+            self.parents.extend((number == next).then_some(number));
+            let family = self.family(number);
+            if let Some(parent) = self.parents.get_mut(family) {
+                *parent = *first.get_or_insert(family);
+            }
+        }
+    }
+
+    fn family(&mut self, mut number: usize) -> usize {
+        while let Some(parent) = self.parents.get(number).copied().filter(|it| *it != number) {
+            // This keeps the chains short.
+            let above = self.parents.get(parent).copied().unwrap_or(parent);
+            self.parents.get_mut(number).into_iter().for_each(|it| *it = above);
+            number = above;
+        }
+        number
+    }
+
+    /// Gives each family the target of one of its keys, after the last change. `target_of` returns `None` for unwanted keys.
+    pub(super) fn place(&mut self, target_of: impl Fn(u32, &[u8]) -> Option<usize>) {
+        self.parents = (0..self.parents.len()).map(|number| self.family(number)).collect();
+        for (name, (number, databases)) in &self.names {
+            let target = databases.iter().find_map(|database| target_of(*database, name));
+            self.targets.extend(self.parents.get(*number).copied().zip(target));
+        }
+    }
+
+    /// `None`: the key has no changes, or its family has no wanted key.
+    pub(super) fn stage_of(&self, database: u32, name: &[u8]) -> Option<Stage> {
+        let (number, _) = self.names.get(name).filter(|(_, all)| all.contains(&database))?;
+        let family = *self.parents.get(*number)?;
+        Some(Stage { number: *number, family, target: *self.targets.get(&family)? })
+    }
+
+    /// All keys that have a stage.
+    pub(super) fn staged(&self) -> impl Iterator<Item = (u32, &[u8], Stage)> {
+        let keys = self
+            .names
+            .iter()
+            .flat_map(|(name, (_, all))| all.iter().map(move |it| (*it, name.as_slice())));
+        keys.filter_map(|(database, name)| Some((database, name, self.stage_of(database, name)?)))
+    }
+
+    /// The first number that no key has.
+    pub(super) fn count(&self) -> usize {
+        self.parents.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_meet_in_changes_have_one_target() {
+        let mut keys = ChangedKeys::default();
+        for change in ["a", "b c", "d e", "f", "e b", "g h"] {
+            keys.add(change.split(' ').map(|name| (0, name.into())));
+        }
+        keys.place(|_, name| b"adf".iter().position(|it| name == [*it]));
+        let staged =
+            keys.staged().map(|(_, name, stage)| format!("{}{}", key_text(name), stage.target));
+        assert_eq!(Vec::from_iter(staged), ["a0", "b1", "c1", "d1", "e1", "f2"]);
+        assert_eq!(keys.stage_of(1, b"a"), None);
+    }
+
+    #[test]
+    fn libraries_are_found_by_their_first_line() {
+        let mut libraries = Libraries::default();
+        for code in ["#!lua name=a\n1", "#!LUA  NAME='a'\r\n2", "#!lua name=b\nname=a"] {
+            libraries.add(code.as_bytes());
+        }
+        assert_eq!(Vec::from_iter(libraries.0.keys().map(|it| key_text(it))), ["a", "b"]);
+        assert!(libraries.0[&b"a"[..]].ends_with(b"2"));
+    }
+}

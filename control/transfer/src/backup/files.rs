@@ -1,0 +1,238 @@
+//! Reads the files of a load. Each error names its file, and a position if it has one.
+//!
+//! Bounds: [`READ_BYTES`], one element of a value, or one change.
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use admin_api::SlotSet;
+use command::Args;
+use rdb::{Checksum, RdbError, SnapshotReader, Visitor};
+use resp::request::{Framed, RequestFramer, Span};
+use routing::KeySpace;
+use routing::placement::Placement;
+
+use super::manifest::{MANIFEST_NAME, Manifest, SavedFile};
+use crate::copy::changes::{framer, number};
+use crate::error::{TransferError, key_text, unfit};
+
+const READ_BYTES: u64 = 64 << 10;
+
+/// What a load reads.
+pub struct KeyFiles {
+    /// If they are a backup.
+    pub manifest: Option<Manifest>,
+    pub(super) parts: Vec<Part>,
+}
+
+/// A snapshot, and the changes after it.
+pub(super) struct Part {
+    pub(super) snapshot: (PathBuf, Option<SavedFile>),
+    pub(super) changes: Option<(PathBuf, SavedFile)>,
+    /// The keys that count: a server can have leftovers of other slots.
+    pub(super) owned: Option<Rc<(Placement, SlotSet)>>,
+}
+
+impl KeyFiles {
+    /// The directory of a backup, or RDB files.
+    ///
+    /// # Errors
+    /// A directory is no complete backup.
+    pub fn open(paths: &[PathBuf]) -> Result<Self, String> {
+        let Some(directory) = paths.iter().find(|path| path.is_dir()) else {
+            let part = |path: &PathBuf| Part {
+                snapshot: (path.clone(), None),
+                changes: None,
+                owned: None,
+            };
+            return Ok(Self { manifest: None, parts: paths.iter().map(part).collect() });
+        };
+        if paths.len() > 1 {
+            return Err(format!(
+                "`{}` is a directory: give one backup, or RDB files",
+                directory.display()
+            ));
+        }
+        if !directory.join(MANIFEST_NAME).exists() {
+            let inside = directory.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+            return Err(match inside.filter(|it| it.join(MANIFEST_NAME).exists()).max() {
+                Some(last) => format!(
+                    "`{}` has several backups: choose one, such as `{}`",
+                    directory.display(),
+                    last.display()
+                ),
+                None => format!(
+                    "`{}` has no `{MANIFEST_NAME}`: it is no backup, or an interrupted one. To load RDB files, name them",
+                    directory.display()
+                ),
+            });
+        }
+        let manifest = Manifest::read(directory)?;
+        let placement = Placement::new(KeySpace::Codis, &manifest.rules);
+        let parts = manifest.groups.iter().map(|group| Part {
+            snapshot: (directory.join(&group.snapshot.name), Some(group.snapshot.clone())),
+            changes: Some((directory.join(&group.changes.name), group.changes.clone())),
+            owned: Some(Rc::new((placement.clone(), group.slots.clone()))),
+        });
+        Ok(Self { parts: parts.collect(), manifest: Some(manifest) })
+    }
+}
+
+/// A file that is read once, and compared with the manifest at its end.
+struct CheckedFile {
+    file: File,
+    path: PathBuf,
+    expected: Option<SavedFile>,
+    checksum: Checksum,
+    bytes: u64,
+}
+
+impl CheckedFile {
+    fn open(path: &Path, expected: Option<&SavedFile>) -> Result<Self, TransferError> {
+        let error = |text: &dyn Display| unfit(format!("`{}`: {text}", path.display()));
+        // Opening a pipe would block, and it could not be read twice.
+        let found = path.metadata().map_err(|it| error(&it))?;
+        if !found.is_file() {
+            return Err(error(&"it is not a regular file"));
+        }
+        if let Some(saved) = expected.filter(|saved| saved.bytes != found.len()) {
+            return Err(error(&format!("it has {} bytes instead of {}", found.len(), saved.bytes)));
+        }
+        let (file, checksum) = (File::open(path).map_err(|it| error(&it))?, Checksum::default());
+        Ok(Self { file, path: path.to_owned(), expected: expected.cloned(), checksum, bytes: 0 })
+    }
+
+    /// Appends the next bytes. False at the end.
+    fn read(&mut self, buffer: &mut Vec<u8>) -> Result<bool, TransferError> {
+        let start = buffer.len();
+        let len = (&self.file)
+            .take(READ_BYTES)
+            .read_to_end(buffer)
+            .map_err(|it| self.error(self.bytes, &it))?;
+        self.checksum.add(buffer.get(start..).unwrap_or_default());
+        self.bytes += len as u64;
+        let is_wrong = |saved: &SavedFile| saved.crc64 != format!("{:016x}", self.checksum.value());
+        match len == 0 && self.expected.as_ref().is_some_and(is_wrong) {
+            true => {
+                Err(self
+                    .error(self.bytes, &"it is damaged: its checksum is not that of the manifest"))
+            }
+            false => Ok(len > 0),
+        }
+    }
+
+    fn error(&self, position: u64, text: &dyn Display) -> TransferError {
+        unfit(format!("`{}`, at byte {position}: {text}", self.path.display()))
+    }
+}
+
+/// An RDB file.
+pub(super) struct SnapshotFile {
+    file: CheckedFile,
+    reader: SnapshotReader,
+    buffer: Vec<u8>,
+}
+
+impl SnapshotFile {
+    pub(super) fn open(
+        Part { snapshot: (path, expected), .. }: &Part,
+    ) -> Result<Self, TransferError> {
+        let file = CheckedFile::open(path, expected.as_ref())?;
+        Ok(Self { file, reader: SnapshotReader::default(), buffer: Vec::new() })
+    }
+
+    /// Passes the next keys to a visitor. False at the end.
+    pub(super) fn read(&mut self, visitor: &mut impl Visitor) -> Result<bool, TransferError> {
+        self.buffer.clear();
+        let has_more = self.file.read(&mut self.buffer)?;
+        let read = self.reader.read(&self.buffer, !has_more, visitor);
+        let position = self.reader.position();
+        match read {
+            Err(RdbError::Invalid(_) | RdbError::Incomplete) if position == 0 => {
+                Err(self.file.error(0, &"it is not an RDB file. A compressed file must be expanded first"))
+            }
+            Err(ref error @ RdbError::Unsupported { ref key, .. }) => {
+                Err(self.file.error(position, &format!("the key `{}`: {error}", key_text(key))))
+            }
+            Err(error) => Err(self.file.error(position, &error)),
+            Ok(()) if !has_more && position < self.file.bytes => Err(self.file.error(
+                position,
+                &"more data follows the snapshot. For an append-only file, start a server with it and import that",
+            )),
+            Ok(()) => Ok(has_more),
+        }
+    }
+}
+
+/// A request with its database, as bytes and as arguments.
+type Change<'a> = (u32, &'a [u8], Args<'a>);
+
+/// The changes of a group.
+pub(super) struct ChangeFile {
+    file: CheckedFile,
+    buffer: Vec<u8>,
+    /// The bytes of the buffer that are used.
+    used: usize,
+    framer: RequestFramer,
+    spans: Vec<Span>,
+    database: u32,
+}
+
+impl ChangeFile {
+    pub(super) fn open(path: &Path, expected: Option<&SavedFile>) -> Result<Self, TransferError> {
+        let file = CheckedFile::open(path, expected)?;
+        Ok(Self {
+            file,
+            buffer: Vec::new(),
+            used: 0,
+            framer: framer(),
+            spans: Vec::new(),
+            database: 0,
+        })
+    }
+
+    /// The next request that may change keys or functions.
+    pub(super) fn next(&mut self) -> Result<Option<Change<'_>>, TransferError> {
+        let start = loop {
+            let (start, rest) = (self.used, self.buffer.get(self.used..).unwrap_or_default());
+            match self.framer.next(rest, &mut self.spans) {
+                Ok(Framed::Request { len }) => {
+                    let args = Args::new(rest, &self.spans);
+                    self.used += len;
+                    if args.is_word(0, "select") {
+                        let database = number(&args, 1).and_then(|it| it.try_into().ok());
+                        self.database =
+                            database.ok_or_else(|| self.error(&"it selects no database"))?;
+                    } else if !IGNORED.iter().any(|name| args.is_word(0, name)) {
+                        break start;
+                    }
+                }
+                Ok(Framed::Incomplete { .. }) => {
+                    self.buffer.drain(..std::mem::take(&mut self.used));
+                    match (self.file.read(&mut self.buffer)?, self.buffer.is_empty()) {
+                        (true, _) => {}
+                        (false, true) => return Ok(None),
+                        (false, false) => return Err(self.error(&"it ends within a change")),
+                    }
+                }
+                _ => return Err(self.error(&"it is damaged: this is no request")),
+            }
+        };
+        let request = self.buffer.get(start..self.used).unwrap_or_default();
+        Ok(Some((self.database, request, Args::new(request, &self.spans))))
+    }
+
+    /// The error for the last change, or for what follows it.
+    pub(super) fn error(&self, text: &dyn Display) -> TransferError {
+        self.file.error(self.file.bytes - (self.buffer.len() - self.used) as u64, text)
+    }
+
+    pub(super) fn checksum(&self) -> u64 {
+        self.file.checksum.value()
+    }
+}
+
+const IGNORED: [&str; 7] = ["ping", "multi", "exec", "replconf", "script", "publish", "spublish"];

@@ -1,0 +1,422 @@
+//! The steps of a load: for each snapshot its keys, then its changes, then the real names of the changed keys.
+//!
+//! A key appears whole or not at all, so clients can use the product meanwhile. A load deletes no key of the product.
+//!
+//! Bounds: those of a spool, for the entries of a stream. A changed key that has to leave its family's server, or whose fields
+//! expire, is read with DUMP.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use admin_api::keys::KeyLayout;
+use command::{Args, glob_matches};
+use rdb::KeyHeader;
+use resp::value::Value;
+
+use super::changed::{ChangedKeys, Libraries, Stage, forms};
+use super::files::{ChangeFile, KeyFiles, Part, SnapshotFile};
+use super::writer::{LoadWriter, Loaded, Place, SHIFT_MS, staging_name, staging_pattern};
+use crate::copy::changes::{Change, OtherCommands, arguments, described_by_table, number, option};
+use crate::copy::records::CopyRecord;
+use crate::copy::source::server_time;
+use crate::copy::spool::Spool;
+use crate::copy::target::CopyTarget;
+use crate::copy::values::ValueWriter;
+use crate::copy::{Route, check_reply, leftovers, route};
+use crate::error::{TransferError, key_text, unfit};
+use crate::key_transfer::KeyTransfer;
+use crate::observer::Unobserved;
+use crate::request::TransferContext;
+use crate::scan::Scan;
+use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn};
+
+/// The changed keys that get their names at once.
+const PUBLISHED_MAX: usize = 1000;
+
+/// What happens to keys and function libraries that the product has already.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Existing {
+    /// Nothing is loaded. Keys that clients create after the check stay.
+    #[default]
+    Refuse,
+    /// They stay.
+    Keep,
+    /// They are replaced.
+    Replace,
+}
+
+/// Which keys are loaded, and how.
+#[derive(Clone, Debug, Default)]
+pub struct LoadOptions {
+    /// Glob patterns, of which a key matches one. None: all keys, and the functions.
+    pub patterns: Vec<Vec<u8>>,
+    /// See [`Existing`].
+    pub existing: Existing,
+}
+
+/// See the module.
+pub struct KeyLoad {
+    pub(super) files: Rc<KeyFiles>,
+    pub(super) options: LoadOptions,
+    pub(super) writer: LoadWriter,
+    /// [`Self::check`] finds them.
+    pub(super) libraries: Libraries,
+    route: Route,
+    spool: Spool,
+    /// For commands of modules. The connections of the writer have requests in flight.
+    guide: Option<ServerConn>,
+    commands: OtherCommands,
+}
+
+impl KeyLoad {
+    /// Connects to all primaries. `is_writing`: it also ends earlier loads. Large streams may be kept in `directory`.
+    ///
+    /// # Errors
+    /// A primary does not answer.
+    pub async fn connect(
+        files: Rc<KeyFiles>,
+        options: LoadOptions,
+        (layout, context): (&KeyLayout, &TransferContext),
+        is_writing: bool,
+        directory: PathBuf,
+    ) -> Result<Self, TransferError> {
+        let (mut targets, mut now) = (Vec::new(), 0);
+        for group in &layout.groups {
+            let transfer = KeyTransfer::inbound(None, group, context, Rc::new(Unobserved))?;
+            let addr = &transfer.request.target;
+            let mut conn = if is_writing {
+                leftovers::connect(&transfer, addr).await?
+            } else {
+                transfer.connect(addr).await?
+            };
+            now = server_time(&mut conn).await?;
+            targets.push(CopyTarget::new(&transfer, conn).await?);
+        }
+        let (route, patterns) =
+            (route::by_slots(&context.placement, &targets), options.patterns.clone());
+        let route = route::only(route, move |_, key| {
+            !crate::trial::is_trial_key(key)
+                && (patterns.is_empty() || patterns.iter().any(|it| glob_matches(it, key)))
+        });
+        let writer = LoadWriter::new(targets, options.existing == Existing::Replace, now);
+        let (libraries, commands) = Default::default();
+        Ok(Self {
+            files,
+            options,
+            writer,
+            libraries,
+            route,
+            spool: Spool::new(directory),
+            guide: None,
+            commands,
+        })
+    }
+
+    /// The route of the keys of a snapshot that are loaded.
+    pub(super) fn route_of(&self, part: &Part) -> Route {
+        let Some(owned) = part.owned.clone() else { return Rc::clone(&self.route) };
+        route::only(Rc::clone(&self.route), move |database, key| {
+            owned.1.contains(owned.0.of(database).slot_of(key))
+        })
+    }
+
+    /// The changes of a request, in the forms that all targets have. None for one that concerns functions.
+    async fn changes_of<'a>(
+        &mut self,
+        database: u32,
+        request: &'a [u8],
+        args: &Args<'_>,
+    ) -> Result<Vec<Change<'a>>, TransferError> {
+        let Some(first) = self.writer.targets.first().filter(|_| !args.is_word(0, "function"))
+        else {
+            return Ok(Vec::new());
+        };
+        let version =
+            self.writer.targets.iter().map(|it| it.version.redis).min().unwrap_or_default();
+        if let Some(changes) = described_by_table(database, request, args, &forms(version)) {
+            return Ok(changes);
+        }
+        let guide = match self.guide.take_if(|it| it.is_idle()) {
+            Some(guide) => guide,
+            None => first.transfer.connect(first.conn.addr()).await?,
+        };
+        Ok(vec![self.commands.describe(database, request, args, self.guide.insert(guide)).await?])
+    }
+
+    /// Also returns the commands that each target needs for them.
+    pub(super) async fn changed_keys(
+        &mut self,
+        part: &Part,
+    ) -> Result<(ChangedKeys, BTreeSet<(usize, Vec<u8>)>), TransferError> {
+        let (mut keys, mut commands) = (ChangedKeys::default(), BTreeSet::new());
+        let Some((path, saved)) = &part.changes else { return Ok((keys, BTreeSet::new())) };
+        let mut file = ChangeFile::open(path, Some(saved))?;
+        while let Some((database, request, args)) = file.next()? {
+            for change in self.changes_of(database, request, &args).await? {
+                let name = change.command.split('|').next().unwrap_or_default();
+                let Some((first, _)) = change.keys.first() else {
+                    let text =
+                        format!("`{}` names no key that the groups know of", name.to_uppercase());
+                    return Err(file.error(&text));
+                };
+                // Nearly all servers have the older ones.
+                if crate::copy::command_table()
+                    .and_then(|it| it.lookup(name.as_bytes()))
+                    .is_none_or(command::Command::is_newer)
+                {
+                    commands.insert((first.clone(), name.as_bytes().to_vec()));
+                }
+                keys.add(change.keys.into_iter().map(|(key, _)| key));
+            }
+        }
+        let route = self.route_of(part);
+        keys.place(|database, name| Some(route(database, name)?.0));
+        let needed = commands
+            .into_iter()
+            .filter_map(|(key, name)| Some((keys.stage_of(key.0, &key.1)?.target, name)))
+            .collect();
+        Ok((keys, needed))
+    }
+
+    /// Writes everything, after [`Self::check`]. `progress` gets the keys so far.
+    ///
+    /// # Errors
+    /// A group has failed or refuses a key. Some keys are loaded then, and [`Self::clean_up`] should follow.
+    pub async fn write(&mut self, progress: &dyn Fn(u64)) -> Result<Loaded, TransferError> {
+        self.clean_up().await?;
+        for part in &self.files.clone().parts {
+            let (route, changed) = (self.route_of(part), Rc::new(self.changed_keys(part).await?.0));
+            let formats = Vec::from_iter(self.writer.targets.iter().map(|it| it.version.format()));
+            let (own, staged) = (Rc::clone(&route), Rc::clone(&changed));
+            let mut values = value_writer(Rc::new(move |database, name| {
+                match staged.stage_of(database, name) {
+                    Some(stage) => Some((stage.target, *formats.get(stage.target)?)),
+                    None => own(database, name),
+                }
+            }));
+            let place_of = |database, name: &[u8]| match changed.stage_of(database, name) {
+                Some(stage) => Some(Place::Staged(stage)),
+                None => route(database, name)
+                    .map(|(target, _)| Place::Own { target, is_shifted: false }),
+            };
+            self.writer.begin_part(changed.count());
+            let (mut file, mut has_more) = (SnapshotFile::open(part)?, true);
+            while has_more {
+                has_more = file.read(&mut values)?;
+                self.write_values(&mut values, place_of).await?;
+                progress(self.writer.loaded.keys);
+            }
+            self.repeat_changes(part, &changed).await?;
+            let mut staged = changed.staged().peekable();
+            while staged.peek().is_some() {
+                self.publish(Vec::from_iter(staged.by_ref().take(PUBLISHED_MAX)), &route).await?;
+            }
+            self.writer.settle().await?;
+        }
+        self.write_libraries().await?;
+        Ok(self.writer.loaded)
+    }
+
+    async fn write_values(
+        &mut self,
+        values: &mut ValueWriter,
+        place_of: impl Fn(u32, &[u8]) -> Option<Place>,
+    ) -> Result<(), TransferError> {
+        self.spool.push(values.take()).await?;
+        loop {
+            let records = self.spool.take().await?;
+            if records.is_empty() {
+                // Signals and the driver get their turn, also while no key is wanted.
+                tokio::task::yield_now().await;
+                return self.writer.keep_busy().await;
+            }
+            let mut rest = &*records;
+            while let Ok((CopyRecord::Value(piece), len)) = CopyRecord::decode(rest) {
+                if let Some(place) = place_of(piece.database, piece.key) {
+                    self.writer.write(&piece, place)?;
+                }
+                rest = rest.get(len..).unwrap_or_default();
+                self.writer.send_if_full().await?;
+            }
+        }
+    }
+
+    async fn repeat_changes(
+        &mut self,
+        part: &Part,
+        changed: &ChangedKeys,
+    ) -> Result<(), TransferError> {
+        let Some((path, saved)) = &part.changes else { return Ok(()) };
+        let time = self.files.manifest.as_ref().map_or(0, |manifest| manifest.time_ms);
+        let (mut file, mut spans) = (ChangeFile::open(path, Some(saved))?, Vec::new());
+        while let Some((database, request, args)) = file.next()? {
+            for change in self.changes_of(database, request, &args).await? {
+                let stages = change
+                    .keys
+                    .iter()
+                    .map(|((database, name), _)| changed.stage_of(*database, name));
+                let Some(stages) = stages.collect::<Option<Vec<_>>>() else { continue };
+                let args = arguments(&change.request, &mut spans)?;
+                match stages.first().filter(|_| change.command.starts_with("restore")) {
+                    Some(stage) => self.restore(database, &args, *stage, time).await?,
+                    None => self.writer.repeat(&change, &args, &stages, time),
+                }
+                self.writer.send_if_full().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The payload of a RESTORE may have another format, and deadlines of fields.
+    async fn restore(
+        &mut self,
+        database: u32,
+        args: &Args<'_>,
+        stage: Stage,
+        time: u64,
+    ) -> Result<(), TransferError> {
+        let base = if option(args, 4, &["absttl"]).is_some() { 0 } else { time };
+        let deadline = number(args, 2).filter(|it| *it > 0).map(|it| it.saturating_add(base));
+        let key = KeyHeader { database, name: args.get(1).unwrap_or_default().to_vec(), deadline };
+        self.writer.discard(database, stage);
+        self.write_payload(key, args.get(3).unwrap_or_default(), Place::Staged(stage)).await
+    }
+
+    async fn write_payload(
+        &mut self,
+        key: KeyHeader,
+        payload: &[u8],
+        place: Place,
+    ) -> Result<(), TransferError> {
+        let format = self.writer.targets.get(place.target()).map(|it| it.version.format());
+        let (mut values, name) =
+            (value_writer(Rc::new(move |_, _| Some((0, format?)))), key_text(&key.name));
+        rdb::read_payload(key, payload, &mut values)
+            .map_err(|error| unfit(format!("the key `{name}`: {error}")))?;
+        self.write_values(&mut values, |_, _| Some(place)).await
+    }
+
+    /// Gives changed keys their names and their deadlines.
+    async fn publish(
+        &mut self,
+        mut keys: Vec<(u32, &[u8], Stage)>,
+        route: &Route,
+    ) -> Result<(), TransferError> {
+        keys.sort_by_key(|(database, _, stage)| (stage.target, *database));
+        for keys in keys.chunk_by(|one, two| (one.0, one.2.target) == (two.0, two.2.target)) {
+            let deadlines = self.shifted_deadlines(keys).await?;
+            for (&(database, name, stage), deadline) in keys.iter().zip(deadlines) {
+                let Some(deadline) = deadline else { continue };
+                let deadline = deadline.map(|it| it.saturating_sub(SHIFT_MS));
+                match route(database, name) {
+                    Some((target, _))
+                        if target == stage.target && !self.writer.has_field_deadlines(stage) =>
+                    {
+                        self.writer.rename((target, database), stage.number, name, deadline);
+                    }
+                    Some((target, _)) => {
+                        let conn = self.writer.idle_conn(stage.target, database).await?;
+                        let payload = conn.expect(&[b"DUMP", &staging_name(stage.number)]).await?;
+                        self.writer.discard(database, stage);
+                        let (key, place) = (
+                            KeyHeader { database, name: name.to_vec(), deadline },
+                            Place::Own { target, is_shifted: true },
+                        );
+                        self.write_payload(key, payload.as_bytes().unwrap_or_default(), place)
+                            .await?;
+                    }
+                    None => self.writer.discard(database, stage),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// For keys of one target and one database. `None`: the changes have deleted it.
+    async fn shifted_deadlines(
+        &mut self,
+        keys: &[(u32, &[u8], Stage)],
+    ) -> Result<Vec<Option<Option<u64>>>, TransferError> {
+        let Some(&(database, _, Stage { target, .. })) = keys.first() else {
+            return Ok(Vec::new());
+        };
+        let is_absolute =
+            self.writer.targets.get(target).is_some_and(|it| it.version.has_absolute_deadlines());
+        let (conn, mut questions) =
+            (self.writer.idle_conn(target, database).await?, Questions::new("PTTL"));
+        let (command, base): (&[u8], _) =
+            if is_absolute { (b"PEXPIRETIME", 0) } else { (b"PTTL", server_time(conn).await?) };
+        keys.iter().for_each(|(.., stage)| questions.push(&[command, &staging_name(stage.number)]));
+        let replies = conn.ask_all(&questions).await?;
+        let deadline = |reply| match check_reply(conn, "PTTL", Some(reply))?.as_integer() {
+            Some(-2) => Ok(None),
+            time => Ok(Some(
+                time.and_then(|it| u64::try_from(it).ok()).map(|it| it.saturating_add(base)),
+            )),
+        };
+        replies.iter().map(deadline).collect()
+    }
+
+    async fn write_libraries(&mut self) -> Result<(), TransferError> {
+        let replace: &[&[u8]] =
+            if self.options.existing == Existing::Replace { &[b"REPLACE"] } else { &[] };
+        for code in self.libraries.0.values() {
+            for CopyTarget { conn, .. } in &mut self.writer.targets {
+                let reply = conn
+                    .ask(&[&[&b"FUNCTION"[..], b"LOAD"], replace, &[code]].concat(), ANSWER_TIMEOUT)
+                    .await?;
+                let is_kept = |error: &&str| {
+                    error.starts_with("ERR Library") && error.ends_with("already exists")
+                };
+                if let Some(error) = reply.as_error().filter(|it| !is_kept(it)) {
+                    return Err(conn.refused(&[b"FUNCTION LOAD"], error).into());
+                }
+            }
+            self.writer.loaded.libraries += 1;
+        }
+        Ok(())
+    }
+
+    /// Why a replica does not have the keys yet.
+    ///
+    /// # Errors
+    /// A primary may have lost keys since they were written.
+    pub async fn unconfirmed(&mut self) -> Result<Option<String>, TransferError> {
+        for target in &mut self.writer.targets {
+            target.check().await?;
+            if let Some(reason) = target.unconfirmed().await? {
+                return Ok(Some(reason));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Deletes the staging names that an interrupted load has left.
+    ///
+    /// # Errors
+    /// A primary does not answer.
+    pub async fn clean_up(&mut self) -> Result<(), TransferError> {
+        for CopyTarget { conn, transfer, .. } in &mut self.writer.targets {
+            for database in conn.databases().await? {
+                conn.select(database).await?;
+                let mut scan = Scan::new(&transfer.context.placement).matching(staging_pattern());
+                while !scan.is_over() {
+                    let found = scan.next(conn).await?;
+                    let names = found
+                        .iter()
+                        .filter_map(Value::as_bytes)
+                        .filter(|it| crate::trial::is_trial_key(it));
+                    conn.delete(&Vec::from_iter(names.map(<[u8]>::to_vec))).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn value_writer(route: Route) -> ValueWriter {
+    let mut writer = ValueWriter::new(route);
+    writer.shows_field_deadlines = true;
+    writer
+}

@@ -1,0 +1,133 @@
+//! The file that describes a backup. It is written last, so a directory without it is no backup.
+//!
+//! Bounds: [`BYTES_MAX`].
+
+use std::fs::File;
+use std::io::Read as _;
+use std::path::Path;
+
+use admin_api::SlotSet;
+use routing::placement::PlacementRule;
+use serde::{Deserialize, Serialize};
+
+/// Its name in the directory of a backup.
+pub const MANIFEST_NAME: &str = "manifest.json";
+
+pub(super) const FORMAT: u64 = 1;
+pub(super) const VALUES: &str = "as stored on the servers: compressed values stay compressed";
+
+const BYTES_MAX: u64 = 8 << 20;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    pub(super) format: u64,
+    /// The product.
+    pub product_name: String,
+    /// The moment that the backup shows, in milliseconds since 1970.
+    pub time_ms: u64,
+    /// How long clients have waited for it.
+    pub held_ms: u64,
+    pub(super) values: String,
+    /// The placement rules at that time.
+    pub rules: Vec<PlacementRule>,
+    pub(super) groups: Vec<SavedGroup>,
+}
+
+/// The files of a group. Only the keys of its slots count.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedGroup {
+    pub(super) id: u16,
+    pub(super) slots: SlotSet,
+    /// An RDB file.
+    pub(super) snapshot: SavedFile,
+    /// The replication stream from the snapshot to the moment.
+    pub(super) changes: SavedFile,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SavedFile {
+    pub(super) name: String,
+    pub(super) bytes: u64,
+    /// The CRC-64 of Redis, in hex digits.
+    pub(super) crc64: String,
+}
+
+impl Manifest {
+    /// Reads the manifest of a directory.
+    ///
+    /// # Errors
+    /// It is missing, damaged or newer. The text names the file.
+    pub fn read(directory: &Path) -> Result<Self, String> {
+        let (path, mut bytes) = (directory.join(MANIFEST_NAME), Vec::new());
+        let read = File::open(&path).and_then(|file| file.take(BYTES_MAX).read_to_end(&mut bytes));
+        let parsed = read.map_err(|error| error.to_string()).and_then(|_| Self::parse(&bytes));
+        parsed.map_err(|error| format!("`{}`: {error}", path.display()))
+    }
+
+    /// The same for its content.
+    ///
+    /// # Errors
+    /// It is damaged or newer.
+    pub fn parse(bytes: &[u8]) -> Result<Self, String> {
+        #[derive(Deserialize)]
+        struct Version {
+            format: u64,
+        }
+        let damaged = |error| format!("it is damaged: {error}");
+        let Version { format } = serde_json::from_slice(bytes).map_err(damaged)?;
+        if format > FORMAT {
+            return Err(format!(
+                "it has format {format}, and this version of Keyway reads up to {FORMAT}"
+            ));
+        }
+        let manifest: Self = serde_json::from_slice(bytes).map_err(damaged)?;
+        if let Some(name) =
+            manifest.files().find(|name| Path::new(name).file_name() != Some(name.as_ref()))
+        {
+            return Err(format!("`{}` is not the name of a file", name.escape_debug()));
+        }
+        let mut slots = Vec::from_iter(manifest.groups.iter().flat_map(|it| it.slots.iter()));
+        slots.sort_unstable();
+        match slots.into_iter().eq(routing::KeySpace::Codis.slots()) {
+            true => Ok(manifest),
+            false => Err("it is damaged: its groups do not have each slot once".to_owned()),
+        }
+    }
+
+    /// The names of the other files of the backup.
+    pub fn files(&self) -> impl Iterator<Item = &str> {
+        self.groups.iter().flat_map(|group| [&*group.snapshot.name, &*group.changes.name])
+    }
+
+    /// Their size.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        let sizes =
+            self.groups.iter().flat_map(|group| [group.snapshot.bytes, group.changes.bytes]);
+        sizes.fold(0, u64::saturating_add)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: &str = r#"{"format":1,"product_name":"p","time_ms":5,"held_ms":1,"values":"","rules":["a:*=a"],"groups":[
+        {"id":1,"slots":"0-1023","snapshot":{"name":"group-1.rdb","bytes":9,"crc64":"00"},
+         "changes":{"name":"group-1.changes","bytes":1,"crc64":"00"}}]}"#;
+
+    #[test]
+    fn only_a_whole_manifest_of_a_known_format_is_read() {
+        assert_eq!(Manifest::parse(FIRST.as_bytes()).unwrap().bytes(), 10);
+        for (old, new, expected) in [
+            (r#""format":1"#, r#""format":2"#, "it has format 2"),
+            ("group-1.rdb", "../group-1.rdb", "not the name of a file"),
+            ("0-1023", "1-1023", "each slot once"),
+            ("}}]}", "}}", "line 3"),
+        ] {
+            let error = Manifest::parse(FIRST.replace(old, new).as_bytes()).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Writes a backup.
+//!
+//! The moment is chosen as soon as every primary has begun its snapshot, so the changes are those of a few seconds. Files end in
+//! [`PARTIAL`] until all of them are complete and checked, and the manifest comes last.
+//!
+//! Bounds: one read of each primary in memory.
+
+use std::cell::{Cell, RefCell};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::keys::{KeyGroup, KeyLayout, KeyMoment, StreamPosition};
+use futures_util::future::try_join_all;
+use net::client::info_field;
+use rdb::{Checksum, KeyHeader, RdbFormat, SnapshotReader, ValuePart, Visitor};
+use tokio::sync::watch;
+
+use super::changed::check_replayable;
+use super::files::ChangeFile;
+use super::manifest::{FORMAT, MANIFEST_NAME, Manifest, SavedFile, SavedGroup, VALUES};
+use crate::copy::link::{ReplicaLink, Wanted};
+use crate::copy::source::ServerVersion;
+use crate::error::{TransferError, failed, unfit};
+use crate::key_transfer::KeyTransfer;
+use crate::observer::Unobserved;
+use crate::request::TransferContext;
+use crate::server::{ServerConn, ServerError};
+
+const PARTIAL: &str = ".partial";
+
+/// The limit for the position of a primary. Clients wait meanwhile.
+const POSITION_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A file that is deleted unless it is kept.
+struct PartialFile {
+    file: File,
+    path: PathBuf,
+    name: String,
+}
+
+impl PartialFile {
+    fn create(directory: &Path, name: String) -> Result<Self, TransferError> {
+        let path = directory.join(format!("{name}{PARTIAL}"));
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
+        Ok(Self { file: file.map_err(|error| of_file(&path, &error))?, path, name })
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), TransferError> {
+        self.file.write_all(bytes).map_err(|error| of_file(&self.path, &error))
+    }
+
+    fn keep(&self) -> Result<(), TransferError> {
+        let kept = self
+            .file
+            .sync_all()
+            .and_then(|()| fs::rename(&self.path, self.path.with_file_name(&self.name)));
+        kept.map_err(|error| of_file(&self.path, &error))
+    }
+
+    fn saved(&self, bytes: u64, checksum: u64) -> SavedFile {
+        SavedFile { name: self.name.clone(), bytes, crc64: format!("{checksum:016x}") }
+    }
+}
+
+impl Drop for PartialFile {
+    fn drop(&mut self) {
+        // It has another name if it is kept.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+fn of_file(path: &Path, error: &io::Error) -> TransferError {
+    unfit(format!("`{}`: {error}", path.display()))
+}
+
+/// Counts the keys of a snapshot.
+#[derive(Default)]
+struct KeyCounter(u64);
+
+impl Visitor for KeyCounter {
+    fn destination(&mut self, _: u32, _: &[u8]) -> Option<RdbFormat> {
+        self.0 += 1;
+        None
+    }
+
+    fn visit(&mut self, _: &KeyHeader, _: ValuePart<'_>) {}
+}
+
+/// What the groups of one attempt share.
+struct Attempt<'a> {
+    directory: &'a Path,
+    context: &'a TransferContext,
+    /// The groups whose snapshots have begun.
+    begun: watch::Sender<usize>,
+    moment: watch::Sender<Option<KeyMoment>>,
+    keys: Cell<u64>,
+    progress: &'a dyn Fn(u64),
+    files: RefCell<Vec<PartialFile>>,
+}
+
+/// Saves all groups in an empty directory, and returns the number of keys in their snapshots, too. `mark` chooses the moment.
+/// `progress` gets the keys so far. After an error, or if it is dropped, the directory is empty again.
+///
+/// # Errors
+/// [`TransferError::Failed`] if another attempt may succeed.
+pub async fn save_keys(
+    directory: &Path,
+    layout: &KeyLayout,
+    context: &TransferContext,
+    mark: impl Future<Output = Result<KeyMoment, String>>,
+    progress: &dyn Fn(u64),
+) -> Result<(Manifest, u64), TransferError> {
+    let (begun, moment, keys, files) = Default::default();
+    let attempt = Attempt { directory, context, begun, moment, keys, progress, files };
+    let marked = async {
+        let _ = attempt.begun.subscribe().wait_for(|count| *count == layout.groups.len()).await;
+        let moment = mark.await.map_err(failed)?;
+        attempt.moment.send_replace(Some(moment.clone()));
+        Ok(moment)
+    };
+    let groups = layout.groups.iter().enumerate().map(|(index, group)| attempt.save(index, group));
+    let (KeyMoment { time_ms, held_ms, .. }, groups) =
+        tokio::try_join!(biased; marked, try_join_all(groups))?;
+    let (product_name, rules) = (layout.product_name.clone(), layout.rules.clone());
+    let manifest = Manifest {
+        format: FORMAT,
+        product_name,
+        time_ms,
+        held_ms,
+        values: VALUES.to_owned(),
+        rules,
+        groups,
+    };
+    let mut last = PartialFile::create(directory, MANIFEST_NAME.to_owned())?;
+    last.write(&serde_json::to_vec_pretty(&manifest).map_err(|error| unfit(error.to_string()))?)?;
+    let synced =
+        || File::open(directory).and_then(|it| it.sync_all()).map_err(|it| of_file(directory, &it));
+    let files = attempt.files.take();
+    // A full disk may only show now, and no file has its name yet.
+    files
+        .iter()
+        .try_for_each(|it| it.file.sync_all().map_err(|error| of_file(&it.path, &error)))?;
+    files.iter().try_for_each(PartialFile::keep)?;
+    synced().and_then(|()| last.keep()).and_then(|()| synced())?;
+    Ok((manifest, attempt.keys.get()))
+}
+
+impl Attempt<'_> {
+    async fn save(&self, index: usize, group: &KeyGroup) -> Result<SavedGroup, TransferError> {
+        let transfer = KeyTransfer::inbound(None, group, self.context, Rc::new(Unobserved))?;
+        let addr = &transfer.request.target;
+        let mut conn = transfer.connect(addr).await?;
+        let version = ServerVersion::of(&mut conn).await?;
+        let mut link =
+            ReplicaLink::open(conn, &version, Wanted::Psync).await.map_err(
+                |error| match error {
+                    error if error.is_outage() => error.into(),
+                    error => {
+                        unfit(format!("{error}; a backup needs the commands PSYNC and REPLCONF"))
+                    }
+                },
+            )?;
+        self.begun.send_modify(|count| *count += 1);
+        let snapshot = self.save_snapshot(&mut link, group).await?;
+        let (file, bytes) = self.save_changes(&mut link, index, group).await?;
+        drop(link);
+        let mut changes = ChangeFile::open(&file.path, None)?;
+        while let Some((_, _, args)) = changes.next()? {
+            check_replayable(&args, addr, version.redis)?;
+        }
+        let changes = file.saved(bytes, changes.checksum());
+        self.files.borrow_mut().push(file);
+        Ok(SavedGroup { id: group.id, slots: group.slots.clone(), snapshot, changes })
+    }
+
+    /// It is also read, so that a file which no load could read is not taken for a backup.
+    async fn save_snapshot(
+        &self,
+        link: &mut ReplicaLink,
+        group: &KeyGroup,
+    ) -> Result<SavedFile, TransferError> {
+        let mut file = PartialFile::create(self.directory, format!("group-{}.rdb", group.id))?;
+        let (mut reader, mut checksum, mut bytes) =
+            (SnapshotReader::default(), Checksum::default(), 0);
+        loop {
+            let ((piece, is_last), mut counter) =
+                (link.snapshot_piece().await?, KeyCounter::default());
+            let unreadable =
+                |error| unfit(format!("cannot read the snapshot of {}: {error}", group.primary));
+            reader.read(&piece, is_last, &mut counter).map_err(unreadable)?;
+            file.write(&piece)?;
+            checksum.add(&piece);
+            bytes += piece.len() as u64;
+            self.keys.set(self.keys.get() + counter.0);
+            (self.progress)(self.keys.get());
+            if is_last {
+                let saved = file.saved(bytes, checksum.value());
+                self.files.borrow_mut().push(file);
+                return Ok(saved);
+            }
+        }
+    }
+
+    async fn save_changes(
+        &self,
+        link: &mut ReplicaLink,
+        index: usize,
+        group: &KeyGroup,
+    ) -> Result<(PartialFile, u64), TransferError> {
+        let mut file = PartialFile::create(self.directory, format!("group-{}.changes", group.id))?;
+        let (start, mut moment, mut bytes) =
+            (link.start.clone().unwrap_or_default(), self.moment.subscribe(), 0);
+        loop {
+            let arrived = link.unread.split();
+            file.write(&arrived)?;
+            bytes += arrived.len() as u64;
+            let end =
+                moment.borrow_and_update().as_ref().map(|it| it.positions.get(index).cloned());
+            let len = end.map(|end| {
+                end.filter(|it| it.history == start.history)?.offset.checked_sub(start.offset)
+            });
+            match len {
+                Some(None) => {
+                    return Err(failed(format!(
+                        "{} has restarted, or was replaced",
+                        group.primary
+                    )));
+                }
+                Some(Some(len)) if len <= bytes => {
+                    file.file.set_len(len).map_err(|error| of_file(&file.path, &error))?;
+                    return Ok((file, len));
+                }
+                Some(_) => link.receive().await?,
+                None => tokio::select! {
+                    biased;
+                    _ = moment.changed() => {}
+                    received = link.receive() => received?,
+                },
+            }
+        }
+    }
+}
+
+/// Connects to the primaries, and returns a future that asks for their positions. So connections are open before clients wait.
+///
+/// # Errors
+/// A primary does not answer, or is a replica.
+pub async fn positions(
+    groups: &[KeyGroup],
+    context: &TransferContext,
+) -> Result<impl Future<Output = Result<Vec<StreamPosition>, TransferError>> + use<>, TransferError>
+{
+    let conns = try_join_all(groups.iter().map(async |group| {
+        let transfer = KeyTransfer::inbound(None, group, context, Rc::new(Unobserved))?;
+        Ok::<_, TransferError>(transfer.connect(&transfer.request.target).await?)
+    }));
+    let conns = conns.await?;
+    Ok(async { Ok(try_join_all(conns.into_iter().map(position)).await?) })
+}
+
+async fn position(mut conn: ServerConn) -> Result<StreamPosition, ServerError> {
+    let reply = conn.ask(&[b"INFO"], POSITION_TIMEOUT).await?;
+    let field = |name| info_field(reply.as_str()?, name);
+    if field("role") != Some("master") {
+        return Err(ServerError::Replaced(conn.addr().clone()));
+    }
+    // Before Redis 4, the run id names the history.
+    let history = field("master_replid").or(field("run_id")).map(str::to_owned);
+    let found = history.zip(field("master_repl_offset").and_then(|text| text.parse().ok()));
+    found
+        .map(|(history, offset)| StreamPosition { history, offset })
+        .ok_or_else(|| conn.odd("INFO"))
+}

@@ -1,0 +1,301 @@
+//! Reads all files of a load once without writing, and asks the groups whether they can take the keys.
+//!
+//! Bounds: the names of one read. With several RDB files, about 16 bytes for each key, to find those that are in two files.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::mem::take;
+
+use net::client::info_field;
+use net::migrate::ServerMemory;
+use rdb::{KeyHeader, RdbFormat, ValuePart, Visitor};
+use resp::value::Value;
+use serde::Serialize;
+
+use super::changed::{ChangedKeys, Libraries};
+use super::files::{ChangeFile, Part, SnapshotFile};
+use super::load::{Existing, KeyLoad};
+use crate::checks::refusal_of;
+use crate::copy::proof::lacked_by;
+use crate::copy::{KeyId, Route};
+use crate::error::{TransferError, key_text, unfit};
+use crate::functions::libraries;
+use crate::memory::{megabytes, room_for_copy};
+use crate::server::ANSWER_TIMEOUT;
+
+/// What a key needs on a server beyond its name and its value, and what a deadline adds.
+const KEY_OVERHEAD_BYTES: u64 = 48;
+const DEADLINE_BYTES: u64 = 32;
+
+/// What a load would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct LoadPlan {
+    /// The wanted keys of the snapshots. The changes of a backup can add or delete some.
+    pub keys: u64,
+    /// Further ones whose deadlines have passed.
+    pub expired: u64,
+    /// The estimated memory of the keys.
+    pub bytes: u64,
+    /// The keys that the product has already.
+    pub existing: u64,
+    /// The function libraries.
+    pub libraries: usize,
+    /// One of the existing keys, or a library that the product has in another version.
+    #[serde(skip)]
+    conflict: Option<String>,
+}
+
+/// A key that a load would write.
+struct Found {
+    target: usize,
+    key: KeyId,
+    bytes: u64,
+}
+
+struct Survey<'a> {
+    route: Route,
+    changed: &'a ChangedKeys,
+    now: u64,
+    target: usize,
+    found: Vec<Found>,
+    /// The changed keys that the snapshot has.
+    met: BTreeSet<(u32, usize)>,
+    expired: u64,
+    libraries: Libraries,
+}
+
+impl Visitor for Survey<'_> {
+    fn destination(&mut self, database: u32, name: &[u8]) -> Option<RdbFormat> {
+        (self.route)(database, name).map(|(target, format)| {
+            self.target = target;
+            format
+        })
+    }
+
+    fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>) {
+        let ValuePart::End { bytes, .. } = part else { return };
+        let stage = self.changed.stage_of(key.database, &key.name);
+        self.met.extend(stage.map(|stage| (key.database, stage.number)));
+        if stage.is_none() && key.deadline.is_some_and(|deadline| deadline <= self.now) {
+            self.expired += 1;
+            return;
+        }
+        let overhead = KEY_OVERHEAD_BYTES + key.deadline.map_or(0, |_| DEADLINE_BYTES);
+        let bytes = bytes + key.name.len() as u64 + overhead;
+        self.found.push(Found {
+            target: self.target,
+            key: (key.database, key.name.clone()),
+            bytes,
+        });
+    }
+
+    fn library(&mut self, code: &[u8]) {
+        self.libraries.add(code);
+    }
+}
+
+/// What is known of the files so far.
+#[derive(Default)]
+struct Totals {
+    plan: LoadPlan,
+    /// For each target: its databases with keys, those that it needs, and the bytes that it needs.
+    targets: Vec<(Vec<u32>, BTreeSet<u32>, u64)>,
+    /// The hashes of the keys, if they can be in several files.
+    hashes: Option<BTreeSet<u64>>,
+}
+
+impl KeyLoad {
+    /// Checks everything. `progress` gets the keys so far.
+    ///
+    /// # Errors
+    /// A file is damaged, a group cannot take its keys, or keys exist and the options do not say what to do.
+    pub async fn check(&mut self, progress: &dyn Fn(u64)) -> Result<LoadPlan, TransferError> {
+        let (files, mut totals) = (self.files.clone(), Totals::default());
+        totals.hashes = (files.manifest.is_none() && files.parts.len() > 1).then(BTreeSet::new);
+        for target in &mut self.writer.targets {
+            totals.targets.push((target.conn.databases().await?, BTreeSet::new(), 0));
+        }
+        for part in &files.parts {
+            self.survey(part, &mut totals, progress).await?;
+        }
+        let mut plan = totals.plan;
+        for (target, (_, databases, bytes)) in self.writer.targets.iter_mut().zip(totals.targets) {
+            let (addr, info) = (target.conn.addr().clone(), target.conn.info("memory").await?);
+            if let Some(last) = databases.last()
+                && let Some(reply) = refusal_of(&mut target.conn, *last).await?
+            {
+                return Err(unfit(format!(
+                    "keys are in database {last}, but {addr} answers `SELECT {last}` by `{reply}`"
+                )));
+            }
+            let memory = ServerMemory::parse(&info);
+            let machine =
+                info_field(&info, "total_system_memory").and_then(|it| it.parse::<u64>().ok());
+            let room = room_for_copy(memory)
+                .or(machine.filter(|it| *it > 0).map(|it| it.saturating_sub(memory.used)));
+            if let Some(room) = room.filter(|room| *room < bytes) {
+                return Err(unfit(format!(
+                    "the keys do not fit into {addr}: they need about {}, and it has room for {}. Raise its `maxmemory`, or add groups",
+                    megabytes(bytes),
+                    megabytes(room)
+                )));
+            }
+        }
+        self.check_libraries(&mut plan).await?;
+        match plan.conflict.as_ref().filter(|_| self.options.existing == Existing::Refuse) {
+            Some(conflict) => Err(unfit(format!(
+                "the product has {conflict}, and {} of the keys in all. Nothing was loaded: choose `--replace` or `--keep-existing`",
+                plan.existing
+            ))),
+            None => Ok(plan),
+        }
+    }
+
+    async fn survey(
+        &mut self,
+        part: &Part,
+        totals: &mut Totals,
+        progress: &dyn Fn(u64),
+    ) -> Result<(), TransferError> {
+        let (route, (changed, commands)) = (self.route_of(part), self.changed_keys(part).await?);
+        self.check_commands(&commands).await?;
+        let (found, met, libraries) = Default::default();
+        let mut survey = Survey {
+            route: route.clone(),
+            changed: &changed,
+            now: self.writer.now(),
+            target: 0,
+            found,
+            met,
+            expired: 0,
+            libraries,
+        };
+        let (mut file, mut has_more) = (SnapshotFile::open(part)?, true);
+        while has_more {
+            has_more = file.read(&mut survey)?;
+            totals.plan.keys += survey.found.len() as u64;
+            self.count(take(&mut survey.found), part, totals).await?;
+            progress(totals.plan.keys);
+        }
+        let mut created = changed
+            .staged()
+            .filter(|(database, _, stage)| !survey.met.contains(&(*database, stage.number)))
+            .peekable();
+        while created.peek().is_some() {
+            let found = created.by_ref().take(1000).filter_map(|(database, name, _)| {
+                Some(Found {
+                    target: route(database, name)?.0,
+                    key: (database, name.to_vec()),
+                    bytes: KEY_OVERHEAD_BYTES,
+                })
+            });
+            self.count(found.collect(), part, totals).await?;
+        }
+        if let Some((path, saved)) = &part.changes {
+            let mut changes = ChangeFile::open(path, Some(saved))?;
+            while let Some((_, _, args)) = changes.next()? {
+                if args.is_word(0, "function") {
+                    survey.libraries.change(&args);
+                }
+            }
+        }
+        totals.plan.expired += survey.expired;
+        if self.options.patterns.is_empty() {
+            self.libraries.0.append(&mut survey.libraries.0);
+        }
+        Ok(())
+    }
+
+    async fn count(
+        &mut self,
+        found: Vec<Found>,
+        part: &Part,
+        totals: &mut Totals,
+    ) -> Result<(), TransferError> {
+        for Found { key, .. } in
+            found.iter().filter(|_| totals.hashes.is_some()).collect::<Vec<_>>()
+        {
+            let mut hasher = DefaultHasher::new();
+            key.hash(&mut hasher);
+            if totals.hashes.as_mut().is_some_and(|all| !all.insert(hasher.finish())) {
+                return Err(unfit(format!(
+                    "the key `{}` of database {} is in `{}` and in an earlier file: load the files one by one, with `--replace` or `--keep-existing`",
+                    key_text(&key.1),
+                    key.0,
+                    part.snapshot.0.display()
+                )));
+            }
+        }
+        let targets = self.writer.targets.iter_mut().zip(&mut totals.targets);
+        for (index, (target, (used, needed, sum))) in targets.enumerate() {
+            // That keeps the connection from being idle.
+            target.send().await?;
+            let own = Vec::from_iter(found.iter().filter(|it| it.target == index));
+            for own in own.chunk_by(|one, two| one.key.0 == two.key.0) {
+                let database = own.first().map_or(0, |it| it.key.0);
+                needed.insert(database);
+                let mut lacked = None;
+                if used.contains(&database) {
+                    let names = own.iter().map(|it| it.key.1.clone()).collect();
+                    lacked = Some(BTreeSet::from_iter(
+                        lacked_by(&mut target.conn, database, names).await?,
+                    ));
+                }
+                for Found { key: (_, name), bytes, .. } in own {
+                    totals.plan.bytes += bytes;
+                    if lacked.as_ref().is_none_or(|lacked| lacked.contains(name)) {
+                        *sum += bytes;
+                    } else {
+                        totals.plan.existing += 1;
+                        totals.plan.conflict.get_or_insert_with(|| {
+                            format!("the key `{}` of database {database}", key_text(name))
+                        });
+                    }
+                }
+            }
+        }
+        // Signals and the driver get their turn.
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    async fn check_commands(
+        &mut self,
+        commands: &BTreeSet<(usize, Vec<u8>)>,
+    ) -> Result<(), TransferError> {
+        for (index, name) in commands {
+            let Some(target) = self.writer.targets.get_mut(*index) else { continue };
+            let reply = target.conn.ask(&[b"COMMAND", b"INFO", name], ANSWER_TIMEOUT).await?;
+            if reply.as_array().and_then(<[_]>::first).is_some_and(Value::is_null) {
+                return Err(unfit(format!(
+                    "the backup needs the command `{}`, which {} lacks: use the version of the saved servers",
+                    key_text(name).to_uppercase(),
+                    target.conn.addr()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    async fn check_libraries(&mut self, plan: &mut LoadPlan) -> Result<(), TransferError> {
+        plan.libraries = self.libraries.0.len();
+        for target in self.writer.targets.iter_mut().filter(|_| plan.libraries > 0) {
+            let Some(present) = libraries(&mut target.conn, &target.transfer.context.log).await?
+            else {
+                return Err(unfit(format!(
+                    "the files have function libraries, and {} refuses `FUNCTION`: `--match '*'` loads only the keys",
+                    target.conn.addr()
+                )));
+            };
+            let differs = |(name, code): &&(String, Vec<u8>)| {
+                self.libraries.0.get(name.as_bytes()).is_some_and(|it| it != code)
+            };
+            if let Some((name, _)) = present.iter().find(differs) {
+                plan.conflict.get_or_insert_with(|| {
+                    format!("another version of the function library `{name}`")
+                });
+            }
+        }
+        Ok(())
+    }
+}

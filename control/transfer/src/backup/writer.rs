@@ -1,0 +1,418 @@
+//! The requests of a load, and their replies.
+//!
+//! A change may depend on a key whose deadline has passed since the backup. So under a staging name, all deadlines are
+//! [`SHIFT_MS`] later, and nothing expires.
+//!
+//! Bounds: [`REQUESTS_MAX`] requests or about [`BYTES_MAX`] for each target in flight, and as many that are not sent yet.
+
+use std::collections::BTreeSet;
+use std::mem::{replace, take};
+
+use command::Args;
+use resp::request::Span;
+use resp::value::Value;
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::changed::Stage;
+use crate::copy::changes::{Change, Effect, Expiry, arguments, number};
+use crate::copy::records::ValuePiece;
+use crate::copy::replay::check_piece;
+use crate::copy::target::CopyTarget;
+use crate::copy::{KeyId, command_table};
+use crate::error::{TransferError, failed};
+use crate::server::ServerConn;
+use crate::trial::staging_key;
+
+const REQUESTS_MAX: usize = 1000;
+const BYTES_MAX: usize = 128 << 10;
+
+/// About 557 years.
+pub(super) const SHIFT_MS: u64 = 1 << 44;
+
+/// The latest deadlines that servers accept for fields and for keys.
+const FIELD_DEADLINE_MAX: u64 = (1 << 46) - 1;
+const DEADLINE_MAX: u64 = i64::MAX as u64;
+
+/// Distinguishes the staging names of loads from other keys of Keyway.
+const FIRST_NUMBER: usize = 0x10ad << 48;
+
+pub(super) fn staging_name(number: usize) -> Vec<u8> {
+    staging_key(FIRST_NUMBER + number)
+}
+
+/// Matches all staging names.
+pub(super) fn staging_pattern() -> Vec<u8> {
+    let mut pattern = staging_name(0);
+    pattern.truncate(pattern.len() - 48 / 4);
+    pattern.push(b'*');
+    pattern
+}
+
+/// What a load has done.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Loaded {
+    /// The keys that it has written.
+    pub keys: u64,
+    /// Those that the product had, and has kept.
+    pub kept: u64,
+    /// Those whose deadlines have passed.
+    pub expired: u64,
+    /// The function libraries.
+    pub libraries: u64,
+}
+
+/// Where a value is written.
+#[derive(Clone, Copy)]
+pub(super) enum Place {
+    /// Under its own name. `is_shifted`: the deadlines of its fields are those of a staged key.
+    Own { target: usize, is_shifted: bool },
+    /// Changes follow.
+    Staged(Stage),
+}
+
+impl Place {
+    pub(super) fn target(self) -> usize {
+        let (Self::Own { target, .. } | Self::Staged(Stage { target, .. })) = self;
+        target
+    }
+}
+
+/// A request in flight: the key that it concerns, and whether it gives that key its name.
+type Awaited = (KeyId, bool);
+
+/// See the module.
+pub(super) struct LoadWriter {
+    pub(super) targets: Vec<CopyTarget>,
+    /// For each target: the requests that are not sent yet, and those in flight.
+    awaited: Vec<(Vec<Awaited>, Vec<Awaited>)>,
+    pub(super) loaded: Loaded,
+    replaces: bool,
+    /// The clock of a server at an instant.
+    clock: (u64, Instant),
+    /// The number of the staging name for values without changes that need several requests.
+    spare: usize,
+    /// Such a value is incomplete.
+    is_open: bool,
+    /// The families in which fields have deadlines.
+    with_fields: BTreeSet<usize>,
+    spans: Vec<Span>,
+}
+
+impl LoadWriter {
+    pub(super) fn new(targets: Vec<CopyTarget>, replaces: bool, now: u64) -> Self {
+        let (awaited, clock) =
+            (targets.iter().map(|_| Default::default()).collect(), (now, Instant::now()));
+        let (loaded, with_fields, spans) = Default::default();
+        Self {
+            targets,
+            awaited,
+            loaded,
+            replaces,
+            clock,
+            spare: 0,
+            is_open: false,
+            with_fields,
+            spans,
+        }
+    }
+
+    pub(super) fn now(&self) -> u64 {
+        self.clock.0.saturating_add(self.clock.1.elapsed().as_millis().try_into().unwrap_or(0))
+    }
+
+    /// The changed keys of the next snapshot have the numbers below `count`.
+    pub(super) fn begin_part(&mut self, count: usize) {
+        (self.spare, self.with_fields) = (count, BTreeSet::new());
+    }
+
+    pub(super) fn has_field_deadlines(&self, stage: Stage) -> bool {
+        self.with_fields.contains(&stage.family)
+    }
+
+    fn push(
+        &mut self,
+        (index, database): (usize, u32),
+        name: &[u8],
+        request: &[&[u8]],
+        is_naming: bool,
+    ) {
+        let Some((target, (unsent, _))) =
+            self.targets.get_mut(index).zip(self.awaited.get_mut(index))
+        else {
+            return;
+        };
+        if target.conn.select_in(&mut target.requests, database) {
+            unsent.push(((database, name.to_vec()), false));
+        }
+        target.requests.push(request);
+        unsent.push(((database, name.to_vec()), is_naming));
+    }
+
+    /// Adds a piece of a value.
+    pub(super) fn write(
+        &mut self,
+        piece: &ValuePiece<'_>,
+        place: Place,
+    ) -> Result<(), TransferError> {
+        let (at, mut spans) = ((place.target(), piece.database), take(&mut self.spans));
+        let deadline = piece.end.and_then(|end| end.deadline);
+        let number = if let Place::Staged(stage) = place { stage.number } else { self.spare };
+        if let Some(target) = self.targets.get_mut(at.0) {
+            target.growth.named = target.growth.named.saturating_add(piece.allocates);
+        }
+        if !piece.request.is_empty() {
+            let args = arguments(piece.request, &mut spans)?;
+            if matches!(place, Place::Own { .. })
+                && !self.is_open
+                && piece.end.is_some()
+                && self.write_whole(at, &args, deadline)
+            {
+                self.spans = spans;
+                return Ok(());
+            }
+            let (name, time) = (staging_name(number), self.field_deadline(&args, place));
+            let mut words = Vec::from_iter(args.iter());
+            words.get_mut(1).into_iter().for_each(|word| *word = &name);
+            words
+                .get_mut(2)
+                .zip(time.as_ref())
+                .into_iter()
+                .for_each(|(word, time)| *word = time.as_bytes());
+            self.push(at, piece.key, &words, false);
+        }
+        (self.spans, self.is_open) = (spans, piece.end.is_none());
+        match (place, deadline) {
+            _ if self.is_open => {}
+            (Place::Own { .. }, _) => self.rename(at, number, piece.key, deadline),
+            (Place::Staged(_), Some(deadline)) => {
+                self.shift_deadline(at, number, piece.key, deadline);
+            }
+            (Place::Staged(_), None) => {}
+        }
+        Ok(())
+    }
+
+    /// The deadline that a request gives to fields, if it has to change.
+    fn field_deadline(&mut self, args: &Args<'_>, place: Place) -> Option<String> {
+        let time = number(args, 2).filter(|_| args.is_word(0, "hpexpireat"))?;
+        match place {
+            Place::Own { is_shifted, .. } => {
+                is_shifted.then(|| time.saturating_sub(SHIFT_MS).to_string())
+            }
+            Place::Staged(stage) => {
+                self.with_fields.insert(stage.family);
+                Some(time.saturating_add(SHIFT_MS).min(FIELD_DEADLINE_MAX).to_string())
+            }
+        }
+    }
+
+    fn shift_deadline(&mut self, at: (usize, u32), number: usize, name: &[u8], deadline: u64) {
+        let time = deadline.saturating_add(SHIFT_MS).min(DEADLINE_MAX).to_string();
+        self.push(at, name, &[b"PEXPIREAT", &staging_name(number), time.as_bytes()], false);
+    }
+
+    /// Writes a value with one request, if that is possible.
+    fn write_whole(&mut self, at: (usize, u32), args: &Args<'_>, deadline: Option<u64>) -> bool {
+        let (is_text, word) = (args.is_word(0, "set"), |index| args.get(index).unwrap_or_default());
+        let is_new = self.targets.get(at.0).is_some_and(|it| it.version.redis >= (6, 2));
+        if !(is_text || args.is_word(0, "restore")) || (deadline.is_some() && !is_new) {
+            return false;
+        }
+        if deadline.is_some_and(|deadline| deadline <= self.now()) {
+            self.loaded.expired += 1;
+            return true;
+        }
+        let time = deadline.map(|deadline| deadline.to_string());
+        let time = time.as_ref().map(String::as_bytes);
+        let mut words = Vec::with_capacity(6);
+        if is_text {
+            words.extend(
+                [word(0), word(1), word(2)]
+                    .into_iter()
+                    .chain(time.into_iter().flat_map(|it| [b"PXAT", it])),
+            );
+            words.extend((!self.replaces).then_some(&b"NX"[..]));
+        } else {
+            words.extend([word(0), word(1), time.unwrap_or(b"0"), word(3)]);
+            words.extend(
+                time.map(|_| &b"ABSTTL"[..])
+                    .into_iter()
+                    .chain(self.replaces.then_some(&b"REPLACE"[..])),
+            );
+        }
+        self.push(at, word(1), &words, true);
+        true
+    }
+
+    /// Gives a complete value its name and its deadline.
+    pub(super) fn rename(
+        &mut self,
+        at: (usize, u32),
+        number: usize,
+        name: &[u8],
+        deadline: Option<u64>,
+    ) {
+        let staged = staging_name(number);
+        if let Some(deadline) = deadline {
+            self.push(at, name, &[b"PEXPIREAT", &staged, deadline.to_string().as_bytes()], false);
+        }
+        self.push(
+            at,
+            name,
+            &[if self.replaces { b"RENAME" } else { b"RENAMENX" }, &staged, name],
+            true,
+        );
+        if !self.replaces {
+            self.push(at, name, &[b"DEL", &staged], false);
+        }
+    }
+
+    pub(super) fn discard(&mut self, database: u32, stage: Stage) {
+        let name = staging_name(stage.number);
+        self.push((stage.target, database), &name, &[b"DEL", &name], false);
+    }
+
+    /// Repeats a change for the staging names of its keys. Times to live begin at `time`.
+    pub(super) fn repeat(
+        &mut self,
+        change: &Change<'_>,
+        args: &Args<'_>,
+        stages: &[Stage],
+        time: u64,
+    ) {
+        let Some((stage, ((_, name), _))) = stages.first().zip(change.keys.first()) else { return };
+        let (at, names) = (
+            (stage.target, change.database),
+            Vec::from_iter(stages.iter().map(|it| staging_name(it.number))),
+        );
+        let staged = |word: &[u8]| {
+            change
+                .keys
+                .iter()
+                .zip(&names)
+                .find(|(((_, name), _), _)| name == word)
+                .map(|(_, it)| it)
+        };
+        let positions = match command_table().and_then(|table| table.replicated(args)) {
+            Some((_, keys)) => Vec::from_iter(keys.iter().map(|key| key.index)),
+            None => change
+                .keys
+                .iter()
+                .filter_map(|((_, name), _)| {
+                    Some(1 + args.iter().skip(1).position(|it| it == name)?)
+                })
+                .collect(),
+        };
+        let field_deadline = self.field_deadline(args, Place::Staged(*stage));
+        let mut words = Vec::from_iter(args.iter().enumerate().map(|(index, word)| {
+            match index {
+                2 if let Some(time) = &field_deadline => time.as_bytes(),
+                _ => positions
+                    .contains(&index)
+                    .then(|| staged(word))
+                    .flatten()
+                    .map_or(word, Vec::as_slice),
+            }
+        }));
+        let expiry = match (&change.effect, words.as_slice()) {
+            (Effect::Expires(expiry), _) => {
+                words.clear();
+                Some(*expiry)
+            }
+            (Effect::Overwrites(Some(expiry)), &[_, key, third, fourth, ..]) => {
+                words = vec![b"SET", key, if change.command == "set" { third } else { fourth }];
+                Some(*expiry)
+            }
+            _ => None,
+        };
+        if !words.is_empty() {
+            self.targets
+                .get_mut(at.0)
+                .into_iter()
+                .for_each(|target| target.growth += change.growth);
+            self.push(at, name, &words, false);
+        }
+        match expiry {
+            Some(Expiry::At(deadline)) => self.shift_deadline(at, stage.number, name, deadline),
+            Some(Expiry::After(ttl)) => {
+                self.shift_deadline(at, stage.number, name, time.saturating_add(ttl));
+            }
+            None => {}
+        }
+    }
+
+    /// Sends the requests of the targets that have enough. The next ones are prepared while a target executes them.
+    pub(super) async fn send_if_full(&mut self) -> Result<(), TransferError> {
+        let is_full = |it: &CopyTarget| {
+            it.requests.count() >= REQUESTS_MAX
+                || it.requests.bytes() >= BYTES_MAX
+                || it.may_fill_up()
+        };
+        while let Some(index) =
+            self.targets.iter().position(|it| it.requests.count() > 0 && is_full(it))
+        {
+            self.send(index).await?;
+        }
+        Ok(())
+    }
+
+    /// Uses the connections that a server might soon close.
+    pub(super) async fn keep_busy(&mut self) -> Result<(), TransferError> {
+        for index in 0..self.targets.len() {
+            if self.targets.get(index).is_some_and(CopyTarget::needs_check) {
+                self.send(index).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, index: usize) -> Result<(), TransferError> {
+        let Some((target, (unsent, in_flight))) =
+            self.targets.get_mut(index).zip(self.awaited.get_mut(index))
+        else {
+            return Ok(());
+        };
+        let replies = target.collect().await?;
+        for ((key, is_naming), reply) in replace(in_flight, take(unsent)).into_iter().zip(replies) {
+            let count = match &reply {
+                _ if !is_naming => None,
+                Value::Simple(_) | Value::Integer(1) => Some(&mut self.loaded.keys),
+                Value::NullBulk | Value::Integer(0) => Some(&mut self.loaded.kept),
+                Value::Error(text) if text.starts_with("BUSYKEY") => Some(&mut self.loaded.kept),
+                Value::Error(text) if text == "ERR no such key" => Some(&mut self.loaded.expired),
+                _ => None,
+            };
+            match count {
+                Some(count) => *count += 1,
+                None => check_piece(target, &key, Some(&reply))?,
+            }
+        }
+        target.post().await
+    }
+
+    /// Returns when all requests are executed.
+    pub(super) async fn settle(&mut self) -> Result<(), TransferError> {
+        for index in (0..self.targets.len()).cycle().take(2 * self.targets.len()) {
+            self.send(index).await?;
+        }
+        Ok(())
+    }
+
+    /// The connection to a target, when all its requests are executed.
+    pub(super) async fn idle_conn(
+        &mut self,
+        index: usize,
+        database: u32,
+    ) -> Result<&mut ServerConn, TransferError> {
+        self.send(index).await?;
+        self.send(index).await?;
+        let conn = &mut self
+            .targets
+            .get_mut(index)
+            .ok_or_else(|| failed("the load has no group".to_owned()))?
+            .conn;
+        conn.select(database).await?;
+        Ok(conn)
+    }
+}

@@ -1,0 +1,265 @@
+//! Keeps targets equal to a source: the part that a copy of slots and an import have in common.
+//!
+//! ```text
+//! SYNC or PSYNC ─► feed ─► spool ───┐
+//! SCAN and tracking ─► DUMP ────────┴─► route ─► replay ─► targets
+//! ```
+//!
+//! Its owner decides when it advances. After an error it cannot continue, unless the error comes from [`CopySource::mark`].
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::moves::{CopyPhase, CopyReport};
+use bytes::{Buf as _, Bytes};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::changes::Changes;
+use super::expiry::{Expiring, ExpiringKeys};
+use super::feed::Feed;
+use super::forms::FormContext;
+use super::records::CopyRecord;
+use super::replay::Replay;
+use super::source::{CopySource, Marking};
+use super::spool::Spool;
+use super::target::CopyTarget;
+use super::tracking::ScanFeed;
+use super::{IDLE_PAUSE, KeyId, Route};
+use crate::error::{TransferError, failed};
+
+/// How long offsets are awaited from a source that is not connected.
+const CUT_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// How far the records are applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Goal {
+    SnapshotEnd,
+    Marker(u64),
+}
+
+/// See the module.
+pub(crate) struct Follower {
+    pub(crate) source: CopySource,
+    pub(super) feed: Feed,
+    /// Replaces the feed if the source has no SYNC.
+    pub(super) scan: Option<ScanFeed>,
+    /// The rest of the records that were taken from the spool last.
+    unapplied: Bytes,
+    /// The last marker that is applied.
+    passed: Option<u64>,
+    changes: Changes,
+    /// The changes that it has seen.
+    pub(crate) changes_seen: u64,
+    pub(crate) replay: Replay,
+    /// How often large keys were read again.
+    pub(super) large_reads: BTreeMap<KeyId, u32>,
+    pub(crate) phase: CopyPhase,
+}
+
+impl Follower {
+    /// One of `count` followers, which share the memory. What does not fit is kept in `directory`.
+    pub(crate) fn new(
+        source: CopySource,
+        targets: Vec<CopyTarget>,
+        route: Route,
+        directory: PathBuf,
+        count: usize,
+    ) -> Self {
+        let shapes = source.transfer.attempts(|it| it.withheld_shapes.clone());
+        Self {
+            feed: Feed::new(Rc::clone(&route), Spool::one_of(count, directory)),
+            scan: None,
+            unapplied: Bytes::new(),
+            passed: None,
+            changes: Changes::default(),
+            changes_seen: 0,
+            replay: Replay::new(targets, route, shapes, ExpiringKeys::one_of(count)),
+            large_reads: BTreeMap::new(),
+            phase: CopyPhase::Starting,
+            source,
+        }
+    }
+
+    /// Writes all keys that the source has now.
+    pub(crate) async fn copy_snapshot(&mut self) -> Result<(), TransferError> {
+        self.report();
+        if self.scan.is_some() {
+            return self.copy_by_scan(None).await;
+        }
+        self.feed.start(&self.source).await?;
+        self.apply_until(Goal::SnapshotEnd).await
+    }
+
+    /// Applies all changes that the source has executed so far.
+    pub(crate) async fn advance(&mut self) -> Result<(), TransferError> {
+        if self.scan.is_some() {
+            return self.copy_reported(true).await;
+        }
+        let marker = self.source.mark().await?;
+        self.apply_until(Goal::Marker(marker)).await
+    }
+
+    /// The same for a follower without a deadline. Returns why the source cannot be followed at the moment.
+    pub(crate) async fn keep_up(&mut self) -> Result<Option<String>, TransferError> {
+        if self.scan.is_some() {
+            self.copy_reported(false).await?;
+        } else {
+            self.feed.spool.check()?;
+            let cut = self.feed.cut.borrow().clone();
+            if cut.is_some() {
+                // That keeps the connections of the targets from being idle.
+                return self.flush().await.map(|()| cut);
+            }
+            match self.source.mark().await {
+                Ok(marker) if self.has_arrived(marker).await? => {
+                    self.apply_until(Goal::Marker(marker)).await?;
+                }
+                Ok(_) => return Ok(self.feed.cut.borrow().clone()),
+                Err(error) if error.is_outage() => return Ok(Some(error.to_string())),
+                Err(error) => return Err(error.into()),
+            }
+            self.repair().await?;
+        }
+        if !self.replay.has_suspects() {
+            self.large_reads.clear();
+        }
+        self.replay.release_deadlines().await.map(|()| None)
+    }
+
+    /// Waits until the feed has read an offset. False if it is cut before.
+    async fn has_arrived(&mut self, offset: u64) -> Result<bool, TransferError> {
+        while self.feed.ticks.last_marker.get() < offset {
+            self.feed.spool.check()?;
+            if self.feed.cut.borrow().is_some() {
+                return Ok(false);
+            }
+            let arrived = self.feed.ticks.last_marker.get();
+            self.apply_until(Goal::Marker(arrived)).await?;
+            if self.feed.ticks.last_marker.get() == arrived {
+                // The end of the time is a reason to look at the link again.
+                let _ = timeout(IDLE_PAUSE, self.feed.spool.wait()).await;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns when changes have arrived.
+    pub(crate) async fn changed(&self) {
+        match &self.scan {
+            Some(scan) => scan.changed().await,
+            None if self.unapplied.is_empty() => self.feed.spool.wait().await,
+            None => {}
+        }
+    }
+
+    /// Afterwards the targets have executed everything before the goal, and nothing after it.
+    pub(super) async fn apply_until(&mut self, goal: Goal) -> Result<(), TransferError> {
+        let (earlier_ticks, mut last_seen) = (self.feed.ticks.last_sent.get(), Instant::now());
+        while !matches!(goal, Goal::Marker(number) if self.passed >= Some(number)) {
+            if self.unapplied.is_empty() {
+                self.flush().await?;
+                if timeout(IDLE_PAUSE, self.feed.spool.wait()).await.is_err() {
+                    let cut = self.feed.cut.borrow().clone();
+                    match cut.filter(|_| last_seen.elapsed() >= CUT_TIME_MAX) {
+                        Some(reason) => return Err(failed(reason)),
+                        None => continue,
+                    }
+                }
+                (self.unapplied, last_seen) = (self.feed.spool.take().await?, Instant::now());
+            }
+            let unapplied = self.unapplied.clone();
+            let (record, len) = CopyRecord::decode(&unapplied)?;
+            self.unapplied.advance(len);
+            match record {
+                CopyRecord::Value(piece) => {
+                    self.phase = CopyPhase::Copying;
+                    self.replay.write(&piece, true);
+                }
+                CopyRecord::Change { database, request } => {
+                    self.apply_change(database, request).await?;
+                }
+                CopyRecord::Tick(number) if number > earlier_ticks => {
+                    let source = self.source.conn.addr();
+                    return Err(failed(format!(
+                        "{source} has not replicated a marker: it may have loaded its data again"
+                    )));
+                }
+                CopyRecord::Tick(number) => self.feed.ticks.pass(number),
+                CopyRecord::SnapshotEnd if goal == Goal::SnapshotEnd => break,
+                CopyRecord::SnapshotEnd => {}
+                CopyRecord::Marker(number) => {
+                    self.passed = Some(number);
+                    self.pass_ticks();
+                }
+            }
+            if self.replay.is_full() {
+                self.flush().await?;
+            }
+        }
+        self.pass_ticks();
+        self.flush().await
+    }
+
+    /// Ticks that are offsets have no records.
+    fn pass_ticks(&self) {
+        if let Some(offset) =
+            self.passed.filter(|_| self.source.markers.marking == Marking::Offsets)
+        {
+            self.feed.ticks.pass(offset);
+        }
+    }
+
+    async fn apply_change(&mut self, database: u32, request: &[u8]) -> Result<(), TransferError> {
+        let now = self.feed.ticks.time_of_changes(&self.source);
+        let versions = self.replay.targets.iter().map(|target| target.version.redis);
+        let context = FormContext {
+            version: versions.min().unwrap_or_default(),
+            has_field_deadlines: &|key| {
+                self.replay.expiring.contains(Expiring::Fields, &(database, key.to_vec()))
+            },
+        };
+        let changes = self.changes.read(database, request, &mut self.source, &context).await?;
+        changes.into_iter().for_each(|change| self.replay.change(change, now));
+        self.changes_seen += 1;
+        Ok(())
+    }
+
+    /// Sends the collected requests. Then waits for the rate limits, and for the end of a pause.
+    pub(super) async fn flush(&mut self) -> Result<(), TransferError> {
+        loop {
+            self.replay.flush().await?;
+            self.report();
+            let delays =
+                self.replay.targets.iter().map(|target| match target.transfer.must_stop() {
+                    true => IDLE_PAUSE,
+                    false => target.transfer.limits.delay(Instant::now()).min(IDLE_PAUSE),
+                });
+            let delay = delays.max().unwrap_or_default();
+            if delay.is_zero() || self.phase == CopyPhase::Holding {
+                return Ok(());
+            }
+            self.feed.spool.check()?;
+            sleep(delay).await;
+        }
+    }
+
+    pub(super) fn report(&self) {
+        let lag = self.scan.as_ref().map_or_else(|| self.feed.ticks.lag(), ScanFeed::lag);
+        let lag_ms = u64::try_from(lag.as_millis()).unwrap_or(u64::MAX);
+        let report = CopyReport { phase: self.phase, lag_ms, spool_bytes: self.feed.spool.bytes() };
+        self.replay.targets.iter().for_each(|target| target.transfer.observer.copies(report));
+    }
+
+    /// Why a replica of a target does not have the copy yet.
+    pub(crate) async fn awaited_replica(&mut self) -> Result<Option<String>, TransferError> {
+        let mut reason = self.replay.unconfirmed().await?;
+        for target in &mut self.replay.targets {
+            if reason.is_none() {
+                reason = target.readers.awaited(&mut target.conn, &target.transfer).await?;
+            }
+        }
+        Ok(reason)
+    }
+}

@@ -1,0 +1,216 @@
+//! A connection on which a server sends its data, as to a replica.
+//!
+//! ```text
+//! SYNC ───────────────────────────► `$LENGTH` or `$EOF:MARK` ─► snapshot ─► (MARK, then we send ACK) ─► changes
+//! PSYNC ─► `+FULLRESYNC ID OFFSET` ─┘                                      PSYNC ID OFFSET ─► `+CONTINUE` ─┘
+//! ```
+//!
+//! It only acknowledges the offset 0. So `WAIT` never counts it, and `FAILOVER` never chooses it.
+//!
+//! Bounds: [`SILENCE_MAX`] for each read.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use admin_api::keys::StreamPosition;
+use bytes::{Buf as _, BytesMut};
+use net::socket::Socket;
+use rdb::SnapshotLimit;
+use resp::request::{RequestFramer, Span};
+use routing::BackendAddr;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::task::yield_now;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::changes::framer;
+use super::source::ServerVersion;
+use crate::server::{ServerConn, ServerError};
+
+/// The default of `repl-timeout`.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The size of a read. The thread has other tasks, which wait while it is converted.
+const READ_BYTES: usize = 64 << 10;
+
+/// A server ignores an acknowledgement that arrives before it has noticed the end of its snapshot.
+const FIRST_ACK_PERIOD: Duration = Duration::from_millis(10);
+
+/// After PSYNC, a server closes a connection without acknowledgements.
+const ACK_PERIOD: Duration = Duration::from_secs(1);
+const ACK: &[u8] = b"*3\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$1\r\n0\r\n";
+
+/// What a link asks for.
+#[derive(Clone, Copy)]
+pub(crate) enum Wanted<'p> {
+    /// A snapshot, and changes without offsets.
+    Sync,
+    /// A snapshot, and its position.
+    Psync,
+    /// The changes after a position.
+    Rest(&'p StreamPosition),
+}
+
+/// See the module.
+pub(crate) struct ReplicaLink {
+    addr: BackendAddr,
+    socket: Socket,
+    /// The changes that have arrived, after the snapshot.
+    pub(crate) unread: BytesMut,
+    /// It remembers how far it has read an incomplete change.
+    pub(crate) framer: RequestFramer,
+    pub(crate) spans: Vec<Span>,
+    /// The position of the snapshot, after PSYNC.
+    pub(crate) start: Option<StreamPosition>,
+    limit: Option<SnapshotLimit>,
+    /// When the next acknowledgement is sent.
+    next_ack: Option<Instant>,
+    /// The server may wait for an acknowledgement.
+    is_waiting: bool,
+}
+
+impl ReplicaLink {
+    /// Returns when the server has accepted the request.
+    pub(crate) async fn open(
+        mut conn: ServerConn,
+        version: &ServerVersion,
+        wanted: Wanted<'_>,
+    ) -> Result<Self, ServerError> {
+        // Servers before Redis 2.8.18 refuse it, and do not need it.
+        conn.ask(&[b"REPLCONF", b"capa", b"eof"], SILENCE_MAX).await?;
+        if let Some(version) = &version.valkey {
+            // Otherwise Valkey 9 writes an old format, which lacks types. Valkey 7 refuses the option.
+            conn.ask(&[b"REPLCONF", b"version", version.as_bytes()], SILENCE_MAX).await?;
+        }
+        let (addr, socket, unread) = (conn.addr().clone(), conn.into_socket(), BytesMut::new());
+        let mut link = Self {
+            addr,
+            socket,
+            unread,
+            framer: framer(),
+            spans: Vec::new(),
+            start: None,
+            limit: None,
+            next_ack: None,
+            is_waiting: false,
+        };
+        let line = match wanted {
+            Wanted::Sync => "SYNC".to_owned(),
+            Wanted::Psync => "PSYNC ? -1".to_owned(),
+            Wanted::Rest(last) => format!("PSYNC {} {}", last.history, last.offset + 1),
+        };
+        let mut request = Vec::new();
+        resp::encode::request(&mut request, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
+        link.send(&request).await?;
+        match (wanted, link.read_line().await?) {
+            (Wanted::Sync, Ok(limit)) => link.limit = Some(limit),
+            (Wanted::Psync, Err(line)) if let Some(start) = snapshot_position(&line) => {
+                link.start = Some(start);
+            }
+            (Wanted::Rest(last), Err(line)) if line.starts_with("+CONTINUE") => {
+                (link.start, link.next_ack) = (Some(last.clone()), Some(Instant::now()));
+            }
+            (Wanted::Rest(_), Err(line)) if line.starts_with("+FULLRESYNC") => {
+                return Err(ServerError::Unfit(format!(
+                    "{} no longer has the changes since its connection was cut: it has restarted, or its \
+                     `repl-backlog-size` is too small",
+                    link.addr
+                )));
+            }
+            (_, line) => return Err(link.refused(line.err())),
+        }
+        Ok(link)
+    }
+
+    async fn read_line(&mut self) -> Result<Result<SnapshotLimit, String>, ServerError> {
+        loop {
+            let (used, line) = SnapshotLimit::read(&self.unread);
+            self.unread.advance(used);
+            match line {
+                Some(line) => return Ok(line),
+                None => self.receive().await?,
+            }
+        }
+    }
+
+    /// The next bytes of the snapshot, and whether they are its last ones.
+    pub(crate) async fn snapshot_piece(&mut self) -> Result<(BytesMut, bool), ServerError> {
+        if self.limit.is_none() {
+            self.limit = Some(self.read_line().await?.map_err(|line| self.refused(Some(line)))?);
+        }
+        loop {
+            let arrived = self.unread.len();
+            let (len, is_last) = match &mut self.limit {
+                Some(SnapshotLimit::Length(left)) => {
+                    let len = arrived.min(usize::try_from(*left).unwrap_or(usize::MAX));
+                    *left -= len as u64;
+                    (len, *left == 0)
+                }
+                Some(SnapshotLimit::Mark(mark)) => {
+                    self.is_waiting = self.unread.ends_with(mark);
+                    (arrived.saturating_sub(mark.len()), self.is_waiting)
+                }
+                None => (0, true),
+            };
+            let piece = self.unread.split_to(len);
+            if self.is_waiting {
+                self.unread.clear();
+            }
+            if is_last && (self.is_waiting || self.start.is_some()) {
+                self.next_ack = Some(Instant::now());
+            }
+            if len > 0 || is_last {
+                return Ok((piece, is_last));
+            }
+            self.receive().await?;
+        }
+    }
+
+    /// Adds to [`Self::unread`]. It may be cancelled if the link is dropped afterwards.
+    pub(crate) async fn receive(&mut self) -> Result<(), ServerError> {
+        yield_now().await;
+        self.unread.reserve(READ_BYTES);
+        let deadline = Instant::now() + SILENCE_MAX;
+        while Instant::now() < deadline {
+            if self.next_ack.is_some_and(|time| time <= Instant::now()) {
+                self.send(ACK).await?;
+                let period = if self.is_waiting { FIRST_ACK_PERIOD } else { ACK_PERIOD };
+                self.next_ack = Some(Instant::now() + period);
+            }
+            let mut socket = (&mut self.socket).take(READ_BYTES as u64);
+            let end = self.next_ack.unwrap_or(deadline);
+            match timeout_at(end, socket.read_buf(&mut self.unread)).await {
+                Ok(Ok(0)) => return Err(self.lost(&"the server closed the connection")),
+                Ok(Ok(_)) => {
+                    self.is_waiting = false;
+                    self.next_ack = self.next_ack.filter(|_| self.start.is_some());
+                    return Ok(());
+                }
+                Ok(Err(error)) => return Err(self.lost(&error)),
+                Err(_) => {}
+            }
+        }
+        Err(self.lost(&format!("nothing has arrived for {SILENCE_MAX:?}")))
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> Result<(), ServerError> {
+        let sent = timeout(SILENCE_MAX, self.socket.write_all(bytes)).await;
+        sent.map_err(|error| self.lost(&error))?.map_err(|error| self.lost(&error))
+    }
+
+    fn refused(&self, line: Option<String>) -> ServerError {
+        let reply = line.unwrap_or_default().trim_start_matches('-').escape_debug().to_string();
+        ServerError::Refused { addr: self.addr.clone(), command: "SYNC".to_owned(), reply }
+    }
+
+    /// The error for a link that cannot continue.
+    pub(crate) fn lost(&self, reason: &dyn Display) -> ServerError {
+        ServerError::Unlinked { addr: self.addr.clone(), reason: reason.to_string() }
+    }
+}
+
+fn snapshot_position(line: &str) -> Option<StreamPosition> {
+    let (history, offset) = line.strip_prefix("+FULLRESYNC ")?.split_once(' ')?;
+    // Offsets are signed, so additions cannot overflow.
+    let offset = offset.parse::<i64>().ok()?.try_into().ok()?;
+    Some(StreamPosition { history: history.to_owned(), offset })
+}

@@ -1,0 +1,307 @@
+//! The feed for a source without SYNC: it scans all keys, and copies a key again when client tracking reports it.
+//!
+//! ```text
+//! CLIENT TRACKING ON BCAST ─► SCAN, DUMP ─► for each round: two PINGs ─► take the reported names ─► DUMP them
+//! ```
+//!
+//! A name is taken before its key is read, so a later change reports it again. Tracking names no database, and misses what
+//! consumer groups do: streams are copied again at the end. A flush or a lost connection ends the feed.
+//!
+//! Bounds: [`REPORTED_BYTES_MAX`] for names, and about [`BATCH_BYTES`] or one key at once. A large key blocks the source for at
+//! most one part in [`REST_FACTOR`] of the time.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::moves::CopyPhase;
+use net::RedisClient;
+use net::client::within;
+use resp::value::Value;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::repair::ask;
+use super::{Follower, KeyId};
+use crate::error::{TransferError, failed, key_text};
+use crate::scan::{Scan, sizes};
+use crate::server::{ANSWER_TIMEOUT, Questions, ServerError};
+
+const REPORTED_BYTES_MAX: usize = 64 << 20;
+const NAME_OVERHEAD_BYTES: usize = 48;
+
+const BATCH_KEYS: usize = 1000;
+const BATCH_BYTES: u64 = 1 << 20;
+const REST_FACTOR: u32 = 20;
+
+/// A server closes idle connections.
+const PING_PERIOD: Duration = Duration::from_millis(500);
+
+/// The limit for a message, which has all names of one turn of the server.
+const MESSAGE_BYTES_MAX: usize = REPORTED_BYTES_MAX;
+
+/// What the reader of the messages shares with the follower.
+#[derive(Default)]
+struct Reports {
+    names: RefCell<BTreeSet<Vec<u8>>>,
+    bytes: Cell<usize>,
+    /// When the oldest of them has arrived.
+    since: Cell<Option<Instant>>,
+    /// The PINGs that are wanted, and those that are answered.
+    pings: Cell<(u64, u64)>,
+    error: RefCell<Option<String>>,
+    for_reader: Notify,
+    for_follower: Notify,
+}
+
+/// See the module. Its task ends when it is dropped.
+#[derive(Default)]
+pub(super) struct ScanFeed {
+    /// `None`: the source has no tracking either.
+    reports: Option<Rc<Reports>>,
+    /// The databases that have ever had keys.
+    databases: BTreeSet<u32>,
+    /// Large keys that were read lately, and when they may be read again.
+    resting: BTreeMap<Vec<u8>, Instant>,
+    /// Those of them that have changed since, and when.
+    deferred: BTreeMap<Vec<u8>, Instant>,
+    /// When the oldest change of the current round was reported.
+    round_since: Option<Instant>,
+    tasks: JoinSet<()>,
+}
+
+impl ScanFeed {
+    pub(super) async fn changed(&self) {
+        let Some(reports) = &self.reports else { return std::future::pending().await };
+        while reports.names.borrow().is_empty() && reports.error.borrow().is_none() {
+            reports.for_follower.notified().await;
+        }
+    }
+
+    pub(super) fn lag(&self) -> Duration {
+        let waiting = self.reports.as_ref().and_then(|reports| reports.since.get());
+        let all = self.deferred.values().copied().chain(waiting).chain(self.round_since);
+        all.min().map_or(Duration::ZERO, |since| since.elapsed())
+    }
+}
+
+impl Reports {
+    /// Returns when all changes so far are reported. With I/O threads, a message can follow the first PONG.
+    async fn drain(&self) -> Result<(), TransferError> {
+        let wanted = self.pings.get().0 + 2;
+        self.pings.set((wanted, self.pings.get().1));
+        self.for_reader.notify_one();
+        while self.pings.get().1 < wanted {
+            if let Some(error) = self.error.borrow().clone() {
+                return Err(failed(error));
+            }
+            self.for_follower.notified().await;
+        }
+        self.error.borrow().clone().map_or(Ok(()), |error| Err(failed(error)))
+    }
+
+    async fn read(&self, mut client: RedisClient) -> Result<Infallible, String> {
+        let mut idle_until = Instant::now() + PING_PERIOD;
+        loop {
+            while self.pings.get().1 < self.pings.get().0 {
+                client.send(b"*1\r\n$4\r\nPING\r\n").await.map_err(|error| error.to_string())?;
+                loop {
+                    let reply = within(ANSWER_TIMEOUT, client.read_reply()).await;
+                    match reply.map_err(|error| error.to_string())? {
+                        Value::Push(message) => self.note(message)?,
+                        Value::Error(text) => return Err(text),
+                        _ => break,
+                    }
+                }
+                self.pings.set((self.pings.get().0, self.pings.get().1 + 1));
+                self.for_follower.notify_one();
+                idle_until = Instant::now() + PING_PERIOD;
+            }
+            tokio::select! {
+                biased;
+                () = self.for_reader.notified() => {}
+                () = sleep_until(idle_until) => self.pings.set((self.pings.get().0 + 1, self.pings.get().1)),
+                reply = client.read_reply() => match reply.map_err(|error| error.to_string())? {
+                    Value::Push(message) => self.note(message)?,
+                    _ => return Err("it has sent a reply without a request".to_owned()),
+                }
+            }
+        }
+    }
+
+    fn note(&self, mut message: Vec<Value>) -> Result<(), String> {
+        if message.first().and_then(Value::as_str) != Some("invalidate") {
+            return Ok(());
+        }
+        let Some(Value::Array(names)) = message.pop() else {
+            return Err("it has flushed a database".to_owned());
+        };
+        for name in names {
+            if let Value::Bulk(name) = name {
+                let size = name.len() + NAME_OVERHEAD_BYTES;
+                let is_new = self.names.borrow_mut().insert(name);
+                self.bytes.set(self.bytes.get() + if is_new { size } else { 0 });
+            }
+        }
+        self.since.set(self.since.get().or_else(|| Some(Instant::now())));
+        self.for_follower.notify_one();
+        match self.bytes.get() > REPORTED_BYTES_MAX {
+            true => Err("its keys change faster than they can be copied".to_owned()),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Follower {
+    /// Lets it use this feed. False if the source has no tracking, so that its changes are not followed.
+    pub(crate) async fn use_scan(&mut self) -> Result<bool, ServerError> {
+        let (transfer, mut scan) = (&self.source.transfer, ScanFeed::default());
+        let mut conn = transfer.connect(&transfer.request.source).await?;
+        // Some services only track in RESP3, and without a second connection.
+        let subscribed = async {
+            conn.expect(&[b"HELLO", b"3"]).await?;
+            conn.expect(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]).await
+        };
+        match subscribed.await {
+            Ok(_) => {
+                let (reports, addr) = (Rc::<Reports>::default(), conn.addr().clone());
+                let client = conn.into_client().with_reply_limit(MESSAGE_BYTES_MAX);
+                scan.reports = Some(Rc::clone(&reports));
+                scan.tasks.spawn_local(async move {
+                    let Err(reason) = reports.read(client).await;
+                    reports.error.replace(Some(format!("{addr}: `CLIENT TRACKING`: {reason}")));
+                    reports.for_follower.notify_one();
+                });
+            }
+            Err(error @ ServerError::Refused { .. }) if !error.is_outage() => {}
+            Err(error) => return Err(error),
+        }
+        Ok(self.scan.insert(scan).reports.is_some())
+    }
+
+    /// The large key whose changes are copied least often.
+    pub(crate) fn deferral(&self) -> Option<String> {
+        let (name, _) = self.scan.as_ref()?.deferred.iter().min_by_key(|(_, since)| **since)?;
+        Some(format!(
+            "the large key `{}` keeps changing. Each copy of it blocks {}, so it is copied less often",
+            key_text(name),
+            self.source.conn.addr()
+        ))
+    }
+
+    /// Copies what this feed cannot follow.
+    pub(crate) async fn copy_unfollowed(&mut self) -> Result<(), TransferError> {
+        match &self.scan {
+            Some(ScanFeed { reports: Some(_), .. }) => self.copy_by_scan(Some("stream")).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Copies all keys, or those of a type.
+    pub(super) async fn copy_by_scan(
+        &mut self,
+        kind: Option<&'static str>,
+    ) -> Result<(), TransferError> {
+        if kind.is_none() {
+            self.phase = CopyPhase::Copying;
+        }
+        for database in self.used_databases().await? {
+            let mut scan = Scan::new(&self.source.transfer.context.placement).of_type(kind);
+            while !scan.is_over() {
+                self.source.conn.select(database).await?;
+                let names = scan.next_keys(&mut self.source.conn).await?;
+                self.copy_keys(database, names, kind.is_none()).await?;
+                let reports = self.scan.as_ref().and_then(|scan| scan.reports.as_ref());
+                if reports.is_some_and(|it| {
+                    it.bytes.get() > REPORTED_BYTES_MAX / 4 || it.error.borrow().is_some()
+                }) {
+                    self.copy_reported(false).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the keys that have changed so far. `is_urgent`: also large ones that were read lately.
+    pub(super) async fn copy_reported(&mut self, is_urgent: bool) -> Result<(), TransferError> {
+        let Some((scan, reports)) =
+            self.scan.as_mut().and_then(|scan| scan.reports.clone().map(|it| (scan, it)))
+        else {
+            return self.flush().await;
+        };
+        reports.drain().await?;
+        let (mut names, now) = (reports.names.take(), Instant::now());
+        (scan.round_since, _) = (reports.since.take(), reports.bytes.take());
+        self.changes_seen += names.len() as u64;
+        for ((_, name), is_written) in &mut self.replay.watched {
+            *is_written |= names.contains(name);
+        }
+        scan.resting.retain(|_, until| *until > now && !is_urgent);
+        for name in names.extract_if(.., |name| scan.resting.contains_key(name)) {
+            scan.deferred.entry(name).or_insert(now);
+        }
+        let rested = scan.deferred.extract_if(.., |name, _| !scan.resting.contains_key(name));
+        names.extend(rested.map(|(name, _)| name));
+        let names = Vec::from_iter(names);
+        for database in if names.is_empty() { Vec::new() } else { self.used_databases().await? } {
+            for names in names.chunks(BATCH_KEYS) {
+                self.copy_keys(database, names.to_vec(), false).await?;
+            }
+        }
+        self.scan.iter_mut().for_each(|scan| scan.round_since = None);
+        self.flush().await
+    }
+
+    async fn used_databases(&mut self) -> Result<Vec<u32>, ServerError> {
+        self.source.keep_connected().await?;
+        let Some(scan) = &mut self.scan else { return Ok(Vec::new()) };
+        scan.databases.extend(self.source.conn.databases().await?);
+        Ok(scan.databases.iter().copied().collect())
+    }
+
+    /// Reads keys and writes them. `is_counted`: they belong to the first copy.
+    pub(crate) async fn copy_keys(
+        &mut self,
+        database: u32,
+        mut names: Vec<Vec<u8>>,
+        is_counted: bool,
+    ) -> Result<(), TransferError> {
+        names.retain(|name| (self.replay.route)(database, name).is_some());
+        self.source.conn.select(database).await?;
+        let sizes = sizes(&mut self.source.conn, &names).await?;
+        let mut sized =
+            names.into_iter().zip(sizes.into_iter().map(Option::unwrap_or_default)).peekable();
+        while sized.peek().is_some() {
+            let (mut keys, mut bytes, mut large) = (Vec::new(), 0, None);
+            while let Some((name, size)) = sized.next_if(|_| bytes < BATCH_BYTES) {
+                large = large.or_else(|| (size > BATCH_BYTES).then(|| name.clone()));
+                keys.push((database, name));
+                bytes += size;
+            }
+            let (begun, count) = (Instant::now(), keys.len() as u64);
+            self.copy_batch(keys).await?;
+            if let Some((scan, name)) = self.scan.as_mut().zip(large) {
+                scan.resting.insert(name, Instant::now() + begun.elapsed() * REST_FACTOR);
+            }
+            if is_counted {
+                self.source.transfer.observer.moved(count, bytes);
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_batch(&mut self, keys: Vec<KeyId>) -> Result<(), TransferError> {
+        let (keys, mut questions) =
+            (Vec::from_iter(keys.into_iter().map(|key| (key, None))), Questions::new("DUMP"));
+        keys.iter().for_each(|key| ask(&mut questions, key, &self.source));
+        let replies = self.source.conn.ask_all(&questions).await?;
+        for (key, replies) in keys.iter().zip(replies.as_chunks().0) {
+            self.rewrite(key, replies)?;
+        }
+        self.flush().await?;
+        self.replay.release_deadlines().await
+    }
+}

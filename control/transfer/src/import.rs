@@ -1,0 +1,396 @@
+//! Copies foreign servers into the groups of a product, and follows them like a replica (decision 21).
+//!
+//! ```text
+//! driver: Origins::find() ─► connect() ─► epoch ───► copy() ─► keep_up() ... ─► finish() ─► open the product
+//!               ▲                                       │ any error   │ verify()     │ refused
+//!               └───────────────────────────────────────┴─────────────┴──────────────┘
+//! ```
+//!
+//! | file         | content                                                       |
+//! |--------------|---------------------------------------------------------------|
+//! | `origins.rs` | finds the primaries behind the given addresses; `cluster.rs`  |
+//! | `verify.rs`  | compares all keys; finds keys that two sources have           |
+//! | `finish.rs`  | takes the last changes if the sources have stopped changing   |
+//!
+//! Each primary has a [`Follower`]. What it cannot follow ends the import, and the driver begins a new one: a flush, a failover,
+//! a resharding. Sources are only read (INVARIANT M-9).
+//!
+//! Bounds: the followers share the memory of one copy. Each has one connection to each group.
+
+mod cluster;
+mod finish;
+mod origins;
+mod verify;
+
+use std::cell::Cell;
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::keys::{ImportFeed, KeyGroup};
+use admin_api::moves::CopyPhase;
+use futures_util::future::{select_all, try_join_all};
+use net::client::info_field;
+use net::migrate::ServerMemory;
+use net::probe::databases;
+use routing::{BackendAddr, KeySpace};
+use tokio::time::{Instant, sleep, timeout};
+
+pub use self::cluster::ClusterView;
+pub use self::finish::Finish;
+pub use self::origins::{ImportSource, Origins, SourceNotes};
+use crate::checks::check_databases;
+use crate::copy::choice::check_clocks;
+use crate::copy::follower::Follower;
+use crate::copy::source::{CopySource, Marking};
+use crate::copy::target::CopyTarget;
+use crate::copy::{leftovers, route};
+use crate::error::{TransferError, failed, unfit};
+use crate::key_transfer::KeyTransfer;
+use crate::memory::{megabytes, room_for_copy};
+use crate::observer::{TransferObserver, Unobserved};
+use crate::request::TransferContext;
+use crate::scan::Scan;
+use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
+
+/// The pause between two rounds, and the longest one.
+const ROUND_PAUSE: Duration = Duration::from_millis(5);
+const IDLE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The period in which sources and functions are examined.
+const WATCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// The only connections that may write to the groups of a product.
+pub struct ImportTargets(Vec<(KeyGroup, ServerConn)>);
+
+impl ImportTargets {
+    /// Connects, and closes the connections of earlier imports. A driver that can be replaced checks afterwards that it is still
+    /// responsible.
+    ///
+    /// # Errors
+    /// A primary does not answer.
+    pub async fn connect(
+        groups: &[KeyGroup],
+        context: &TransferContext,
+    ) -> Result<Self, TransferError> {
+        let mut all = Vec::new();
+        for group in groups {
+            let transfer = KeyTransfer::inbound(None, group, context, Rc::new(Unobserved))?;
+            all.push((
+                group.clone(),
+                leftovers::connect(&transfer, &transfer.request.target).await?,
+            ));
+        }
+        Ok(Self(all))
+    }
+
+    /// The keys of all groups.
+    ///
+    /// # Errors
+    /// A primary does not answer.
+    pub async fn keys(&mut self) -> Result<u64, TransferError> {
+        let mut keys = 0;
+        for (_, conn) in &mut self.0 {
+            keys += key_count(&conn.info("keyspace").await?);
+        }
+        Ok(keys)
+    }
+
+    /// Deletes all keys.
+    ///
+    /// # Errors
+    /// A primary does not answer, or another driver has taken over.
+    pub async fn clear(&mut self, context: &TransferContext) -> Result<(), TransferError> {
+        for (_, conn) in &mut self.0 {
+            clear(conn, context).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn clear(conn: &mut ServerConn, context: &TransferContext) -> Result<(), ServerError> {
+    if conn.databases().await?.is_empty() {
+        return Ok(());
+    }
+    // It may be old or forbidden. The scan finds what is left.
+    conn.ask(&[b"FLUSHALL", b"ASYNC"], ANSWER_TIMEOUT).await?;
+    for database in conn.databases().await? {
+        conn.select(database).await?;
+        let mut scan = Scan::new(&context.placement);
+        while !scan.is_over() {
+            let keys = scan.next_keys(conn).await?;
+            conn.delete(&keys).await?;
+        }
+    }
+    Ok(())
+}
+
+/// One primary of the sources.
+struct Source {
+    follower: Follower,
+    feed: ImportFeed,
+    origin: origins::Origin,
+    /// The statistics of SWAPDB, which tracking does not report.
+    swaps: Option<String>,
+}
+
+/// See the module.
+pub struct KeyImport {
+    sources: Vec<Source>,
+    /// The sources are independent servers, which can have the same key.
+    is_pool: bool,
+    watched_at: Instant,
+    /// A comparison has found a difference.
+    has_differed: bool,
+}
+
+impl KeyImport {
+    /// Checks that the keys can be copied. Writes nothing. `observer` returns the observer for a source and a group.
+    ///
+    /// # Errors
+    /// A server does not answer, or the keys do not fit.
+    pub async fn connect(
+        origins: &Origins,
+        targets: &mut ImportTargets,
+        directory: &Path,
+        observer: impl Fn(usize, u16) -> Rc<dyn TransferObserver>,
+    ) -> Result<Self, TransferError> {
+        let (mut sources, mut bytes) = (Vec::new(), 0);
+        for (index, origin) in origins.all.iter().enumerate() {
+            let (mut copies, mut first) = (Vec::new(), None);
+            for (group, _) in &targets.0 {
+                let observer = observer(index, group.id);
+                let transfer =
+                    KeyTransfer::inbound(Some(&origin.addr), group, &origins.context, observer)?;
+                let conn = leftovers::connect_beside(&transfer, &transfer.request.target).await?;
+                copies.push(CopyTarget::new(&transfer, conn).await?);
+                first.get_or_insert(transfer);
+            }
+            let first = first.ok_or_else(|| unfit("the product has no slots".to_owned()))?;
+            let mut source = CopySource::connect(&first, Marking::Offsets).await?;
+            for (_, conn) in &mut targets.0 {
+                check_pair(origin, &mut source.conn, conn).await?;
+            }
+            let info = source.conn.info("memory").await?;
+            bytes += number(&info, "used_memory_dataset").unwrap_or(0);
+            let mut route = route::by_slots(&origins.context.placement, &copies);
+            if let Some(slots) = origin.cluster.as_ref().map(|view| view.slots_of(&origin.addr)) {
+                route = route::only(route, move |_, key| {
+                    slots.get(KeySpace::Cluster.slot_of(key).index()) == Some(&true)
+                });
+            }
+            let follower =
+                Follower::new(source, copies, route, directory.to_owned(), origins.all.len());
+            sources.push(Source::new(follower, origin.clone()).await?);
+        }
+        for (group, conn) in &mut targets.0 {
+            let all = u64::from(origins.context.placement.key_space().slot_count());
+            check_fit(conn, bytes / all * group.slots.len() as u64).await?;
+        }
+        Ok(Self {
+            sources,
+            is_pool: origins.is_pool,
+            watched_at: Instant::now(),
+            has_differed: false,
+        })
+    }
+
+    /// The primaries, and how each is followed.
+    #[must_use]
+    pub fn feeds(&self) -> Vec<(String, ImportFeed)> {
+        self.sources.iter().map(|it| (it.origin.addr.to_string(), it.feed)).collect()
+    }
+
+    /// Replaces all keys of the groups. Returns when clients may read.
+    ///
+    /// # Errors
+    /// A server has failed, or a key cannot be copied.
+    pub async fn copy(&mut self) -> Result<(), TransferError> {
+        for (index, source) in self.sources.iter_mut().enumerate() {
+            for target in &mut source.follower.replay.targets {
+                if index == 0 {
+                    clear(&mut target.conn, &target.transfer.context).await?;
+                }
+                target.begin().await?;
+            }
+        }
+        let copying = Cell::new(self.sources.len());
+        let copies = self.sources.iter_mut().map(async |Source { follower, .. }| {
+            follower.copy_snapshot().await?;
+            follower.phase = CopyPhase::Following;
+            copying.set(copying.get() - 1);
+            while copying.get() > 0 {
+                follower.keep_up().await?;
+                sleep(IDLE_PAUSE / 5).await;
+            }
+            Ok::<_, TransferError>(())
+        });
+        try_join_all(copies).await?;
+        loop {
+            self.watch().await?;
+            let mut reason = self.round().await?;
+            for Source { follower, .. } in &mut self.sources {
+                if reason.is_none() {
+                    reason = follower.awaited_replica().await?;
+                }
+                follower.source.transfer.observer.waits(reason.clone());
+            }
+            if reason.is_none() {
+                return Ok(());
+            }
+            sleep(IDLE_PAUSE).await;
+        }
+    }
+
+    /// Returns when the next round is useful.
+    pub async fn changed(&self) {
+        sleep(ROUND_PAUSE).await;
+        let changes = self.sources.iter().map(|source| Box::pin(source.follower.changed()));
+        // An idle source is examined, too.
+        let _ = timeout(IDLE_PAUSE, select_all(changes)).await;
+    }
+
+    /// Applies the changes so far. Returns why a source cannot be followed at the moment.
+    ///
+    /// # Errors
+    /// The sources cannot be followed any more.
+    pub async fn keep_up(&mut self) -> Result<Option<String>, TransferError> {
+        let outage = self.round().await?;
+        if outage.is_none() && self.watched_at.elapsed() >= WATCH_PERIOD {
+            self.watch().await?;
+        }
+        Ok(outage)
+    }
+
+    /// Why the changes of some keys are late although all sources answer.
+    #[must_use]
+    pub fn deferral(&self) -> Option<String> {
+        self.sources.iter().find_map(|it| it.follower.deferral())
+    }
+
+    /// The keys of the groups.
+    ///
+    /// # Errors
+    /// A primary does not answer.
+    pub async fn keys(&mut self) -> Result<u64, TransferError> {
+        let mut keys = 0;
+        for target in self.sources.iter_mut().take(1).flat_map(|it| &mut it.follower.replay.targets)
+        {
+            keys += key_count(&target.conn.info("keyspace").await?);
+        }
+        Ok(keys)
+    }
+
+    async fn round(&mut self) -> Result<Option<String>, TransferError> {
+        let outages = try_join_all(self.sources.iter_mut().map(|it| it.follower.keep_up())).await?;
+        Ok(outages.into_iter().flatten().next())
+    }
+
+    /// Copies functions, and fails if a source has changed in a way that its feed does not show. Ignores outages.
+    async fn watch(&mut self) -> Result<(), TransferError> {
+        self.watched_at = Instant::now();
+        for source in &mut self.sources {
+            match source.watch().await {
+                Err(error) if error.is_outage() => {}
+                watched => watched.map_err(|error| failed(error.to_string()))?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the given addresses lead to other primaries now. For the time of an outage.
+    #[must_use]
+    pub fn is_replaced_by(&self, origins: &Origins) -> bool {
+        let own = self.sources.iter().map(|it| (&it.origin.addr, &it.origin.run_id));
+        !own.eq(origins.all.iter().map(|it| (&it.addr, &it.run_id)))
+    }
+}
+
+impl Source {
+    /// Chooses the feed.
+    async fn new(mut follower: Follower, origin: origins::Origin) -> Result<Self, ServerError> {
+        // Tracking also reports the changes of vector sets that are not replicated.
+        let feed = match origin.has_sync && !follower.source.has_vector_writes() {
+            true => ImportFeed::Replication,
+            false if follower.use_scan().await? => ImportFeed::Tracking,
+            false => ImportFeed::None,
+        };
+        let swaps = swaps(&mut follower.source.conn).await?;
+        Ok(Self { follower, feed, origin, swaps })
+    }
+
+    async fn watch(&mut self) -> Result<(), ServerError> {
+        let (source, targets) = (&mut self.follower.source, &mut self.follower.replay.targets);
+        source.keep_connected().await?;
+        self.origin.check(&mut source.conn).await?;
+        let is_unfollowed = match self.feed {
+            ImportFeed::Replication => source.has_new_vector_writes().await?,
+            _ => swaps(&mut source.conn).await? != self.swaps,
+        };
+        if is_unfollowed {
+            let command = if self.feed == ImportFeed::Replication { "VADD" } else { "SWAPDB" };
+            let addr = source.conn.addr();
+            return Err(ServerError::Unfit(format!("{addr} has executed `{command}`")));
+        }
+        for target in targets {
+            target.copy_functions(&mut source.conn).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn swaps(conn: &mut ServerConn) -> Result<Option<String>, ServerError> {
+    Ok(info_field(&conn.info("commandstats").await?, "cmdstat_swapdb").map(str::to_owned))
+}
+
+async fn check_pair(
+    origin: &origins::Origin,
+    source: &mut ServerConn,
+    target: &mut ServerConn,
+) -> Result<(), ServerError> {
+    let (own, other) = (target.info("server").await?, target.info("replication").await?);
+    let history = source.info("replication").await?;
+    let is_same = |info, text, name| info_field(info, name).is_some_and(|it| Some(it) == text);
+    if is_same(&own, Some(&*origin.run_id), "run_id")
+        || is_same(&other, info_field(&history, "master_replid"), "master_replid")
+    {
+        return Err(ServerError::Unfit(format!("{} belongs to the product itself", origin.addr)));
+    }
+    check_databases(source, target, 0).await?;
+    check_clocks(source, target).await
+}
+
+/// Keys of an earlier attempt do not count, because they are deleted first.
+async fn check_fit(target: &mut ServerConn, bytes: u64) -> Result<(), ServerError> {
+    let info = target.info("memory").await?;
+    let (memory, freed) = (ServerMemory::parse(&info), number(&info, "used_memory_dataset"));
+    let emptied = ServerMemory { used: memory.used.saturating_sub(freed.unwrap_or(0)), ..memory };
+    match room_for_copy(emptied).filter(|room| *room < bytes) {
+        Some(room) => Err(ServerError::Unfit(format!(
+            "the keys do not fit into {}: its share is about {}, and it has room for {}. Raise its `maxmemory`, or add groups",
+            target.addr(),
+            megabytes(bytes),
+            megabytes(room)
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn number(info: &str, name: &str) -> Option<u64> {
+    info_field(info, name)?.parse().ok()
+}
+
+fn key_count(info: &str) -> u64 {
+    databases(info).iter().map(|database| database.keys).sum()
+}
+
+/// An address that a server has announced. It has the scheme of the one that was asked.
+fn announced(host: &str, port: &str, asked: &BackendAddr) -> Option<BackendAddr> {
+    let host = if host.is_empty() { asked.host() } else { host };
+    let text = if host.contains(':') && !host.starts_with('[') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    };
+    Some(text.parse::<BackendAddr>().ok()?.with_tls(asked.is_tls()))
+}

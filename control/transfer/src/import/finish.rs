@@ -1,0 +1,214 @@
+//! Ends an import, if the sources have stopped changing.
+//!
+//! A server counts the changes since its last snapshot, without keys that expire. That count must stay the same from
+//! [`QUIET_TIME`] before the last changes are taken until they are complete.
+//!
+//! Bounds: [`REPLICA_TIME_MAX`], and [`CLIENTS_MAX`] clients in a refusal.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use admin_api::keys::{ImportFeed, KeyComparison};
+use net::client::info_field;
+use tokio::time::{Instant, sleep};
+
+use super::{KeyImport, ROUND_PAUSE, Source};
+use crate::error::{TransferError, failed};
+use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
+
+const QUIET_TIME: Duration = Duration::from_secs(2);
+const REPLICA_TIME_MAX: Duration = Duration::from_secs(30);
+const CLIENTS_MAX: usize = 10;
+
+/// Clients that have sent nothing for so many seconds are not named.
+const IDLE_SECONDS_MAX: u64 = 5;
+
+/// The result of [`KeyImport::finish`].
+#[derive(Debug)]
+pub enum Finish {
+    /// The groups and their replicas have all keys of the sources.
+    Complete,
+    /// The import continues.
+    Refused(String),
+    /// All keys have to be copied again.
+    Differs(KeyComparison),
+}
+
+/// The count of changes of a source, and the time of its last snapshot, which resets the count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Activity(String, Option<String>);
+
+impl KeyImport {
+    /// Takes the last changes. `is_forced`: also if more follow. `progress` is for a comparison of all keys.
+    ///
+    /// # Errors
+    /// The sources cannot be followed any more.
+    pub async fn finish(
+        &mut self,
+        is_forced: bool,
+        progress: impl Fn(&KeyComparison),
+    ) -> Result<Finish, TransferError> {
+        if let Some(outage) = self.round().await? {
+            return Ok(Finish::Refused(outage));
+        }
+        if is_forced {
+            return self.take_last_changes().await;
+        }
+        let mut before = self.wait_quietly().await?;
+        if self.activities().await?.iter().zip(&before).any(|(now, before)| now.1 != before.1) {
+            before = self.wait_quietly().await?;
+        }
+        if let Some(refusal) = self.refusal(&before).await? {
+            return Ok(refusal);
+        }
+        let taken = self.take_last_changes().await?;
+        if !matches!(taken, Finish::Complete) {
+            return Ok(taken);
+        }
+        // A key that two sources have had for a while leaves no other trace.
+        let needs_values = self.is_pool
+            || self.has_differed
+            || self.sources.iter().any(|it| it.feed == ImportFeed::None);
+        if needs_values || !self.has_equal_counts().await? {
+            let result = Box::pin(self.verify(progress)).await?;
+            if result.differing > 0 {
+                return Ok(self.refusal(&before).await?.unwrap_or(Finish::Differs(result)));
+            }
+        }
+        Ok(self.refusal(&before).await?.unwrap_or(Finish::Complete))
+    }
+
+    /// Follows for [`QUIET_TIME`], and returns the activities from before.
+    async fn wait_quietly(&mut self) -> Result<Vec<Activity>, TransferError> {
+        let (before, end) = (self.activities().await?, Instant::now() + QUIET_TIME);
+        while Instant::now() < end {
+            self.changed().await;
+            self.keep_up().await?;
+        }
+        Ok(before)
+    }
+
+    async fn activities(&mut self) -> Result<Vec<Activity>, ServerError> {
+        let mut all = Vec::new();
+        for Source { follower, .. } in &mut self.sources {
+            follower.source.keep_connected().await?;
+            let info = follower.source.conn.info("persistence").await?;
+            let field = |name| info_field(&info, name).map(str::to_owned);
+            let count = field("rdb_changes_since_last_save")
+                .unwrap_or_else(|| follower.changes_seen.to_string());
+            all.push(Activity(count, field("rdb_last_save_time")));
+        }
+        Ok(all)
+    }
+
+    async fn refusal(&mut self, before: &[Activity]) -> Result<Option<Finish>, ServerError> {
+        let now = self.activities().await?;
+        let mut sources = self.sources.iter_mut().zip(now.iter().zip(before));
+        let Some((source, _)) = sources.find(|(_, (now, before))| now != before) else {
+            return Ok(None);
+        };
+        let clients = clients(&mut source.follower.source.conn).await?;
+        Ok(Some(Finish::Refused(format!(
+            "{} still changes: stop its writers first. {clients}",
+            source.origin.addr
+        ))))
+    }
+
+    async fn take_last_changes(&mut self) -> Result<Finish, TransferError> {
+        let end = Instant::now() + REPLICA_TIME_MAX;
+        for source in &mut self.sources {
+            source.watch().await.map_err(|error| failed(error.to_string()))?;
+            let follower = &mut source.follower;
+            follower.copy_unfollowed().await?;
+            follower.advance().await?;
+            while follower.replay.has_suspects() && Instant::now() < end {
+                follower.repair().await?;
+            }
+            if follower.replay.has_suspects() {
+                return Ok(Finish::Refused(format!(
+                    "some keys of {} change too often to be copied",
+                    source.origin.addr
+                )));
+            }
+            follower.replay.release_deadlines().await?;
+        }
+        let end = Instant::now() + REPLICA_TIME_MAX;
+        for Source { follower, .. } in &mut self.sources {
+            while let Some(reason) = follower.awaited_replica().await? {
+                if Instant::now() >= end {
+                    return Ok(Finish::Refused(reason));
+                }
+                sleep(ROUND_PAUSE).await;
+            }
+        }
+        self.check_targets().await.map(|()| Finish::Complete)
+    }
+
+    /// Fails if a group may have lost keys since they were written.
+    ///
+    /// # Errors
+    /// In that case.
+    pub async fn check_targets(&mut self) -> Result<(), TransferError> {
+        for target in self.sources.iter_mut().flat_map(|it| &mut it.follower.replay.targets) {
+            target.check().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether both sides have as many keys without a deadline, in each database.
+    async fn has_equal_counts(&mut self) -> Result<bool, ServerError> {
+        let (mut sources, mut targets) = (BTreeMap::new(), BTreeMap::new());
+        for (index, Source { follower, .. }) in self.sources.iter_mut().enumerate() {
+            add_counts(&mut sources, &follower.source.conn.info("keyspace").await?);
+            for target in follower.replay.targets.iter_mut().filter(|_| index == 0) {
+                add_counts(&mut targets, &target.conn.info("keyspace").await?);
+            }
+        }
+        Ok(sources == targets)
+    }
+}
+
+fn add_counts(counts: &mut BTreeMap<String, u64>, info: &str) {
+    for (database, fields) in info.lines().filter_map(|line| line.split_once(':')) {
+        let number = |name| fields.split(',').find_map(|it| it.strip_prefix(name)?.parse().ok());
+        let lasting =
+            u64::saturating_sub(number("keys=").unwrap_or(0), number("expires=").unwrap_or(0));
+        if lasting > 0 {
+            *counts.entry(database.to_owned()).or_default() += lasting;
+        }
+    }
+}
+
+/// A sentence about the applications that use a server.
+async fn clients(conn: &mut ServerConn) -> Result<String, ServerError> {
+    let list = conn.ask(&[b"CLIENT", b"LIST"], ANSWER_TIMEOUT).await?;
+    let Some(list) = list.as_bytes().map(String::from_utf8_lossy) else {
+        return Ok("It does not list its clients".to_owned());
+    };
+    let active = list.lines().filter_map(|line| {
+        let field = |name| line.split(' ').find_map(|it| it.strip_prefix(name)).unwrap_or_default();
+        let is_application =
+            !field("name=").starts_with("keyway-") && !field("flags=").contains(['S', 'M']);
+        (is_application && field("idle=").parse().is_ok_and(|idle: u64| idle <= IDLE_SECONDS_MAX))
+            .then(|| {
+                let name = Some(field("name="))
+                    .filter(|name| !name.is_empty())
+                    .map(|name| format!("{name}, "));
+                format!(
+                    "{} ({}last command {})",
+                    field("addr="),
+                    name.unwrap_or_default(),
+                    field("cmd=")
+                )
+            })
+    });
+    Ok(match Vec::from_iter(active).as_slice() {
+        [] => "They connect only briefly".to_owned(),
+        all => {
+            let (named, rest) = all.split_at(all.len().min(CLIENTS_MAX));
+            let rest =
+                if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+            format!("Its active clients are {}{rest}", named.join(", "))
+        }
+    })
+}

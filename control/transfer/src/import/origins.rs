@@ -1,0 +1,316 @@
+//! Finds the primaries behind the addresses that an operator has given.
+//!
+//! A replica stands for its primary, and a node of Redis Cluster for all primaries with slots. If a given server has failed,
+//! another one that an earlier attempt has noted may have taken over.
+//!
+//! Bounds: [`HOPS_MAX`] replicas in a chain, [`OTHERS_MAX`] noted addresses, [`PRIMARIES_MAX`] primaries.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use net::Credentials;
+use net::client::{PROXY_FIELD, info_field};
+use net::probe::listed_replicas;
+use routing::BackendAddr;
+use serde::{Deserialize, Serialize};
+
+use super::cluster::ClusterView;
+use super::{announced, key_count};
+use crate::copy::choice::is_temporary;
+use crate::error::{TransferError, failed, unfit};
+use crate::request::TransferContext;
+use crate::server::{CONNECT_TIMEOUT, Questions, ServerConn, ServerError};
+
+const HOPS_MAX: usize = 4;
+const OTHERS_MAX: usize = 16;
+const PRIMARIES_MAX: usize = 256;
+
+/// An address that an operator has given.
+#[derive(Clone, Debug)]
+pub struct ImportSource {
+    /// The server.
+    pub addr: BackendAddr,
+    /// For it, and for the servers that it names.
+    pub credentials: Credentials,
+    /// From the last attempt.
+    pub notes: SourceNotes,
+}
+
+/// What an attempt has learned about a given address. The driver stores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceNotes {
+    /// Servers that may take over.
+    others: Vec<String>,
+    /// The replication id of the primary. Empty for a cluster.
+    history: String,
+    /// The run ids of the primaries.
+    run_ids: Vec<String>,
+}
+
+/// A primary.
+#[derive(Clone)]
+pub(super) struct Origin {
+    pub(super) addr: BackendAddr,
+    pub(super) run_id: String,
+    pub(super) has_sync: bool,
+    pub(super) cluster: Option<Rc<ClusterView>>,
+    keys: u64,
+    /// It is a new process, and was never the replica of the earlier one.
+    has_restarted: bool,
+}
+
+/// See the module.
+pub struct Origins {
+    pub(super) all: Vec<Origin>,
+    pub(super) is_pool: bool,
+    /// It also has the credentials of the sources.
+    pub(super) context: TransferContext,
+    /// For each given address.
+    pub notes: Vec<SourceNotes>,
+}
+
+/// A server that has answered.
+struct Asked {
+    conn: ServerConn,
+    info: String,
+}
+
+impl Origins {
+    /// Asks the servers.
+    ///
+    /// # Errors
+    /// One does not answer or is no source, or a cluster is being resharded.
+    pub async fn find(
+        given: &[ImportSource],
+        context: &TransferContext,
+    ) -> Result<Self, TransferError> {
+        let (mut all, mut notes, mut logins) = (Vec::<Origin>::new(), Vec::new(), BTreeMap::new());
+        let mut independent = 0;
+        for source in given {
+            let (found, noted) = source.primaries().await?;
+            notes.push(noted);
+            let is_known = |new: &Origin| {
+                all.iter().any(|it| {
+                    it.addr == new.addr || (it.run_id == new.run_id && !new.run_id.is_empty())
+                })
+            };
+            if !found.iter().any(is_known) {
+                logins.extend(found.iter().map(|it| (it.addr.clone(), source.credentials.clone())));
+                all.extend(found);
+                independent += 1;
+            }
+        }
+        if all.is_empty() || all.len() > PRIMARIES_MAX {
+            return Err(unfit(format!(
+                "an import needs 1 to {PRIMARIES_MAX} primaries, not {}",
+                all.len()
+            )));
+        }
+        let of_product = Rc::clone(&context.credentials_of);
+        let credentials_of = Rc::new(move |addr: &BackendAddr| {
+            logins.get(addr).cloned().unwrap_or_else(|| of_product(addr))
+        });
+        Ok(Self {
+            all,
+            is_pool: independent > 1,
+            context: TransferContext { credentials_of, ..context.clone() },
+            notes,
+        })
+    }
+
+    /// The keys of all primaries.
+    #[must_use]
+    pub fn keys(&self) -> u64 {
+        self.all.iter().map(|origin| origin.keys).sum()
+    }
+
+    /// Fails if a source has restarted with far less than its share of so many keys: the product may have the only copy.
+    ///
+    /// # Errors
+    /// In that case.
+    pub fn check_not_emptied(&self, copied: u64) -> Result<(), TransferError> {
+        let share = copied.div_ceil(2 * self.all.len() as u64);
+        match self.all.iter().find(|origin| origin.has_restarted && origin.keys < share) {
+            Some(Origin { addr, keys, .. }) => Err(unfit(format!(
+                "{addr} has restarted with {keys} keys, so the product keeps its {copied} keys and does not follow it. Restore \
+                 this server, or open the product with `import finish --force`, or cancel the import"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+impl ImportSource {
+    async fn primaries(&self) -> Result<(Vec<Origin>, SourceNotes), TransferError> {
+        let mut first = self.entrance().await?;
+        if first.field("cluster_enabled") != "1" {
+            let replicas =
+                listed_replicas(&first.info).filter_map(|it| it.addr.parse::<BackendAddr>().ok());
+            let others = replicas
+                .map(|it| it.with_tls(self.addr.is_tls()))
+                .chain([first.conn.addr().clone()]);
+            let notes = SourceNotes {
+                others: self.others(others),
+                history: first.field("master_replid").to_owned(),
+                run_ids: vec![first.field("run_id").to_owned()],
+            };
+            return Ok((vec![self.origin(first, None).await?], notes));
+        }
+        let view = Rc::new(cluster_view(&mut first.conn).await?);
+        let mut found = Vec::new();
+        for primary in &view.primaries {
+            let mut asked = self.ask(&primary.addr).await?;
+            if !view.is_like(&cluster_view(&mut asked.conn).await?)
+                || asked.field("role") != "master"
+            {
+                return Err(failed(resharding(&primary.addr)));
+            }
+            found.push(self.origin(asked, Some(Rc::clone(&view))).await?);
+        }
+        let run_ids = found.iter().map(|origin| origin.run_id.clone()).collect();
+        Ok((
+            found,
+            SourceNotes {
+                others: self.others(view.nodes.iter().cloned()),
+                history: String::new(),
+                run_ids,
+            },
+        ))
+    }
+
+    fn others(&self, addrs: impl Iterator<Item = BackendAddr>) -> Vec<String> {
+        addrs.filter(|addr| *addr != self.addr).take(OTHERS_MAX).map(|it| it.to_string()).collect()
+    }
+
+    /// The primary with the data that the last attempt has followed, or any node of its cluster. Otherwise the given server.
+    async fn entrance(&self) -> Result<Asked, TransferError> {
+        let is_heir = |asked: &Asked| match self.notes.history.as_str() {
+            "" => asked.field("cluster_enabled") == "1",
+            history => {
+                [asked.field("master_replid"), asked.field("master_replid2")].contains(&history)
+            }
+        };
+        let given = self.primary_behind(&self.addr).await;
+        if !given.as_ref().is_ok_and(is_heir) {
+            for other in self.notes.others.iter().filter_map(|addr| addr.parse().ok()) {
+                if let Some(heir) = self.primary_behind(&other).await.ok().filter(is_heir) {
+                    return Ok(heir);
+                }
+            }
+        }
+        given
+    }
+
+    async fn primary_behind(&self, addr: &BackendAddr) -> Result<Asked, TransferError> {
+        let mut asked = self.ask(addr).await?;
+        for _ in 0..HOPS_MAX {
+            if asked.field("role") != "slave" || asked.field("cluster_enabled") == "1" {
+                return Ok(asked);
+            }
+            let primary = announced(asked.field("master_host"), asked.field("master_port"), addr);
+            let primary = primary.ok_or_else(|| asked.conn.odd("INFO"))?;
+            let of_replica = |error| {
+                failed(format!("{addr} is a replica, and an import reads its primary: {error}"))
+            };
+            asked = self.ask(&primary).await.map_err(of_replica)?;
+        }
+        Err(failed(format!(
+            "{addr} is a replica of other replicas: give the address of their primary"
+        )))
+    }
+
+    async fn ask(&self, addr: &BackendAddr) -> Result<Asked, TransferError> {
+        let asked = async {
+            let mut conn = ServerConn::connect(addr, &self.credentials, None).await?;
+            conn.ask(&[b"CLIENT", b"SETNAME", b"keyway-transfer"], CONNECT_TIMEOUT).await?;
+            Ok(Asked { info: conn.info("default").await?, conn })
+        };
+        let asked = asked.await.map_err(|error| match &error {
+            ServerError::Refused { command, reply, .. } if command == "AUTH" || reply.starts_with("NOAUTH") => {
+                unfit(format!("{error}; give its login as `redis://USER:PASSWORD@HOST:PORT`"))
+            }
+            ServerError::Lost { .. } => failed(format!(
+                "{error}; a server with TLS needs `rediss://`. Instead of a proxy such as twemproxy, give its servers"
+            )),
+            _ => error.into(),
+        })?;
+        if !asked.field(PROXY_FIELD).is_empty()
+            || asked.field("redis_mode") == "sentinel"
+            || asked.field("role").is_empty()
+        {
+            return Err(unfit(format!(
+                "{addr} is a proxy or a Sentinel: give the servers that have the keys"
+            )));
+        }
+        Ok(asked)
+    }
+
+    async fn origin(
+        &self,
+        asked: Asked,
+        cluster: Option<Rc<ClusterView>>,
+    ) -> Result<Origin, ServerError> {
+        let (run_id, earlier) = (asked.field("run_id").to_owned(), &self.notes.run_ids);
+        let was_replica = asked.field("master_replid2").bytes().any(|digit| digit != b'0');
+        Ok(Origin {
+            addr: asked.conn.addr().clone(),
+            has_restarted: !earlier.is_empty() && !earlier.contains(&run_id) && !was_replica,
+            keys: key_count(&asked.info),
+            has_sync: !asked.field("master_repl_offset").is_empty() && has_sync(asked.conn).await?,
+            run_id,
+            cluster,
+        })
+    }
+}
+
+impl Asked {
+    fn field(&self, name: &str) -> &str {
+        info_field(&self.info, name).unwrap_or_default()
+    }
+}
+
+impl Origin {
+    /// Fails unless it is still the primary of the same keys.
+    pub(super) async fn check(&self, conn: &mut ServerConn) -> Result<(), ServerError> {
+        let (server, replication) = (conn.info("server").await?, conn.info("replication").await?);
+        if info_field(&server, "run_id").unwrap_or_default() != self.run_id
+            || info_field(&replication, "role") != Some("master")
+        {
+            return Err(ServerError::Replaced(self.addr.clone()));
+        }
+        match &self.cluster {
+            Some(view) if !view.is_like(&cluster_view(conn).await?) => {
+                Err(ServerError::Unfit(resharding(&self.addr)))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn resharding(addr: &BackendAddr) -> String {
+    format!("slots of the cluster of {addr} change their node")
+}
+
+async fn cluster_view(conn: &mut ServerConn) -> Result<ClusterView, ServerError> {
+    let reply = conn.expect(&[b"CLUSTER", b"NODES"]).await?;
+    let view = reply.as_str().and_then(|text| ClusterView::parse(text, conn.addr()));
+    view.ok_or_else(|| conn.odd("CLUSTER NODES"))
+}
+
+/// Checks the permission for PSYNC without a snapshot: a server refuses it while an earlier reply is not sent yet.
+async fn has_sync(mut conn: ServerConn) -> Result<bool, ServerError> {
+    let mut questions = Questions::new("PSYNC");
+    questions.push(&[b"REPLCONF", b"capa", b"eof"]);
+    questions.push(&[b"PSYNC", b"?", b"-1"]);
+    // Some services close the connection instead.
+    let Ok(replies) = conn.ask_all(&questions).await else { return Ok(false) };
+    match replies.last().and_then(|reply| reply.as_error()) {
+        Some(error) if is_temporary(error) => Err(conn.refused(&[b"PSYNC"], error)),
+        Some(error) => Ok(error.contains("pending output")
+            && replies
+                .first()
+                .and_then(|it| it.as_error())
+                .is_none_or(|it| it.contains("Unrecognized"))),
+        None => Ok(true),
+    }
+}

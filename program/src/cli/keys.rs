@@ -1,0 +1,85 @@
+//! The commands of `keyway admin --dashboard` that save, load and import keys.
+
+use std::ffi::OsString;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+
+use clap::Subcommand;
+
+/// A command for files with keys.
+#[derive(Subcommand)]
+pub(crate) enum KeysCommand {
+    /// Save the keys of all groups as of one moment, while clients write
+    ///
+    /// The command reads the primaries itself. It takes their password and the settings for TLS from
+    /// --config, or from variables such as KEYWAY_PRODUCT_AUTH.
+    Save {
+        /// A new or empty directory
+        directory: PathBuf,
+        /// Save into a new subdirectory that is named after the time. Then delete older ones, so that N are left
+        #[arg(long, value_name = "N")]
+        keep: Option<NonZeroUsize>,
+    },
+    /// Load a backup, or RDB files, into the groups
+    ///
+    /// All files and the free memory are checked before a key is written. No key is deleted. The
+    /// command writes to the primaries itself, with the same settings as `keys save`.
+    Load {
+        /// The directory of a backup, or RDB files of Redis 2.8 or later, or of Valkey
+        #[arg(value_name = "PATH", required = true)]
+        paths: Vec<PathBuf>,
+        /// Only load the keys that match this pattern, such as `user:*`, and no functions; can be repeated
+        #[arg(long = "match", value_name = "PATTERN")]
+        patterns: Vec<OsString>,
+        /// Replace the keys and function libraries that the product has already
+        #[arg(long, conflicts_with = "keep_existing")]
+        replace: bool,
+        /// Keep them, and only load the missing ones
+        #[arg(long)]
+        keep_existing: bool,
+        /// Only check; write nothing
+        #[arg(long)]
+        check: bool,
+    },
+}
+
+/// A step of an import.
+#[derive(Subcommand)]
+pub(crate) enum ImportCommand {
+    /// Begin to copy and to follow the sources. The product must be empty, and refuses writes until `finish`
+    Start {
+        /// A server, a node of a Redis Cluster, or the servers of a pool, such as
+        /// `rediss://USER:PASSWORD@HOST:PORT`. `-` reads them from standard input, which hides passwords
+        #[arg(value_name = "URL", required = true)]
+        sources: Vec<String>,
+        /// Wait until all keys are copied, and show the progress
+        #[arg(long)]
+        wait: bool,
+        /// Start even if the changes of a source cannot be followed: its writers have stopped
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Show the progress, the lag and the time left
+    Status,
+    /// Compare all keys and functions of the sources and of the product
+    Verify,
+    /// Take the last changes, and open the product for writes. The writers of the sources must have stopped
+    Finish {
+        /// Open it even if a source still changes or does not answer. The product lacks these changes
+        #[arg(long)]
+        force: bool,
+    },
+    /// Delete all keys of the product, and open it. The sources keep their keys
+    Cancel {
+        /// Confirm that
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+impl ImportCommand {
+    /// Whether a risk for keys is confirmed.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        matches!(self, Self::Start { yes: true, .. } | Self::Cancel { yes: true })
+    }
+}

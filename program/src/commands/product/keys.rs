@@ -1,0 +1,234 @@
+//! `keyway admin keys`: saves and loads keys. It talks to the servers itself, under a reservation of the dashboard.
+//!
+//! Bounds: [`SAVE_ATTEMPTS`] attempts, and [`REPLICA_TIME_MAX`] for replicas.
+
+pub(crate) mod access;
+mod directory;
+mod reservation;
+
+use std::cell::Cell;
+use std::num::NonZeroUsize;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use admin_api::times::rfc3339;
+use anyhow::{Context as _, Result, anyhow, bail};
+use dashboard::{KeysResult, Logins};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use transfer::{Existing, KeyFiles, KeyLoad, LoadOptions, Loaded, TransferError, save_keys};
+
+use self::directory::BackupDirectory;
+use self::reservation::Reservation;
+use super::Client;
+use crate::cli::KeysCommand;
+use crate::commands::slots::{show, warn};
+use crate::proxy::Signals;
+
+const SAVE_ATTEMPTS: u32 = 3;
+const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
+const REPLICA_TIME_MAX: Duration = Duration::from_mins(5);
+const PROGRESS_PERIOD: Duration = Duration::from_secs(2);
+
+/// Runs the command, and returns its output.
+pub(crate) async fn run(
+    dashboard: &Client<'_>,
+    command: &KeysCommand,
+    logins: &Logins,
+    is_json: bool,
+) -> Result<String> {
+    let reservation =
+        Reservation::new(dashboard, matches!(command, KeysCommand::Load { check: false, .. }));
+    let (mut signals, mut running) = (Signals::new()?, None);
+    let work = async {
+        match command {
+            KeysCommand::Save { directory, keep } => {
+                save(&reservation, logins, (directory, *keep), is_json).await
+            }
+            KeysCommand::Load { paths, patterns, replace, keep_existing, check } => {
+                let existing = match () {
+                    () if *replace => Existing::Replace,
+                    () if *keep_existing => Existing::Keep,
+                    () => Existing::Refuse,
+                };
+                let options = LoadOptions {
+                    patterns: patterns.iter().map(|it| it.as_bytes().to_vec()).collect(),
+                    existing,
+                };
+                load(&reservation, logins, (paths, options, *check), &mut running, is_json).await
+            }
+        }
+    };
+    let mut result = tokio::select! {
+        biased;
+        signal = signals.next() => Err(anyhow!("interrupted by {signal}")),
+        result = Box::pin(work) => result,
+    };
+    if let (Err(error), Some(files)) = (&result, running) {
+        let cleaned = tokio::select! {
+            _ = signals.next() => false,
+            cleaned = Box::pin(clean_up(&reservation, logins, files)) => cleaned.is_ok(),
+        };
+        let rest = if cleaned {
+            ""
+        } else {
+            ", which also deletes the keys `keyway:trial-key:10ad*` that this one has left"
+        };
+        result = Err(anyhow!(
+            "{error:#}. Some keys may be loaded: repeat the command with `--replace` or `--keep-existing`{rest}"
+        ));
+    }
+    if result.is_err() {
+        // It ends by itself, too.
+        let _ = reservation.release(None).await;
+    }
+    result
+}
+
+/// Shows a count of keys now and then.
+fn progress(verb: &'static str) -> impl Fn(u64) {
+    let next = Cell::new(Instant::now() + PROGRESS_PERIOD);
+    move |keys| {
+        if Instant::now() >= next.get() {
+            next.set(Instant::now() + PROGRESS_PERIOD);
+            show(&format!("{keys} keys are {verb}\n"));
+        }
+    }
+}
+
+fn time_text(ms: u64) -> String {
+    // The year 9999.
+    rfc3339(UNIX_EPOCH + Duration::from_secs((ms / 1000).min(253_402_300_799)))
+}
+
+async fn save(
+    reservation: &Reservation<'_>,
+    logins: &Logins,
+    (path, keep): (&Path, Option<NonZeroUsize>),
+    is_json: bool,
+) -> Result<String> {
+    let (directory, shown, mut attempts) =
+        (BackupDirectory::create(path, keep)?, progress("saved"), 0);
+    let (manifest, keys) = loop {
+        let layout = reservation.begin().await?;
+        let context = access::context(&layout, logins).await?;
+        let saved =
+            save_keys(&directory.path, &layout, &context, reservation.mark(&layout), &shown);
+        attempts += 1;
+        let reason = match reservation.keeping(&layout, Box::pin(saved)).await {
+            Ok(Ok(saved)) => break saved,
+            Ok(Err(TransferError::Unfit { text })) => bail!("no backup was saved: {text}"),
+            Ok(Err(error)) => error.to_string(),
+            Err(error) => format!("{error:#}"),
+        };
+        anyhow::ensure!(attempts < SAVE_ATTEMPTS, "no backup was saved: {reason}");
+        warn(&format!("the backup begins again: {reason}"));
+        sleep(ATTEMPT_PAUSE).await;
+    };
+    if let Err(error) = reservation.release(Some(KeysResult::Saved(manifest.time_ms))).await {
+        warn(&format!(
+            "the backup is complete, but the dashboard does not know its time: {error:#}"
+        ));
+    }
+    let deleted = directory
+        .delete_older(&manifest.product_name)
+        .context("the backup is complete, but older ones stay")?;
+    let (path, time) = (directory.path.display(), time_text(manifest.time_ms));
+    Ok(match is_json {
+        true => json!({"directory": path.to_string(), "time_ms": manifest.time_ms, "held_ms": manifest.held_ms, "keys": keys,
+            "bytes": manifest.bytes(), "deleted": deleted}).to_string(),
+        false => format!("about {keys} keys as of {time} were saved in `{path}`; clients have waited for {} ms", manifest.held_ms),
+    })
+}
+
+/// `running` gets the files when keys may be written.
+async fn load(
+    reservation: &Reservation<'_>,
+    logins: &Logins,
+    (paths, options, only_checks): (&[PathBuf], LoadOptions, bool),
+    running: &mut Option<Rc<KeyFiles>>,
+    is_json: bool,
+) -> Result<String> {
+    let files = Rc::new(KeyFiles::open(paths).map_err(anyhow::Error::msg)?);
+    let layout = reservation.begin().await?;
+    let context = access::context(&layout, logins).await?;
+    if let Some(manifest) = &files.manifest {
+        let (name, time) = (manifest.product_name.escape_debug(), time_text(manifest.time_ms));
+        show(&format!("the backup has the keys of the product `{name}` as of {time}\n"));
+        if manifest.rules != layout.rules {
+            let rules = Vec::from_iter(manifest.rules.iter().map(ToString::to_string)).join(" ");
+            warn(&format!(
+                "the keys are placed by the rules of this product. The saved one had others: `{rules}`"
+            ));
+        }
+    }
+    let mut load = KeyLoad::connect(
+        Rc::clone(&files),
+        options,
+        (&layout, &context),
+        !only_checks,
+        std::env::temp_dir(),
+    )
+    .await?;
+    let plan = reservation.keeping(&layout, Box::pin(load.check(&progress("checked")))).await??;
+    if only_checks {
+        // It ends by itself, too.
+        let _ = reservation.release(None).await;
+        let text = format!(
+            "the files are intact, and fit: about {} keys with {} MB, of which the product has {}; {} more have expired. Nothing was loaded",
+            plan.keys,
+            plan.bytes.div_ceil(1 << 20),
+            plan.existing,
+            plan.expired
+        );
+        return Ok(if is_json { serde_json::to_string(&plan)? } else { text });
+    }
+    *running = Some(files);
+    let written = async {
+        let loaded = load.write(&progress("loaded")).await?;
+        let end = Instant::now() + REPLICA_TIME_MAX;
+        while let Some(reason) = load.unconfirmed().await? {
+            anyhow::ensure!(Instant::now() < end, "a failover could lose the keys: {reason}");
+        }
+        Ok(loaded)
+    };
+    let loaded = reservation.keeping(&layout, Box::pin(written)).await??;
+    reservation.check(&layout).await?;
+    reservation.release(Some(KeysResult::Loaded(loaded.keys))).await?;
+    // The same processes have confirmed the keys.
+    load.unconfirmed().await?;
+    Ok(if is_json { serde_json::to_string(&loaded)? } else { loaded_text(loaded) })
+}
+
+fn loaded_text(Loaded { keys, kept, expired, libraries }: Loaded) -> String {
+    let parts = [
+        (libraries, "function libraries were loaded"),
+        (kept, "existing keys were kept"),
+        (expired, "keys have expired since they were saved"),
+    ];
+    let parts = parts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, text)| format!("; {count} {text}"));
+    format!("{keys} keys were loaded{}", parts.collect::<String>())
+}
+
+async fn clean_up(
+    reservation: &Reservation<'_>,
+    logins: &Logins,
+    files: Rc<KeyFiles>,
+) -> Result<()> {
+    let layout = reservation.extend().await?;
+    let context = access::context(&layout, logins).await?;
+    let mut load = KeyLoad::connect(
+        files,
+        LoadOptions::default(),
+        (&layout, &context),
+        true,
+        std::env::temp_dir(),
+    )
+    .await?;
+    Ok(reservation.keeping(&layout, load.clean_up()).await??)
+}

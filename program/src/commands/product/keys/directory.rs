@@ -1,0 +1,112 @@
+//! The directory of a new backup, and the deletion of older ones beside it.
+//!
+//! It only deletes files that a backup has written, in directories that are named after a time.
+
+use std::fs::{self, DirBuilder};
+use std::num::NonZeroUsize;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use admin_api::times::rfc3339;
+use anyhow::{Context as _, Result, ensure};
+use transfer::{MANIFEST_NAME, Manifest};
+
+/// The names of subdirectories. `0` stands for any digit.
+const NAME: &[u8] = b"00000000T000000Z";
+
+/// A backup without a manifest that has not changed for this time was interrupted.
+const ABANDONED_AFTER: Duration = Duration::from_hours(24);
+
+/// See the module. A new one is removed again if it stays empty.
+pub(super) struct BackupDirectory {
+    pub(super) path: PathBuf,
+    keep: Option<NonZeroUsize>,
+    is_new: bool,
+}
+
+impl BackupDirectory {
+    /// With `keep`, a subdirectory.
+    pub(super) fn create(given: &Path, keep: Option<NonZeroUsize>) -> Result<Self> {
+        let name = || {
+            let digits = String::from_iter(
+                rfc3339(SystemTime::now()).chars().filter(|it| !"-:".contains(*it)),
+            );
+            format!("{digits:.15}Z")
+        };
+        let path = keep.map_or_else(|| given.to_owned(), |_| given.join(name()));
+        let (is_new, context) = (!path.exists(), || format!("create `{}`", path.display()));
+        DirBuilder::new().recursive(true).mode(0o700).create(&path).with_context(context)?;
+        let mut entries = path.read_dir().with_context(context)?.flatten();
+        ensure!(
+            entries.all(|entry| entry.file_name() == "lost+found"),
+            "`{}` is not empty: choose another directory, or let `--keep N` create one for each backup",
+            path.display()
+        );
+        Ok(Self { path, keep, is_new })
+    }
+
+    /// Returns the number of deleted backups. Those of other products stay.
+    pub(super) fn delete_older(&self, product_name: &str) -> Result<usize> {
+        let Some((keep, parent)) = self.keep.zip(self.path.parent()) else { return Ok(0) };
+        let is_named = |path: &PathBuf| {
+            let name = path.file_name().unwrap_or_default().as_encoded_bytes();
+            name.iter().map(|byte| if byte.is_ascii_digit() { &b'0' } else { byte }).eq(NAME)
+        };
+        let others = parent.read_dir()?.flatten().map(|entry| entry.path());
+        let mut others = Vec::from_iter(
+            others.filter(|path| is_named(path) && !path.is_symlink() && *path != self.path),
+        );
+        others.sort();
+        let mut complete = Vec::new();
+        for path in others {
+            match Manifest::read(&path) {
+                Ok(manifest) if manifest.product_name == product_name => {
+                    complete.push((path, manifest));
+                }
+                Err(_) if is_abandoned(&path) => fs::remove_dir_all(&path)
+                    .with_context(|| format!("delete `{}`", path.display()))?,
+                _ => {}
+            }
+        }
+        complete.truncate((complete.len() + 1).saturating_sub(keep.get()));
+        for (path, manifest) in &complete {
+            // Without the manifest, the rest is no backup.
+            for file in
+                [MANIFEST_NAME].into_iter().chain(manifest.files()).map(|name| path.join(name))
+            {
+                if file.exists() {
+                    fs::remove_file(&file)
+                        .with_context(|| format!("delete `{}`", file.display()))?;
+                }
+            }
+            // It stays if it has other files.
+            let _ = fs::remove_dir(path);
+        }
+        Ok(complete.len())
+    }
+}
+
+/// Whether a directory only has old, incomplete files of a backup.
+fn is_abandoned(path: &Path) -> bool {
+    let is_old = |path: &Path| {
+        path.metadata()
+            .and_then(|it| it.modified())
+            .is_ok_and(|it| it.elapsed().is_ok_and(|it| it >= ABANDONED_AFTER))
+    };
+    let is_partial =
+        |path: PathBuf| path.extension().is_some_and(|it| it == "partial") && is_old(&path);
+    is_old(path)
+        && path
+            .read_dir()
+            .is_ok_and(|mut all| all.all(|entry| entry.is_ok_and(|it| is_partial(it.path()))))
+}
+
+impl Drop for BackupDirectory {
+    fn drop(&mut self) {
+        if self.is_new {
+            // That fails unless it is empty.
+            let _ = fs::remove_dir(&self.path);
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The reservation with which a dashboard keeps slots and rules as they are.
+//!
+//! Bounds: [`WAIT_MAX`] for its beginning, and [`SILENCE_MAX`] without a dashboard.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::time::Duration;
+
+use admin_api::keys::{KeyLayout, KeyMoment};
+use anyhow::{Context as _, Result, ensure};
+use dashboard::{KeysResult, LATER, Order};
+use tokio::time::{Instant, sleep};
+
+use super::Client;
+use crate::commands::slots::show;
+
+const WAIT_MAX: Duration = Duration::from_mins(10);
+const EXTENSION_PERIOD: Duration = Duration::from_secs(1);
+
+/// Longer than the election of a leader.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// See the module.
+pub(super) struct Reservation<'a> {
+    dashboard: &'a Client<'a>,
+    id: String,
+    is_load: bool,
+}
+
+impl<'a> Reservation<'a> {
+    pub(super) fn new(dashboard: &'a Client<'a>, is_load: bool) -> Self {
+        Self { dashboard, id: format!("{:016x}", RandomState::new().hash_one(0)), is_load }
+    }
+
+    /// Waits for migrations and promotions.
+    pub(super) async fn begin(&self) -> Result<KeyLayout> {
+        let (end, mut last) = (Instant::now() + WAIT_MAX, String::new());
+        loop {
+            let error = match self.extend().await {
+                Ok(layout) => return Ok(layout),
+                Err(error) => error,
+            };
+            let text = format!("{error:#}");
+            let Some(reason) = text.strip_suffix(LATER).filter(|_| Instant::now() < end) else {
+                return Err(error);
+            };
+            if reason != last {
+                show(&format!("{reason}the command waits\n"));
+                reason.clone_into(&mut last);
+            }
+            sleep(EXTENSION_PERIOD).await;
+        }
+    }
+
+    pub(super) async fn extend(&self) -> Result<KeyLayout> {
+        let order = Order::ReserveKeys { id: self.id.clone(), is_load: self.is_load };
+        serde_json::from_str(&self.dashboard.order(&order).await?)
+            .context("read where the keys are")
+    }
+
+    /// Extends it, and fails if the keys are somewhere else now.
+    pub(super) async fn check(&self, layout: &KeyLayout) -> Result<()> {
+        let end = Instant::now() + SILENCE_MAX;
+        loop {
+            match self.extend().await {
+                Ok(now) => {
+                    ensure!(now == *layout, "a group has got another primary, or other slots");
+                    return Ok(());
+                }
+                Err(error) if Instant::now() >= end => return Err(error),
+                Err(_) => sleep(EXTENSION_PERIOD).await,
+            }
+        }
+    }
+
+    /// Keeps it while some work runs.
+    pub(super) async fn keeping<T>(
+        &self,
+        layout: &KeyLayout,
+        work: impl Future<Output = T>,
+    ) -> Result<T> {
+        let extended = async {
+            loop {
+                sleep(EXTENSION_PERIOD).await;
+                self.check(layout).await?;
+            }
+        };
+        tokio::select! {
+            biased;
+            failure = extended => failure,
+            result = work => Ok(result),
+        }
+    }
+
+    /// Chooses the moment of a backup.
+    pub(super) async fn mark(&self, layout: &KeyLayout) -> Result<KeyMoment, String> {
+        let marked = async {
+            // A new leader does not know it.
+            self.check(layout).await?;
+            let moment = self.dashboard.order(&Order::MarkKeys { id: self.id.clone() }).await?;
+            self.check(layout).await?;
+            serde_json::from_str(&moment).context("read the moment")
+        };
+        marked.await.map_err(|error| format!("{error:#}"))
+    }
+
+    pub(super) async fn release(&self, result: Option<KeysResult>) -> Result<()> {
+        self.dashboard.order(&Order::ReleaseKeys { id: self.id.clone(), result }).await.map(drop)
+    }
+}
