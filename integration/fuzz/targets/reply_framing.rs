@@ -52,10 +52,7 @@ fn stream(bytes: &[u8], piece: impl Fn(usize) -> usize) -> Stream {
                 assert!(len <= shown.len(), "the frame exceeds the input");
                 position += len;
                 assert!(position > start, "a reply has at least one byte");
-                assert!(
-                    position >= needed,
-                    "`missing` was too large"
-                );
+                assert!(position >= needed, "`missing` was too large");
                 lengths.push(position - start);
                 start = position;
                 assert!(framer.is_between_replies());
@@ -83,10 +80,7 @@ fn check_reply(bytes: &[u8]) {
         encode::array_header(&mut joined, elements.len());
         elements.for_each(|element| joined.extend_from_slice(element.expect("complete reply")));
         // The reply may have another type byte or start with an attribute.
-        assert!(
-            bytes.ends_with(&joined[1..]),
-            "the elements do not cover the array"
-        );
+        assert!(bytes.ends_with(&joined[1..]), "the elements do not cover the array");
     }
     // Only decoding checks numbers and the depth of nesting.
     let Ok(decoded) = Value::decode(bytes) else {
@@ -100,9 +94,8 @@ fn check_reply(bytes: &[u8]) {
     }
     let mut encoded = Vec::new();
     value.encode(&mut encoded);
-    let (again, _) = Value::decode(&encoded)
-        .expect("encoded by `Value::encode`")
-        .expect("is complete");
+    let (again, _) =
+        Value::decode(&encoded).expect("encoded by `Value::encode`").expect("is complete");
     let mut encoded_again = Vec::new();
     again.encode(&mut encoded_again);
     // Compared as bytes, because NaN is not equal to itself.

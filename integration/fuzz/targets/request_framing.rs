@@ -32,11 +32,7 @@ fuzz_target!(|input: &[u8]| {
     let Some((&[choice, piece], bytes)) = input.split_first_chunk() else {
         return;
     };
-    let limits = if choice % 2 == 0 {
-        SMALL
-    } else {
-        RequestLimits::default()
-    };
+    let limits = if choice % 2 == 0 { SMALL } else { RequestLimits::default() };
     let at_once = session(limits, bytes, |_| bytes.len());
     let pieces = |turn: usize| 1 + usize::from(piece.rotate_left(turn as u32 % 8)) * (turn % 5);
     assert_eq!(at_once, session(limits, bytes, pieces), "in random pieces");
@@ -79,29 +75,18 @@ fn session(limits: RequestLimits, bytes: &[u8], piece: impl Fn(usize) -> usize) 
             }
             Err(error) => return (requests, Err(error)),
         };
-        assert!(
-            len > 0 && len <= shown.len(),
-            "the frame exceeds the input"
-        );
+        assert!(len > 0 && len <= shown.len(), "the frame exceeds the input");
         start += len;
-        assert!(
-            start >= needed,
-            "`missing` was too large"
-        );
+        assert!(start >= needed, "`missing` was too large");
     }
 }
 
 /// Checks that a request is the canonical encoding of its arguments, and returns them.
 fn checked(args: &[Span], request: &[u8]) -> Vec<Vec<u8>> {
-    let slices: Vec<&[u8]> = args
-        .iter()
-        .map(|span| &request[span.start as usize..span.end as usize])
-        .collect();
+    let slices: Vec<&[u8]> =
+        args.iter().map(|span| &request[span.start as usize..span.end as usize]).collect();
     let mut encoded = Vec::new();
     encode::request(&mut encoded, &slices);
-    assert_eq!(
-        encoded, request,
-        "a non-canonical encoding was accepted"
-    );
+    assert_eq!(encoded, request, "a non-canonical encoding was accepted");
     slices.into_iter().map(<[u8]>::to_vec).collect()
 }

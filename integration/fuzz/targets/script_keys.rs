@@ -13,7 +13,8 @@ use libfuzzer_sys::fuzz_target;
 use routing::KeySpace;
 use routing::placement::{KeyLinks, Placement, suggest};
 
-static TABLE: LazyLock<CommandTable> = LazyLock::new(|| CommandTable::load().expect("load the table"));
+static TABLE: LazyLock<CommandTable> =
+    LazyLock::new(|| CommandTable::load().expect("load the table"));
 
 fuzz_target!(|input: &[u8]| {
     let _ = TABLE.uses_only_declared_keys(input);

@@ -204,3 +204,20 @@ fn the_metrics_page_describes_the_product() {
     assert!(text.contains("keyway_dashboard_leader 1\n"), "{text}");
     assert!(text.contains("keyway_product_group_slots{group=\"1\"} 1024\n"), "{text}");
 }
+
+#[test]
+fn an_import_is_shown_until_it_is_finished() {
+    let (scene, source) = (Scene::start(2, 2, 1), integration::RedisServer::start());
+    source.client().command(&["MSET", "a", "1", "b", "2"]);
+    source.client().command(&["CONFIG", "SET", "repl-diskless-sync-delay", "600"]);
+    let mut browser = open(&scene.dashboard);
+    scene.dashboard.expect(&json!({"order": "start_import", "sources": [source.addr()]}));
+    browser.wait_for("the progress", &has_text("#import-keys", "0 of about 2"));
+    browser.wait_for("its effect", &has_text("#warnings", "clients cannot use keys"));
+    source.client().command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+    browser.wait_for("the lag", &has_text("#import-lag", " s"));
+    browser.screenshot(&pictures(), "dashboard-import.png");
+    scene.dashboard.expect(&json!({"order": "finish_import"}));
+    browser.wait_for("its end", "return document.getElementById('import-card').hidden");
+    assert_eq!(browser.errors(), Vec::<String>::new());
+}

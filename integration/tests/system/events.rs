@@ -20,6 +20,7 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("move", 30, |it| it.move_slots()),
     ("promotion", 6, |it| it.promote()),
     ("placement", 10, |it| it.add_rules()),
+    ("backup", 8, |it| it.save_keys()),
     ("hot-restart", 4, |it| it.replace_proxy()),
     ("primary:kill", 6, |it| it.kill(it.primary(), false)),
     ("primary:kill-twice", 2, |it| it.kill_twice()),
@@ -101,6 +102,8 @@ pub(crate) struct Scene<'a> {
     repairs: Vec<Repair>,
     /// The command that adds [`NEW_RULES`].
     placing: Option<std::process::Child>,
+    /// The command that saves the keys, and its directory.
+    saving: Option<(std::process::Child, tempfile::TempDir)>,
 }
 
 impl<'a> Scene<'a> {
@@ -121,6 +124,7 @@ impl<'a> Scene<'a> {
             moved: (slots, target),
             repairs: Vec::new(),
             placing: None,
+            saving: None,
             site,
             round,
             owners,
@@ -168,7 +172,15 @@ impl<'a> Scene<'a> {
 
     /// Runs a command. False if a fault explains its refusal.
     fn order(&self, line: &str) -> bool {
-        let result = self.site.admin(line);
+        let mut result = self.site.admin(line);
+        let end = Deadline::after(DEADLINE);
+        while result.as_ref().is_err_and(|it| it.contains("keys are being saved"))
+            && self.repairs.is_empty()
+            && end.remaining().is_some()
+        {
+            integration::wait::let_pass(crate::operator::LOOK_PERIOD);
+            result = self.site.admin(line);
+        }
         let is_clean = result.as_ref().is_ok_and(|text| !text.contains("its writes are lost"));
         let lacks_keys =
             line.starts_with("promote") && self.round.rows.has("memory=evicting|replica:flush");
@@ -227,6 +239,31 @@ impl<'a> Scene<'a> {
                 self.site.admin(&format!("placement remove {NEW_RULES} --yes"))
             });
             self.site.recover();
+        }
+    }
+
+    fn save_keys(&mut self) {
+        let (dir, settings) = (
+            tempfile::tempdir().unwrap(),
+            self.site.dir_of(Victim::Dashboard(0)).join("dashboard.toml"),
+        );
+        let line = format!("keys save {} --config {}", dir.path().display(), settings.display());
+        self.saving = self.site.start_admin(&line).ok().map(|child| (child, dir));
+    }
+
+    /// Only a fault explains a missing backup, and none a wrong one.
+    pub(crate) fn check_backup(&mut self) {
+        let Some((child, dir)) = self.saving.take() else { return };
+        match self.site.finish_admin("keys save", child) {
+            Ok(_) => crate::keys::check_backup(&self.round.rows, dir.path()),
+            Err(text) => {
+                assert!(self.round.has_fault(), "Y-3: {text}");
+                assert_eq!(
+                    dir.path().read_dir().unwrap().count(),
+                    0,
+                    "Y-5: a failed backup has left files"
+                );
+            }
         }
     }
 

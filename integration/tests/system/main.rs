@@ -13,6 +13,7 @@
 //! | `events.rs`   | planned operations and faults                               | an event             |
 //! | `operator.rs` | `status`, and its remedies                                  |                      |
 //! | `round.rs`    | one round, and the rules that it has to meet                |                      |
+//! | `keys.rs`     | the import with which a site may begin, and backups         |                      |
 //! | `forms.rs`    | a copy replays each of these commands, between all versions |                      |
 //!
 //! docs/internals/testing.md has the rules and the variables.
@@ -23,6 +24,7 @@ mod clients;
 mod commands;
 mod events;
 mod forms;
+mod keys;
 mod operator;
 mod plan;
 mod production;
@@ -64,7 +66,8 @@ fn run_first_with(rows: &str) {
 
 fn first_with(rows: &str) -> Plan {
     let shortened = |mut plan: Plan| {
-        plan.rounds.truncate(1);
+        plan.rounds.truncate(usize::from(!rows.contains("import=")));
+        plan.import.take_if(|_| !rows.contains("import="));
         plan
     };
     let mut plans = (0..100_000).map(Plan::draw).map(shortened);
@@ -89,6 +92,21 @@ fn a_primary_restarts_without_its_data() {
 #[test]
 fn new_rules_move_keys() {
     run_first_with("store=directory groups=3 events=1 placement client:commands client:queue");
+}
+
+#[test]
+fn an_import_by_psync_survives_cuts_and_kills() {
+    run_first_with("import=psync store=directory tls=on length=1s dashboard:kill");
+}
+
+#[test]
+fn an_import_by_scan_survives_cuts_and_kills() {
+    run_first_with("import=scan store=directory length=1s primary:wipe");
+}
+
+#[test]
+fn a_backup_has_the_keys_of_a_site() {
+    run_first_with("store=directory users=on tls=on events=1 backup");
 }
 
 const CUT_OFF_REPLICAS: &str =

@@ -159,7 +159,10 @@ impl Site {
         Err(format!("a move runs: {}", open["batches"]))
     }
 
-    fn check_product(&self, seen: &mut BTreeMap<String, Deadline>) -> Result<(), String> {
+    pub(crate) fn check_product(
+        &self,
+        seen: &mut BTreeMap<String, Deadline>,
+    ) -> Result<(), String> {
         let product = self.status()?;
         let is_open = |it: &&Value| {
             it["kind"] == "leftovers"

@@ -40,6 +40,9 @@ const ROUND: &[&str] = &[
     "databases=0 databases=1 databases=both",
 ];
 
+/// A site with a dashboard may begin with an import, during which the events of a round happen.
+const IMPORTS: [&str; 2] = ["import=psync", "import=scan"];
+
 /// The four events of a machine that fails with all that runs on it.
 const MACHINES: [[&str; 4]; 3] = [
     ["member:kill", "dashboard:kill", "proxy:kill", "primary:kill"],
@@ -53,6 +56,9 @@ const IMPOSSIBLE: &[&str] = &[
     "store=own promotion|dashboard:|proxy:wipe",
     "store=own move|placement hot-restart",
     "placement move",
+    "store=own backup",
+    // An import refuses the first three, and its sources are lost with the store.
+    "import= move|placement|backup|dashboard:wipe|refusal:|replica:flush|events=4|memory=evicting",
     "durability=on|durability=strict failover=advise|replicas=0|memory=evicting|replica:flush",
     "durability=strict replicas=1",
     "store=directory|store=etcd|store=zookeeper dashboards=0",
@@ -167,6 +173,7 @@ impl Round {
 pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) site: Rows,
+    pub(crate) import: Option<Round>,
     pub(crate) rounds: Vec<Round>,
 }
 
@@ -175,12 +182,16 @@ impl Plan {
         let mut random = Random::new(seed);
         let site = Rows::default().with(SITE, &mut random);
         let rounds = (0..3).map(|_| Round::draw(&site, &mut random)).collect();
-        Self { seed, site, rounds }
+        let mut rows = site.clone();
+        let has_import = random.below(3) == 0
+            && !site.has("store=own")
+            && rows.add(random.pick::<&str>(&IMPORTS));
+        Self { seed, site, import: has_import.then(|| Round::draw(&rows, &mut random)), rounds }
     }
 
     /// Whether one of its rounds matches.
     pub(crate) fn has(&self, pattern: &str) -> bool {
-        self.rounds.iter().any(|round| round.rows.has(pattern))
+        self.import.iter().chain(&self.rounds).any(|round| round.rows.has(pattern))
     }
 
     /// Each option of the site with each event, up to the round after which the site may be used up.
@@ -191,13 +202,23 @@ impl Plan {
             .take_while(|round| !crate::round::may_lose_old_keys(&round.rows))
             .count();
         let events = self.rounds.iter().take(count + 1).flat_map(|round| &round.events);
-        events.flat_map(|event| self.site.0.iter().map(|option| (*option, *event))).collect()
+        let feed = self.import.iter().flat_map(|it| it.rows.0.get(SITE.len()));
+        let faults = self
+            .import
+            .iter()
+            .flat_map(|it| it.events.iter().map(|event| (it.rows.0[SITE.len()], *event)));
+        let pairs =
+            events.chain(feed).flat_map(|event| self.site.0.iter().map(|option| (*option, *event)));
+        pairs.chain(faults).collect()
     }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "seed {}: {}", self.seed, self.site.0.join(" "))?;
+        if let Some(round) = &self.import {
+            write!(f, "\n  {}", round.rows.0[SITE.len()..].join(" "))?;
+        }
         for (number, round) in self.rounds.iter().enumerate() {
             write!(f, "\n  round {number}: {}", round.rows.0[SITE.len()..].join(" "))?;
         }
@@ -210,6 +231,7 @@ fn patterns_only_name_rows_that_exist() {
     let options = SITE.iter().chain(ROUND).flat_map(|line| line.split(' '));
     let all = Rows(
         options
+            .chain(IMPORTS)
             .chain(EVENTS.iter().map(|row| row.0))
             .chain(CLIENTS.iter().map(|row| row.0))
             .collect(),

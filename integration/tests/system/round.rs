@@ -40,15 +40,14 @@ fn in_old_database(mut client: RawClient) -> RawClient {
     client
 }
 
-pub(crate) fn write_old_keys(site: &Site) {
-    let mut client = in_old_database(site.proxies[0].client());
-    for keys in old_keys(&site.rows).chunks(500) {
+pub(crate) fn write_old_keys(rows: &Rows, client: RawClient) {
+    let mut client = in_old_database(client);
+    for keys in old_keys(rows).chunks(500) {
         ask(
             &mut client,
             &keys.iter().fold("MSET".to_owned(), |all, key| all + " " + key + " " + key),
         );
     }
-    site.wait_for_replicas();
 }
 
 /// Whether a primary returns with fewer writes than it has acknowledged.
@@ -90,6 +89,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         scene.repair();
         scene.site.recover();
         scene.remove_rules();
+        scene.check_backup();
     });
     let destroyed = survivors.difference(&sample_of_old_keys(scene.site, None)).count();
     let allowed = if round.rows.has("move") { BATCH_SAMPLE_MAX } else { 0 };
@@ -103,7 +103,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
     if may_lose_old_keys(&round.rows) {
         return ControlFlow::Break(());
     }
-    check_old_keys(scene.site);
+    check_old_keys(&scene.site.rows, scene.site.proxies[0].client());
     // Only the lost store knew of the copy.
     if round.rows.has("move dashboard:wipe") {
         return ControlFlow::Break(());
@@ -248,8 +248,8 @@ fn judge_clients(scene: &Scene<'_>, mut findings: Findings, before: &serde_json:
     }
 }
 
-fn check_old_keys(site: &Site) {
-    let (all, mut client) = (old_keys(&site.rows), in_old_database(site.proxies[0].client()));
+pub(crate) fn check_old_keys(rows: &Rows, client: RawClient) {
+    let (all, mut client) = (old_keys(rows), in_old_database(client));
     for keys in all.chunks(500) {
         let values = texts(&ask(&mut client, &format!("MGET {}", keys.join(" "))));
         assert_eq!(

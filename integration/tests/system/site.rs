@@ -48,6 +48,8 @@ pub(crate) struct Site {
     pub(crate) servers: Vec<RedisServer>,
     /// The plain server with which replies and contents are compared.
     pub(crate) reference: RedisServer,
+    /// Where a dashboard reaches it.
+    pub(crate) source_port: u16,
     /// The processes that do not answer at the moment.
     pub(crate) down: BTreeSet<Victim>,
     /// For clients, the admin API and TLS.
@@ -69,7 +71,15 @@ pub(crate) fn version(rows: &Rows, group: usize) -> RedisOptions {
 impl Site {
     pub(crate) fn start(plan: &Plan) -> Self {
         let rows = &plan.site;
+        let (tls, reference_tls) = (
+            rows.has("tls=on").then(Authority::make).map(|it| (it.issue("site"), it)),
+            free_port(),
+        );
+        let reference = version(rows, 0).option("user", USER);
+        let reference =
+            tls.iter().fold(reference, |it, (files, _)| it.tls_port(reference_tls, files)).start();
         let mut site = Self {
+            source_port: if tls.is_some() { reference_tls } else { reference.addr().port() },
             rows: rows.clone(),
             proxies: Vec::new(),
             dashboards: Vec::new(),
@@ -79,12 +89,12 @@ impl Site {
                 () => Coordinator::None,
             },
             servers: Vec::new(),
-            reference: version(rows, 0).option("user", USER).start(),
+            reference,
             down: BTreeSet::new(),
             proxy_ports: (0..rows.number("proxies="))
                 .map(|_| [(); 3].map(|()| free_port()))
                 .collect(),
-            tls: rows.has("tls=on").then(Authority::make).map(|it| (it.issue("site"), it)),
+            tls,
             clock: Deadline::after(Duration::MAX),
             dir: TempDir::new().unwrap(),
         };
@@ -99,7 +109,11 @@ impl Site {
         for mode in ["on", "strict"].iter().filter(|mode| rows.has(&format!("durability={mode}"))) {
             site.admin(&format!("durability {mode}")).unwrap();
         }
-        crate::round::write_old_keys(&site);
+        match &plan.import {
+            Some(round) => crate::keys::import(&mut site, round),
+            None => crate::round::write_old_keys(&site.rows, site.proxies[0].client()),
+        }
+        site.wait_for_replicas();
         site
     }
 

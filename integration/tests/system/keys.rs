@@ -1,0 +1,264 @@
+//! Imports and backups: as parts of a site, and in `keys/` with plain products.
+
+mod backups;
+mod imports;
+mod sources;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use integration::proxy::program;
+use integration::random::Random;
+use integration::redis_server::RedisOptions;
+use integration::wait::let_pass;
+use integration::{
+    DEADLINE, Gate, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until,
+};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::clients::contents::{Contents, large_values};
+use crate::clients::{ask, exchange, words};
+use crate::commands::{Family, generators};
+use crate::events::Scene;
+use crate::plan::{Round, Rows};
+use crate::round::{check_old_keys, may_lose_old_keys, write_old_keys};
+use crate::site::Site;
+
+/// What a managed service permits.
+const WITHOUT_SYNC: &str =
+    "on >secret ~* &* +@all -sync -psync -replconf -config -migrate -memory -command -wait";
+
+/// A product with one proxy, and groups without replicas.
+struct Plain {
+    proxy: KeywayProxy,
+    dashboard: KeywayDashboard,
+    servers: Vec<RedisServer>,
+    dir: TempDir,
+}
+
+impl Plain {
+    fn start(groups: usize, options: &RedisOptions) -> Self {
+        let dir = TempDir::new().unwrap();
+        let servers = Vec::from_iter(
+            (0..groups).map(|_| options.clone().option("repl-diskless-sync-delay", "0").start()),
+        );
+        let dashboard = KeywayDashboard::in_directory(dir.path());
+        dashboard.wait_product("it leads", DEADLINE, |_| true);
+        dashboard.add_servers(&Vec::from_iter(servers.iter().map(RedisServer::addr)));
+        let proxy =
+            KeywayProxy::options().argument(&format!("--dashboard={}", dashboard.addr())).start();
+        wait_until("the proxy serves", DEADLINE, || {
+            let reply = RawClient::try_connect(proxy.addr())?.try_command(&["GET", "a"])?;
+            (reply[0] == b'$').then_some(()).ok_or(std::io::Error::other("it is offline"))
+        });
+        Self { proxy, dashboard, servers, dir }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = Command::new(program());
+        command
+            .env_clear()
+            .current_dir(self.dir.path())
+            .arg("admin")
+            .arg(format!("--dashboard={}", self.dashboard.addr()));
+        command.args(line.split(' ')).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+    }
+
+    /// Runs `keyway admin`. Returns all its output, as an error if it fails.
+    fn admin(&self, line: &str) -> Result<String, String> {
+        let output = self.command(line).output().unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        eprintln!("keyway admin {line}: {}", text.trim());
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    #[track_caller]
+    fn expect(&self, line: &str, part: &str) {
+        let text = self.admin(line).unwrap();
+        assert!(text.contains(part), "{text}");
+    }
+
+    #[track_caller]
+    fn refuse(&self, line: &str, part: &str) {
+        let text = self.admin(line).unwrap_err();
+        assert!(text.contains(part), "{text}");
+    }
+
+    /// The reply of the proxy.
+    fn reply(&self, line: &str) -> String {
+        self.proxy.client().text(&words(line))
+    }
+
+    #[track_caller]
+    fn wait_reply(&self, line: &str, start: &str) {
+        wait_until(line, DEADLINE, || {
+            Some(self.reply(line)).filter(|it| !it.starts_with(start)).map_or(Ok(()), Err)
+        });
+    }
+
+    /// Waits until the import follows, after at least so many full copies.
+    fn wait_following(&self, copies: u64) -> Value {
+        wait_until("the import follows", DEADLINE, || {
+            let import = self.dashboard.product()?["import"].take();
+            let follows = import["phase"] == "following"
+                && import["error"].is_null()
+                && import["copies"].as_u64() >= Some(copies);
+            if follows { Ok(import) } else { Err(import.to_string()) }
+        })
+    }
+
+    /// The keys of all servers in all databases.
+    fn keys(&self) -> usize {
+        let count = |server: &RedisServer| {
+            let info = server.client().text(&["INFO", "keyspace"]);
+            info.split("keys=")
+                .skip(1)
+                .filter_map(|it| it.split(',').next()?.parse::<usize>().ok())
+                .sum::<usize>()
+        };
+        self.servers.iter().map(count).sum()
+    }
+}
+
+/// Families of keys that get all write commands. The first one has large values.
+struct Writer {
+    families: Vec<Family>,
+    generators: Vec<&'static str>,
+    random: Random,
+}
+
+impl Writer {
+    /// Without a hash tag, a command has keys of several groups.
+    fn new(prefixes: &[&str], generators: Vec<&'static str>, seed: u64) -> Self {
+        let families = prefixes.iter().map(|prefix| Family::new((*prefix).to_owned(), 0)).collect();
+        Self { families, generators, random: Random::new(seed) }
+    }
+
+    fn fill(&mut self, client: &mut RawClient) {
+        exchange(client, &large_values(&self.families[0])).unwrap();
+        (0..20).for_each(|_| self.write(client));
+    }
+
+    fn write(&mut self, client: &mut RawClient) {
+        let at = usize::try_from(self.random.below(self.families.len() as u64)).unwrap();
+        let requests = (0..30).map(|_| {
+            self.families[at].request(self.random.pick::<&str>(&self.generators), &mut self.random)
+        });
+        // In a transaction, nothing blocks.
+        exchange(client, &[vec![words("MULTI")], requests.collect(), vec![words("EXEC")]].concat())
+            .unwrap();
+    }
+
+    /// Writes to a server while something happens.
+    fn write_while(&mut self, addr: SocketAddr, happening: impl FnOnce()) {
+        let mut client = RawClient::connect(addr);
+        repeat_while(|| self.write(&mut client), happening);
+    }
+
+    fn contents(&self, client: &mut RawClient) -> Vec<Contents> {
+        let read =
+            |family| Contents::read(family, &self.generators, |all| exchange(client, all).unwrap());
+        self.families.iter().map(read).collect()
+    }
+
+    #[track_caller]
+    fn compare(&self, client: &mut RawClient, expected: &[Contents]) {
+        for (found, expected) in self.contents(client).iter().zip(expected) {
+            assert_eq!(found.difference(expected), None);
+        }
+    }
+}
+
+/// Repeats some work in another thread while something happens.
+fn repeat_while(mut work: impl FnMut() + Send, happening: impl FnOnce()) {
+    let has_ended = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !has_ended.load(Ordering::SeqCst) {
+                work();
+                let_pass(Duration::from_millis(5));
+            }
+        });
+        let happened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(happening));
+        has_ended.store(true, Ordering::SeqCst);
+        happened.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    });
+}
+
+/// Gives a site its old keys by an import from its reference server, through the faults of a round and a cut.
+pub(crate) fn import(site: &mut Site, round: &Round) {
+    let (rows, mut source) = (&round.rows, site.reference.client());
+    let rules = if rows.has("import=scan") { WITHOUT_SYNC } else { "on >secret ~* &* +@all" };
+    ask(&mut source, &format!("ACL SETUSER importer {rules}"));
+    ask(&mut source, "CONFIG SET repl-diskless-sync-delay 0 repl-backlog-size 64mb");
+    write_old_keys(rows, site.reference.client());
+    let generators = generators(rows.has("servers=redis8"), rows.has("servers=valkey"));
+    let mut writer =
+        Writer::new(&["in:large:", "in:{tagged}:", "in:spread:"], generators, round.seed);
+    writer.fill(&mut source);
+    // The keys that have shown that the site works.
+    ask(&mut site.proxies[0].client(), "FLUSHALL");
+    let mut gate = Gate::before(([127, 0, 0, 1], site.source_port).into());
+    let wait_following = |site: &Site| {
+        let mut seen = BTreeMap::new();
+        wait_until("Y-4: the import follows", 2 * DEADLINE, || {
+            let_pass(crate::operator::LOOK_PERIOD);
+            site.check_product(&mut seen)?;
+            let import = site.status()?["import"].take();
+            if import["phase"] == "following" { Ok(()) } else { Err(import.to_string()) }
+        });
+    };
+    writer.write_while(site.reference.addr(), || {
+        let wait = if rows.has("at=start") { "" } else { " --wait" };
+        site.admin(&format!("import start redis://importer:secret@{}{wait}", gate.addr())).unwrap();
+        let mut scene = Scene::new(site, round);
+        round.events.iter().for_each(|event| scene.begin(event));
+        let_pass(Duration::from_secs(if rows.has("length=1s") { 1 } else { 8 }));
+        scene.repair();
+        wait_following(site);
+        gate.cut();
+        let_pass(Duration::from_millis(300));
+        gate.pass();
+        wait_following(site);
+        for proxy in &site.proxies {
+            let reply = proxy.client().text(&["SET", "early", "1"]);
+            assert!(
+                reply.starts_with("-READONLY") || reply.starts_with("-LOADING"),
+                "Y-1: {reply}"
+            );
+        }
+    });
+    for line in ["import verify", "import finish"] {
+        let differences = wait_until(line, DEADLINE, || {
+            wait_following(site);
+            site.admin(line)
+                .or_else(|text| if text.contains("differ") { Ok(text) } else { Err(text) })
+        });
+        assert!(!differences.contains("differ"), "Y-1: {differences}");
+    }
+    site.recover();
+    site.wait_for_replicas();
+    writer.compare(&mut site.proxies[0].client(), &writer.contents(&mut source));
+    check_old_keys(rows, site.proxies[0].client());
+}
+
+/// Loads the backup of a site into another product.
+pub(crate) fn check_backup(rows: &Rows, dir: &Path) {
+    // Redis 8 has the types and the commands of all others, except for one of Valkey that is replicated as DEL.
+    let options = if rows.has("servers=mixed") {
+        RedisServer::options().redis8()
+    } else {
+        crate::site::version(rows, 0)
+    };
+    let product = Plain::start(2, &options);
+    product.expect(&format!("keys load {}", dir.display()), "keys were loaded");
+    if !may_lose_old_keys(rows) {
+        check_old_keys(rows, product.proxy.client());
+    }
+}

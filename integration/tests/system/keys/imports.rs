@@ -1,0 +1,218 @@
+//! `keyway admin import` with one source.
+
+use std::time::Duration;
+
+use integration::log::note_fault;
+use integration::raw_client::encode;
+use integration::wait::let_pass;
+use integration::{DEADLINE, Gate, RedisServer, wait_until};
+
+use super::{Plain, WITHOUT_SYNC, repeat_while};
+use crate::clients::{ask, texts};
+
+const LIBRARY: &str = "#!lua name=taken\nredis.register_function('taken', function() return 7 end)";
+
+pub(super) fn source() -> integration::redis_server::RedisOptions {
+    RedisServer::options()
+        .option("repl-diskless-sync-delay", "0")
+        .option("enable-debug-command", "local")
+}
+
+pub(super) fn send(server: &RedisServer, lines: &str) {
+    let mut client = server.client();
+    lines.split(';').for_each(|line| drop(ask(&mut client, line)));
+}
+
+fn product() -> Plain {
+    Plain::start(2, &RedisServer::options().redis7())
+}
+
+#[test]
+fn the_product_is_like_a_replica_until_the_end() {
+    let (source, product) = (source().redis7().password("secret").start(), product());
+    send(&source, "DEBUG POPULATE 1000;RPUSH jobs a;CONFIG SET repl-diskless-sync-delay 600");
+    source.client().command(&["FUNCTION", "LOAD", LIBRARY]);
+    let (mut worker, mut open) = (product.proxy.client(), product.proxy.client());
+    worker.send(encode(&["BLPOP", "jobs", "0"]));
+    ask(&mut open, "MULTI");
+    ask(&mut open, "SET a 1");
+    let start = format!("import start redis://:secret@{}", source.addr());
+    product.refuse(&start.replace("secret", "wrong"), "give its login as");
+    product.refuse(
+        &format!("import start {}", product.servers[0].addr()),
+        "belongs to the product itself",
+    );
+    product.reply("SET a 1");
+    product.refuse(&start, "the product has 1 keys");
+    product.reply("DEL a");
+    product.expect(&start, "clients: get LOADING");
+    assert!(worker.read_reply().starts_with(b"-READONLY"));
+    assert!(product.reply("GET key:1").starts_with("-LOADING"));
+    assert_eq!(product.reply("PING"), "+PONG\r\n");
+    product.refuse("import finish --force", "only a part of the keys");
+
+    send(&source, "CONFIG SET repl-diskless-sync-delay 0");
+    product.expect(&format!("{start} --wait"), "followed as a replica");
+    assert_eq!(product.reply("GET key:1"), "$7\r\nvalue:1\r\n");
+    assert!(open.text(&["EXEC"]).starts_with("-EXECABORT"));
+    for line in
+        ["SET a 1", "FLUSHALL", "EVAL return 0", "BLPOP jobs 0", "MSET a 1 b 2", "FUNCTION FLUSH"]
+    {
+        assert!(product.reply(line).starts_with("-READONLY"), "{line}");
+    }
+    for line in ["migrate --to 2 --slots 0", "keys save backup"] {
+        product.refuse(line, "an import runs");
+    }
+    let mut writer = source.client();
+    ask(&mut writer, "CLIENT SETNAME checkout");
+    repeat_while(
+        || drop(ask(&mut writer, "INCR count")),
+        || product.refuse("import finish", "(checkout, last command incr)"),
+    );
+    // Keys that expire are no writers.
+    (1..300).for_each(|it| drop(ask(&mut writer, &format!("SET short:{it} 1 PX {}", it * 10))));
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("GET count"), source.client().text(&["GET", "count"]));
+    assert_eq!(
+        [product.reply("LPOP jobs"), product.reply("FCALL taken 1 a")],
+        ["$1\r\na\r\n", ":7\r\n"]
+    );
+    assert_eq!(source.client().text(&["LLEN", "jobs"]), ":1\r\n");
+    assert!(
+        !product.dashboard.log().text().contains("secret")
+            && !product.admin("events").unwrap().contains("secret")
+    );
+}
+
+/// Three of the four cases in which other tools end.
+#[test]
+fn a_cut_a_rename_across_groups_and_the_snapshot_of_valkey_need_no_second_copy() {
+    note_fault();
+    let (source, product) = (source().valkey().start(), product());
+    send(&source, "DEBUG POPULATE 100;HSET hash a 1;SADD one a;SADD two b");
+    let mut gate = Gate::before(source.addr());
+    product.expect(&format!("import start {} --wait", gate.addr()), "all keys are copied");
+    gate.cut();
+    (0..100).for_each(|it| send(&source, &format!("RENAME key:{it} renamed:{it};INCR count")));
+    product.dashboard.wait_product("the cut is a problem", DEADLINE, |it| {
+        it["details"][0]["kind"] == "stalled_import"
+    });
+    assert_eq!(product.reply("EXISTS key:1"), ":1\r\n");
+    gate.pass();
+    send(&source, "SUNIONSTORE both one two");
+    product.wait_reply("SCARD both", ":2");
+    assert_eq!(product.wait_following(1)["copies"], 1);
+    product.expect("import verify", "105 keys are equal");
+    assert_eq!(
+        ["sync_full", "sync_partial_ok"].map(|it| source.info("stats", it).unwrap()),
+        ["1", "1"]
+    );
+    assert_eq!(product.reply("GET count"), "$3\r\n100\r\n");
+}
+
+/// The fourth case.
+#[test]
+fn without_sync_an_acknowledged_entry_is_not_pending() {
+    note_fault();
+    let (source, product) = (source().redis8().start(), product());
+    send(
+        &source,
+        &format!(
+            "ACL SETUSER managed {WITHOUT_SYNC};XADD s 1-1 f v;XADD s 2-1 f v;XGROUP CREATE s g 0"
+        ),
+    );
+    send(&source, "XREADGROUP GROUP g c STREAMS s >;SET flushed 1");
+    product.expect(
+        &format!("import start redis://managed:secret@{} --wait", source.addr()),
+        "followed by client tracking",
+    );
+    send(
+        &source,
+        "FLUSHDB;XADD s 1-1 f v;XADD s 2-1 f v;XGROUP CREATE s g 0;XREADGROUP GROUP g c STREAMS s >;SELECT 3;SET a 1 EX 999",
+    );
+    product.wait_following(2);
+    send(&source, "XACK s g 1-1;SET last 1");
+    product.wait_reply("GET last", "$1");
+    product.expect("import finish", "accepts writes");
+    assert_eq!(texts(&ask(&mut product.proxy.client(), "XPENDING s g"))[..2], ["1", "2-1"]);
+    assert_eq!(product.keys(), 3);
+}
+
+#[test]
+fn a_source_without_any_feed_needs_stopped_writers() {
+    note_fault();
+    let (source, product) = (source().redis7().start(), product());
+    send(&source, &format!("ACL SETUSER managed {WITHOUT_SYNC} -client -hello;SET a 1"));
+    let start = format!("import start redis://managed:secret@{} --wait", source.addr());
+    product.refuse(&start, "its writers must stop first");
+    product.expect(&format!("{start} --yes"), "not followed");
+    send(&source, "SET a 2");
+    product.refuse("import finish", "the key `a` of database 0 has another value");
+    product.wait_following(2);
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("GET a"), "$1\r\n2\r\n");
+}
+
+#[test]
+fn verify_finds_each_kind_of_difference() {
+    note_fault();
+    let (source, product) =
+        (source().redis8().start(), Plain::start(1, &RedisServer::options().valkey()));
+    send(
+        &source,
+        "MSET value 1 missing 1 equal 1;SET deadline 1 EX 999;HSET field a 1;HEXPIRE field 999 FIELDS 1 a;PFADD log a",
+    );
+    send(
+        &source,
+        "XADD pending 1-1 f v;XGROUP CREATE pending g 0;XREADGROUP GROUP g c STREAMS pending >;SETRANGE large 3000000 x",
+    );
+    product.expect(&format!("import start {} --wait", source.addr()), "all keys are copied");
+    product.expect("import verify", "8 keys are equal");
+    let target = &product.servers[0];
+    send(
+        target,
+        "MSET value 2 extra 1;DEL missing;EXPIRE deadline 900;HEXPIRE field 900 FIELDS 1 a;PFADD log b",
+    );
+    send(target, "XCLAIM pending g other 0 1-1;SETRANGE large 2000000 y");
+    let text = product.admin("import verify").unwrap_err();
+    for (key, what) in [
+        ("value", "has another value"),
+        ("missing", "is missing"),
+        ("extra", "is only in the product"),
+        ("deadline", "has another deadline"),
+        ("field", "has another value"),
+        ("log", "has another value"),
+        ("pending", "has another value"),
+        ("large", "has another value"),
+    ] {
+        assert!(text.contains(&format!("`{key}` of database 0 {what}")), "{key}: {text}");
+    }
+    product.refuse("import finish", "8 differences");
+    product.wait_following(2);
+    product.expect("import verify", "8 keys are equal");
+    product.refuse("import cancel", "repeat the command with --yes");
+    product.expect("import cancel --yes", "is cancelled");
+    assert_eq!((product.keys(), &*product.reply("SET a 1")), (0, "+OK\r\n"));
+    assert_eq!(source.client().text(&["DBSIZE"]), ":8\r\n");
+}
+
+#[test]
+fn a_source_that_restarts_empty_does_not_empty_the_product() {
+    note_fault();
+    let (mut source, product) = (source().redis7().start(), product());
+    send(&source, "DEBUG POPULATE 100");
+    product.expect(&format!("import start {} --wait", source.addr()), "all keys are copied");
+    source.restart();
+    send(&source, "SET new 1");
+    wait_until("the import stops", DEADLINE, || {
+        product
+            .admin("import status")
+            .unwrap()
+            .contains("has restarted with 1 keys")
+            .then_some(())
+            .ok_or_else(|| let_pass(Duration::from_millis(200)))
+    });
+    product.refuse("import finish", "does not follow");
+    product.expect("import finish --force", "without the last changes");
+    assert_eq!((product.keys(), &*product.reply("SET a 1")), (100, "+OK\r\n"));
+}

@@ -1,0 +1,99 @@
+//! Imports from several servers: a primary with its replica, a pool, and a Redis Cluster.
+
+use integration::log::note_fault;
+use integration::redis_cluster::RedisCluster;
+use integration::{DEADLINE, RedisServer, wait_until};
+use routing::KeySpace;
+
+use super::imports::{send, source};
+use super::{Plain, WITHOUT_SYNC};
+
+fn product() -> Plain {
+    note_fault();
+    Plain::start(2, &RedisServer::options().valkey())
+}
+
+#[test]
+fn the_replica_that_takes_over_from_a_source_is_followed() {
+    let (mut primary, product) = (source().redis7().start(), product());
+    let replica = source().redis7().replica_of(&primary).start();
+    send(&primary, "DEBUG POPULATE 10;SET a 1");
+    replica.wait_for_writes_of(&primary);
+    product.expect(&format!("import start {} --wait", primary.addr()), "all keys are copied");
+    primary.kill();
+    send(&replica, "REPLICAOF NO ONE;SET a 2");
+    product.wait_reply("GET a", "$1\r\n2");
+    product.wait_following(2);
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("GET a"), "$1\r\n2\r\n");
+}
+
+#[test]
+fn a_key_that_two_servers_of_a_pool_have_is_reported() {
+    let ([one, two], product) = ([source().redis7().start(), source().valkey().start()], product());
+    send(&one, "DEBUG POPULATE 50 one;SET both 1");
+    send(&two, "DEBUG POPULATE 50 two;RPUSH both 2");
+    let start = format!("import start {} {} --wait", one.addr(), two.addr());
+    let shared =
+        |key| format!("the key `{key}` of database 0 is on both {} and {}", one.addr(), two.addr());
+    product.refuse(&start, &shared("both"));
+    send(&two, "DEL both");
+    product.expect(&start, "all keys are copied");
+    send(&two, "SET one:1 later");
+    product.refuse("import finish", &shared("one:1"));
+    send(&two, "DEL one:1");
+    product.wait_following(2);
+    product.expect("import finish", "accepts writes");
+    assert_eq!((product.keys(), &*product.reply("GET one:1")), (101, "$7\r\nvalue:1\r\n"));
+}
+
+fn check_cluster(
+    rules: &str,
+    options: fn(integration::redis_server::RedisOptions) -> integration::redis_server::RedisOptions,
+) {
+    let (mut cluster, product) = (RedisCluster::with_options(1, |_| options(source())), product());
+    cluster.nodes().for_each(|node| send(node, &format!("ACL SETUSER importer {rules}")));
+    let increment_all = |nodes: &[&RedisServer]| {
+        let mut clients = Vec::from_iter(nodes.iter().map(|it| it.client()));
+        for key in (0..200).map(|it| format!("key:{it}")) {
+            wait_until(&key, DEADLINE, || {
+                clients
+                    .iter_mut()
+                    .any(|it| it.command(&["INCR", &key])[0] == b':')
+                    .then_some(())
+                    .ok_or(())
+            });
+        }
+    };
+    increment_all(&Vec::from_iter(&cluster.primaries));
+    let start =
+        format!("import start redis://importer:secret@{} --wait", cluster.primaries[0].addr());
+    assert_eq!(product.admin(&start).unwrap().matches("source: ").count(), 3);
+    increment_all(&Vec::from_iter(&cluster.primaries));
+    product.expect("import verify", "200 keys are equal");
+
+    let slots =
+        (0..200).map(|it| KeySpace::Cluster.slot_of(format!("key:{it}").as_bytes()).number());
+    for slot in slots.filter(|slot| *slot < 300) {
+        cluster.move_slot(slot, &cluster.primaries[0], &cluster.primaries[2]);
+    }
+    increment_all(&Vec::from_iter(&cluster.primaries));
+    product.wait_following(2);
+    cluster.replicas[0].wait_for_writes_of(&cluster.primaries[0]);
+    cluster.primaries[0].kill();
+    increment_all(&[&cluster.replicas[0], &cluster.primaries[1], &cluster.primaries[2]]);
+    product.wait_following(3);
+    product.expect("import finish", "accepts writes");
+    assert_eq!((0..200).find(|it| product.reply(&format!("GET key:{it}")) != "$1\r\n4\r\n"), None);
+    assert_eq!(product.keys(), 200);
+}
+
+#[test]
+fn a_cluster_is_followed_through_a_resharding_and_a_failover() {
+    check_cluster("on >secret ~* &* +@all", |it| it.redis8());
+}
+
+#[test]
+fn so_is_a_cluster_without_sync() {
+    check_cluster(WITHOUT_SYNC, |it| it.valkey());
+}
