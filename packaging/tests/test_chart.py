@@ -1,6 +1,7 @@
 """The Helm chart: its values, and its releases in a cluster while a client writes."""
 
 import base64
+import json
 
 import redis
 from kubelet import fetch
@@ -33,6 +34,7 @@ class Values(Case):
             ({"tls": {"clients": True}}, "TLS needs tls.secret"),
             ({"image": {"tag": 20261227}}, "image.tag must be text"),
             ({"groups": [["server:6379"]]}, "set auth.secret"),
+            ({"backup": {"schedule": "0 3 * * *"}}, "needs backup.claim"),
             ({"valkey": {"enable": True}}, "'enable' not allowed"),
             ({"valkey": {"maxmemory": "4Gi"}}, "does not match pattern"),
             (with_valkey(VALUES, replicas=0) | {"highAvailability": True}, "needs valkey.replicas"),
@@ -120,6 +122,16 @@ class Release(Case):
             self.cluster.upgrade(with_valkey(VALUES, groups=1))
         self.check_groups([512, 512])
         self.assertEqual(self.writer.errors, [])
+        self.check_end()
+
+    def test_the_cron_job_saves_the_keys(self):
+        self.install(VALUES | {"backup": {"schedule": "0 3 1 1 *", "claim": "backups"}})
+        claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": claim}
+        self.cluster.run(tool("kubectl"), "create", "--filename=-", input=json.dumps(claim))
+        self.cluster.kubectl("create", "job", "first", "--from=cronjob/keyway-backup")
+        self.cluster.kubectl("wait", "--for=condition=Complete", "job/first", "--timeout=120s")
+        self.assertIn("last_backup", self.cluster.product())
         self.check_end()
 
     def test_no_write_is_lost_in_a_drain_and_a_change_of_the_password(self):

@@ -116,6 +116,14 @@ valkey:
   tolerations: []
   affinity: {}
 
+# Backups of all keys.
+backup:
+  # The schedule of a CronJob, such as "0 3 * * *". Empty: none.
+  schedule: ""
+  # An existing PersistentVolumeClaim with room for `keep` + 1 backups.
+  claim: ""
+  keep: 7
+
 # These need the Prometheus Operator.
 monitoring:
   serviceMonitor: false

@@ -55,7 +55,7 @@ affinity: {{ toJson . }}
 {{- else }}
 {{- $component := index . 1 }}
 {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "keyway.labels" (list $ $component) | fromYaml)) }}
-{{- if or (not $.Values.highAvailability) (eq $component "groups") }}
+{{- if or (not $.Values.highAvailability) (has $component (list "groups" "backup")) }}
 affinity:
   podAntiAffinity:
     preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, podAffinityTerm: {{ toJson $term }} }]
