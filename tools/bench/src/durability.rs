@@ -113,7 +113,7 @@ impl Product {
     }
 }
 
-fn repeat<T>(processes: &Processes, attempt: impl Fn() -> Result<T>) -> Result<T> {
+pub(crate) fn repeat<T>(processes: &Processes, attempt: impl Fn() -> Result<T>) -> Result<T> {
     let end = Instant::now() + Duration::from_secs(20);
     loop {
         match attempt() {

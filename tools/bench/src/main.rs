@@ -25,6 +25,7 @@ mod durability;
 mod fills;
 mod idle;
 mod instructions;
+mod keys;
 mod load;
 mod machine;
 mod measure;
@@ -145,6 +146,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations"])]
     durability: bool,
 
+    /// Measure an import, a backup and a load instead, beside the synchronization of a replica.
+    #[arg(long, conflicts_with_all = ["seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability"])]
+    keys: bool,
+
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -201,6 +206,20 @@ fn main() -> ExitCode {
     }
 }
 
+/// The report of a measurement that needs no other proxy, if one is chosen.
+fn measure_keyway(options: &Options, processes: &Processes) -> Result<Option<String>> {
+    let programs = || Programs::find(&[TargetKind::Keyway], &options.keyway);
+    let Options { rounds, seconds, .. } = *options;
+    Ok(Some(match () {
+        () if options.durability => durability::measure(processes, &programs()?, rounds, seconds)?,
+        () if options.keys => keys::measure(processes, &programs()?, rounds)?,
+        () if options.unread => unread::measure(processes, &programs()?, seconds)?,
+        () if options.fills => fills::measure(processes, &programs()?, seconds)?,
+        () if options.migration => migration::measure(processes, &programs()?, seconds)?,
+        () => return Ok(None),
+    }))
+}
+
 /// Runs the benchmark. Returns false if `--floors` is set and a floor is missed.
 fn run(options: &Options, processes: &Processes) -> Result<bool> {
     options.check()?;
@@ -226,29 +245,12 @@ fn run(options: &Options, processes: &Processes) -> Result<bool> {
         )?;
         return Ok(true);
     }
-    if options.durability {
-        let programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
-        let report = durability::measure(processes, &programs, options.rounds, options.seconds)?;
+    if let Some(report) = measure_keyway(options, processes)? {
         publish(options, &report)?;
         return Ok(true);
     }
-    if options.unread {
-        let programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
-        publish(options, &unread::measure(processes, &programs, options.seconds)?)?;
-        return Ok(true);
-    }
-    if !options.fills && !options.migration && options.has_workload(IDLE) {
+    if options.has_workload(IDLE) {
         idle::raise_open_files()?;
-    }
-    if options.fills {
-        let programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
-        publish(options, &fills::measure(processes, &programs, options.seconds)?)?;
-        return Ok(true);
-    }
-    if options.migration {
-        let programs = Programs::find(&[TargetKind::Keyway], &options.keyway)?;
-        publish(options, &migration::measure(processes, &programs, options.seconds)?)?;
-        return Ok(true);
     }
     if options.operations {
         let mut kinds = options.kinds();
