@@ -2,20 +2,22 @@
 
 use std::fmt;
 
-use crc::{CRC_64_REDIS, Crc, Digest, Table};
+use crc::{CRC_64_REDIS, CRC_64_XZ, Crc, Digest, Table};
 
 use crate::RdbError;
 
 /// The checksum of snapshots and payloads.
 pub(crate) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// The same checksum for other bytes.
+static FILE_CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
+
+/// The checksum of a whole file: CRC-64/XZ. That of Redis would be 0 for every snapshot, because a snapshot ends with it.
 #[derive(Clone)]
 pub struct Checksum(Digest<'static, u64, Table<16>>);
 
 impl Default for Checksum {
     fn default() -> Self {
-        Self(CHECKSUM.digest())
+        Self(FILE_CHECKSUM.digest())
     }
 }
 

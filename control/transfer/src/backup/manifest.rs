@@ -49,7 +49,7 @@ pub(super) struct SavedGroup {
 pub(super) struct SavedFile {
     pub(super) name: String,
     pub(super) bytes: u64,
-    /// The CRC-64 of Redis, in hex digits.
+    /// Its CRC-64/XZ, in hex digits.
     pub(super) crc64: String,
 }
 
