@@ -27,6 +27,9 @@ use crate::server::ANSWER_TIMEOUT;
 const KEY_OVERHEAD_BYTES: u64 = 48;
 const DEADLINE_BYTES: u64 = 32;
 
+/// What a member needs in a set that the target cannot keep packed.
+const MEMBER_BYTES: u64 = 56;
+
 /// What a load would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LoadPlan {
@@ -57,7 +60,11 @@ struct Survey<'a> {
     changed: &'a ChangedKeys,
     now: u64,
     target: usize,
+    /// The members of the current key that are written one by one.
+    members: u64,
     found: Vec<Found>,
+    /// The commands that not all servers have, for each target.
+    commands: BTreeSet<(usize, Vec<u8>)>,
     /// The changed keys that the snapshot has.
     met: BTreeSet<(u32, usize)>,
     expired: u64,
@@ -73,7 +80,12 @@ impl Visitor for Survey<'_> {
     }
 
     fn visit(&mut self, key: &KeyHeader, part: ValuePart<'_>) {
-        let ValuePart::End { bytes, .. } = part else { return };
+        self.members += u64::from(matches!(part, ValuePart::Member(_)));
+        let ValuePart::End { bytes, has_field_deadlines } = part else { return };
+        let bytes = bytes.max(take(&mut self.members) * MEMBER_BYTES);
+        if has_field_deadlines {
+            self.commands.insert((self.target, b"hpexpireat".to_vec()));
+        }
         let stage = self.changed.stage_of(key.database, &key.name);
         self.met.extend(stage.map(|stage| (key.database, stage.number)));
         if stage.is_none() && key.deadline.is_some_and(|deadline| deadline <= self.now) {
@@ -158,14 +170,15 @@ impl KeyLoad {
         progress: &dyn Fn(u64),
     ) -> Result<(), TransferError> {
         let (route, (changed, commands)) = (self.route_of(part), self.changed_keys(part).await?);
-        self.check_commands(&commands).await?;
         let (found, met, libraries) = Default::default();
         let mut survey = Survey {
             route: route.clone(),
             changed: &changed,
             now: self.writer.now(),
             target: 0,
+            members: 0,
             found,
+            commands,
             met,
             expired: 0,
             libraries,
@@ -177,6 +190,7 @@ impl KeyLoad {
             self.count(take(&mut survey.found), part, totals).await?;
             progress(totals.plan.keys);
         }
+        self.check_commands(&survey.commands).await?;
         let mut created = changed
             .staged()
             .filter(|(database, _, stage)| !survey.met.contains(&(*database, stage.number)))
@@ -268,7 +282,7 @@ impl KeyLoad {
             let reply = target.conn.ask(&[b"COMMAND", b"INFO", name], ANSWER_TIMEOUT).await?;
             if reply.as_array().and_then(<[_]>::first).is_some_and(Value::is_null) {
                 return Err(unfit(format!(
-                    "the backup needs the command `{}`, which {} lacks: use the version of the saved servers",
+                    "the keys need the command `{}`, which {} lacks: use the version of the saved servers",
                     key_text(name).to_uppercase(),
                     target.conn.addr()
                 )));

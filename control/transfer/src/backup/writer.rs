@@ -6,7 +6,7 @@
 //! Bounds: [`REQUESTS_MAX`] requests or about [`BYTES_MAX`] for each target in flight, and as many that are not sent yet.
 
 use std::collections::BTreeSet;
-use std::mem::{replace, take};
+use std::mem::take;
 
 use command::Args;
 use resp::request::Span;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::changed::Stage;
 use crate::copy::changes::{Change, Effect, Expiry, arguments, number};
+use crate::copy::growth::Growth;
 use crate::copy::records::ValuePiece;
 use crate::copy::replay::check_piece;
 use crate::copy::target::CopyTarget;
@@ -26,6 +27,9 @@ use crate::trial::staging_key;
 
 const REQUESTS_MAX: usize = 1000;
 const BYTES_MAX: usize = 128 << 10;
+
+/// The first one sends the requests, the second one the new names, and the third one reads their replies.
+const SENDS_TO_SETTLE: usize = 3;
 
 /// About 557 years.
 pub(super) const SHIFT_MS: u64 = 1 << 44;
@@ -81,16 +85,25 @@ impl Place {
 /// A request in flight: the key that it concerns, and whether it gives that key its name.
 type Awaited = (KeyId, bool);
 
+/// The requests of a pipeline.
+#[derive(Default)]
+struct Pipeline {
+    awaited: Vec<Awaited>,
+    /// The values that it completes, with their staging numbers and deadlines. They get their names after its replies, so a
+    /// refused piece leaves no part of a value.
+    completed: Vec<(KeyId, usize, Option<u64>)>,
+}
+
 /// See the module.
 pub(super) struct LoadWriter {
     pub(super) targets: Vec<CopyTarget>,
     /// For each target: the requests that are not sent yet, and those in flight.
-    awaited: Vec<(Vec<Awaited>, Vec<Awaited>)>,
+    awaited: Vec<(Pipeline, Pipeline)>,
     pub(super) loaded: Loaded,
     replaces: bool,
     /// The clock of a server at an instant.
     clock: (u64, Instant),
-    /// The number of the staging name for values without changes that need several requests.
+    /// The number of the staging name for the next value without changes that needs several requests.
     spare: usize,
     /// Such a value is incomplete.
     is_open: bool,
@@ -143,10 +156,10 @@ impl LoadWriter {
             return;
         };
         if target.conn.select_in(&mut target.requests, database) {
-            unsent.push(((database, name.to_vec()), false));
+            unsent.awaited.push(((database, name.to_vec()), false));
         }
         target.requests.push(request);
-        unsent.push(((database, name.to_vec()), is_naming));
+        unsent.awaited.push(((database, name.to_vec()), is_naming));
     }
 
     /// Adds a piece of a value.
@@ -159,7 +172,7 @@ impl LoadWriter {
         let deadline = piece.end.and_then(|end| end.deadline);
         let number = if let Place::Staged(stage) = place { stage.number } else { self.spare };
         if let Some(target) = self.targets.get_mut(at.0) {
-            target.growth.named = target.growth.named.saturating_add(piece.allocates);
+            target.growth += Growth::of_piece(piece);
         }
         if !piece.request.is_empty() {
             let args = arguments(piece.request, &mut spans)?;
@@ -184,7 +197,12 @@ impl LoadWriter {
         (self.spans, self.is_open) = (spans, piece.end.is_none());
         match (place, deadline) {
             _ if self.is_open => {}
-            (Place::Own { .. }, _) => self.rename(at, number, piece.key, deadline),
+            (Place::Own { .. }, _) => {
+                self.spare += 1;
+                if let Some((unsent, _)) = self.awaited.get_mut(at.0) {
+                    unsent.completed.push(((at.1, piece.key.to_vec()), number, deadline));
+                }
+            }
             (Place::Staged(_), Some(deadline)) => {
                 self.shift_deadline(at, number, piece.key, deadline);
             }
@@ -368,13 +386,27 @@ impl LoadWriter {
     }
 
     async fn send(&mut self, index: usize) -> Result<(), TransferError> {
+        for ((database, name), number, deadline) in self.collect(index).await?.completed {
+            self.rename((index, database), number, &name, deadline);
+        }
         let Some((target, (unsent, in_flight))) =
             self.targets.get_mut(index).zip(self.awaited.get_mut(index))
         else {
             return Ok(());
         };
+        *in_flight = take(unsent);
+        target.post().await
+    }
+
+    /// Checks the replies to the pipeline in flight, and returns it.
+    async fn collect(&mut self, index: usize) -> Result<Pipeline, TransferError> {
+        let Some((target, (_, in_flight))) =
+            self.targets.get_mut(index).zip(self.awaited.get_mut(index))
+        else {
+            return Ok(Pipeline::default());
+        };
         let replies = target.collect().await?;
-        for ((key, is_naming), reply) in replace(in_flight, take(unsent)).into_iter().zip(replies) {
+        for ((key, is_naming), reply) in in_flight.awaited.drain(..).zip(replies) {
             let count = match &reply {
                 _ if !is_naming => None,
                 Value::Simple(_) | Value::Integer(1) => Some(&mut self.loaded.keys),
@@ -388,12 +420,12 @@ impl LoadWriter {
                 None => check_piece(target, &key, Some(&reply))?,
             }
         }
-        target.post().await
+        Ok(take(in_flight))
     }
 
     /// Returns when all requests are executed.
     pub(super) async fn settle(&mut self) -> Result<(), TransferError> {
-        for index in (0..self.targets.len()).cycle().take(2 * self.targets.len()) {
+        for index in (0..self.targets.len()).cycle().take(SENDS_TO_SETTLE * self.targets.len()) {
             self.send(index).await?;
         }
         Ok(())
@@ -405,8 +437,9 @@ impl LoadWriter {
         index: usize,
         database: u32,
     ) -> Result<&mut ServerConn, TransferError> {
-        self.send(index).await?;
-        self.send(index).await?;
+        for _ in 0..SENDS_TO_SETTLE {
+            self.send(index).await?;
+        }
         let conn = &mut self
             .targets
             .get_mut(index)

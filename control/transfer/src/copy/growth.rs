@@ -4,8 +4,13 @@
 
 use std::ops::AddAssign;
 
+use super::records::ValuePiece;
+
 /// The guess for a value that is computed from other keys, or whose size is not known.
 const UNKNOWN_BYTES: u64 = 64 << 20;
+
+/// How much a value can grow if the target does not keep it packed.
+const UNPACKING_FACTOR: u64 = 32;
 
 /// The share of the room that the changes of a pipeline may take.
 const ROOM_DIVISOR: u64 = 8;
@@ -21,6 +26,13 @@ pub(crate) struct Growth {
 impl Growth {
     /// Of a request that is not described.
     pub(crate) const UNKNOWN: Self = Self { named: 0, guessed: UNKNOWN_BYTES };
+
+    /// Of a piece of a value.
+    pub(crate) fn of_piece(piece: &ValuePiece<'_>) -> Self {
+        let is_text = piece.request.starts_with(b"*3\r\n$3\r\nSET\r\n");
+        let guessed = if is_text { 0 } else { piece.request.len() as u64 * UNPACKING_FACTOR };
+        Self { named: piece.allocates, guessed }
+    }
 
     /// Of a request with this command. `offset`: its third argument as a number. `reads_keys`: it has keys that it does not write.
     pub(crate) fn of(name: &str, offset: impl FnOnce() -> Option<u64>, reads_keys: bool) -> Self {

@@ -130,7 +130,7 @@ impl Replay {
     /// Adds a piece of a value. `is_counted`: it belongs to the snapshot.
     pub(crate) fn write(&mut self, piece: &ValuePiece<'_>, is_counted: bool) {
         let Some((index, target)) = self.target_of(piece.database, piece.key) else { return };
-        target.growth.named = target.growth.named.saturating_add(piece.allocates);
+        target.growth += super::growth::Growth::of_piece(piece);
         if is_counted {
             target.copied.0 += u64::from(piece.end.is_some());
             target.copied.1 += piece.request.len() as u64;

@@ -232,6 +232,16 @@ fn damaged_files_and_full_groups_are_found_before_a_key_is_written() {
 
     product.expect("keys save backup", "about 30000 keys");
     product.refuse("keys save backup", "is not empty");
+    product.reply("SETRANGE key:1 0 other");
+    product.expect("keys save later", "about 30000 keys");
+    let manifest = |name| fs::read_to_string(product.dir.path().join(name).join("manifest.json"));
+    let checksums = |name| {
+        let manifest: serde_json::Value = serde_json::from_str(&manifest(name).unwrap()).unwrap();
+        [0, 1].map(|group| {
+            manifest["groups"][group]["snapshot"]["crc64"].as_str().unwrap().to_owned()
+        })
+    };
+    assert_ne!(checksums("backup"), checksums("later"));
     write("backup/group-2.changes", b"*1\r\n$4\r\nPING\r\n".repeat(99).as_slice());
     product.refuse(
         "keys load backup --replace",
@@ -239,6 +249,44 @@ fn damaged_files_and_full_groups_are_found_before_a_key_is_written() {
     );
     fs::remove_file(product.dir.path().join("backup/manifest.json")).unwrap();
     product.refuse("keys load backup --replace", "it is no backup, or an interrupted one");
+}
+
+#[test]
+fn values_that_a_group_cannot_take_cost_it_no_key() {
+    let source = RedisServer::options().redis8().start();
+    let (mut client, product) = (source.client(), Plain::start(1, &redis7()));
+    let (mut own, file) = (product.servers[0].client(), source.dir().join("dump.rdb"));
+    let load = format!("keys load {} --replace", file.display());
+    let fields = String::from_iter((0..100).map(|it| format!(" f{it} 1")));
+    (0..3000).for_each(|it| drop(ask(&mut client, &format!("HSET hash:{it}{fields}"))));
+    ask(&mut client, "SAVE");
+    // The hashes need ten times their size there.
+    ask(
+        &mut own,
+        "CONFIG SET hash-max-listpack-entries 8 maxmemory 8mb maxmemory-policy allkeys-lru",
+    );
+    ask(&mut own, "SET own 1");
+    product.refuse(&load, "is nearly full");
+    assert_eq!(product.servers[0].info("stats", "evicted_keys").unwrap(), "0");
+
+    let members = String::from_iter((0..100).map(|it| format!(" m{it}")));
+    [&mut client, &mut own].into_iter().for_each(|it| drop(ask(it, "FLUSHALL")));
+    (0..3000).for_each(|it| drop(ask(&mut client, &format!("SADD set:{it}{members}"))));
+    ask(&mut client, "SAVE");
+    product.refuse(&load, "the keys do not fit");
+
+    for line in ["FLUSHALL", "HSET own a 1", "HEXPIRE own 999 FIELDS 1 a", "SAVE"] {
+        ask(&mut client, line);
+    }
+    product.refuse(&load, "need the command `HPEXPIREAT`");
+    for line in ["FLUSHALL", "SETRANGE own 0 x", "SETRANGE own 3000000 x", "SAVE"] {
+        ask(&mut client, line);
+    }
+    for line in ["SET own 1", "CONFIG SET maxmemory 0 proto-max-bulk-len 2mb"] {
+        ask(&mut own, line);
+    }
+    product.refuse(&load, "the key `own`");
+    assert_eq!(product.reply("GET own"), "$1\r\n1\r\n");
 }
 
 #[test]
