@@ -46,6 +46,7 @@ use crate::copy::source::{CopySource, Marking};
 use crate::copy::target::CopyTarget;
 use crate::copy::{leftovers, route};
 use crate::error::{TransferError, failed, unfit};
+use crate::functions::libraries;
 use crate::key_transfer::KeyTransfer;
 use crate::memory::{megabytes, room_for_copy};
 use crate::observer::{TransferObserver, Unobserved};
@@ -96,13 +97,16 @@ impl ImportTargets {
         Ok(keys)
     }
 
-    /// Deletes all keys.
+    /// Deletes all keys and functions.
     ///
     /// # Errors
     /// A primary does not answer, or another driver has taken over.
     pub async fn clear(&mut self, context: &TransferContext) -> Result<(), TransferError> {
         for (_, conn) in &mut self.0 {
             clear(conn, context).await?;
+            if libraries(conn, &context.log).await?.is_some_and(|all| !all.is_empty()) {
+                conn.expect(&[b"FUNCTION", b"FLUSH"]).await?;
+            }
         }
         Ok(())
     }
@@ -201,14 +205,20 @@ impl KeyImport {
         self.sources.iter().map(|it| (it.origin.addr.to_string(), it.feed)).collect()
     }
 
-    /// Replaces all keys of the groups. Returns when clients may read.
+    /// Replaces all keys and functions of the groups. Returns when clients may read.
     ///
     /// # Errors
     /// A server has failed, or a key cannot be copied.
     pub async fn copy(&mut self) -> Result<(), TransferError> {
+        let extra = self.extra_libraries().await?;
         for (index, source) in self.sources.iter_mut().enumerate() {
             for target in &mut source.follower.replay.targets {
                 if index == 0 {
+                    for name in &extra {
+                        // It fails if only another group has it.
+                        let request: &[&[u8]] = &[b"FUNCTION", b"DELETE", name.as_bytes()];
+                        target.conn.ask(request, ANSWER_TIMEOUT).await?;
+                    }
                     clear(&mut target.conn, &target.transfer.context).await?;
                 }
                 target.begin().await?;

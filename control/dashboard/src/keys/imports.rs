@@ -224,7 +224,7 @@ impl Imports {
         };
         let given = record.parsed(control)?;
         if let Some(report) = self.report(control) {
-            return self.retry(control, record, &report).await;
+            return self.retry(control, record, &report, consent).await;
         }
         let _turn =
             self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
@@ -243,9 +243,15 @@ impl Imports {
             ImportTargets::connect(&layout.groups, &context).await.map_err(of_server)?;
         check_empty(&mut targets).await?;
         let origins = Origins::find(&given, &context).await.map_err(of_server)?;
-        let feeds =
-            attempt::connect(&origins, &mut targets, None).await.map_err(of_server)?.feeds();
-        guard::check(consent, attempt::unfollowed(&feeds))?;
+        let mut import = attempt::connect(&origins, &mut targets, None).await.map_err(of_server)?;
+        let (feeds, libraries) =
+            (import.feeds(), import.extra_libraries().await.map_err(of_server)?);
+        drop(import);
+        let deletion = |name| {
+            format!("the function library `{name}` would be deleted, because no source has it")
+        };
+        let risks = attempt::unfollowed(&feeds).into_iter().chain(libraries.first().map(deletion));
+        guard::check(consent, risks.reduce(|first, second| format!("{first}; {second}")))?;
         // ORDER: a leader that finds the sources deletes all keys. So they are stored after the last client has written.
         self.store(control, ImportRecord::default()).await?;
         let closed = async {
@@ -270,14 +276,21 @@ impl Imports {
         control: &Control,
         mut record: ImportRecord,
         report: &ImportReport,
+        consent: Consent,
     ) -> Result<OrderResult, DashboardError> {
         if record.addrs() != report.given {
             return Err(Refusal::new("another import runs: finish or cancel it first").into());
         }
         if report.error.is_some() && (report.phase == ImportPhase::Connecting || report.is_cut) {
+            let has_restarts = self.record.borrow().sources.iter().any(|it| it.1.has_restarts());
+            let risk = "a source has restarted, and its keys would replace those of the product";
+            guard::check(consent, (has_restarts && report.serves_reads).then(|| risk.to_owned()))?;
             let _turn = self.stop().await;
-            let old = self.record.borrow().clone();
+            let mut old = self.record.borrow().clone();
             running(control, self)?;
+            if has_restarts {
+                old.sources.iter_mut().for_each(|(_, notes)| notes.accept_restarts());
+            }
             record.allows_unfollowed |= old.allows_unfollowed;
             record.sources.iter_mut().zip(old.sources).for_each(|(new, old)| new.1 = old.1);
             self.store(control, record).await?;
@@ -348,11 +361,12 @@ impl Imports {
         control: &Control,
         consent: Consent,
     ) -> Result<OrderResult, DashboardError> {
-        running(control, self)?;
-        guard::check(
-            consent,
-            Some("all keys of the product would be deleted. The sources keep theirs".to_owned()),
-        )?;
+        let rest = match running(control, self)?.error {
+            Some(error) => format!("They may be the only copy: {error}"),
+            None => "The sources keep theirs".to_owned(),
+        };
+        let risk = format!("all keys and functions of the product would be deleted. {rest}");
+        guard::check(consent, Some(risk))?;
         let _turn = self.stop().await;
         running(control, self)?;
         let (layout, context) = (checked_layout(control).await?, context(control, 0, 0));

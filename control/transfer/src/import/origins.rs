@@ -45,6 +45,22 @@ pub struct SourceNotes {
     history: String,
     /// The run ids of the primaries.
     run_ids: Vec<String>,
+    /// The run ids of primaries that have restarted since, and their keys when they were first seen.
+    #[serde(default)]
+    restarts: BTreeMap<String, u64>,
+}
+
+impl SourceNotes {
+    /// Whether a primary has restarted, and no attempt has followed it yet.
+    #[must_use]
+    pub fn has_restarts(&self) -> bool {
+        !self.restarts.is_empty()
+    }
+
+    /// The next attempt follows the primaries, whatever they have lost.
+    pub fn accept_restarts(&mut self) {
+        (self.run_ids, self.restarts) = Default::default();
+    }
 }
 
 /// A primary.
@@ -55,8 +71,8 @@ pub(super) struct Origin {
     pub(super) has_sync: bool,
     pub(super) cluster: Option<Rc<ClusterView>>,
     keys: u64,
-    /// It is a new process, and was never the replica of the earlier one.
-    has_restarted: bool,
+    /// The keys with which it has begun, if it is a new process that was never the replica of the earlier one.
+    restarted_with: Option<u64>,
 }
 
 /// See the module.
@@ -130,13 +146,20 @@ impl Origins {
     /// In that case.
     pub fn check_not_emptied(&self, copied: u64) -> Result<(), TransferError> {
         let share = copied.div_ceil(2 * self.all.len() as u64);
-        match self.all.iter().find(|origin| origin.has_restarted && origin.keys < share) {
-            Some(Origin { addr, keys, .. }) => Err(unfit(format!(
-                "{addr} has restarted with {keys} keys, so the product keeps its {copied} keys and does not follow it. Restore \
-                 this server, or open the product with `import finish --force`, or cancel the import"
+        let mut restarted = self.all.iter().filter_map(|it| Some((&it.addr, it.restarted_with?)));
+        match restarted.find(|(_, keys)| *keys < share) {
+            Some((addr, keys)) => Err(unfit(format!(
+                "{addr} has restarted with {keys} keys, so the product keeps its {copied} keys and does not follow it. Open the \
+                 product with `import finish --force`, or restore this server and repeat `import start` with --yes"
             ))),
             None => Ok(()),
         }
+    }
+
+    /// Adds the restarted primaries to the notes of the last attempt. Their clients may soon have written many new keys.
+    pub fn note_restarts(&self, notes: &mut SourceNotes) {
+        let restart = |it: &Origin| Some((it.run_id.clone(), it.restarted_with?));
+        notes.restarts = self.all.iter().filter_map(restart).collect();
     }
 }
 
@@ -153,6 +176,7 @@ impl ImportSource {
                 others: self.others(others),
                 history: first.field("master_replid").to_owned(),
                 run_ids: vec![first.field("run_id").to_owned()],
+                restarts: BTreeMap::new(),
             };
             return Ok((vec![self.origin(first, None).await?], notes));
         }
@@ -172,8 +196,8 @@ impl ImportSource {
             found,
             SourceNotes {
                 others: self.others(view.nodes.iter().cloned()),
-                history: String::new(),
                 run_ids,
+                ..SourceNotes::default()
             },
         ))
     }
@@ -252,10 +276,15 @@ impl ImportSource {
     ) -> Result<Origin, ServerError> {
         let (run_id, earlier) = (asked.field("run_id").to_owned(), &self.notes.run_ids);
         let was_replica = asked.field("master_replid2").bytes().any(|digit| digit != b'0');
+        let has_restarted = !earlier.is_empty() && !earlier.contains(&run_id) && !was_replica;
+        // The count leaves out the commands of an append-only file.
+        let loaded = asked.field("rdb_last_load_keys_loaded").parse().ok();
+        let loaded = loaded.filter(|_| asked.field("aof_enabled") == "0");
+        let (keys, noted) = (key_count(&asked.info), self.notes.restarts.get(&run_id).copied());
         Ok(Origin {
             addr: asked.conn.addr().clone(),
-            has_restarted: !earlier.is_empty() && !earlier.contains(&run_id) && !was_replica,
-            keys: key_count(&asked.info),
+            restarted_with: has_restarted.then(|| noted.or(loaded).unwrap_or(keys)),
+            keys,
             has_sync: !asked.field("master_repl_offset").is_empty() && has_sync(asked.conn).await?,
             run_id,
             cluster,

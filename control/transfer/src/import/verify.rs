@@ -64,8 +64,38 @@ impl KeyImport {
         for source in &mut self.sources {
             source.compare_functions(&mut result).await?;
         }
+        let extra = self.extra_libraries().await?;
+        // A source may have deleted it just now.
+        self.watch().await?;
+        for name in extra.intersection(&self.extra_libraries().await?) {
+            note(&mut result, || format!("the function library `{name}` is only in the product"));
+        }
         self.has_differed |= result.differing > 0;
         Ok(result)
+    }
+
+    /// The function libraries that a group has and no source. None if a source does not list its libraries.
+    ///
+    /// # Errors
+    /// A server does not answer.
+    pub async fn extra_libraries(&mut self) -> Result<BTreeSet<String>, TransferError> {
+        let mut names = BTreeSet::new();
+        for target in &mut self.source(0)?.follower.replay.targets {
+            let present = libraries(&mut target.conn, &target.transfer.context.log).await?;
+            names.extend(present.into_iter().flatten().map(|(name, _)| name));
+        }
+        for Source { follower, .. } in &mut self.sources {
+            if names.is_empty() {
+                break;
+            }
+            let source = &mut follower.source;
+            source.keep_connected().await?;
+            let listed = libraries(&mut source.conn, &source.transfer.context.log).await?;
+            names.retain(|name| {
+                listed.as_ref().is_some_and(|all| all.iter().all(|it| it.0 != *name))
+            });
+        }
+        Ok(names)
     }
 
     /// Fails if two independent sources have the same key.

@@ -204,15 +204,63 @@ fn a_source_that_restarts_empty_does_not_empty_the_product() {
     product.expect(&format!("import start {} --wait", source.addr()), "all keys are copied");
     source.restart();
     send(&source, "SET new 1");
-    wait_until("the import stops", DEADLINE, || {
-        product
-            .admin("import status")
-            .unwrap()
-            .contains("has restarted with 1 keys")
-            .then_some(())
-            .ok_or_else(|| let_pass(Duration::from_millis(200)))
-    });
+    wait_until_held(&product);
     product.refuse("import finish", "does not follow");
+    product.refuse("import cancel", "may be the only copy");
     product.expect("import finish --force", "without the last changes");
     assert_eq!((product.keys(), &*product.reply("SET a 1")), (100, "+OK\r\n"));
+}
+
+fn wait_until_held(product: &Plain) {
+    wait_until("the import stops", DEADLINE, || {
+        let is_held = product.admin("import status").unwrap().contains("has restarted with 0 keys");
+        is_held.then_some(()).ok_or_else(|| let_pass(Duration::from_millis(200)))
+    });
+}
+
+#[test]
+fn only_an_operator_lets_a_refilled_source_replace_the_keys() {
+    note_fault();
+    let (mut source, product) = (source().redis7().start(), product());
+    send(&source, "DEBUG POPULATE 100");
+    let start = format!("import start {}", source.addr());
+    product.expect(&format!("{start} --wait"), "all keys are copied");
+    source.restart();
+    wait_until_held(&product);
+    // With an append-only file, only the notes of the dashboard tell with how many keys it has begun.
+    send(&source, "CONFIG SET appendonly yes;DEBUG POPULATE 70 new");
+    let attempts = || source.info("commandstats", "cmdstat_psync");
+    for _ in 0..2 {
+        let before = attempts();
+        wait_until("another attempt", DEADLINE, || (attempts() != before).then_some(()).ok_or(()));
+    }
+    product.refuse(&start, "its keys would replace those of the product");
+    assert_eq!(product.keys(), 100);
+    product.expect(&format!("{start} --yes --wait"), "all keys are copied");
+    product.wait_following(2);
+    assert_eq!(product.keys(), 70);
+}
+
+#[test]
+fn the_product_has_only_the_libraries_of_the_source() {
+    note_fault();
+    let (source, product) = (source().redis7().start(), product());
+    let load = |server: &RedisServer, name: &str| {
+        let code = LIBRARY.replace("name=taken", &format!("name={name}"));
+        assert!(server.client().text(&["FUNCTION", "LOAD", &code]).contains(name));
+    };
+    let libraries = || product.reply("FUNCTION LIST");
+    load(&source, "first");
+    load(&product.servers[1], "own");
+    let start = format!("import start {} --wait", source.addr());
+    product.refuse(&start, "library `own` would be deleted");
+    product.expect(&format!("{start} --yes"), "all keys are copied");
+    send(&source, "MULTI;FUNCTION DELETE first;FLUSHALL;EXEC");
+    product.wait_following(2);
+    product.expect("import verify", "0 keys are equal");
+    assert_eq!(libraries(), "*0\r\n");
+    load(&product.servers[0], "extra");
+    product.refuse("import verify", "library `extra` is only in the product");
+    product.expect("import cancel --yes", "is cancelled");
+    assert_eq!(libraries(), "*0\r\n");
 }

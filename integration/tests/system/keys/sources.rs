@@ -29,6 +29,21 @@ fn the_replica_that_takes_over_from_a_source_is_followed() {
 }
 
 #[test]
+fn so_is_a_given_replica_that_is_promoted_beside_its_primary() {
+    integration::log::note_fault();
+    let (primary, product) = (source().redis7().start(), product());
+    let replica = source().redis7().replica_of(&primary).start();
+    send(&primary, "SET a 1");
+    replica.wait_for_writes_of(&primary);
+    product.expect(&format!("import start {} --wait", replica.addr()), "all keys are copied");
+    send(&replica, "REPLICAOF NO ONE;SET a 2");
+    product.refuse("import finish", "another server has taken over");
+    product.wait_following(2);
+    product.expect("import finish", "accepts writes");
+    assert_eq!(product.reply("GET a"), "$1\r\n2\r\n");
+}
+
+#[test]
 fn a_key_that_two_servers_of_a_pool_have_is_reported() {
     let ([one, two], product) = ([source().redis7().start(), source().valkey().start()], product());
     send(&one, "DEBUG POPULATE 50 one;SET both 1");

@@ -250,6 +250,11 @@ impl Attempt<'_> {
         let mut record = imports.record.borrow().clone();
         let mut given = record.parsed(control).map_err(DashboardError::from)?;
         let origins = self.step(layout, Origins::find(&given, &context)).await?;
+        let mut noted = record.clone();
+        noted.sources.iter_mut().for_each(|(_, notes)| origins.note_restarts(notes));
+        if !noted.sources.iter().map(|it| &it.1).eq(record.sources.iter().map(|it| &it.1)) {
+            imports.store(control, noted).await?;
+        }
         let prepared = async {
             let mut targets = ImportTargets::connect(&layout.groups, &context).await?;
             if control.read(|product| product.access() == ClientAccess::ReadOnly) {
@@ -313,7 +318,11 @@ impl Attempt<'_> {
                     (outage.is_some(), outage.or_else(|| import.deferral()));
                 Ok(report.is_cut)
             };
-            if self.step(layout, round).await? && searched_at.elapsed() >= SEARCH_PERIOD {
+            let is_cut = self.step(layout, round).await?;
+            let task = imports.wishes.borrow().task.as_ref().map(|(task, _)| *task);
+            // A given replica may have been promoted while its primary still answers.
+            let is_checked = task.is_some_and(|it| it != Task::Finish { is_forced: true });
+            if is_checked || (is_cut && searched_at.elapsed() >= SEARCH_PERIOD) {
                 let search = async {
                     match Origins::find(given, &context(self.control, 0, 0)).await {
                         Ok(found) if import.is_replaced_by(&found) => Err(TransferError::Failed {
@@ -327,7 +336,6 @@ impl Attempt<'_> {
                 self.step(layout, search).await?;
                 searched_at = Instant::now();
             }
-            let task = imports.wishes.borrow().task.as_ref().map(|(task, _)| *task);
             if let Some(task) = task {
                 imports.report.borrow_mut().keys_total = self.step(layout, import.keys()).await?;
                 if self.execute(layout, import, task).await? {
