@@ -23,6 +23,8 @@
 //! `backend_waiting_max` requests and `backend_waiting_bytes_max` bytes wait; further requests are
 //! refused. Each request has a deadline of `backend_recv_timeout`.
 //!
+//! Equal reads of a hot key are sent once ([`merging`]).
+//!
 //! [`in_flight`] keeps the order of requests and decides which ones fail with the connection
 //! (B-1, B-2).
 
@@ -36,6 +38,7 @@ pub(crate) mod fence;
 pub(crate) mod gate;
 mod in_flight;
 mod loss;
+mod merging;
 mod misses;
 mod redirection;
 mod refused;
@@ -84,6 +87,7 @@ use failing::{check_demotion, suspect_slots};
 use fence::FenceToken;
 use in_flight::{InFlight, Run};
 use loss::Loss;
+use merging::HotReads;
 use redirection::{prepare_repeated, uses_transactions};
 use refused::Refused;
 use replies::ReplyReader;
@@ -137,6 +141,7 @@ pub struct BackendConnActor {
     is_late: bool,
     in_flight: InFlight<ReplyTo>,
     waiting: Waiting,
+    hot_reads: HotReads,
     replies: ReplyReader,
     pieces: writes::Pieces,
     /// Requests that this node of a cluster has redirected.
@@ -199,6 +204,7 @@ impl BackendConnActor {
             is_late: false,
             in_flight: InFlight::default(),
             waiting,
+            hot_reads: HotReads::default(),
             replies: ReplyReader::default(),
             pieces: writes::Pieces::default(),
             refused: Refused::default(),
@@ -236,17 +242,26 @@ impl Actor for BackendConnActor {
 fn take_batches(conn: &mut BackendConnActor) {
     let mut batches = std::mem::take(&mut conn.taken);
     conn.batches.take(&mut batches);
-    for batch in batches.drain(..) {
-        if conn.status.state() == ConnState::Down {
-            suspect_slots(&conn.worker);
-            conn.refuse(batch, RequestFailure::BackendDown);
-        } else if !conn.waiting.is_before(&batch) && conn.admission().admits(&batch) {
-            conn.accept(batch);
-        } else if let Err(batch) = conn.waiting.push(batch) {
-            conn.refuse(batch, RequestFailure::BackendBusy);
-        }
+    if conn.hot_reads.is_empty() && conn.worker.stats.hot_set.borrow().is_empty() {
+        batches.drain(..).for_each(|batch| offer(conn, batch));
+    } else {
+        batches.drain(..).for_each(|batch| merging::take_batch(conn, batch));
+        merging::send_due(conn);
     }
     conn.taken = batches;
+}
+
+/// Writes, queues or refuses a batch.
+#[inline(always)]
+fn offer(conn: &mut BackendConnActor, batch: ForwardBatch) {
+    if conn.status.state() == ConnState::Down {
+        suspect_slots(&conn.worker);
+        conn.refuse(batch, RequestFailure::BackendDown);
+    } else if !conn.waiting.is_before(&batch) && conn.admission().admits(&batch) {
+        conn.accept(batch);
+    } else if let Err(batch) = conn.waiting.push(batch) {
+        conn.refuse(batch, RequestFailure::BackendBusy);
+    }
 }
 
 impl Handler<PutFence> for BackendConnActor {
@@ -254,6 +269,7 @@ impl Handler<PutFence> for BackendConnActor {
 
     fn handle(&mut self, fence: PutFence, _ctx: &mut Self::Context) {
         take_batches(self);
+        merging::send_all(self);
         self.waiting.push_fence(&fence.0);
         self.in_flight.push_fence(fence.0);
     }
@@ -264,6 +280,7 @@ impl Handler<CloseConn> for BackendConnActor {
 
     fn handle(&mut self, _: CloseConn, ctx: &mut Self::Context) {
         take_batches(self);
+        merging::send_all(self);
         self.worker.servers.scripts.forget(self.id);
         self.worker.servers.units.forget(self.id, self.worker.clock.now_ms());
         tracking::end_tracking(self);
@@ -288,6 +305,7 @@ impl Handler<Tick> for BackendConnActor {
     fn handle(&mut self, _: Tick, ctx: &mut Self::Context) {
         let now_ms = self.worker.clock.now_ms();
         self.refused.remove_finished();
+        merging::send_all(self);
         check_demotion(self);
         let late_ms = self.in_flight.oldest_ms().map_or(0, |ms| now_ms.saturating_sub(ms));
         if late_ms >= busy_servers::LATE_MS && self.status.target.role == BackendRole::Primary {
@@ -348,7 +366,8 @@ impl BackendConnActor {
         if self.is_outdated && self.in_flight.is_empty() {
             return Err(Loss::Outdated);
         }
-        if self.take_waiting() {
+        let has_reads = !self.hot_reads.is_empty() && merging::send_due(self);
+        if self.take_waiting() || has_reads {
             self.flush(cx)?;
         }
         self.status.requests_in_flight.set(self.in_flight.len());

@@ -18,6 +18,8 @@ pub enum Defect {
     OvertakenIsSent,
     /// New requests of a client do not wait for those that were parked behind its redirected ones.
     ParkedIsOvertaken,
+    /// A read of a hot key shares the reply of an equal one that was sent before.
+    ReadJoinsSent,
 }
 
 /// Adds a defect to the proxies of this thread; `None` removes it.

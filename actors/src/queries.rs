@@ -75,6 +75,8 @@ pub struct ProxyOverview {
     pub key_move_failures_total: u64,
     /// Error replies of backends.
     pub backend_errors_total: u64,
+    /// Reads that have shared the reply to an equal one.
+    pub reads_merged_total: u64,
     /// Bytes read from clients.
     pub client_bytes_in_total: u64,
     /// Bytes written to clients.
@@ -268,6 +270,7 @@ fn overview(shared: &Shared, answers: Vec<Vec<BackendStatus>>) -> ProxyOverview 
         requests_failed_total: shared.sum(|counters| counters.failures_total.value()),
         key_moves_total: shared.sum(|counters| counters.key_moves_total.value()),
         key_move_failures_total: shared.sum(|counters| counters.key_move_failures_total.value()),
+        reads_merged_total: shared.sum(|counters| counters.reads_merged_total.value()),
         backend_errors_total: shared.sum(|counters| counters.backend_errors_total.value()),
         client_bytes_in_total: shared.sum(|counters| counters.client_bytes_in.value()),
         client_bytes_out_total: shared.sum(|counters| counters.client_bytes_out.value()),

@@ -356,6 +356,7 @@ impl SupervisorActor {
         }
         if self.ticks.is_multiple_of(TICKS_PER_REPORT) {
             self.report_hot_keys();
+            self.worker.stats.hot_set.borrow_mut().update();
             self.worker.io.pipes.close_empty();
             self.worker.counters.busy.set(self.cpu.read());
         }
@@ -366,7 +367,11 @@ impl SupervisorActor {
 
     /// Adds the requests since the last call to the hot keys of the proxy.
     pub(crate) fn report_hot_keys(&self) {
-        let found = self.worker.stats.sampler.borrow_mut().take();
+        let mut sampler = self.worker.stats.sampler.borrow_mut();
+        let (all, found) = (sampler.seen(), sampler.take());
+        if self.worker.settings.config.merge_hot_reads {
+            self.worker.stats.hot_set.borrow_mut().add(&found, all);
+        }
         self.worker.shared.hot_keys.add(self.worker.index, &found);
     }
 

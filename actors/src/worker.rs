@@ -317,6 +317,7 @@ impl Worker {
                 slow_log: RefCell::new(slow_log),
                 slow_us: Cell::new(shared.thresholds.slow_us()),
                 sampler: RefCell::default(),
+                hot_set: RefCell::default(),
                 readiness: RefCell::default(),
             },
             servers: WorkerServers {

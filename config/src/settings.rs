@@ -284,6 +284,9 @@ settings! {
     /// Pass values of 32 KB or more from servers to clients without copying them, with the system
     /// call splice of Linux.
     backend_splice: Switch = true;
+    /// Send equal reads of a hot key to their server once. No client gets an older value than
+    /// without it.
+    merge_hot_reads: Switch = true;
     /// Maximum number of requests in flight per backend connection. More requests wait.
     backend_max_pipeline: Count = 20_480;
     /// Maximum number of requests that wait for a backend connection. More requests get an error

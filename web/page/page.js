@@ -162,7 +162,7 @@ function show(live) {
   showCommands(live, before, seconds);
   showSlow(live.slow_requests);
   showUnready(live.unready_commands);
-  showHotKeys(live.hot_keys);
+  showHotKeys(live.hot_keys, since("reads_merged_total"));
   if (seconds > 0 || !last) last = live;
   redraw();
 }
@@ -344,7 +344,8 @@ function showUnready(commands) {
       cell("", numbers.count(command.calls)))));
 }
 
-function showHotKeys(keys) {
+function showHotKeys(keys, merged) {
+  byId("merged-reads").textContent = merged > 0 ? `Equal reads are sent once, which saves the servers ${numbers.count(merged)} reads per second.` : "";
   byId("hot").hidden = keys.length === 0;
   showChildren(byId("hot-keys"), keys.map((hot) =>
     element("tr", element("td", element("code", hot.key)), cell("", numbers.count(hot.requests_per_second)),

@@ -130,6 +130,7 @@ fn requests(text: &mut Exposition, view: &View) {
         counts.iter().for_each(|(reason, count)| reasons.sample(&[reason], count));
     }
     text.single(&table::ERROR_REPLIES, overview.backend_errors_total);
+    text.single(&table::MERGED_READS, overview.reads_merged_total);
     text.single(&table::KEY_MOVES, overview.key_moves_total);
     text.single(&table::KEY_MOVES_FAILED, overview.key_move_failures_total);
     let mut slow = text.family(&table::SLOW_REQUESTS);

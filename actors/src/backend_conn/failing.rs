@@ -7,6 +7,7 @@ use actix::prelude::*;
 use slog::{debug, warn};
 use smallvec::SmallVec;
 
+use super::merging::separated;
 use super::redirection::{Elsewhere, note_executed, report_answered};
 use super::tracking::end_tracking;
 use super::waiting::Waiter;
@@ -154,10 +155,15 @@ impl BackendConnActor {
 
     #[expect(clippy::disallowed_methods, reason = "BOUND: requests hold credit of their session")]
     pub(super) fn retry(&self, batch: ForwardBatch, elsewhere: Elsewhere) {
-        if !batch.requests.is_empty() {
-            let mode = self.status.target.mode;
-            self.retry_to.do_send(RetryBatch { mode, batch, elsewhere });
+        if batch.requests.is_empty() {
+            return;
         }
+        if batch.reply_to.readers().is_empty() {
+            let mode = self.status.target.mode;
+            return self.retry_to.do_send(RetryBatch { mode, batch, elsewhere });
+        }
+        debug_assert!(matches!(elsewhere, Elsewhere::Primary), "each reader has its own refusal");
+        separated(&batch).for_each(|own| self.retry(own, Elsewhere::Primary));
     }
 
     /// Reports that a primary does not serve a client.

@@ -21,6 +21,7 @@ use slog::warn;
 use smallvec::smallvec;
 
 use super::loss::Loss;
+use super::merging::separated;
 use super::misses::may_be_miss;
 use super::refused::{KeyHashes, Overtaken, hashes};
 use super::scripts::{self, DISCARDED, Next, Origin, Stage, Support};
@@ -162,6 +163,27 @@ fn take_error(conn: &mut BackendConnActor, reply: &[u8]) -> Option<Elsewhere> {
     let conn = conn.me.clone()?;
     let refusal = Refusal { redirection, conn, overtaken, script_error, transaction_error };
     Some(Elsewhere::Node(Box::new(refusal)))
+}
+
+/// Sends each request of a merged read to the router. Only the later requests of its own client can overtake it.
+#[cold]
+pub(super) fn redirect_readers(
+    conn: &mut BackendConnActor,
+    batch: &ForwardBatch,
+    refusal: &Refusal,
+) {
+    let Some((run, request)) = conn.in_flight.front() else { return };
+    let (keys, slot) = (keys(conn, run, request), request.slot);
+    for own in separated(batch) {
+        let refusal = Refusal {
+            redirection: refusal.redirection.clone(),
+            conn: refusal.conn.clone(),
+            overtaken: conn.refused.add((own.reply_to.id(), slot), keys.clone()),
+            script_error: None,
+            transaction_error: None,
+        };
+        conn.retry(own, Elsewhere::Node(Box::new(refusal)));
+    }
 }
 
 /// Checks a primary if a reply shows that it has become a replica.
@@ -317,7 +339,9 @@ pub(super) fn note_executed(
     let Some(reply_to) = &run.reply_to else { return };
     // A redirected request is older than all refused ones.
     for request in requests.iter().filter(|request| request.redirections == 0) {
-        conn.refused.note_executed((reply_to.id(), request.slot), || keys(conn, run, request));
+        for client in reply_to.readers().iter().map(|it| &it.reply_to).chain([reply_to]) {
+            conn.refused.note_executed((client.id(), request.slot), || keys(conn, run, request));
+        }
     }
 }
 

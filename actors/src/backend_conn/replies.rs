@@ -24,7 +24,9 @@ use smallvec::{SmallVec, smallvec};
 use tokio_util::io::poll_read_buf;
 
 use super::connect::refuses_reads;
-use super::redirection::{Elsewhere, end_redirection, note_demotion, read_transaction, take_reply};
+use super::redirection::{
+    Elsewhere, end_redirection, note_demotion, read_transaction, redirect_readers, take_reply,
+};
 use super::scripts::{Next, Stage};
 use super::tracking::take_message;
 use super::units::UnitReader;
@@ -321,7 +323,7 @@ impl BackendConnActor {
         is_refused
     }
 
-    fn retry_front(&self, elsewhere: Elsewhere) {
+    fn retry_front(&mut self, elsewhere: Elsewhere) {
         let Some((run, request)) = self.in_flight.front() else {
             return;
         };
@@ -333,7 +335,12 @@ impl BackendConnActor {
                 requests: smallvec![*request],
                 before: Before::Nothing,
             };
-            self.retry(batch, elsewhere);
+            match elsewhere {
+                Elsewhere::Node(refusal) if !reply_to.readers().is_empty() => {
+                    redirect_readers(self, &batch, &refusal);
+                }
+                elsewhere => self.retry(batch, elsewhere),
+            }
         }
     }
 

@@ -18,9 +18,10 @@
 //! Sessions receive replies through a [`ReplyReceiver`], which allocates nothing. Other actors use their mailbox.
 
 mod queue;
+mod shared;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::Waker;
 
 use actix::prelude::*;
@@ -32,6 +33,8 @@ use smallvec::SmallVec;
 use crate::message::client_error::RequestFailure;
 use crate::stats::slow_log::Stamps;
 use queue::Queue;
+pub(crate) use shared::Reader;
+use shared::Readers;
 
 /// Identifies a request to its sender, as a wrapping sequence number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -169,6 +172,28 @@ pub struct ReplyTo(Arc<Port>);
 enum Port {
     Mailbox(Recipient<Reply>),
     Queue(Queue<Reply>),
+    Shared(Readers),
+}
+
+/// Observes a read with several readers.
+#[derive(Debug)]
+pub(crate) struct SentRead(Weak<Port>);
+
+impl SentRead {
+    /// Whether its connection still has it.
+    pub(crate) fn is_in_flight(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    /// A defect that the simulation must find.
+    #[cfg(feature = "sim")]
+    pub(crate) fn join(&self, reader: Reader) {
+        if let Some(Port::Shared(readers)) = self.0.upgrade().as_deref()
+            && let Ok(mut late) = readers.late.lock()
+        {
+            late.push(reader);
+        }
+    }
 }
 
 impl ReplyTo {
@@ -176,6 +201,21 @@ impl ReplyTo {
     #[must_use]
     pub fn new(recipient: Recipient<Reply>) -> Self {
         Self(Arc::new(Port::Mailbox(recipient)))
+    }
+
+    /// The address for a read that is sent once for all these readers.
+    pub(crate) fn shared(all: Vec<Reader>) -> (Self, SentRead) {
+        let port = Arc::new(Port::Shared(Readers::new(all)));
+        let sent = SentRead(Arc::downgrade(&port));
+        (Self(port), sent)
+    }
+
+    /// Empty unless the address is [`Self::shared`].
+    pub(crate) fn readers(&self) -> &[Reader] {
+        match &*self.0 {
+            Port::Shared(readers) => &readers.all,
+            Port::Mailbox(_) | Port::Queue(_) => &[],
+        }
     }
 
     /// Sends a reply. It is dropped if the recipient has stopped.
@@ -187,6 +227,7 @@ impl ReplyTo {
         match &*self.0 {
             Port::Mailbox(recipient) => recipient.do_send(reply),
             Port::Queue(queue) => queue.push(reply),
+            Port::Shared(readers) => readers.send(reply),
         }
     }
 
@@ -205,6 +246,7 @@ impl ReplyTo {
         match &*self.0 {
             Port::Mailbox(recipient) => recipient.connected(),
             Port::Queue(queue) => !queue.is_closed(),
+            Port::Shared(readers) => readers.all.iter().any(|it| it.reply_to.is_connected()),
         }
     }
 
@@ -232,7 +274,7 @@ impl ReplyReceiver {
     fn queue(&self) -> Option<&Queue<Reply>> {
         match &*self.0.0 {
             Port::Queue(queue) => Some(queue),
-            Port::Mailbox(_) => None,
+            Port::Mailbox(_) | Port::Shared(_) => None,
         }
     }
 

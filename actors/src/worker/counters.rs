@@ -41,6 +41,8 @@ pub struct WorkerCounters {
     pub key_move_failures_total: Counter,
     /// Error replies of backends, since the start.
     pub backend_errors_total: Counter,
+    /// Reads that have shared the reply to an equal one, since the start.
+    pub reads_merged_total: Counter,
     /// Requests refused before routing (unknown command, arity, cross-slot), since the start.
     pub rejected_total: Counter,
     /// The same, by reason.
@@ -190,6 +192,7 @@ impl WorkerCounters {
             key_moves_total: Counter::default(),
             key_move_failures_total: Counter::default(),
             backend_errors_total: Counter::default(),
+            reads_merged_total: Counter::default(),
             rejected_total: Counter::default(),
             rejected: Default::default(),
             errors: ErrorCounts::default(),

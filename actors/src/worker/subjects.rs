@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use hot_keys::Sampler;
+use hot_keys::{HotSet, Sampler};
 use net::pipe::Pipes;
 use routing::BackendAddr;
 use routing::placement::Placement;
@@ -46,6 +46,8 @@ pub(crate) struct WorkerStats {
     pub(crate) slow_us: Cell<u32>,
     /// Counts requests for the hot keys.
     pub(crate) sampler: RefCell<Sampler>,
+    /// The keys whose reads are merged, from the last interval of the sampler.
+    pub(crate) hot_set: RefCell<HotSet>,
     /// Commands that would fail with several servers.
     pub(crate) readiness: RefCell<Readiness>,
 }

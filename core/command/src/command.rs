@@ -34,6 +34,8 @@ pub(crate) struct Flags {
     pub(crate) no_mandatory_keys: bool,
     pub(crate) no_multi: bool,
     pub(crate) admin: bool,
+    /// It has tips, and none says that its reply can vary.
+    pub(crate) deterministic: bool,
 }
 
 /// A command (`get`) or a subcommand (`config|get`).
@@ -151,6 +153,12 @@ impl Command {
     pub fn request_may_replicate(&self, args: &Args<'_>) -> bool {
         let is_reading = || args.get(1).is_some_and(has_no_writes);
         self.may_replicate() && !(&*self.name == "eval" && is_reading())
+    }
+
+    /// Whether equal requests get the same reply from the same data, apart from the order of its elements.
+    #[must_use]
+    pub const fn is_deterministic(&self) -> bool {
+        self.flags.deterministic
     }
 
     /// Whether the command never changes data, so that replicas can execute it.

@@ -372,6 +372,9 @@ fn command(id: CommandId, entry: data::Entry, policy: Policy) -> Result<Command,
             _ => {}
         }
     }
+    // The data of newer commands has no tips.
+    let mut tips = info.get(7).into_iter().flat_map(data::texts);
+    flags.deterministic = !entry.is_newer && tips.all(|tip| tip != "nondeterministic_output");
     let key_specs = info
         .get(8)
         .and_then(data::elements)

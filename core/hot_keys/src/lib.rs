@@ -10,6 +10,7 @@
 //! | `cells.rs`   | counts many keys approximately, in little memory              |
 //! | `sketch.rs`  | counts the requests of one worker for an interval            |
 //! | `sampler.rs` | limits the requests that are counted                         |
+//! | `hot_set.rs` | the keys of one worker whose reads are merged                |
 //! | `windows.rs` | adds the intervals of all workers, and computes the rates    |
 //!
 //! Each worker owns a [`Sampler`], so that counting needs no lock and no shared memory. The process has
@@ -21,11 +22,13 @@
 //! independent of the number and the length of the keys.
 
 mod cells;
+mod hot_set;
 mod key;
 mod sampler;
 mod sketch;
 mod windows;
 
+pub use hot_set::HotSet;
 pub use key::{KEPT_BYTES_MAX, Key};
 pub use sampler::Sampler;
 pub use sketch::{Cost, HOT_KEYS, HOT_KEYS_MAX, Hit, HotKey, KeyUse, Measurement, Sketch};

@@ -99,6 +99,12 @@ impl Sampler {
         self.sketch.measure(request, cost);
     }
 
+    /// The estimated number of keys in the requests of this interval.
+    #[must_use]
+    pub fn seen(&self) -> u32 {
+        self.seen
+    }
+
     /// Ends the interval, and returns its hot keys as if every request had been counted. A key can occur several
     /// times.
     pub fn take(&mut self) -> Vec<HotKey> {

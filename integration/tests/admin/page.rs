@@ -51,9 +51,8 @@ impl Drop for Load {
 fn send_some(client: &mut RawClient, keys: &[String]) {
     for key in keys {
         client.text(&["SET", key, "value"]);
-        for _ in 0..3 {
-            client.text(&["GET", key]);
-        }
+        client.send(integration::raw_client::encode(&["GET", key]).repeat(3));
+        client.read_replies(3);
     }
     if let [first, second, third, ..] = keys {
         client.text(&["MGET", first, second, third]);
@@ -286,6 +285,10 @@ fn the_page_shows_the_load_of_slots_and_keys() {
              return [0, 4, 5].map((at) => cells?.[at].textContent).join() === 'foo,289,{}'",
             server.addr()
         ),
+    );
+    browser.wait_for(
+        "the saved reads are shown",
+        "return /saves the servers [1-9]/.test(document.getElementById('merged-reads').textContent)",
     );
     browser.screenshot(&pictures(), "load.png");
     drop(load);

@@ -24,6 +24,7 @@ mod fan_out;
 mod first_start;
 mod frameworks;
 mod hot_keys;
+mod hot_reads;
 mod idle_clients;
 mod info;
 mod keyspace;

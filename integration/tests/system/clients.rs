@@ -33,6 +33,7 @@ pub(crate) const CLIENTS: &[(&str, u64, Work)] = &[
     ("client:pipeline", 20, |client| applications::send_pipelines(client, 1000)),
     ("client:long-pipeline", 5, |client| applications::send_pipelines(client, 100_000)),
     ("client:replica", 10, applications::follow_proxy),
+    ("client:hot-key", 40, applications::read_hot_key),
 ];
 
 type Work = fn(&mut Client<'_>);

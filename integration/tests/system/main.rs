@@ -81,7 +81,7 @@ fn proxies_move_their_own_slots() {
 
 #[test]
 fn a_dashboard_moves_slots_and_promotes_a_replica() {
-    run_first_with("store=directory replicas=1 move promotion");
+    run_first_with("store=directory replicas=1 move promotion client:hot-key");
 }
 
 #[test]

@@ -64,6 +64,7 @@ fn view() -> View {
             key_moves_total: 0,
             key_move_failures_total: 0,
             backend_errors_total: 3,
+            reads_merged_total: 8,
             client_bytes_in_total: 400,
             client_bytes_out_total: 500,
             buffered_bytes: 0,

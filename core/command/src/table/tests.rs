@@ -93,6 +93,17 @@ fn commands_that_change_the_connection_are_not_forwarded() {
 }
 
 #[test]
+fn random_replies_and_times_are_not_deterministic() {
+    let table = table();
+    let is_deterministic =
+        |name: &str| table.lookup(name.as_bytes()).is_some_and(Command::is_deterministic);
+    assert!(["get", "hgetall", "smembers", "zrange"].into_iter().all(is_deterministic));
+    assert!(
+        !["srandmember", "vrandmember", "pttl", "httl", "hscan"].into_iter().any(is_deterministic)
+    );
+}
+
+#[test]
 fn only_keyed_commands_have_keys() {
     for command in table().commands() {
         match command.policy() {

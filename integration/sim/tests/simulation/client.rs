@@ -27,8 +27,21 @@ const PIPELINE_MAX: u64 = 6;
 /// With a cluster, a client may send the next pipeline while it waits for fewer replies than this.
 const UNREAD_MAX: usize = 16;
 
+/// Maximum pause of a client in a run with a hot key.
+const HOT_PAUSE_MS: u64 = 30;
+
 thread_local! {
     static HAS_TRANSACTIONS: Cell<bool> = const { Cell::new(false) };
+    /// In a run with a hot key: the reads that the proxies have merged.
+    static MERGED_READS: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+/// In this run, clients mostly read and write one key, and pause less.
+pub(crate) fn with_hot_key<T>(run: impl FnOnce() -> T) -> T {
+    MERGED_READS.set(Some(0));
+    let result = run();
+    assert!(MERGED_READS.take() > Some(100), "few reads were merged");
+    result
 }
 
 /// In this run, clients send many of their requests with one key in a transaction.
@@ -157,6 +170,7 @@ impl Client {
                 world.event(format_args!("client {} has lost its proxy", self.number));
             }
             self.expected.clear();
+            MERGED_READS.set(MERGED_READS.get().map(|most| most.max(proxy.merged_reads())));
         }
     }
 
@@ -202,6 +216,7 @@ impl Client {
         let world = Rc::clone(&self.stage.world);
         let database = u16::from(world.random.percent(25) && !self.stage.is_cluster);
         let mut bytes = self.select(database);
+        let pause_ms = MERGED_READS.get().map_or(self.stage.client_pause_ms, |_| HOT_PAUSE_MS);
         while !self.stage.is_over.get() {
             for _ in 0..=world.random.below(PIPELINE_MAX) {
                 let request = self.random_request(database);
@@ -223,11 +238,11 @@ impl Client {
             // New requests also arrive while earlier ones are redirected or parked.
             if self.stage.is_cluster && self.expected.len() < UNREAD_MAX && world.random.percent(60)
             {
-                pause(world.random.below(self.stage.client_pause_ms / 4)).await;
+                pause(world.random.below(pause_ms / 4)).await;
                 continue;
             }
             self.hear_all(io).await?;
-            pause(world.random.below(self.stage.client_pause_ms)).await;
+            pause(world.random.below(pause_ms)).await;
         }
         self.hear_all(io).await
     }
@@ -307,6 +322,14 @@ impl Client {
         let (registers, lists) = (of_kind(false), of_kind(true));
         let register = *random.choose(&registers);
         let list = *random.choose(&lists);
+        if MERGED_READS.get().is_some() && random.percent(95) {
+            let (name, action) = match random.below(100) {
+                0..85 => ("GET", Action::Read),
+                85..92 => ("EXISTS", Action::Exists),
+                _ => ("SET", Action::Write(value)),
+            };
+            return self.request(name, vec![(registers[0], action)]);
+        }
         match random.below(100) {
             0..28 => self.request("GET", vec![(register, Action::Read)]),
             28..50 => self.request("SET", vec![(register, Action::Write(value))]),

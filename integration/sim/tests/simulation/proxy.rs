@@ -323,6 +323,11 @@ impl Proxy {
         self.doors().map_or(0, |doors| doors.shared.sum(|worker| worker.failures_total.value()))
     }
 
+    /// The reads that have shared a reply since its last start.
+    pub(crate) fn merged_reads(&self) -> u64 {
+        self.doors().map_or(0, |doors| doors.shared.sum(|it| it.reads_merged_total.value()))
+    }
+
     fn doors(&self) -> Option<Doors> {
         self.life.borrow().as_ref()?.doors.borrow().clone()
     }

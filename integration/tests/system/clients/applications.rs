@@ -8,7 +8,7 @@ use integration::raw_client::encode;
 use integration::value::Value;
 use integration::wait::{let_pass, poll};
 use integration::workload::{ProxyEndpoint, Workload};
-use integration::{DEADLINE, Deadline, wait_until};
+use integration::{DEADLINE, Deadline, RawClient, wait_until};
 
 use super::{Client, Failure, failure_of, texts, words};
 use crate::round::{OLD_DATABASE, may_lose_old_keys, old_keys};
@@ -42,6 +42,53 @@ pub(super) fn share_keys(client: &mut Client<'_>) {
     for (key, text) in checked.err().unwrap_or_default() {
         client.note_difference(&key.name.escape_ascii().to_string(), &text);
     }
+}
+
+/// Clients of any proxies read one counter so often that their reads are merged. None sees less than was acknowledged before.
+pub(super) fn read_hot_key(client: &mut Client<'_>) {
+    const READS: usize = 8;
+    let (key, has_old_values) = (client.new_prefix(), client.round.rows.has("reads=replicas"));
+    let (read, mut acknowledged) = (words(&format!("GET {key}")), 0);
+    let mut readers = [None, None, None];
+    while client.continues() {
+        // The reads of one connection are in flight during the next write.
+        let mut needed = [None; 3];
+        for (reader, needed) in readers.iter_mut().zip(&mut needed) {
+            *reader = reader.take().or_else(|| client.connect(false).ok());
+            reader.take_if(|conn| conn.try_send(encode(&read).repeat(READS)).is_err());
+            *needed = Some(acknowledged).filter(|_| !has_old_values);
+            let own = [read.clone(), words(&format!("INCR {key}")), read.clone()];
+            let Ok(replies) = client.send(&own) else { continue };
+            let [before, written, after] = [0, 1, 2].map(|at| count_in(&replies[at]));
+            if !has_old_values && (before >= written || after < written) {
+                client.note_difference(&key, &format!("its own pipeline has read {replies:?}"));
+            }
+            acknowledged = written;
+        }
+        for (reader, mut needed) in readers.iter_mut().zip(needed) {
+            for _ in 0..READS {
+                let Some(Ok(reply)) = reader.as_mut().map(RawClient::try_read_reply) else {
+                    *reader = None;
+                    break;
+                };
+                let reply = Value::read(&reply);
+                if let Some((_, text)) = failure_of(&reply) {
+                    client.note_error(text, 1);
+                } else if let Some(least) = needed {
+                    let count = count_in(&reply);
+                    if count < least {
+                        client.note_difference(&key, &format!("{count} is read after {least}"));
+                    }
+                    needed = Some(count);
+                }
+            }
+        }
+    }
+}
+
+fn count_in(reply: &Value) -> u64 {
+    let text = texts(reply).concat();
+    if text == "(nil)" { 0 } else { text.parse().unwrap() }
 }
 
 /// Each job of a queue arrives once and in order. Only a lost connection or a dead server takes one with it.

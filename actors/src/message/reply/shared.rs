@@ -1,0 +1,66 @@
+//! The address for the reply to a read that several requests share (`backend_conn/merging.rs`).
+//!
+//! The readers are fixed when the read is sent. Each gets the same bytes under its own ticket, in its own queue. So a client
+//! that reads slowly delays no other one.
+
+use super::{RepliesFailed, Reply, ReplyBatch, ReplySpan, ReplyTo};
+use crate::message::request::ForwardRequest;
+
+/// One of the equal requests.
+#[derive(Debug)]
+pub(crate) struct Reader {
+    pub(crate) reply_to: ReplyTo,
+    /// Only its ticket, its part and its expected reply are its own. Its bytes are those of the read.
+    pub(crate) request: ForwardRequest,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct Readers {
+    pub(super) all: Vec<Reader>,
+    /// Those that a defect of the simulation has added.
+    #[cfg(feature = "sim")]
+    pub(super) late: std::sync::Mutex<Vec<Reader>>,
+}
+
+impl Readers {
+    pub(super) fn new(all: Vec<Reader>) -> Self {
+        Self {
+            all,
+            #[cfg(feature = "sim")]
+            late: std::sync::Mutex::default(),
+        }
+    }
+
+    #[inline(never)]
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "the inlined caller needs no code to drop it"
+    )]
+    pub(super) fn send(&self, reply: Reply) {
+        self.all.iter().for_each(|reader| reader.send(&reply));
+        #[cfg(feature = "sim")]
+        if let Ok(late) = self.late.lock() {
+            late.iter().for_each(|reader| reader.send(&reply));
+        }
+    }
+}
+
+impl Reader {
+    fn send(&self, reply: &Reply) {
+        let ForwardRequest { ticket, part, .. } = self.request;
+        match reply {
+            Reply::Batch(ReplyBatch { data, replies, stamps }) => {
+                let own = replies.iter().map(|span| ReplySpan { ticket, part, ..*span }).collect();
+                let batch = ReplyBatch { data: data.clone(), replies: own, stamps: *stamps };
+                self.reply_to.send(Reply::Batch(batch));
+            }
+            Reply::Failed(RepliesFailed { failed, text, stamps }) => {
+                let failed = failed.iter().map(|(.., failure)| (ticket, part, *failure)).collect();
+                let failed = RepliesFailed { failed, text: text.clone(), stamps: *stamps };
+                self.reply_to.send(Reply::Failed(failed));
+            }
+            other => debug_assert!(false, "a connection only sends {other:?} to a session"),
+        }
+    }
+}
