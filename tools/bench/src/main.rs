@@ -23,6 +23,7 @@ mod bulk_move;
 mod client;
 mod durability;
 mod fills;
+mod hot_reads;
 mod idle;
 mod instructions;
 mod keys;
@@ -150,6 +151,10 @@ struct Options {
     #[arg(long, conflicts_with_all = ["seconds", "only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability"])]
     keys: bool,
 
+    /// Measure the effect of merging the reads of a hot key instead.
+    #[arg(long, conflicts_with_all = ["only", "targets", "baseline", "floors", "fills", "migration", "bulk_move", "unread", "instructions", "security", "operations", "durability", "keys"])]
+    hot_reads: bool,
+
     /// Also write the report to this file.
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
@@ -212,6 +217,7 @@ fn measure_keyway(options: &Options, processes: &Processes) -> Result<Option<Str
     let Options { rounds, seconds, .. } = *options;
     Ok(Some(match () {
         () if options.durability => durability::measure(processes, &programs()?, rounds, seconds)?,
+        () if options.hot_reads => hot_reads::measure(processes, &programs()?, rounds, seconds)?,
         () if options.keys => keys::measure(processes, &programs()?, rounds)?,
         () if options.unread => unread::measure(processes, &programs()?, seconds)?,
         () if options.fills => fills::measure(processes, &programs()?, seconds)?,
