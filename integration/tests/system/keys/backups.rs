@@ -56,9 +56,10 @@ fn a_backup_shows_one_moment_in_any_number_of_groups() {
     let (keys, mut client) = ([0, 1, 2].map(key_of), product.proxy.client());
     // So the snapshots begin at different times.
     ask(&mut product.servers[2].client(), "CONFIG SET repl-diskless-sync-delay 1");
-    let increments = || {
+    let mut increments = || {
         (0..100).flat_map(|_| &keys).for_each(|key| drop(ask(&mut client, &format!("INCR {key}"))));
     };
+    increments();
     repeat_while(increments, || product.expect("keys save backup", "clients have waited"));
     assert!(product.servers.iter().all(|it| it.client().text(&["DBSIZE"]) == ":1\r\n"));
 
