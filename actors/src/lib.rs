@@ -1,8 +1,8 @@
 //! The data path: the actors between a client and its backends, and the messages between them.
 //!
 //! ```text
-//! main arbiter:  ListenerActor ── NewClient ──► SupervisorActor (one per worker)
-//!                TopologyActor ── slot updates ──► every RouterActor
+//! first worker:  ListenerActor ── NewClient ──► SupervisorActor (one per worker)
+//! main arbiter:  TopologyActor ── slot updates ──► every RouterActor
 //! each worker:   SessionActor ── RouteBatch ──► RouterActor ── ForwardBatch ──► BackendConnActor
 //!                     ▲                                                               │
 //!                     └──────────────────────────── Reply ◄───────────────────────────┘

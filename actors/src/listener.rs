@@ -9,7 +9,8 @@
 //! connection because there are no file descriptors, the actor pauses for [`REFUSED_PAUSE`], and
 //! clients wait in the backlog.
 //!
-//! With TLS, it has its own thread, so that handshakes delay nothing else (`admission.rs`).
+//! It runs on the thread of the first worker, so a new connection wakes at most the thread that serves it. With TLS, it has its own
+//! thread, so that handshakes delay nothing else (`admission.rs`).
 //!
 //! Bounds: `proxy_max_clients`. A client above the limit gets the error of Redis and is closed. So is
 //! a client that connects before the proxy is online, unless the port opens only then

@@ -1,6 +1,6 @@
 //! Accepts TCP connections with few system calls.
 //!
-//! A connection is not attached to this thread, because a worker will use it. On Linux, it inherits its options from the
+//! A connection is not attached to this thread, because another worker may use it. On Linux, it inherits its options from the
 //! listening socket.
 
 use std::io;

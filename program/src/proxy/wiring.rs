@@ -61,6 +61,9 @@ const ADMIN_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long clients wait for their connections while the proxy compares its slots with other proxies.
 const ONLINE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The timeout for the listener to close its ports and to finish its handshakes.
+const LISTENER_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The timeout for the threads of the workers to end.
 const WORKERS_STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -296,7 +299,10 @@ impl Proxy {
         if let Some(mover) = &self.mover {
             let _ = mover.send(HaltMoves).await;
         }
-        let _ = self.client_listener.send(StopListening).await;
+        // Its worker may hang.
+        let _ =
+            tokio::time::timeout(LISTENER_STOP_TIMEOUT, self.client_listener.send(StopListening))
+                .await;
         let least = self.workers.has_blocked_clients().then_some(BLOCKED_CLIENTS_TIMEOUT);
         let limit = deadline.max(least.unwrap_or_default());
         if tokio::time::timeout(limit, drain(&self.supervisors)).await.is_ok() {
@@ -325,7 +331,7 @@ impl Proxy {
     }
 }
 
-/// Starts to accept clients. Handshakes get their own thread, which is added to `arbiters`.
+/// Starts to accept clients, on the thread of the first worker (decision 1). TLS gets its own thread, which is added to `arbiters`.
 fn start_listener(
     shared: Arc<Shared>,
     supervisors: &[Addr<SupervisorActor>],
@@ -341,13 +347,16 @@ fn start_listener(
             .with_sockets(others)
             .reserving_from(descriptor_end)
     };
-    if !has_handshakes {
-        return Ok(create().start());
-    }
-    let arbiter = crate::process::runtime::arbiter().context("start the thread for handshakes")?;
-    let listener = ListenerActor::start_in_arbiter(&arbiter.handle(), |_| create());
-    arbiters.push(arbiter);
-    Ok(listener)
+    let arbiter = if has_handshakes {
+        arbiters
+            .push(crate::process::runtime::arbiter().context("start the thread for handshakes")?);
+        arbiters.last()
+    } else {
+        arbiters.first()
+    };
+    Ok(ListenerActor::start_in_arbiter(&arbiter.context("start the listener")?.handle(), |_| {
+        create()
+    }))
 }
 
 /// Starts what reads INFO and the users of the servers.
