@@ -32,6 +32,7 @@ mod admission;
 mod attempt;
 pub(crate) mod connect;
 mod conversion;
+mod deadlines;
 pub(crate) mod demotions;
 mod failing;
 pub(crate) mod fence;
@@ -53,7 +54,6 @@ pub(crate) mod writes;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
-use std::time::Duration;
 
 use actix::prelude::*;
 use command::{Protocol, ReplyShape};
@@ -95,20 +95,11 @@ pub(crate) use status::ConnStatus;
 use tracking::Tracking;
 use waiting::{Waiter, Waiting};
 
-/// How often a stale replica is checked.
-const STALE_CHECK_MS: u64 = 1000;
-
 const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-
-/// A read that no server refuses except while it is loading or has lost its primary.
-const EXISTS: &[u8] = b"*2\r\n$6\r\nEXISTS\r\n$6\r\nkeyway\r\n";
 
 /// A backend that has not replied for this long is reported as down. Its requests still have their
 /// own deadline, `backend_recv_timeout`.
 const UNRESPONSIVE_MS: u64 = 5000;
-
-/// The time limit for a reply of a replica whose lease has ended.
-const UNLEASED_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Puts a fence behind all earlier requests.
 #[derive(Message)]
@@ -463,35 +454,6 @@ impl BackendConnActor {
             is_any = true;
         }
         is_any
-    }
-
-    fn is_overdue(&self, now_ms: u64) -> bool {
-        let config = &self.worker.settings.config;
-        let is_late = |since_ms: u64, limit: Duration| {
-            !limit.is_zero() && u128::from(now_ms.saturating_sub(since_ms)) > limit.as_millis()
-        };
-        let is_reply_late =
-            self.in_flight.oldest_ms().is_some_and(|ms| is_late(ms, config.backend_recv_timeout));
-        let is_write_late =
-            !self.out.is_empty() && is_late(self.last_io_ms, config.backend_send_timeout);
-        // Its reads are repeated on the primary.
-        let is_hanging_replica = self.status.is_lease_over(self.worker.clock.now_us())
-            && self.in_flight.oldest_ms().is_some_and(|ms| is_late(ms, UNLEASED_REPLY_TIMEOUT));
-        is_reply_late || is_write_late || is_hanging_replica
-    }
-
-    /// Sends a request if the connection has been idle for a while: a keepalive, or for a stale replica
-    /// a read, which it refuses as long as it cannot serve reads.
-    fn check_idle(&mut self, now_ms: u64) {
-        let ping_ms = self.worker.settings.config.backend_ping_period.as_millis();
-        let (request, period_ms): (&[u8], u128) = match self.status.state() {
-            ConnState::Stale => (EXISTS, STALE_CHECK_MS.into()),
-            _ => (PING, ping_ms),
-        };
-        let idle_ms = u128::from(now_ms.saturating_sub(self.last_io_ms));
-        if period_ms > 0 && self.in_flight.is_empty() && idle_ms >= period_ms {
-            self.send_own(request, now_ms);
-        }
     }
 
     /// Sends a request of the connection itself. `take_own_reply` handles the reply.
