@@ -62,6 +62,8 @@ impl Fixture {
         let clients = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = clients.local_addr().unwrap();
         let commands = CommandTable::load().unwrap();
+        // These backends answer equal reads differently, which no server does.
+        let config = Config { merge_hot_reads: false, ..config };
         let shared = Arc::new(Shared::new(settings(config), commands, 1, addr));
         shared.lifecycle.go_online();
         let log = Logger::root(Discard, o!());

@@ -1,5 +1,7 @@
 //! Equal reads of a hot key are sent once.
 
+#![cfg(test)]
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
