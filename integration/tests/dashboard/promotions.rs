@@ -40,6 +40,9 @@ fn a_promotion_loses_no_write() {
 #[test]
 fn a_replica_that_does_not_follow_is_not_promoted() {
     let scene = Scene::start(2, 1, 1);
+    // The dashboard makes the empty server a replica at any moment.
+    let delay = ["CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "600"];
+    assert_eq!(scene.servers[0].client().text(&delay), "+OK\r\n");
     let (group, addr) = (1, scene.servers[1].addr().to_string());
     let path = format!("/api/topom/group/add/{}/{group}/{addr}", crate::codis_api::xauth());
     scene.dashboard.client().put(&path).expect_ok();
