@@ -135,8 +135,10 @@ pub(super) fn count_key(
 }
 
 fn hit(command: Option<&Command>, slot: SlotId) -> Hit {
-    let is_read = command
-        .is_some_and(|command| command.access() == Access::Read || command.policy() == WATCH);
+    // A pattern needs no call, unlike `==`.
+    let is_read = command.is_some_and(|command| {
+        command.access() == Access::Read || matches!(command.policy(), WATCH)
+    });
     let access = if is_read { hot_keys::KeyUse::Read } else { hot_keys::KeyUse::Write };
     Hit { access, slot: slot.number() }
 }

@@ -44,6 +44,8 @@ pub struct Sampler {
     measured: u32,
     /// The hot keys of this interval that were counted with smaller distances.
     earlier: Vec<HotKey>,
+    /// It is cheaper than the generator of the thread.
+    rng: fastrand::Rng,
 }
 
 impl Default for Sampler {
@@ -59,6 +61,7 @@ impl Default for Sampler {
             is_growing: false,
             measured: 0,
             earlier,
+            rng: fastrand::Rng::with_seed(0),
         }
     }
 }
@@ -72,7 +75,7 @@ impl Sampler {
             if self.is_growing {
                 self.count_fewer();
             }
-            self.left = next_distance(self.distance);
+            self.draw_distance(self.distance);
             return true;
         }
         false
@@ -111,7 +114,7 @@ impl Sampler {
         let mut hot_keys = self.take_counted();
         hot_keys.append(&mut self.earlier);
         self.distance = std::mem::take(&mut self.seen).div_ceil(SAMPLES_PER_INTERVAL).max(1);
-        self.left = next_distance(self.distance);
+        self.draw_distance(self.distance);
         self.measured = 0;
         hot_keys
     }
@@ -121,7 +124,7 @@ impl Sampler {
         self.counted = 0;
         if now_ms.saturating_sub(self.first_ms) < CHECKED_MS_MIN {
             self.is_growing = true;
-            self.left = next_distance(self.distance.saturating_mul(GROWTH));
+            self.draw_distance(self.distance.saturating_mul(GROWTH));
         }
     }
 
@@ -144,11 +147,11 @@ impl Sampler {
         }
         hot_keys
     }
-}
 
-/// The requests until the next counted one, including it.
-fn next_distance(mean: u32) -> u32 {
-    if mean == 1 { 1 } else { fastrand::u32(1..mean.saturating_mul(2)) }
+    /// Chooses the next counted request.
+    fn draw_distance(&mut self, mean: u32) {
+        self.left = if mean == 1 { 1 } else { self.rng.u32(1..mean.saturating_mul(2)) };
+    }
 }
 
 #[cfg(test)]
