@@ -4,6 +4,9 @@
 //! value and tries all requests that can be next: those that were sent before any of the remaining
 //! ones had ended. Each combination of a set of executed requests and a value is only tried once.
 //!
+//! A read that can be next and fits the current value has no alternatives: an order that has it later also works with it first.
+//! Otherwise, the many reads of a hot key would be tried in every order.
+//!
 //! Requests without a reply can be executed at any time after they were sent, or never. They are
 //! tried last. An outage leaves hundreds of them, so three rules skip orders that cannot be better than another one:
 //!
@@ -88,7 +91,7 @@ impl<'a> Search<'a> {
         let answered = self.left;
         let mut combinations = 0;
         let mut chosen: Vec<usize> = Vec::new();
-        let mut steps = vec![Step { candidates: self.candidates(), value: None }];
+        let mut steps = vec![Step { candidates: self.choices(None), value: None }];
         while self.left > 0 {
             let Some(step) = steps.last_mut() else {
                 return Err(format!(
@@ -121,7 +124,7 @@ impl<'a> Search<'a> {
             }
             self.furthest = self.furthest.max(answered - self.left);
             chosen.push(next);
-            steps.push(Step { candidates: self.candidates(), value });
+            steps.push(Step { candidates: self.choices(value), value });
         }
         Ok(())
     }
@@ -175,6 +178,21 @@ impl<'a> Search<'a> {
         let is_unseen = self.kinds.get(place) == Some(&Kind::Unseen);
         let after = if is_unseen { Some(UNSEEN) } else { after(value, event)? };
         (event.answer().is_some() || after != value).then_some(after)
+    }
+
+    /// Returns the requests that must be tried next with this value.
+    fn choices(&self, value: Option<i64>) -> Vec<usize> {
+        let candidates = self.candidates();
+        let is_fitting_read = |place: &&usize| {
+            self.events.get(**place).is_some_and(|event| {
+                matches!(event.operation, Operation::Get | Operation::Exists)
+                    && after(value, event).is_some()
+            })
+        };
+        match candidates.iter().find(is_fitting_read) {
+            Some(read) => vec![*read],
+            None => candidates,
+        }
     }
 
     /// Returns the requests that can be next, the most likely one last.

@@ -188,6 +188,16 @@ fn the_search_ends_after_an_outage_with_hundreds_of_unknown_outcomes() {
     refuses(registers::check(&history), "inconsistent");
 }
 
+#[test]
+fn the_search_ends_with_many_readers_of_a_hot_key() {
+    let mut history = vec![event(1, (0, 1), Set(1), Done)];
+    history.extend((2..40).map(|client| event(client, (2, 9), Get, value(1))));
+    history.push(event(1, (3, 4), Set(2), Done));
+    assert_eq!(registers::check(&history), Ok(()));
+    history.push(event(2, (10, 11), Get, value(1)));
+    refuses(registers::check(&history), "inconsistent");
+}
+
 fn list(last: &[u64]) -> Event {
     event(9, (100, 101), List, Values(last.to_vec()))
 }
