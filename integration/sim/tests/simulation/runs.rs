@@ -27,8 +27,8 @@ const SEEDS: u64 = 2;
 /// The kinds of runs with a simulated control plane. The remainder of a seed selects one.
 const SHARES: u64 = 8;
 
-/// Maximum number of seeds for detecting a defect in Keyway.
-const SEEDS_TO_FIND: u64 = 16;
+/// Maximum number of seeds for detecting a defect in Keyway. Some defects show in only one of ten runs.
+const SEEDS_TO_FIND: u64 = 64;
 
 /// Maximum number of seeds for detecting a defect of the simulation.
 const SEEDS_TO_NOTICE: usize = 40;
