@@ -49,7 +49,7 @@ use crate::proxies::{Patience, Proxies};
 use crate::roles::histories::Histories;
 use crate::servers::Servers;
 use crate::settings::DashboardSettings;
-use crate::store::{Document, Store};
+use crate::store::{Document, NewDocument, Store};
 
 /// The timeout for locking slots. Clients of the other proxies wait for so long if one proxy hangs.
 const LOCK: Patience = Patience { limit: Duration::from_secs(3), cut_off_after: None };
@@ -167,12 +167,21 @@ impl Control {
         &self,
         plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
     ) -> Result<Vec<ProductChange>, DashboardError> {
+        self.change_with(&[], plan).await
+    }
+
+    /// The same, together with documents that the next leader needs for these changes.
+    pub(crate) async fn change_with(
+        &self,
+        documents: &[NewDocument],
+        plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
+    ) -> Result<Vec<ProductChange>, DashboardError> {
         let _turn = self.turn.lock().await;
         let changes = self.read(plan)?;
         self.read(|product| self.reservations.check(product, &changes))?;
         let changes =
             self.read(|product| product.keep_durable(without_lost_leftovers(product, changes)))?;
-        self.store(&changes).await?;
+        self.store(&changes, documents).await?;
         self.apply(&changes);
         Ok(changes)
     }
@@ -204,7 +213,7 @@ impl Control {
             return Err(error);
         }
         let _turn = self.turn.lock().await;
-        self.store(new).await
+        self.store(new, &[]).await
     }
 
     /// Sends the current state of some slots to all proxies.
@@ -430,9 +439,13 @@ impl Control {
         self.write_or_resign(self.store.save_document(name, data)).await
     }
 
-    async fn store(&self, changes: &[ProductChange]) -> Result<(), DashboardError> {
+    async fn store(
+        &self,
+        changes: &[ProductChange],
+        documents: &[NewDocument],
+    ) -> Result<(), DashboardError> {
         self.check_current()?;
-        self.write_or_resign(self.store.write(changes)).await?;
+        self.write_or_resign(self.store.write(changes, documents)).await?;
         self.announce();
         Ok(())
     }

@@ -71,6 +71,9 @@ pub(crate) enum Document {
     History(u16),
 }
 
+/// A document with its new data. `None` deletes it, if it was read.
+pub(crate) type NewDocument = (Document, Option<Vec<u8>>);
+
 impl Document {
     pub(crate) fn path(self, paths: &Paths) -> Result<NodePath, CoordinatorError> {
         let name = match self {
@@ -227,28 +230,30 @@ impl Store {
         })
     }
 
-    /// Writes changes, in this order, together with their generation.
-    pub(crate) async fn write(&self, changes: &[ProductChange]) -> Result<(), CoordinatorError> {
+    /// Writes changes, in this order, together with their generation and these documents.
+    pub(crate) async fn write(
+        &self,
+        changes: &[ProductChange],
+        documents: &[NewDocument],
+    ) -> Result<(), CoordinatorError> {
         if changes.is_empty() {
             // Still checks the epoch.
             return self.write_nodes(Vec::new()).await;
         }
-        self.supersede(changes, &[], &[]).await
+        self.supersede(changes, &[], documents).await
     }
 
-    /// The same for a product that supersedes the generations `accepted` of another store. Deletes the documents
-    /// `obsolete`, if they were read.
+    /// The same for a product that supersedes the generations `accepted` of another store.
     pub(crate) async fn supersede(
         &self,
         changes: &[ProductChange],
         accepted: &[Generation],
-        obsolete: &[Document],
+        documents: &[NewDocument],
     ) -> Result<(), CoordinatorError> {
         let mut generations = self.generations();
         generations.count(self.epoch.number, accepted);
         let encoded = serde_json::to_vec(&generations).unwrap_or_default();
-        let documents = obsolete.iter().map(|name| (*name, None));
-        let documents = documents.chain([(Document::Generations, Some(encoded))]);
+        let documents = documents.iter().cloned().chain([(Document::Generations, Some(encoded))]);
         let nodes = changes.iter().map(|change| self.encode(change));
         let nodes = nodes.chain(self.format_nodes(changes)?.into_iter().map(Ok));
         let nodes = nodes.chain(documents.map(|(name, data)| Ok((self.document(name)?, data))));

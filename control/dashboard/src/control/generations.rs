@@ -246,6 +246,7 @@ impl Control {
         if !self.newer_proxies().iter().all(|table| generations.includes(table.generation)) {
             return Err(Refusal::new("another proxy has reported its slots: try again").into());
         }
+        let obsolete = Vec::from_iter(obsolete.into_iter().map(|name| (name, None)));
         self.write_or_resign(self.store.supersede(&changes, accepted, &obsolete)).await?;
         self.standing.is_replaced.set(true);
         self.standing.newer.borrow_mut().retain(|_, table| !generations.includes(table.generation));

@@ -16,7 +16,7 @@ use super::{Migrations, of_server, slot_set};
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::product::copies::{can_begin, leftovers_in, pending_batches, switched, with_copy};
-use crate::product::{Batch, Product};
+use crate::product::{Batch, Product, ProductChange};
 use crate::roles::in_sync;
 use crate::store::Document;
 
@@ -172,26 +172,13 @@ async fn switch(
 ) -> Result<bool, DashboardError> {
     let transfers: Vec<KeyTransfer> = parts.iter().map(|part| part.transfer.clone()).collect();
     let slots: Vec<u16> = parts.iter().flat_map(|part| part.batch.slots.clone()).collect();
-    let changes = |change: fn(&Product, &Batch) -> _| {
-        control.change(move |product| {
-            let valid = parts.iter().filter(|_| is_valid(control, parts));
-            Ok(valid.flat_map(|part| change(product, &part.batch)).collect())
-        })
-    };
     let set_hold_error = |error: Option<String>| {
         parts.iter().for_each(|part| drop(part.running.hold_error.replace(error.clone())));
     };
     set_hold_error(None);
     let mut copy = SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
-    let note_switches = |copy: &SlotCopy| {
-        for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
-            migrations.note_switch(control, (batch.source, batch.target), mark);
-        }
-    };
-    note_switches(&copy);
-    control.store_document(Document::Migrations, migrations.encode()).await?;
     // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
-    if changes(with_copy).await?.is_empty() {
+    if !store_step(migrations, control, (parts, &copy), with_copy).await? {
         return Ok(false);
     }
     loop {
@@ -214,7 +201,7 @@ async fn switch(
             Ok(Some(true)) => {
                 #[cfg(feature = "sim")]
                 clean_up_early(parts).await;
-                changes(switched).await.map(|changes| !changes.is_empty())
+                store_step(migrations, control, (parts, &copy), switched).await
             }
             ended => ended.map(|_| false),
         };
@@ -223,12 +210,27 @@ async fn switch(
             control.release(&slots).await;
         }
         info!(control.log, "slots were held for a switch"; "ms" => begun.elapsed().as_millis());
-        if matches!(switched, Ok(true)) {
-            note_switches(&copy);
-            control.save_document(Document::Migrations, migrations.encode()).await;
-        }
         return switched;
     }
+}
+
+/// Stores a step of all parts, and the marks of the copy with it: the next leader needs them to delete the leftovers
+/// (INVARIANT M-7). False if the product has changed meanwhile.
+async fn store_step(
+    migrations: &Migrations,
+    control: &Control,
+    (parts, copy): (&[CopyPart], &SlotCopy),
+    step: fn(&Product, &Batch) -> Vec<ProductChange>,
+) -> Result<bool, DashboardError> {
+    for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
+        migrations.note_switch(control, (batch.source, batch.target), mark);
+    }
+    let plan = |product: &Product| {
+        let valid = parts.iter().filter(|_| is_valid(control, parts));
+        Ok(valid.flat_map(|part| step(product, &part.batch)).collect())
+    };
+    let marks = [(Document::Migrations, Some(migrations.encode()))];
+    Ok(!control.change_with(&marks, plan).await?.is_empty())
 }
 
 /// Whether the slots are pending, and their groups have the same primaries.

@@ -60,9 +60,9 @@ async fn a_complete_change_leaves_no_plan() {
     let server = MemoryStore::new();
     let first = store(&server).await;
     first.load().await.unwrap();
-    first.write(&groups()).await.unwrap();
+    first.write(&groups(), &[]).await.unwrap();
     first
-        .write(&[ProductChange::RemoveGroup(coordinator::codis3::GroupId::new(1).unwrap())])
+        .write(&[ProductChange::RemoveGroup(coordinator::codis3::GroupId::new(1).unwrap())], &[])
         .await
         .unwrap();
 
@@ -78,7 +78,7 @@ async fn a_plan_is_dropped_if_another_program_has_changed_a_node() {
     first.load().await.unwrap();
     interrupt(&first).await;
     let other = Group { id: 4, out_of_sync: true, ..Group::default() };
-    first.write(&[ProductChange::Group(other)]).await.unwrap();
+    first.write(&[ProductChange::Group(other)], &[]).await.unwrap();
 
     let next = store(&server).await;
     assert_eq!(next.complete_plan().await.unwrap(), Found::Outdated);
@@ -98,4 +98,18 @@ async fn a_document_is_stored_after_a_write_whose_answer_was_lost() {
         store.overwrite_document(Document::Events, data.to_vec()).await.unwrap();
         assert_eq!(store.load_document(Document::Events).await.unwrap(), data);
     }
+}
+
+#[tokio::test]
+async fn a_change_and_its_documents_are_stored_together() {
+    let server = MemoryStore::new();
+    let first = store(&server).await;
+    first.load().await.unwrap();
+    let marks = |data: &[u8]| [(Document::Migrations, Some(data.to_vec()))];
+    first.write(&groups(), &marks(b"1")).await.unwrap();
+    first.write(&[], &marks(b"2")).await.unwrap();
+
+    let next = store(&server).await;
+    assert_eq!(ids(&next.load().await.unwrap()), [1, 2, 3, 4, 5]);
+    assert_eq!(next.load_document(Document::Migrations).await.unwrap(), b"1");
 }
