@@ -36,7 +36,8 @@ thread_local! {
     static MERGED_READS: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// In this run, clients mostly read and write one key, and pause less.
+/// In these runs, clients mostly read and write one key, and pause less. One of them must merge many reads: faults can prevent
+/// that in others.
 pub(crate) fn with_hot_key<T>(run: impl FnOnce() -> T) -> T {
     MERGED_READS.set(Some(0));
     let result = run();

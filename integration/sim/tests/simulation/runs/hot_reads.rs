@@ -8,13 +8,13 @@ use crate::{cluster, dashboards};
 
 #[test]
 fn merged_reads_are_current_through_moves_and_failovers() {
-    run_seeds(|seed| with_hot_key(|| dashboards::run_durable(seed, None)));
+    with_hot_key(|| run_seeds(|seed| dashboards::run_durable(seed, None)));
 }
 
 #[test]
 fn merged_reads_keep_their_order_while_a_cluster_redirects_them() {
     for has_faults in [false, true] {
-        run_seeds(|seed| with_hot_key(|| cluster::run(seed, has_faults, None)));
+        with_hot_key(|| run_seeds(|seed| cluster::run(seed, has_faults, None)));
     }
 }
 
