@@ -192,15 +192,18 @@ impl Keeper {
     /// Begins again whenever the sets change.
     async fn confirm(&mut self) -> bool {
         let shared = Arc::clone(&self.worker.shared);
-        let mut table = shared.in_sync.table.subscribe();
-        while let Some(group) = shared.in_sync.group_of(&self.origin.0) {
+        loop {
+            // ORDER: it gets every notification from now on, so no change after the next line is missed.
+            let changed = shared.in_sync.changed.notified();
+            let Some(group) = shared.in_sync.group_of(&self.origin.0) else {
+                return !shared.in_sync.is_on();
+            };
             tokio::select! {
                 biased;
-                _ = table.changed() => {}
+                () = changed => {}
                 result = self.confirm_in(&group) => return result.is_some(),
             }
         }
-        !shared.in_sync.is_on()
     }
 
     async fn confirm_in(&mut self, group: &Confirmers) -> Option<()> {

@@ -3,23 +3,25 @@
 //! With the mode `off`, requests only read one flag.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
 use routing::durability::{ClientAccess, DurabilityForm, DurabilityMode};
 use routing::{BackendAddr, RoutingError};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub struct InSyncSets {
     is_on: AtomicBool,
     is_closed: AtomicBool,
-    pub(crate) table: watch::Sender<InSyncTable>,
+    table: RwLock<InSyncTable>,
+    /// Notified after each change. A `watch` would wake in a random order, which the simulation cannot repeat.
+    pub(crate) changed: Notify,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct InSyncTable {
+struct InSyncTable {
     form: DurabilityForm,
     /// By the address of each awaited server, and of the primary.
     groups: BTreeMap<BackendAddr, Arc<Confirmers>>,
@@ -53,13 +55,13 @@ impl InSyncSets {
     /// What clients may do.
     #[must_use]
     pub fn access(&self) -> ClientAccess {
-        self.table.borrow().form.access
+        self.table().form.access
     }
 
     /// The current sets.
     #[must_use]
     pub fn form(&self) -> DurabilityForm {
-        self.table.borrow().form.clone()
+        self.table().form.clone()
     }
 
     /// Uses these sets for all replies from now on. Returns true until [`Self::settle`] was called for them.
@@ -67,8 +69,8 @@ impl InSyncSets {
     /// # Errors
     /// An address is invalid.
     pub fn set(&self, form: &DurabilityForm) -> Result<bool, RoutingError> {
-        if self.table.borrow().form == *form {
-            return Ok(self.table.borrow().is_new);
+        if self.table().form == *form {
+            return Ok(self.table().is_new);
         }
         let mut groups = BTreeMap::new();
         for group in &form.groups {
@@ -87,24 +89,27 @@ impl InSyncSets {
                     .map(|addr| (addr.clone(), Arc::clone(&group))),
             );
         }
-        self.table.send_modify(|table| {
-            *table = InSyncTable { form: form.clone(), groups, is_new: true };
-            self.is_closed.store(!form.access.is_open(), Ordering::SeqCst);
-            self.is_on.store(!form.mode.is_off(), Ordering::SeqCst);
-        });
+        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        *table = InSyncTable { form: form.clone(), groups, is_new: true };
+        self.is_closed.store(!form.access.is_open(), Ordering::SeqCst);
+        self.is_on.store(!form.mode.is_off(), Ordering::SeqCst);
+        drop(table);
+        self.changed.notify_waiters();
         Ok(true)
     }
 
     /// No process of this proxy uses earlier sets than these.
     pub fn settle(&self, form: &DurabilityForm) {
-        self.table.send_if_modified(|table| {
-            table.is_new &= table.form != *form;
-            false
-        });
+        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        table.is_new &= table.form != *form;
+    }
+
+    fn table(&self) -> RwLockReadGuard<'_, InSyncTable> {
+        self.table.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn group_of(&self, server: &BackendAddr) -> Option<Arc<Confirmers>> {
-        self.table.borrow().groups.get(server).cloned()
+        self.table().groups.get(server).cloned()
     }
 
     /// Whether writes must not be sent to a server.

@@ -11,6 +11,11 @@ fn failovers_lose_no_acknowledged_write() {
 }
 
 #[test]
+fn a_seed_always_has_the_same_events() {
+    assert_eq!(run_durable(2, None).hash, run_durable(2, None).hash);
+}
+
+#[test]
 fn a_reply_before_its_confirmation_is_detected() {
     expect_found("history", |seed, is_broken| {
         run_durable(seed, is_broken.then_some(Defect::UnawaitedMembers))
