@@ -49,6 +49,8 @@ pub enum Defect {
     UnawaitedSource,
     /// A migration finishes before a replica of its source has deleted the keys (D-8).
     UnconfirmedDeletions,
+    /// A copy uses a source that has restarted since the check of its batch (M-10).
+    UnconfirmedProcess,
     /// Slot updates wait for a primary that hangs.
     AwaitedPrimary,
     /// The dashboard replaces primaries although the product has Sentinels.

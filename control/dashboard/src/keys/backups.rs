@@ -21,7 +21,7 @@ use crate::events::now_ms;
 use crate::migrations::arrivals::context;
 use crate::orders::order::{KeysResult, OrderResult};
 use crate::product::{Product, ProductChange, Refusal};
-use crate::roles::in_sync;
+use crate::roles::{histories, in_sync};
 use crate::store::Document;
 
 const RESERVATION_TIME: Duration = Duration::from_secs(20);
@@ -134,7 +134,11 @@ pub(super) async fn mark(control: &Control, id: &str) -> Result<OrderResult, Das
     let of_server = |error: transfer::TransferError| DashboardError::Server(error.to_string());
     let positions =
         transfer::positions(&layout.groups, &context(control, 0, 0)).await.map_err(of_server)?;
-    checked_layout(control).await?;
+    // The snapshots have begun, so a later restart fails the backup.
+    control.check_current()?;
+    for group in &layout.groups {
+        histories::confirm_primary(control, group.id).await?;
+    }
     check_layout(control, &control.reservations.layout(id)?)?;
     let begun = Instant::now();
     control.hold(&slots).await?;

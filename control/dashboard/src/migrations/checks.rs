@@ -77,6 +77,16 @@ pub(super) async fn check_data(control: &Control, batch: &Batch) -> Result<(), D
     histories::check_primary(control, batch.target).await
 }
 
+/// The same for the processes that a transfer has reached: either may have restarted since the batch was checked (INVARIANT M-10).
+pub(super) async fn confirm_data(control: &Control, batch: &Batch) -> Result<(), DashboardError> {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::UnconfirmedProcess) {
+        return Ok(());
+    }
+    histories::confirm_primary(control, batch.source).await?;
+    histories::confirm_primary(control, batch.target).await
+}
+
 /// Whether a transfer still connects the primaries of its batch.
 pub(super) fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
     let TransferRequest { source, target, .. } = transfer.request();

@@ -10,7 +10,9 @@ use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 use transfer::{KeyTransfer, SlotCopy, TransferError};
 
-use super::checks::{check_data, check_fallback, estimate_keys, is_current, with_target};
+use super::checks::{
+    check_data, check_fallback, confirm_data, estimate_keys, is_current, with_target,
+};
 use super::running::Running;
 use super::{Migrations, of_server, slot_set};
 use crate::control::Control;
@@ -177,6 +179,10 @@ async fn switch(
     };
     set_hold_error(None);
     let mut copy = SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
+    // ORDER: from now on, the copy fails if one of its servers restarts.
+    for part in parts {
+        confirm_data(control, &part.batch).await?;
+    }
     // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
     if !store_step(migrations, control, (parts, &copy), with_copy).await? {
         return Ok(false);

@@ -164,7 +164,7 @@ impl Migrations {
                 TransferRequest { source, target, slots: slot_set(slots), options, keeps_target };
             let observer = Rc::new(Cleaned(replicas_of(control, group, false)));
             let transfer = KeyTransfer::new(request, context(control, group, owner), observer);
-            let mut leftovers = Leftovers::connect(transfer.clone()).await.map_err(of_server)?;
+            let mut leftovers = Leftovers::connect(transfer).await.map_err(of_server)?;
             // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
             control.store_document(Document::Migrations, self.encode()).await?;
             let is_same = || {
@@ -188,9 +188,8 @@ impl Migrations {
                 }
                 None => leftovers.delete(&slot_set(slots)).await.map_err(of_server)?,
             }
-            // Otherwise its last known number of keys would be reported as keys without slots.
-            control.servers.refresh(vec![transfer.request().source.to_string()]).await;
-            // If it has just restarted without its data, the replica that replaces it still has the keys.
+            // If it has just restarted without its data, the replica that replaces it still has the keys. This also updates
+            // its number of keys, which would otherwise be reported as keys without slots.
             histories::check_primary(control, group).await?;
         }
         let deleted = |product: &Product| {

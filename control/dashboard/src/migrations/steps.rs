@@ -20,7 +20,7 @@ use transfer::{
     KeyTransfer, Remaining, TransferError, TransferObserver, TransferRequest, Transferred,
 };
 
-use super::checks::{check_data, estimate_keys, is_current, prepare, replaced};
+use super::checks::{check_data, confirm_data, estimate_keys, is_current, prepare, replaced};
 use super::copy::Copied;
 use super::running::Running;
 use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, turns};
@@ -244,6 +244,9 @@ impl Migrations {
                             .map(Some);
                     }
                 };
+                if left == Remaining::Nothing {
+                    confirm_data(control, batch).await?;
+                }
                 // The replica of the source may have keys that its old primary has sent.
                 let is_replaced =
                     running.waits_for_promotion() || !is_current(control, batch, &transfer);

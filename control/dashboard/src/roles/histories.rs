@@ -197,17 +197,32 @@ fn migrating_groups(product: &Product) -> BTreeSet<u16> {
 }
 
 /// Fails while the primary of a group may not have the group's data. Keys must neither leave it nor arrive there.
+/// If it does not answer, the caller finds that out.
 pub(crate) async fn check_primary(control: &Control, id: u16) -> Result<(), DashboardError> {
+    silent_primary(control, id).await.map(drop)
+}
+
+/// The same, and it must answer. For a caller that relies on the process to which it has connected before.
+pub(crate) async fn confirm_primary(control: &Control, id: u16) -> Result<(), DashboardError> {
+    let Some(addr) = silent_primary(control, id).await? else { return Ok(()) };
+    Err(DashboardError::Server(format!(
+        "the primary {addr} does not answer, so it is unknown whether it has the data of group {id}"
+    )))
+}
+
+/// Asks the primary, because it may have restarted since its last answer. Returns its address if it does not answer.
+async fn silent_primary(control: &Control, id: u16) -> Result<Option<String>, DashboardError> {
     let servers = control.read(|product| product.group(id).map(|group| group.servers.clone()));
-    let addrs: Vec<String> = servers.into_iter().flatten().map(|server| server.addr).collect();
-    let Some(addr) = addrs.first().cloned() else { return Ok(()) };
+    let mut addrs = servers.into_iter().flatten().map(|server| server.addr);
+    let Some(addr) = addrs.next() else { return Ok(None) };
     let state = || {
         compare_group(control, id, &Mandate::default())
             .map(|one| if one.rescuer.is_some() { PrimaryState::Lost } else { one.primary })
     };
+    control.servers.refresh(vec![addr.clone()]).await;
     if state() != Some(PrimaryState::Serving) {
-        // It may just have returned. If it has not, the caller finds that out.
-        control.servers.refresh(addrs).await;
+        // A new process is compared with its replicas.
+        control.servers.refresh(addrs.collect()).await;
     }
     match state() {
         Some(PrimaryState::Lost | PrimaryState::Undecided | PrimaryState::Demoted(_)) => {
@@ -215,6 +230,7 @@ pub(crate) async fn check_primary(control: &Control, id: u16) -> Result<(), Dash
                 "the primary {addr} may not have the data of group {id}: solve the problem of this group first"
             )))
         }
-        _ => Ok(()),
+        Some(PrimaryState::Silent | PrimaryState::Unasked) => Ok(Some(addr)),
+        Some(PrimaryState::Serving) | None => Ok(None),
     }
 }

@@ -37,13 +37,16 @@ pub(crate) struct ServerVersion {
     /// The version of Redis whose commands it has.
     pub(crate) redis: (u32, u32),
     pub(crate) valkey: Option<String>,
+    /// Identifies its process.
+    run_id: Option<String>,
 }
 
 impl ServerVersion {
     pub(crate) async fn of(conn: &mut ServerConn) -> Result<Self, ServerError> {
         let info = conn.info("server").await?;
         let redis = numbers(info_field(&info, "redis_version").unwrap_or_default());
-        Ok(Self { redis, valkey: info_field(&info, "valkey_version").map(str::to_owned) })
+        let field = |name| info_field(&info, name).map(str::to_owned);
+        Ok(Self { redis, valkey: field("valkey_version"), run_id: field("run_id") })
     }
 
     pub(crate) fn format(&self) -> RdbFormat {
@@ -209,10 +212,15 @@ impl CopySource {
         })
     }
 
-    /// Connects again if necessary. A server closes idle connections after its `timeout`.
+    /// Connects again if necessary. A server closes idle connections after its `timeout`. Another process may
+    /// lack the keys, so it is refused (INVARIANT M-10).
     pub(crate) async fn keep_connected(&mut self) -> Result<(), ServerError> {
         if !self.conn.is_idle() {
-            self.conn = self.transfer.connect(&self.transfer.request.source).await?;
+            let mut conn = self.transfer.connect(&self.transfer.request.source).await?;
+            if ServerVersion::of(&mut conn).await?.run_id != self.version.run_id {
+                return Err(ServerError::Replaced(conn.addr().clone()));
+            }
+            self.conn = conn;
         }
         Ok(())
     }

@@ -33,6 +33,8 @@ pub(super) fn settings(
 ) -> FailoverSettings {
     let mode = match course {
         Course::Fixed(Scenario::EmptyPrimary(mode)) => mode,
+        // A failover would usually end the copy before its switch.
+        Course::Fixed(Scenario::EmptySource) => FailoverMode::Advise,
         Course::Fixed(Scenario::WrongRoles) => FailoverMode::Off,
         _ if course.has_failovers() => FailoverMode::On,
         _ => FailoverMode::Advise,

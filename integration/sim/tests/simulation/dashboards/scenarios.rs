@@ -110,6 +110,8 @@ pub(crate) enum Scenario {
     OlderStore,
     /// With this setting, a primary restarts at once without its data (F-13).
     EmptyPrimary(FailoverMode),
+    /// A source restarts without its data while a copy begins (M-10).
+    EmptySource,
     /// A replica misses a failover, and returns with a write that the new primary lacks (D-9).
     LastCopy,
     /// An operator lets a replica follow the primary of another group.
@@ -165,6 +167,7 @@ impl Site {
             Scenario::Sentinel => self.leave_primary_to_sentinel().await,
             Scenario::LateRevocation => self.revoke_late().await,
             Scenario::EmptyPrimary(_) => self.restart_empty_primary().await,
+            Scenario::EmptySource => self.restart_empty_source().await,
             Scenario::LastCopy => self.return_replica_with_last_copy().await,
             Scenario::StrayReplica => self.follow_other_group().await,
             Scenario::WrongRoles => self.show_wrong_roles().await,

@@ -3,9 +3,10 @@
 use config::FailoverMode;
 use dashboard::sim::Defect;
 
-use super::run_seeds;
 use super::scenarios::expect_needed;
+use super::{expect_found, run_seeds};
 use crate::dashboards::{self, Course as Faults, Defect as Rule, Scenario};
+use crate::driver::Report;
 
 #[test]
 fn rules_hold_while_servers_restart() {
@@ -44,4 +45,19 @@ fn a_role_that_is_not_repaired_is_detected() {
 #[test]
 fn wrong_roles_are_shown_within_two_seconds() {
     dashboards::run(0, Faults::Fixed(Scenario::WrongRoles), None).expect_clean();
+}
+
+fn run_empty_source(seed: u64, is_broken: bool) -> Report {
+    dashboard::sim::set_defect(is_broken.then_some(Defect::UnconfirmedProcess));
+    dashboards::run_copies(seed, Faults::Fixed(Scenario::EmptySource), None)
+}
+
+#[test]
+fn no_key_is_lost_if_a_source_restarts_while_its_copy_begins() {
+    run_seeds(|seed| run_empty_source(seed, false));
+}
+
+#[test]
+fn copying_a_source_that_has_restarted_empty_is_detected() {
+    expect_found("history", run_empty_source);
 }

@@ -14,12 +14,14 @@ impl Server {
             Some((host, port)) => self.replica_info(&host, port),
             None => ("role:master\r\n".to_owned(), self.offset()),
         };
+        let source = self.state.borrow().replication.source;
+        let counted = source.filter(|_| self.has_defect(Defect::UnconfirmedKeys));
         format!(
             "# Server\r\nredis_version:{version}\r\n{}# Replication\r\n{role}{}{}# Keyspace\r\n{}",
             self.machine_info(),
             self.followers_info(),
             self.lineage_info(offset),
-            self.look(|store| store.info())
+            self.network().servers[counted.unwrap_or(self.index)].look(|store| store.info())
         )
     }
 

@@ -14,6 +14,9 @@ use crate::world::pause;
 /// The time after which a wrong role is a problem.
 const SHOWN_MS: u64 = 2000;
 
+/// About the time from the check of a batch until its copy has connected.
+const PREPARATION_MS: u64 = 150;
+
 impl Site {
     pub(super) async fn restart_empty_primary(self: &Rc<Self>) {
         self.watch_copies().await;
@@ -31,6 +34,29 @@ impl Site {
         } else {
             self.repair_groups().await;
         }
+        self.check_copies();
+    }
+
+    pub(super) async fn restart_empty_source(self: &Rc<Self>) {
+        self.watch_copies().await;
+        let slot = self.slots[0];
+        operator::insist(self, operator::migration(vec![(slot.number(), 2)])).await;
+        let overview = async || operator::leader(self).await.expect("a dashboard leads").1;
+        for _ in 0..SYNC_MS {
+            if overview().await.migrations.iter().any(|batch| batch.copy.is_some()) {
+                break;
+            }
+            pause(1).await;
+        }
+        pause(self.stage.world.random.below(PREPARATION_MS)).await;
+        self.server(PRIMARY).stop(Disk::Empty);
+        self.network.servers[PRIMARY].start_again(Start::Primary).await;
+        pause(2 * SYNC_MS).await;
+        // Otherwise, the source answers without the key until the remedy.
+        if overview().await.product.slots()[slot.index()].group_id == 2 {
+            self.request(0, "GET", Action::Read).await;
+        }
+        self.repair_groups().await;
         self.check_copies();
     }
 
