@@ -244,13 +244,9 @@ impl Migrations {
                             .map(Some);
                     }
                 };
-                if left == Remaining::Nothing {
-                    confirm_data(control, batch).await?;
-                }
-                // The replica of the source may have keys that its old primary has sent.
-                let is_replaced =
-                    running.waits_for_promotion() || !is_current(control, batch, &transfer);
-                if left == Remaining::Nothing && !running.is_cancelled.get() && !is_replaced {
+                if left == Remaining::Nothing
+                    && may_finish(control, batch, &transfer, running).await?
+                {
                     break;
                 }
             }
@@ -314,6 +310,19 @@ impl Migrations {
         }
         Ok(left)
     }
+}
+
+/// Whether a batch may finish after its transfer has found no more keys on the source.
+async fn may_finish(
+    control: &Control,
+    batch: &Batch,
+    transfer: &KeyTransfer,
+    running: &Running,
+) -> Result<bool, DashboardError> {
+    confirm_data(control, batch).await?;
+    // The replica of the source may have keys that its old primary has sent.
+    let is_replaced = running.waits_for_promotion() || !is_current(control, batch, transfer);
+    Ok(!running.is_cancelled.get() && !is_replaced)
 }
 
 /// Called after the state of a batch has changed. An error must not repeat the earlier step: some proxies use the new state
