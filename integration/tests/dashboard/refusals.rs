@@ -109,11 +109,14 @@ fn a_proxy_without_free_files_is_a_problem() {
     note_fault();
     let scene = Scene::start(1, 1, 0);
     let proxy = proxy_with(&scene.dashboard, KeywayProxy::options().workers(1).open_files_max(512));
-    let _clients = Vec::from_iter((0..300).map(|number| {
-        let mut client = proxy.client();
+    // All connect first. Otherwise the proxy may refuse the later ones in time, and keep some files.
+    let mut clients = Vec::from_iter((0..300).map(|_| proxy.client()));
+    for client in &mut clients {
+        assert_eq!(client.text(&["PING"]), "+PONG\r\n");
+    }
+    for (number, client) in clients.iter_mut().enumerate() {
         client.send(encode(&["BLPOP", &number.to_string(), "0"]));
-        client
-    }));
+    }
     scene
         .dashboard
         .wait_product("it is named", DEADLINE, |product| has_problem(product, "proxy_files"));
