@@ -8,8 +8,8 @@
 //! Reads wait until the end of the turn. While [`SENT_MAX`] equal ones are in flight, they wait for a reply or the next tick.
 //!
 //! INVARIANT B-4: a read never joins one that was sent, so the server executes it after all its requests have arrived.
-//! INVARIANT B-5: a waiting read is only overtaken by reads of one key: by those of other clients, and by those of its own
-//! client for other slots. Every other request, and a fence, sends all waiting reads first.
+//! INVARIANT B-5: the requests of a client reach the server in their order, whatever their slots. A waiting read is only
+//! overtaken by other clients' reads of one key. Every other request, and a fence, sends all waiting reads first.
 //!
 //! Bounds: [`READS_MAX`] different reads of up to [`REQUEST_BYTES_MAX`]. Each has [`READERS_MAX`] readers, which expect
 //! [`REPLY_BYTES_MAX`] together.
@@ -48,6 +48,8 @@ struct HotRead {
     request: ForwardRequest,
     /// Those that wait.
     readers: Vec<Reader>,
+    /// The ids of their clients, sorted: every other read searches them.
+    clients: Vec<usize>,
     /// The sum of their expected replies.
     reply_bytes: usize,
     sent: SmallVec<[SentRead; SENT_MAX]>,
@@ -83,6 +85,7 @@ impl HotReads {
             bytes: Bytes::copy_from_slice(bytes),
             request: ForwardRequest { start: 0, is_in_parts: false, ..*request },
             readers: Vec::new(),
+            clients: Vec::new(),
             reply_bytes: 0,
             sent: SmallVec::new(),
         });
@@ -92,7 +95,15 @@ impl HotReads {
 
 impl HotRead {
     fn has_reader(&self, client: usize) -> bool {
-        self.readers.iter().any(|reader| reader.reply_to.id() == client)
+        self.clients.binary_search(&client).is_ok()
+    }
+
+    fn add_reader(&mut self, reader: Reader) {
+        let client = reader.reply_to.id();
+        if let Err(place) = self.clients.binary_search(&client) {
+            self.clients.insert(place, client);
+        }
+        self.readers.push(reader);
     }
 
     /// The request for all readers that wait.
@@ -100,6 +111,7 @@ impl HotRead {
         let request = self.readers.first()?.request;
         let (reply_to, sent) = ReplyTo::shared(take(&mut self.readers));
         self.sent.push(sent);
+        self.clients.clear();
         self.reply_bytes = 0;
         let (data, parts, requests) = (self.bytes.clone(), Bytes::new(), smallvec![request]);
         Some(ForwardBatch { reply_to, data, parts, requests, before: Before::Nothing })
@@ -153,10 +165,7 @@ pub(super) fn take_batch(conn: &mut BackendConnActor, mut batch: ForwardBatch) {
         let place = (kind == Kind::Hot).then(|| conn.hot_reads.place_of(&request, bytes)).flatten();
         let client = batch.reply_to.id();
         send_before(conn, &mut batch, |index, read| {
-            kind == Kind::Other
-                || (read.request.slot == request.slot
-                    && place != Some(index)
-                    && read.has_reader(client))
+            kind == Kind::Other || (place != Some(index) && read.has_reader(client))
         });
         match place {
             Some(place) => join(conn, &mut batch, place, request),
@@ -179,7 +188,7 @@ fn join(conn: &mut BackendConnActor, batch: &mut ForwardBatch, place: usize, own
     {
         return sent.join(reader);
     }
-    read.readers.push(reader);
+    read.add_reader(reader);
     read.reply_bytes += request.reply.bytes(conn.worker.servers.first_replies.bytes());
     if read.readers.len() >= READERS_MAX || read.reply_bytes >= REPLY_BYTES_MAX {
         send_before(conn, batch, |index, _| index == place);
