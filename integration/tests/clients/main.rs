@@ -14,6 +14,7 @@ mod client_side_caching;
 mod clients;
 mod compat;
 mod compression;
+mod connection_state;
 mod credentials;
 mod dialects;
 mod disorder;

@@ -67,6 +67,10 @@ impl Stage for EarlierReplies {
                     }
                     None => !session.window.is_empty(),
                 },
+                // It closes the connections on which the earlier requests of a tracking client run.
+                Plan::Local(LocalCommand::Reset) => {
+                    session.client.record.tracking.get().is_some() && !session.window.is_empty()
+                }
                 Plan::Local(_) => false,
                 _ => {
                     let Request { commands, planned, args, .. } = &*request;
