@@ -219,6 +219,13 @@ impl ReplyWindow {
         self.recorder.set_oldest_age(stamps.read_us.wrapping_sub(oldest_us));
     }
 
+    /// Lets the client receive the reply to a request, although it has disabled replies.
+    pub(crate) fn unmute(&mut self, ticket: Ticket) {
+        if let Some(entry) = self.entry(ticket) {
+            entry.is_muted = false;
+        }
+    }
+
     /// Settles a request with a reply of the proxy.
     pub(crate) fn settle_local(
         &mut self,

@@ -130,7 +130,10 @@ impl ClientState {
         *self.watched.borrow_mut() = Watched::Nothing;
         self.primary_reads_until_ms = 0;
         self.refused = RefusedTransaction::default();
-        self.reply_mode = ReplyMode::On;
+        // CLIENT REPLY SKIP also applies to the reply of RESET.
+        if self.reply_mode != ReplyMode::SkipCurrent {
+            self.reply_mode = ReplyMode::On;
+        }
         self.is_marked = false;
         self.log_in_without_password(None, worker, logins);
     }

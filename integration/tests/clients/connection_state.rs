@@ -22,3 +22,14 @@ fn check(first: &str, pipeline: &str) {
 fn reset_waits_for_the_requests_of_a_tracking_client() {
     check("CLIENT TRACKING on", "INCR a,INCR b,RESET,INCR a");
 }
+
+#[test]
+fn client_reply_suppresses_what_redis_suppresses() {
+    for pipeline in [
+        "CLIENT REPLY SKIP,RESET,PING,CLIENT REPLY OFF,RESET,PING",
+        "CLIENT REPLY SKIP,SUBSCRIBE other,CLIENT REPLY OFF,PSUBSCRIBE *,SSUBSCRIBE other,RESET",
+        "CLIENT REPLY OFF,SUBSCRIBE own,UNSUBSCRIBE,CLIENT REPLY ON",
+    ] {
+        check("AUTH app a", pipeline);
+    }
+}

@@ -71,8 +71,7 @@ impl Stage for WindowEntry {
         session.client.begin_request();
         let now = wrapped(session.worker.clock.now_us());
         request.tag = Tag::new(&request.planned, request.args.len(), now);
-        let is_muted = session.client.is_muted()
-            && !matches!(request.planned.plan, Plan::Local(local) if is_confirmation(local));
+        let is_muted = session.client.is_muted();
         let mut bytes = as_u32(request.frame.len());
         if let Some(unit) = &request.unit {
             bytes += unit.queued_bytes;
@@ -207,6 +206,9 @@ pub(super) fn run_local(
     let mut effects = Effects::default();
     let format = session.client.reply_format(&session.worker);
     session.window.stamp(Stamps::unsent(session.worker.clock.now_us()));
+    if is_confirmation(local) {
+        session.window.unmute(ticket);
+    }
     session.window.settle_command(ticket, &mut session.out, |buffer| {
         let mut call = Call {
             args,
@@ -263,7 +265,7 @@ pub(super) fn is_exec(plan: &Plan) -> bool {
 }
 
 /// Whether a client receives the reply although it has disabled replies: Redis sends the confirmations of
-/// subscriptions like messages.
+/// subscriptions like messages. A refusal is an ordinary reply.
 fn is_confirmation(local: LocalCommand) -> bool {
     use PubSubCommand::{Subscribe, Unsubscribe};
     matches!(local, LocalCommand::PubSub(Subscribe(_) | Unsubscribe(_)))
