@@ -18,7 +18,6 @@ mod auth;
 mod blocking;
 mod client;
 mod cluster;
-mod config_get;
 mod connection;
 mod dedicated;
 mod hello;
@@ -27,6 +26,7 @@ mod info;
 mod latency;
 mod merged_keys;
 mod operator;
+mod parameters;
 mod proxy;
 mod pubsub;
 mod server;
@@ -124,7 +124,8 @@ pub(super) fn run(command: LocalCommand, call: &mut Call<'_>, reply: &mut ReplyW
         LocalCommand::Transaction(TransactionCommand::Unwatch) => transaction::unwatch(call, reply),
         LocalCommand::Transaction(TransactionCommand::Script) => transaction::script(call),
         LocalCommand::Info => info::info(call, reply),
-        LocalCommand::ConfigGet => config_get::config_get(call, reply),
+        LocalCommand::ConfigGet => parameters::get(call),
+        LocalCommand::ConfigCompare => parameters::compare(call),
         LocalCommand::SlotsMapping => slots::mapping(call, reply),
         LocalCommand::SlotsHashKey => slots::hash_key(call, reply),
         LocalCommand::Client(ClientCommand::Id) => client::id(call, reply),

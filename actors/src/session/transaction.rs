@@ -252,7 +252,10 @@ fn is_step_of_proxy(local: LocalCommand) -> bool {
     !local.runs_alone()
         || matches!(
             local,
-            LocalCommand::HotKeys | LocalCommand::AllServers(AllServersCommand::Scan)
+            LocalCommand::HotKeys
+                | LocalCommand::ConfigGet
+                | LocalCommand::ConfigCompare
+                | LocalCommand::AllServers(AllServersCommand::Scan)
         )
 }
 

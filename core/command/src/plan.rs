@@ -380,7 +380,7 @@ fn plan_of(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Pl
         Policy::NamedBackend => Ok(Plan::NamedBackend),
         // A container requires a subcommand, so this is an invalid number of arguments.
         Policy::Container => Err(Rejection::wrong_arity(command)),
-        Policy::Operator(_) => Err(Rejection::refused(command, RefusalReason::OperatorCommands)),
+        Policy::Operator(_) => without_operators(command, args),
         Policy::ClusterSlot if command.is_supported && slots.key_space() == KeySpace::Cluster => {
             // Any node returns the error for an invalid slot.
             let number = args.get(2).and_then(|slot| std::str::from_utf8(slot).ok()?.parse().ok());
@@ -393,6 +393,15 @@ fn plan_of(slots: KeySlots<'_>, command: &Command, args: &Args<'_>) -> Result<Pl
         }
         Policy::Refused(refusal) => Err(Rejection::refused(command, refusal)),
     }
+}
+
+/// Refuses a command for operators, except a CONFIG SET that may change nothing.
+#[cold]
+fn without_operators(command: &Command, args: &Args<'_>) -> Result<Plan, Rejection> {
+    if command.name() == "config|set" && crate::ServerParameter::assignments(args).is_some() {
+        return Ok(Plan::Local(LocalCommand::ConfigCompare));
+    }
+    Err(Rejection::refused(command, RefusalReason::OperatorCommands))
 }
 
 /// Whether MOVE or COPY would write a key that has another slot in its new database.

@@ -103,6 +103,9 @@ impl Policy {
             Self::Local(LocalCommand::AllServers(_) | LocalCommand::ScriptShow) => {
                 "sent to all servers, replies merged"
             }
+            Self::Local(LocalCommand::ConfigGet) => {
+                "answered with [some parameters](#parameters) of the proxy and of the servers"
+            }
             Self::Local(_) => "answered by the proxy",
             Self::Publish(_) => "forwarded to the slot of its channel",
             Self::AnyBackend => "forwarded to one backend",
@@ -209,6 +212,8 @@ pub enum LocalCommand {
     ScriptShow,
     /// `CONFIG GET pattern...`
     ConfigGet,
+    /// `CONFIG SET` of [`crate::ServerParameter`]s without `operator_commands`, which only compares. No command has this policy.
+    ConfigCompare,
     /// `CONFIG HELP`: [`crate::CommandTable::answer_help`].
     ConfigHelp,
     /// A subcommand of `CLIENT`.
@@ -245,6 +250,8 @@ impl LocalCommand {
             | Self::Blocking
             | Self::MergedKeys
             | Self::HotKeys
+            | Self::ConfigGet
+            | Self::ConfigCompare
             | Self::ScriptShow
             | Self::Transaction(
                 TransactionCommand::Exec | TransactionCommand::Watch | TransactionCommand::Script,
@@ -357,6 +364,8 @@ pub enum RefusalReason {
     OperatorOnly,
     /// It would affect all clients of the proxy, and the setting `operator_commands` is off.
     OperatorCommands,
+    /// The same for a CONFIG SET that would have succeeded if the servers had its values.
+    OtherValue,
     /// It changes or blocks its connection to the server.
     SharedConnection,
     /// The proxy whose behavior Keyway imitates (setting `compat`) refuses it.
@@ -378,6 +387,9 @@ impl RefusalReason {
             Self::ServerLink => "it is only used between servers",
             Self::OperatorOnly => "it is for server administrators",
             Self::OperatorCommands => "the setting operator_commands allows it",
+            Self::OtherValue => {
+                "a server has another value: set it on all servers, or use the setting operator_commands"
+            }
             Self::SharedConnection => "it may change or block connections that clients share",
             Self::Dialect => "disabled by the setting compat",
             Self::Scripts => "scripts are disabled",
@@ -391,7 +403,9 @@ impl RefusalReason {
             Self::OneServer => "refused: it applies to a single server",
             Self::ServerLink => "refused: it is only used between servers",
             Self::OperatorOnly => "refused: it is for server administrators",
-            Self::OperatorCommands => "refused without the setting operator_commands",
+            Self::OperatorCommands | Self::OtherValue => {
+                "refused without the setting operator_commands"
+            }
             Self::SharedConnection => "refused: it may change or block shared connections",
             Self::Dialect => "refused: disabled by the setting compat",
             Self::Scripts => "refused: scripts are disabled",

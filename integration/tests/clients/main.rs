@@ -37,6 +37,7 @@ mod named_backends;
 mod newer_commands;
 mod operation;
 mod operator_commands;
+mod parameters;
 mod partial_failures;
 mod placement;
 mod programs;

@@ -217,6 +217,20 @@ Clients get an error for these commands, also in transactions, and COMMAND does 
 subcommands. Commands of modules can be listed, too. The log has a warning for each name that is not on this page, because it may be misspelled.
 [Scripts can still call](#scripts-can-run-refused-commands) these commands.
 
+## Parameters
+
+CONFIG GET returns the values of the proxy for the parameters of connections, such as `databases`, `maxclients` and `timeout`. It reads these from all primaries:
+
+| parameter | with several servers |
+|---|---|
+| `notify-keyspace-events` | the flags that all have |
+| `maxmemory` | the sum; 0 if one has no limit |
+| `maxmemory-policy` | the policy that may evict the most keys |
+| `appendonly`, `save` | off if it is off on one |
+
+If a primary is down or refuses CONFIG, a request that names such a parameter gets that error, and a pattern leaves it out. CONFIG SET of these
+parameters succeeds if every primary already has the value, and changes nothing. So set what a library needs on the servers, including the replicas.
+
 ## Commands for operators
 
 These commands concern all clients of the servers, so the proxy refuses them by default: CONFIG SET, CONFIG REWRITE, CONFIG RESETSTAT, ACL,
@@ -232,7 +246,7 @@ reply is that of the server. With several, the replies are merged:
 | texts, such as MEMORY MALLOC-STATS | all different texts, one after the other |
 | others, such as ACL LIST | that of the first server |
 
-* `CONFIG GET` returns the parameters of the servers instead of those of the proxy. The limits of SLOWLOG and LATENCY are the exception:
+* `CONFIG GET` returns all parameters of the servers, instead of those above. The limits of SLOWLOG and LATENCY are the exception:
   these are commands of the proxy. CONFIG SET changes them in the proxy, too, until it restarts.
 * `requirepass` is the [password for the clients of this proxy](../operating/security.md#the-password-of-the-proxy), not that of the servers.
 * `CONFIG RESETSTAT` also resets the statistics of commands and errors in the INFO of the proxy.

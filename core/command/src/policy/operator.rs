@@ -44,6 +44,9 @@ impl OperatorPolicy {
             Self::Local(OperatorCommand::Debug) => {
                 "refused; with `operator_commands`: sent to all servers, or to that of its key"
             }
+            Self::Local(OperatorCommand::ConfigSet) => {
+                "refused, unless it [changes nothing](#parameters); with `operator_commands`: sent to all servers"
+            }
             Self::Local(OperatorCommand::Replicate) => {
                 "refused; with `operator_commands`: one replication stream for all servers"
             }
