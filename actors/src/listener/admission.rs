@@ -77,6 +77,7 @@ pub(super) struct Admission {
     handshakes: RefCell<BTreeMap<u64, AbortHandle>>,
     handshake_ended: Notify,
     descriptor_refusals: RefCell<LogLimit>,
+    limit_refusals: RefCell<LogLimit>,
     failures: RefCell<LinesPerSecond>,
     pub(super) log: Logger,
 }
@@ -97,6 +98,7 @@ impl Admission {
             handshakes: RefCell::default(),
             handshake_ended: Notify::new(),
             descriptor_refusals: RefCell::default(),
+            limit_refusals: RefCell::default(),
             failures: RefCell::default(),
             shared,
             workers,
@@ -214,7 +216,10 @@ impl Admission {
             return Some(text::NOT_ONLINE);
         }
         (self.shared.clients() >= self.shared.settings.config.proxy_max_clients).then(|| {
-            debug!(self.log, "client refused: too many"; "peer" => %peer);
+            if let Some(refused) = self.limit_refusals.borrow_mut().occurred(Instant::now()) {
+                warn!(self.log, "clients refused: raise `proxy_max_clients`"; "clients" => refused,
+                    "limit" => self.shared.settings.config.proxy_max_clients, "peer" => %peer);
+            }
             self.shared.clients_refused.fetch_add(1, Ordering::Relaxed);
             text::MAX_CLIENTS
         })

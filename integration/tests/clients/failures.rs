@@ -222,12 +222,15 @@ fn an_idle_client_is_closed_and_a_busy_one_is_not() {
 
 #[test]
 fn clients_above_the_limit_are_rejected() {
-    let groups = TwoGroups::with(KeywayProxy::options().config("proxy_max_clients = 2"));
+    let groups = TwoGroups::with(
+        KeywayProxy::options().config("proxy_max_clients = 2").allow_log("clients refused"),
+    );
     let (mut first, mut second) = (groups.client(), groups.client());
     assert_eq!(first.text(&["PING"]), "+PONG\r\n");
     assert_eq!(second.text(&["PING"]), "+PONG\r\n");
     let refused = groups.client().read_to_close();
     assert_eq!(refused, b"-ERR max number of clients reached\r\n");
+    groups.proxy.wait_logged("clients refused: raise `proxy_max_clients`");
     assert_eq!(first.text(&["PING"]), "+PONG\r\n");
     drop(second);
     wait_until("another client is accepted", DEADLINE, || {

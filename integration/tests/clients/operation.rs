@@ -184,6 +184,7 @@ fn file_descriptors_are_reserved_for_backends_and_the_admin_api() {
         .over([&server])
         .open_files_max(300)
         .allow_log("too few open files for `proxy_max_clients`")
+        .allow_log("clients refused: raise")
         .start();
     let mut served: Vec<RawClient> = (0..400).map(|_| proxy.client()).collect();
     let refused = served.split_off(150);
