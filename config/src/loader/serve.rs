@@ -18,6 +18,9 @@ use crate::words::list_items;
 /// The user of the dashboard that has the admin password.
 pub const ADMIN_USER: &str = "admin";
 
+/// The default of `proxy_max_clients`: that of `maxclients` in Redis. `keyway proxy` keeps that of Codis.
+const CLIENTS_DEFAULT: usize = 10_000;
+
 /// The settings of both parts of `keyway serve`.
 #[derive(Clone, Debug)]
 pub struct Served {
@@ -77,12 +80,16 @@ impl ServeLoader {
     pub fn new(read: ReadSecret) -> Self {
         let dashboard =
             DashboardConfig { failover: FailoverMode::Off, ..DashboardConfig::default() };
+        let proxy = Config { proxy_max_clients: CLIENTS_DEFAULT, ..Config::default() };
         Self {
             plain: Loader {
                 takes: Some(is_setting::<ServeConfig>),
                 ..Loader::new().reading_secrets(read)
             },
-            proxy: Loader { takes: Some(is_for_proxy), ..Loader::new().reading_secrets(read) },
+            proxy: Loader {
+                takes: Some(is_for_proxy),
+                ..Loader::from_config(proxy).reading_secrets(read)
+            },
             dashboard: Loader {
                 takes: Some(is_for_dashboard),
                 ..Loader::from_config(dashboard).reading_secrets(read)

@@ -211,3 +211,16 @@ fn the_options_of_a_move_apply_to_it_alone() {
     assert_eq!(servers.each_ref().map(keys_of), [101, 0]);
     count(&mut client, 2);
 }
+
+#[test]
+fn it_accepts_as_many_clients_as_redis_by_default() {
+    let server = RedisServer::start();
+    let machine = Machine::new("");
+    let (_process, log) = machine.serve(&server.addr().to_string());
+    let lowered = log.lines().into_iter().find(|line| line.text().contains("too few open files"));
+    let limit = match lowered {
+        Some(line) => line.text().to_owned(),
+        None => machine.client().text(&["CONFIG", "GET", "maxclients"]),
+    };
+    assert!(limit.contains("10000"), "{limit}");
+}
