@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+use std::io::Read as _;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 
@@ -223,4 +224,25 @@ fn it_accepts_as_many_clients_as_redis_by_default() {
         None => machine.client().text(&["CONFIG", "GET", "maxclients"]),
     };
     assert!(limit.contains("10000"), "{limit}");
+}
+
+/// The dashboard hangs while it writes its store, which is a pipe.
+#[test]
+fn a_stalled_dashboard_ends_with_its_proxy() {
+    let server = RedisServer::start();
+    let machine = Machine::new("state_dir = 'state'");
+    let (mut process, log) = machine.serve(&server.addr().to_string());
+    let child = log.field_of("started the process of the dashboard", "pid").unwrap();
+    let path = machine.dir.path().join("state/product/keyway.tree.new");
+    wait_until("the pipe is created", DEADLINE, || {
+        Command::new("mkfifo").arg(&path).status().unwrap().success().then_some(()).ok_or(())
+    });
+    let _order = machine.spawn("admin migrations pause");
+    let mut pipe = std::fs::File::open(&path).unwrap();
+    pipe.read_exact(&mut [0]).unwrap();
+    process.kill();
+    wait_until("the dashboard has ended", DEADLINE, || {
+        let status = std::fs::read_to_string(format!("/proc/{child}/status")).unwrap_or_default();
+        (status.is_empty() || status.contains("zombie")).then_some(()).ok_or(status)
+    });
 }

@@ -19,10 +19,9 @@ use tokio::net::{TcpListener, UnixStream};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::{sleep, timeout};
 
-use super::parent::{Brief, CHILD_NAME};
+use super::parent::{Brief, CHILD_NAME, STOP_TIMEOUT};
 
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
-const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How often a new process checks whether the old dashboard has ended.
 const PORT_PERIOD: Duration = Duration::from_millis(50);

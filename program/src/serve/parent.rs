@@ -6,11 +6,15 @@ use std::time::Duration;
 use actix::Addr;
 use anyhow::{Context as _, Result};
 use dashboard::{DashboardActor, DashboardRole, Execute, Order, QueryOverview};
+use rustix::process::{Signal, getpid, kill_process, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 /// The name with which the program runs as the child.
 pub(super) const CHILD_NAME: &str = "keyway-serve-dashboard";
+
+/// After this time, a child that has to stop is killed: by its parent, or by itself.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);
 
@@ -39,10 +43,13 @@ impl Parent {
         }
         let brief =
             serde_json::from_str(&io::stdin().lines().next().context("the proxy has ended")??)?;
+        // A suspended process would not notice the end of its parent.
+        set_parent_process_death_signal(Some(Signal::CONT))?;
         let (sender, ended) = oneshot::channel();
         std::thread::spawn(move || {
             let _ = io::copy(&mut io::stdin(), &mut io::sink());
-            sender.send(())
+            let _ = sender.send(());
+            kill_after_timeout();
         });
         Ok(Some(Self { brief, ended }))
     }
@@ -57,6 +64,13 @@ impl Parent {
         let _ = self.ended.await;
         Ok(())
     }
+}
+
+/// Ends this process, also if its other threads are stalled. It would keep its port and the lock of the store.
+#[expect(clippy::disallowed_methods, reason = "this thread must not depend on the runtime")]
+fn kill_after_timeout() {
+    std::thread::sleep(STOP_TIMEOUT);
+    let _ = kill_process(getpid(), Signal::KILL);
 }
 
 async fn create_product(dashboard: &Addr<DashboardActor>, addrs: Vec<String>) -> Result<()> {
