@@ -19,6 +19,13 @@ impl Config {
         if set.is_empty() { vec![&self.product_auth] } else { set }
     }
 
+    /// Whether callers of the admin API must sign in to see the names of keys. `product_auth` alone does not demand that,
+    /// because it is set for the servers.
+    #[must_use]
+    pub fn protects_key_names(&self) -> bool {
+        !self.admin_auth.is_empty() || !self.admin_read_token.is_empty()
+    }
+
     /// Whether no password is set, so that anyone can compute the xauth.
     #[must_use]
     pub fn is_admin_open(&self) -> bool {

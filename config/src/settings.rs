@@ -87,12 +87,13 @@ settings! {
     /// Address of the admin API, `host:port`. Unless `admin_auth` or `product_auth` is set, anyone
     /// who can connect to it controls the proxy.
     admin_addr: Text = "127.0.0.1:11080".to_owned();
-    /// Password for the admin API. It is never sent to Redis servers. Empty: the admin API uses
+    /// Password for changes through the admin API, and for its pages with names of keys.
+    /// It is never sent to Redis servers. Empty: the admin API uses
     /// `product_auth`. If both are set, both are accepted, because codis-dashboard only sends
     /// `product_auth`.
     admin_auth: Secret = Secret::default();
     /// Token for read-only access to the admin API, sent as `Authorization: Bearer TOKEN`. Empty:
-    /// no token is required for reading. Requires `admin_auth` or `product_auth`.
+    /// anyone can read metrics and statistics. Requires `admin_auth` or `product_auth`.
     admin_read_token: Secret = Secret::default();
     /// Additional host names of the admin API, separated by commas: `proxy.example.org`, or
     /// `.example.org` for all names in a domain. Requests with other host names are rejected. IP

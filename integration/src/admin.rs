@@ -131,10 +131,25 @@ impl AdminClient {
         path: &str,
         body: &[u8],
     ) -> io::Result<HttpReply> {
+        Self::try_once(addr, method, path, &[], body)
+    }
+
+    /// The same for a page that may need the admin password.
+    pub(crate) fn try_read(addr: SocketAddr, path: &str, password: &str) -> io::Result<HttpReply> {
+        Self::try_once(addr, "GET", path, &[&format!("Authorization: Bearer {password}")], b"")
+    }
+
+    fn try_once(
+        addr: SocketAddr,
+        method: &str,
+        path: &str,
+        headers: &[&str],
+        body: &[u8],
+    ) -> io::Result<HttpReply> {
         let stream = TcpStream::connect_timeout(&addr, DEADLINE)?;
         stream.set_read_timeout(Some(DEADLINE))?;
         let mut client = Self { stream, addr, unread: Vec::new(), xauth: String::new() };
-        client.try_begin(method, path, &[], body)?;
+        client.try_begin(method, path, headers, body)?;
         client.finish(false)
     }
 

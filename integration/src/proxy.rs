@@ -188,9 +188,8 @@ impl ProxyOptions {
             listen: (Ipv4Addr::LOCALHOST, 0).into(),
             admin: (Ipv4Addr::LOCALHOST, 0).into(),
             expected: self.expected,
-            is_readable: !["admin_tls", "admin_read_token"]
-                .iter()
-                .any(|it| self.config.contains(it)),
+            is_readable: !self.config.contains("admin_tls"),
+            admin_password: admin_password(&self.config).unwrap_or_default().to_owned(),
             is_finished: false,
             _dir: dir,
         };
@@ -211,6 +210,7 @@ pub struct KeywayProxy {
     expected: ExpectedLines,
     // Whether its statistics can be read without TLS and without a token.
     is_readable: bool,
+    admin_password: String,
     // Whether the end of the proxy has been checked.
     is_finished: bool,
     _dir: TempDir,
@@ -310,7 +310,8 @@ impl KeywayProxy {
     /// When a connection is still being opened at the deadline.
     pub fn wait_settled(&self) {
         wait_until("the proxy has connected to its servers", DEADLINE, || {
-            let read = || AdminClient::try_request(self.admin, "GET", "/keyway/live", b"").ok();
+            let read =
+                || AdminClient::try_read(self.admin, "/keyway/live", &self.admin_password).ok();
             // Some tests start a proxy that exits at once.
             let reply = self.is_readable.then(read).flatten().filter(|reply| reply.status == 200);
             let live = reply.map(|reply| reply.json()).unwrap_or_default();
@@ -478,4 +479,9 @@ fn write(dir: &TempDir, name: &str, text: &str) -> PathBuf {
     let path = dir.path().join(name);
     std::fs::write(&path, text).unwrap_or_else(|error| panic!("write {name}: {error}"));
     path
+}
+
+/// The value of `admin_auth` in the text of a settings file.
+fn admin_password(settings: &str) -> Option<&str> {
+    settings.split_once("admin_auth = ")?.1.split(['"', '\'']).nth(1)
 }

@@ -47,7 +47,9 @@ const STATUS_REFUSED = 800;
 
 async function request(path) {
   const token = sessionStorage.getItem(TOKEN_KEY);
-  const headers = token ? { Authorization: `Bearer ${token}` } : {};
+  // Unlike a bearer token, a login can have any characters.
+  const login = btoa(String.fromCharCode(...new TextEncoder().encode(`admin:${token}`)));
+  const headers = token ? { Authorization: `Basic ${login}` } : {};
   const response = await fetch(path, {
     headers, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS),
   });
@@ -97,7 +99,7 @@ byId("find").addEventListener("submit", async (event) => {
 byId("login").addEventListener("submit", (event) => {
   event.preventDefault();
   sessionStorage.setItem(TOKEN_KEY, byId("token").value);
-  byId("login-error").textContent = "Wrong token.";
+  byId("login-error").textContent = "Wrong password or token.";
   update();
 });
 

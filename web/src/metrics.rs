@@ -21,6 +21,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use actors::users::accounts::UserCounts;
+use config::KeyNames;
 use discovery::coordination::{CoordinatorReport, MembershipState};
 
 use self::exposition::{Exposition, seconds};
@@ -35,7 +36,7 @@ use crate::proxy::queries::current_stats;
 use crate::proxy::stats::Flags;
 use crate::proxy::view::{SLOT_STATES, View};
 use crate::shared::reply::Response;
-use crate::shared::security::{may_read, unauthorized};
+use crate::shared::security::{may_read, may_see_keys, unauthorized};
 
 /// All states of the registration in the coordinator.
 const MEMBERSHIPS: [MembershipState; 4] = [
@@ -60,6 +61,11 @@ pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Respo
     let total = current_stats(&admin, Flags::default()).await?.ops.qps;
     let rate_min = u32::try_from(total / HOT_KEY_DIVISOR).unwrap_or(u32::MAX).max(HOT_KEY_RATE_MIN);
     view.hot_keys.retain(|hot| hot.requests_per_second >= f64::from(rate_min));
+    if admin.shared.settings.config.key_names == KeyNames::Show && !may_see_keys(&request, &admin) {
+        for hot in &mut view.hot_keys {
+            hot.key = admin.identity.aliases.of(&hot.key);
+        }
+    }
     let text = render(&view);
     Ok(HttpResponse::build(StatusCode::OK).content_type(CONTENT_TYPE).body(text))
 }

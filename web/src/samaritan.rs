@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
-use actix_web::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use actix_web::http::header::{HOST, ORIGIN};
 use actix_web::{HttpRequest, HttpResponse, web};
 use actors::queries::Workers;
 use actors::worker::Shared;
@@ -39,7 +39,7 @@ use self::metrics::{LastFlush, Metric, metrics};
 use crate::proxy::push::{Health, log_change, send_to_statsd};
 use crate::shared::hosts::HostNames;
 use crate::shared::reply;
-use crate::shared::security::guess;
+use crate::shared::security::{authorization, guess};
 use crate::shared::server::{Logs, listen};
 use actix_web::dev::ServerHandle;
 
@@ -129,11 +129,9 @@ impl State {
 
     /// Whether the request has one of these secrets, as `Authorization: Bearer ...`.
     fn has_secret(request: &HttpRequest, secrets: &[&Secret]) -> bool {
-        let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-        let (scheme, given) = header.and_then(|text| text.split_once(' ')).unwrap_or_default();
-        let is_right =
-            || secrets.iter().filter(|it| it.matches(given.trim().as_bytes())).count() > 0;
-        scheme.eq_ignore_ascii_case("bearer") && guess(request, is_right) == Some(true)
+        let Some(given) = authorization(request, "bearer") else { return false };
+        let is_right = || secrets.iter().filter(|it| it.matches(given.as_bytes())).count() > 0;
+        guess(request, is_right) == Some(true)
     }
 
     /// Returns the response for an unknown host name. Metrics have no such check: Prometheus can use any name.

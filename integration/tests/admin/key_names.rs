@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Command;
 
+use integration::admin::AdminClient;
 use integration::proxy::program;
 use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
 use serde_json::Value;
@@ -106,4 +107,43 @@ fn cold_keys_make_no_series() {
             && list.contains("cold");
         is_filtered.then_some(()).ok_or(list)
     });
+}
+
+#[test]
+fn the_admin_password_protects_the_names_on_every_route() {
+    let server = RedisServer::start();
+    let options = KeywayProxy::options().config("admin_auth = 'pw'\nslowlog_log_slower_than = 0");
+    let proxy = options.over([&server]).start();
+    let mut client = proxy.client();
+    client.command(&["CLIENT", "SETNAME", "s3cret"]);
+    client.command(&["SUNION", "a:s3cret", "b:s3cret"]);
+    let mut admin = AdminClient::connect(proxy.admin_addr(), "pw");
+    let xauth = format!("Bearer {}", admin.xauth());
+    let mut get = |path: &str, login: &str| {
+        client.send("GET token:s3cret\r\n".repeat(500));
+        client.read_replies(500);
+        admin.request("GET", path, &[&format!("Authorization: {login}")], b"")
+    };
+    let mut wait_for = |path: &str, login: &str, text: &str| {
+        wait_until(path, DEADLINE, || {
+            get(path, login).text().contains(text).then_some(()).ok_or(login)
+        });
+    };
+    for login in ["Basic YWRtaW46cHc=", "Bearer pw", &xauth] {
+        for path in ["/metrics", "/keyway/hotkeys", "/keyway/live", "/keyway/readiness"] {
+            wait_for(path, login, "s3cret");
+        }
+    }
+    wait_for("/metrics", "none", "key=\"#");
+    let routes = include_str!("../../../web/src/proxy.rs").split(".route(\"").skip(1);
+    let paths = Vec::from_iter(routes.filter_map(|rest| rest.split('"').next()));
+    assert!(paths.contains(&"/keyway/live"));
+    for path in paths.into_iter().filter(|path| !path.contains('{')) {
+        assert!(!get(path, "none").text().contains("s3cret"), "{path}");
+    }
+    // The last one has an empty password.
+    for login in ["none", "Bearer wrong", "Basic YWRtaW46"] {
+        let statuses = ["/keyway/live", "/metrics", "/readyz"].map(|path| get(path, login).status);
+        assert_eq!(statuses, [401, 200, 200], "{login}");
+    }
 }

@@ -17,14 +17,12 @@ use std::time::Duration;
 
 use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
-use actix_web::http::header::{AUTHORIZATION, HeaderName, WWW_AUTHENTICATE};
+use actix_web::http::header::{HeaderName, WWW_AUTHENTICATE};
 use actix_web::http::{Method, StatusCode};
 use actix_web::middleware::Next;
 use actix_web::{HttpMessage as _, HttpRequest, HttpResponse, web};
 use admin_api::auth::{PROOF_HEADER, fleet_proof};
 use admin_api::liveness::LIVENESS_PATH;
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use config::{Secret, User, UserRole};
 use tokio::time::sleep;
 
@@ -33,7 +31,7 @@ use super::passwords::Passwords;
 use crate::proxy::commands::read;
 use crate::shared::audit;
 use crate::shared::reply::Refusal;
-use crate::shared::security::{guess, header, log_refusal, may_guess, note_guess};
+use crate::shared::security::{credentials, guess, header, log_refusal, may_guess, note_guess};
 
 const WRONG_PASSWORD_DELAY: Duration = Duration::from_millis(250);
 
@@ -126,15 +124,4 @@ async fn signed_in<'a>(request: &HttpRequest, admin: &'a DashboardAdmin) -> Opti
         sleep(WRONG_PASSWORD_DELAY).await;
     }
     admin.users.iter().find(|user| is_valid && user.name == name)
-}
-
-/// The name and the password of basic authentication.
-fn credentials(request: &HttpRequest) -> Option<(String, String)> {
-    let (scheme, encoded) = header(request, AUTHORIZATION)?.split_once(' ')?;
-    if !scheme.eq_ignore_ascii_case("basic") {
-        return None;
-    }
-    let text = String::from_utf8(BASE64_STANDARD.decode(encoded.trim()).ok()?).ok()?;
-    let (name, password) = text.split_once(':')?;
-    Some((name.to_owned(), password.to_owned()))
 }

@@ -9,7 +9,7 @@ use crate::proxy::admin::Admin;
 use crate::proxy::view::View;
 use crate::shared::reply;
 use crate::shared::reply::Response;
-use crate::shared::security::{may_read, unauthorized};
+use crate::shared::security::{may_see_keys, unauthorized};
 
 /// The key in a query. `web::Query` would replace bytes that are not UTF-8, and so change the slot.
 fn key_in(query: &str) -> Option<Vec<u8>> {
@@ -60,7 +60,7 @@ fn location(
 
 /// `/keyway/find?key=KEY`, or `?hex=DIGITS` with the bytes of the key. `database=N` matters for placement rules.
 pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Response {
-    if !may_read(&request, &admin) {
+    if !may_see_keys(&request, &admin) {
         return Ok(unauthorized());
     }
     let Some(key) = key_in(request.query_string()) else {

@@ -13,7 +13,7 @@ use crate::proxy::key_names::replacement;
 use crate::proxy::queries::slot_table;
 use crate::shared::reply;
 use crate::shared::reply::Response;
-use crate::shared::security::{may_read, unauthorized};
+use crate::shared::security::{may_see_keys, unauthorized};
 
 /// The number of keys on the live page and in the metrics, and without the parameter `n`.
 pub(crate) const COUNT: usize = 10;
@@ -35,7 +35,7 @@ pub(crate) async fn page(
     parameters: web::Query<Parameters>,
     admin: web::Data<Admin>,
 ) -> Response {
-    if !may_read(&request, &admin) {
+    if !may_see_keys(&request, &admin) {
         return Ok(unauthorized());
     }
     let seconds = parameters.window.unwrap_or(Window::default().seconds());

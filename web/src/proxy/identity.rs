@@ -6,6 +6,7 @@ use admin_api::addresses::{self, AddressError};
 use admin_api::{Model, auth, times};
 use config::{Config, ProtoType, Secret};
 
+use crate::proxy::key_names::KeyAliases;
 use crate::shared::hosts::HostNames;
 
 /// See the module.
@@ -19,6 +20,8 @@ pub struct Identity {
     pub(crate) xauths: Vec<Secret>,
     /// The host names of the admin server.
     pub(crate) hosts: HostNames,
+    /// The names of keys for anonymous readers.
+    pub(crate) aliases: KeyAliases,
 }
 
 impl Identity {
@@ -67,7 +70,7 @@ impl Identity {
             hostname,
             datacenter: config.proxy_datacenter.clone(),
         };
-        Ok(Self { model, listen: admin, xauths, hosts })
+        Ok(Self { model, listen: admin, xauths, hosts, aliases: KeyAliases::default() })
     }
 }
 

@@ -1,11 +1,24 @@
 //! The names of keys in metrics and pages, by the setting `key_names`. They may contain secrets, such as tokens.
 
+use std::hash::{BuildHasher as _, RandomState};
+
 use admin_api::moves::MoverReport;
 use config::{Config, KeyNames};
 use sha2::{Digest as _, Sha256};
 
 /// What replaces a name with `hide`.
 pub(crate) const HIDDEN: &str = "(hidden)";
+
+/// Hashes the names for anonymous readers. Its key is random: with one that is derived from a password, anyone who knows a
+/// hot key could test guessed passwords.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct KeyAliases(RandomState);
+
+impl KeyAliases {
+    pub(crate) fn of(&self, name: &str) -> String {
+        format!("#{:012x}", self.0.hash_one(name) >> 16)
+    }
+}
 
 /// What is shown instead of a key. `None`: the key itself.
 pub(crate) fn replacement(config: &Config, key: &[u8]) -> Option<String> {

@@ -24,7 +24,7 @@ use crate::proxy::{coordinator, readiness, slow};
 use crate::shared::foreign_pages::check_host_name;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
-use crate::shared::security::{check_xauth, may_read, unauthorized};
+use crate::shared::security::{check_xauth, may_read, may_see_keys, unauthorized};
 
 /// The version that Codis' programs show.
 pub(crate) const VERSION: &str = concat!("keyway ", env!("CARGO_PKG_VERSION"));
@@ -150,7 +150,7 @@ pub(crate) async fn keyway_stats(request: HttpRequest, admin: AdminData) -> Resp
 
 /// `/keyway/live`: the data of the live page.
 pub(crate) async fn live(request: HttpRequest, admin: AdminData) -> Response {
-    if !may_read(&request, &admin) {
+    if !may_see_keys(&request, &admin) {
         return Ok(unauthorized());
     }
     let (slowest, unready) = tokio::join!(slow::slowest(&admin), readiness::commands(&admin));

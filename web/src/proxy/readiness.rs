@@ -10,11 +10,11 @@ use crate::proxy::admin::Admin;
 use crate::proxy::queries::slot_table;
 use crate::shared::reply;
 use crate::shared::reply::Response;
-use crate::shared::security::{may_read, unauthorized};
+use crate::shared::security::{may_see_keys, unauthorized};
 
 /// Handles the request.
 pub(crate) async fn page(request: HttpRequest, admin: web::Data<Admin>) -> Response {
-    if !may_read(&request, &admin) {
+    if !may_see_keys(&request, &admin) {
         return Ok(unauthorized());
     }
     let only_server = slot_table(&admin).await?.only_server().map(ToString::to_string);

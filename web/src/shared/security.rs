@@ -3,8 +3,9 @@
 //! | route                         | access                                                         |
 //! |-------------------------------|----------------------------------------------------------------|
 //! | routes with an xauth          | callers that have `admin_auth` or `product_auth`               |
-//! | other routes                  | all clients; if `admin_read_token` is set, those that send it, |
-//! |                               | or the xauth, as `Authorization: Bearer ...`                   |
+//! | names of keys, and requests   | with `admin_auth` or `admin_read_token`, callers that send the |
+//! |                               | token, a password or the xauth in `Authorization`              |
+//! | other routes                  | the same, but only with `admin_read_token`                     |
 //! | setloglevel                   | the same, because the tools that use it have no password       |
 //! | model, healthz, readyz        | all clients: dashboards and supervisors have no token yet      |
 //!
@@ -19,6 +20,8 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, HeaderName, WWW_AUTHENTICATE};
 use actix_web::{HttpRequest, HttpResponse, web};
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use slog::{Logger, info, warn};
 
 use crate::proxy::admin::Admin;
@@ -148,23 +151,44 @@ fn throttle(request: &HttpRequest) -> Option<&Throttle> {
     request.app_data::<web::Data<Throttle>>().map(|throttle| throttle.get_ref())
 }
 
-/// Whether the caller may read routes without an xauth.
+/// Whether the caller may read counters, settings and slots.
 pub(crate) fn may_read(request: &HttpRequest, admin: &Admin) -> bool {
-    let token = &admin.shared.settings.config.admin_read_token;
-    if token.is_empty() {
-        return true;
-    }
-    let header = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let (scheme, given) = header.and_then(|text| text.split_once(' ')).unwrap_or_default();
-    let given = given.trim();
-    scheme.eq_ignore_ascii_case("bearer")
-        && guess(request, || token.matches(given.as_bytes()) || is_xauth(admin, given))
-            == Some(true)
+    admin.shared.settings.config.admin_read_token.is_empty() || is_reader(request, admin)
+}
+
+/// Whether the caller may also see the names of keys, single requests and their clients.
+pub(crate) fn may_see_keys(request: &HttpRequest, admin: &Admin) -> bool {
+    !admin.shared.settings.config.protects_key_names() || is_reader(request, admin)
+}
+
+/// Whether the request has the read token, a password or an xauth: as a bearer token, or as the password of a login.
+fn is_reader(request: &HttpRequest, admin: &Admin) -> bool {
+    let bearer = authorization(request, "bearer").map(str::to_owned);
+    let Some(given) = bearer.or_else(|| Some(credentials(request)?.1)) else { return false };
+    let config = &admin.shared.settings.config;
+    let secrets = config.admin_passwords().into_iter().chain([&config.admin_read_token]);
+    let matching = secrets.filter(|secret| !secret.is_empty() && secret.matches(given.as_bytes()));
+    guess(request, || matching.count() > 0 || is_xauth(admin, &given)) == Some(true)
+}
+
+/// The rest of the header `Authorization`, if it has this scheme.
+pub(crate) fn authorization<'r>(request: &'r HttpRequest, scheme: &str) -> Option<&'r str> {
+    let (given, rest) = header(request, AUTHORIZATION)?.split_once(' ')?;
+    given.eq_ignore_ascii_case(scheme).then(|| rest.trim())
+}
+
+/// The name and the password of basic authentication.
+pub(crate) fn credentials(request: &HttpRequest) -> Option<(String, String)> {
+    let text =
+        String::from_utf8(BASE64_STANDARD.decode(authorization(request, "basic")?).ok()?).ok()?;
+    let (name, password) = text.split_once(':')?;
+    Some((name.to_owned(), password.to_owned()))
 }
 
 /// The response for readers without a token.
 pub(crate) fn unauthorized() -> HttpResponse {
-    let text = "401 this route needs the header `Authorization: Bearer <admin_read_token>`\n";
+    let text = "401 this route needs the header `Authorization: Bearer <admin_read_token>`; \
+                the admin password is also accepted as the token\n";
     let mut response = reply::text(StatusCode::UNAUTHORIZED, text);
     let challenge = actix_web::http::header::HeaderValue::from_static("Bearer");
     response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
