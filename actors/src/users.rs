@@ -79,7 +79,8 @@ impl ClientUsers {
     }
 
     /// The password of the proxy's own user; empty if it has none.
-    pub(crate) fn password(&self) -> Secret {
+    #[must_use]
+    pub fn password(&self) -> Secret {
         self.locked().current.clone()
     }
 

@@ -187,7 +187,7 @@ fn settings(config: &DashboardConfig, model: Dashboard, security: &Security) -> 
     let passwords = [&config.proxy_auth, &config.product_auth];
     let password = passwords.into_iter().find(|password| !password.is_empty());
     DashboardSettings {
-        model,
+        model: Dashboard { open_port: config.open_port().unwrap_or_default(), ..model },
         placement: config.first_rules(),
         files: security.files.clone(),
         proxy_password: password.cloned().unwrap_or_default(),

@@ -125,6 +125,8 @@ pub struct RegistrationStats {
     pub placement: RuleSet,
     /// What is wrong with them, or with the keys of scripts.
     pub placement_problem: Option<String>,
+    /// A warning for each port that other machines can use without a password.
+    pub open_ports: Vec<String>,
     /// Why its slots are not saved.
     pub disk_problem: Option<String>,
     /// Why requests of its clients have just failed, by the address of the primary.

@@ -1,6 +1,7 @@
 //! What needs the attention of an operator: the one source for `status`, the page and the metrics.
 
 mod groups;
+pub(crate) mod open_ports;
 pub(crate) mod product;
 
 use crate::orders::order::Order;

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 pub(crate) struct Machine {
     pub(crate) dir: TempDir,
     /// For clients, the admin API and the dashboard.
-    addrs: [SocketAddr; 3],
+    pub(crate) addrs: [SocketAddr; 3],
 }
 
 impl Machine {
@@ -32,13 +32,21 @@ impl Machine {
         Self { dir, addrs }
     }
 
-    fn command(&self, line: &str) -> Command {
+    /// Replaces a text in its settings file.
+    pub(crate) fn edit(&self, old: &str, new: &str) {
+        let path = self.dir.path().join("keyway.toml");
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(path, text.replace(old, new)).unwrap();
+    }
+
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = integration::proxy::command(self.dir.path());
+        command.env("KEYWAY_DASHBOARD_HOST_ADMIN", "127.0.0.1");
         command.env("KEYWAY_CONFIG", "keyway.toml").args(line.split_whitespace());
         command
     }
 
-    fn spawn(&self, line: &str) -> (Process, Log) {
+    pub(crate) fn spawn(&self, line: &str) -> (Process, Log) {
         let mut process = Process::spawn(
             "keyway",
             self.command(line).stdout(Stdio::null()).stderr(Stdio::piped()),
@@ -97,7 +105,7 @@ pub(crate) fn keys_of(server: &RedisServer) -> u32 {
     server.client().text(&["DBSIZE"]).trim()[1..].parse().unwrap()
 }
 
-fn stop((mut process, log): (Process, Log)) {
+pub(crate) fn stop((mut process, log): (Process, Log)) {
     process.kill();
     log.wait_for("the dashboard stops");
     log.finish();
@@ -245,4 +253,26 @@ fn a_stalled_dashboard_ends_with_its_proxy() {
         let status = std::fs::read_to_string(format!("/proc/{child}/status")).unwrap_or_default();
         (status.is_empty() || status.contains("zombie")).then_some(()).ok_or(status)
     });
+}
+
+#[test]
+fn ports_without_a_password_are_warnings() {
+    let server = RedisServer::start();
+    let machine = Machine::new("host_proxy = 'localhost'\nhost_admin = 'localhost'");
+    machine.edit("127.0.0.1", "0.0.0.0");
+    machine.edit("localhost", "127.0.0.1");
+    let warnings = || {
+        let running = machine.serve(&server.addr().to_string());
+        let status = machine.admin("status").unwrap();
+        stop(running);
+        ["set `client_password`", "set `admin_password`"].map(|advice| {
+            status
+                .lines()
+                .filter(|line| line.starts_with("warning:") && line.contains(advice))
+                .count()
+        })
+    };
+    assert_eq!(warnings(), [1, 0]);
+    machine.edit("admin_password", "client_password");
+    assert_eq!(warnings(), [0, 2]);
 }

@@ -1,11 +1,10 @@
 //! `keyway check`: checks a configuration file.
 
 use std::io;
-use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use config::{ClientCertificates, Config, DashboardConfig, Loader};
+use config::{Config, DashboardConfig, Loader};
 
 use crate::cli::settings;
 use crate::process::output;
@@ -30,7 +29,7 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
         loader.file(&name, &text);
         let loaded = loader.finish().inspect_err(settings::report_warnings)?;
         Security::of_dashboard(&loaded.config)?;
-        risks = risks_of_dashboard(&loaded.config);
+        risks.extend(loaded.config.open_port());
         (loaded.warnings, config::has_secrets::<DashboardConfig>(&name, &text))
     } else if services::is_services_file(file) {
         (services::read(&name, &text).inspect_err(settings::report_warnings)?.1, false)
@@ -44,7 +43,7 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
         )
     } else {
         let loaded = settings::load_text(&name, &text, topology)?;
-        risks = risks_of_proxy(&loaded.config, &Security::of_proxy(&loaded.config)?);
+        risks = risks_of_proxy(&loaded.config)?;
         (loaded.warnings, config::has_secrets::<Config>(&name, &text))
     };
     for warning in &warnings {
@@ -68,59 +67,12 @@ pub(crate) fn run(file: &Path, topology: Option<&str>, is_dashboard: bool) -> Re
 /// With the plain names of the settings. Fails if a file or a hash is invalid.
 pub(super) fn risks_of_served(served: &config::Served) -> anyhow::Result<Vec<String>> {
     Security::of_dashboard(&served.dashboard)?;
-    let mut risks = risks_of_proxy(&served.proxy, &Security::of_proxy(&served.proxy)?);
-    risks.extend(risks_of_dashboard(&served.dashboard));
-    let plain = |risk: String| {
-        ["`users`", "`admin_auth`", "`proxy_auth`"]
-            .iter()
-            .fold(risk.replace("session_auth", "client_password"), |risk, name| {
-                risk.replace(name, "`admin_password`")
-            })
-    };
-    Ok(risks.into_iter().map(plain).collect())
+    let risks = risks_of_proxy(&served.proxy)?.into_iter().chain(served.dashboard.open_port());
+    Ok(risks.map(|risk| config::with_plain_names(&risk)).collect())
 }
 
-fn risks_of_proxy(config: &Config, security: &Security) -> Vec<String> {
-    let has_login = security.restricts_clients(config);
-    let needs_certificate = |clients| clients == ClientCertificates::Required;
-    [
-        open_port(&config.proxy_addr, has_login, "session_auth"),
-        open_port(
-            &config.tls_listen,
-            has_login || needs_certificate(config.tls_auth_clients),
-            "session_auth",
-        ),
-        open_port(
-            &config.admin_addr,
-            !config.is_admin_open() || needs_certificate(config.admin_tls_auth_clients),
-            "admin_auth",
-        ),
-    ]
-    .into_iter()
-    .flatten()
-    .collect()
-}
-
-pub(super) fn risks_of_dashboard(config: &DashboardConfig) -> Vec<String> {
-    let needs_certificate = config.admin_tls_auth_clients == ClientCertificates::Required;
-    // Proxies register without a user.
-    let has_secret = !config.product_auth.is_empty() || !config.proxy_auth.is_empty();
-    let port = |is_protected, setting| {
-        open_port(&config.admin_addr, needs_certificate || is_protected, setting)
-    };
-    port(!config.users.is_empty(), "users")
-        .or_else(|| port(has_secret, "proxy_auth"))
-        .into_iter()
-        .collect()
-}
-
-fn open_port(addr: &str, is_protected: bool, setting: &str) -> Option<String> {
-    let is_local = addr.is_empty()
-        || addr.starts_with('/')
-        || addr.starts_with("localhost:")
-        || addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback());
-    (!is_local && !is_protected)
-        .then(|| format!("other machines can use {addr} without a password: set `{setting}`"))
+fn risks_of_proxy(config: &Config) -> anyhow::Result<Vec<String>> {
+    Ok(config.open_ports(Security::of_proxy(config)?.restricts_clients(config)))
 }
 
 /// Whether other users can read the file. False for standard input.

@@ -28,7 +28,7 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), Failure> {
     for warning in &warnings {
         warn!(log, "configuration"; "problem" => %warning.text, "place" => %warning.origin);
     }
-    for risk in super::check::risks_of_dashboard(&config) {
+    if let Some(risk) = config.open_port() {
         warn!(log, "the dashboard is open"; "problem" => risk);
     }
     if args.ncpu.is_some() {

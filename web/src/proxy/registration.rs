@@ -138,7 +138,10 @@ impl Registration {
         }
         let mut state = self.state();
         state.contact = Some(Instant::now());
+        let has_login =
+            !shared.users.password().is_empty() || shared.settings.default_user().is_some();
         Some(RegistrationStats {
+            open_ports: shared.settings.config.open_ports(has_login),
             joined: state.joined.clone().unwrap_or_default(),
             has_own_slots: state.joined.is_none() && self.first_slots != FirstSlots::Missing,
             has_dashboard_argument: self.has_dashboard_argument,

@@ -231,6 +231,9 @@ pub struct Dashboard {
     /// The admin address of the proxy that runs it, with `keyway serve`. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub own_proxy: String,
+    /// The warning if other machines can use it without a password. Ignored by Codis.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub open_port: String,
     /// The version of Keyway. Ignored by Codis.
     #[serde(skip_serializing_if = "is_zero")]
     pub version: String,

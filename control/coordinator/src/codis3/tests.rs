@@ -152,6 +152,7 @@ fn a_dashboard_has_the_format_of_codis() {
     );
     let dashboard = Dashboard {
         version: String::new(),
+        open_port: String::new(),
         own_proxy: String::new(),
         token: "59382daed86ab2c1571b6d928cc629cb".to_owned(),
         start_time: "2026-11-20 07:20:11.1 +0000 UTC m=+0.1".to_owned(),

@@ -26,7 +26,7 @@ const DASHBOARDS_WANTED: usize = 3;
 /// See the module. It lives as long as the process, so a new leader misses the old one.
 pub(crate) struct Health {
     place: Place,
-    running: RefCell<BTreeMap<String, String>>,
+    running: RefCell<BTreeMap<String, Dashboard>>,
     /// The dashboards that have stopped and were not replaced, the last one first.
     missing: RefCell<Vec<String>>,
     /// With the cause.
@@ -44,13 +44,23 @@ impl Health {
 
     /// The versions of the running dashboards, by address. Empty: the product is in a directory.
     pub(crate) fn dashboards(&self) -> BTreeMap<String, String> {
-        self.running.borrow().clone()
+        self.running
+            .borrow()
+            .iter()
+            .map(|(addr, one)| (addr.clone(), one.version.clone()))
+            .collect()
+    }
+
+    /// The models of the running dashboards, that of this one first.
+    pub(crate) fn models(&self, own: &Dashboard) -> Vec<Dashboard> {
+        let running = self.running.borrow();
+        let others = running.values().filter(|one| one.admin_addr != own.admin_addr);
+        std::iter::once(own).chain(others).cloned().collect()
     }
 
     pub(crate) fn note_dashboards(&self, dashboards: &[Dashboard]) {
-        let now = BTreeMap::from_iter(
-            dashboards.iter().map(|one| (one.admin_addr.clone(), one.version.clone())),
-        );
+        let now =
+            BTreeMap::from_iter(dashboards.iter().map(|one| (one.admin_addr.clone(), one.clone())));
         let known = Vec::from_iter(self.running.take().into_keys().chain(self.missing.take()));
         let count = known.len().min(DASHBOARDS_WANTED).saturating_sub(now.len());
         self.missing.replace(

@@ -20,6 +20,7 @@ use crate::observer::Observer;
 use crate::orders;
 use crate::orders::order::{Order, OrderResult};
 use crate::overview::ProductOverview;
+use crate::problems::open_ports;
 use crate::problems::{Problem, product as problems};
 use crate::product::{Comparison, Product};
 use crate::proxies::Proxies;
@@ -171,6 +172,12 @@ impl Leader {
         problems.extend(control.read(|product| problems::of_slots(control, product)));
         let own = control.settings.files.problems().into_iter();
         problems.extend(own.map(|text| Problem::new("file", format!("the dashboard: {text}"))));
+        let dashboards = self.health.models(&control.settings.model);
+        problems.extend(
+            self.observer.read(|last| {
+                control.read(|product| open_ports::warnings(product, &dashboards, last))
+            }),
+        );
         problems
     }
 
