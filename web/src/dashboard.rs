@@ -15,7 +15,7 @@
 //!
 //! Every dashboard of a product answers every request: one that is not the leader passes it on.
 //!
-//! Bounds: those of `server.rs` and of request bodies in `commands.rs`; [`ORDER_TIMEOUT`] per order.
+//! Bounds: those of `server.rs` and of `body.rs`; [`ORDER_TIMEOUT`] per order.
 
 mod access;
 mod codis;

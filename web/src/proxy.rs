@@ -27,7 +27,7 @@
 //! and every request to an actor has a timeout.
 //!
 //! Bounds: those of `server.rs` and `throttle.rs`; the size of request bodies is limited in
-//! `commands.rs`.
+//! `body.rs`.
 
 pub(crate) mod admin;
 pub(crate) mod backends;

@@ -1,6 +1,7 @@
 //! What the HTTP servers have in common: connections and their limits, access control, the audit log, responses and static files.
 
 pub(crate) mod audit;
+pub(crate) mod body;
 pub(crate) mod foreign_pages;
 pub(crate) mod hosts;
 pub(crate) mod page;

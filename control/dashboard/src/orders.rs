@@ -1,6 +1,7 @@
 //! Executes the requests that change a product.
 
 pub(crate) mod durability;
+pub(crate) mod form;
 pub(crate) mod new_servers;
 pub(crate) mod old_product;
 pub(crate) mod order;
@@ -37,6 +38,7 @@ pub(crate) async fn execute_and_note(
     user: &str,
     consent: Consent,
 ) -> Result<OrderResult, DashboardError> {
+    order.check_form()?;
     let record = Record::begin(control, migrations, &order);
     let executed = Box::pin(async {
         match crate::keys::execute(control, imports, &order, consent).await {

@@ -38,12 +38,15 @@ pub use usage::{Judgement, KeyUsage, ScriptUse, UsageVerdict};
 /// The most rules: each is a bit of a word.
 pub const RULES_MAX: usize = 64;
 
+/// The most rules that a change may name. It can have all old and all new ones, and repeat some.
+const EDITED_RULES_MAX: usize = 8 * RULES_MAX;
+
 /// The longest text of all rules. Each slot update contains it.
 pub const TEXT_BYTES_MAX: usize = 4096;
 
 /// The rules of a slot table, as they are stored and sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(try_from = "UncheckedRules")]
 pub struct RuleSet {
     /// Those in effect, in order.
     pub rules: Vec<PlacementRule>,
@@ -53,6 +56,28 @@ pub struct RuleSet {
     /// Set if keys may have moved for the pending rules: how long their requests wait before they fail, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u32>,
+}
+
+/// A [`RuleSet`] as a request or a file has it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct UncheckedRules {
+    rules: Vec<PlacementRule>,
+    next: Option<Vec<PlacementRule>>,
+    wait_ms: Option<u32>,
+}
+
+impl TryFrom<UncheckedRules> for RuleSet {
+    type Error = RuleError;
+
+    fn try_from(
+        UncheckedRules { rules, next, wait_ms }: UncheckedRules,
+    ) -> Result<Self, RuleError> {
+        if next.iter().chain([&rules]).any(|rules| rules.len() > RULES_MAX) {
+            return Err(too_many());
+        }
+        Ok(Self { rules, next, wait_ms })
+    }
 }
 
 /// A change of rules.
@@ -117,11 +142,24 @@ impl RuleSet {
 }
 
 impl RuleEdit {
+    /// Checks the number of its rules, because each is compared with all others.
+    ///
+    /// # Errors
+    /// They are too many.
+    pub fn check_count(&self) -> Result<(), RuleError> {
+        let replaced = self.replace.as_ref().map_or(0, |all| all.old.len() + all.new.len());
+        if self.add.len() + self.remove.len() + replaced > EDITED_RULES_MAX {
+            return Err(too_many());
+        }
+        Ok(())
+    }
+
     /// The rules after the change.
     ///
     /// # Errors
     /// A rule that it names does not exist, a new one could never match, or there would be too many.
     pub fn applied_to(&self, rules: &[PlacementRule]) -> Result<Vec<PlacementRule>, RuleError> {
+        self.check_count()?;
         let mut new = match &self.replace {
             Some(all) if all.old == rules || all.new == rules => all.new.clone(),
             Some(_) => {
@@ -162,10 +200,13 @@ fn check_size(rules: &[PlacementRule]) -> Result<(), RuleError> {
     let bytes: usize = rules.iter().map(|rule| rule.to_string().len()).sum();
     let is_too_long = |rule: &PlacementRule| rule.to_string().len() > rule::TEXT_BYTES_MAX;
     if rules.len() > RULES_MAX || bytes > TEXT_BYTES_MAX || rules.iter().any(is_too_long) {
-        let text = format!("there can be {RULES_MAX} rules, with {TEXT_BYTES_MAX} bytes together");
-        return Err(RuleError::new(text));
+        return Err(too_many());
     }
     Ok(())
+}
+
+fn too_many() -> RuleError {
+    RuleError::new(format!("there can be {RULES_MAX} rules, with {TEXT_BYTES_MAX} bytes together"))
 }
 
 /// See the module. Clones share their rules.

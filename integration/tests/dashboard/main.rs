@@ -19,6 +19,7 @@ mod ha;
 mod import;
 mod joining;
 mod leaders;
+mod limits;
 mod lost_servers;
 mod migration_checks;
 mod migrations;

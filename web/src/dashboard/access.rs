@@ -28,8 +28,8 @@ use tokio::time::sleep;
 
 use super::DashboardAdmin;
 use super::passwords::Passwords;
-use crate::proxy::commands::read;
 use crate::shared::audit;
+use crate::shared::body::read;
 use crate::shared::reply::Refusal;
 use crate::shared::security::{credentials, guess, header, log_refusal, may_guess, note_guess};
 

@@ -19,7 +19,7 @@ use slog::info;
 use super::leader::{pass_on, user};
 use super::stats::{KEYS_PER_COMMAND, MICROS_PER_SECOND};
 use super::{DashboardAdmin, orders, stats};
-use crate::proxy::commands::read;
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::leader::{pass_on, user};
 use super::{DashboardAdmin, ORDER_TIMEOUT, refused};
-use crate::proxy::commands::read;
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 

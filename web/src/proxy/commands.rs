@@ -3,13 +3,11 @@
 //!
 //! Codis' programs send requests without a body with a content length of 0 and no content type.
 //!
-//! Bounds: a body has at most [`BODY_BYTES_MAX`] bytes and must arrive within [`BODY_TIMEOUT`]; slot
-//! updates respond within [`FILL_TIMEOUT`].
+//! Bounds: those of [`crate::shared::body`]; slot updates respond within [`FILL_TIMEOUT`].
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use actix_web::web::{Bytes, Payload};
+use actix_web::web::Payload;
 use actix_web::{HttpRequest, web};
 use actors::topology::{BeginMigration, FillSlots};
 use admin_api::client::{CUT_OFF_HEADER, UPDATE_HEADER};
@@ -19,23 +17,16 @@ use mover::{AwaitSlots, MoverError};
 use routing::{BackendAddr, RoutingError};
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use tokio::time::timeout;
 
 use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
 use crate::proxy::coordinator::check_source_of_slots;
 use crate::proxy::meter::ResetStats;
 use crate::proxy::placement;
 use crate::proxy::registration::{after_fill, before_fill};
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{log_command, log_refusal, verify_xauth};
-use crate::shared::server::ConnectionState;
-
-/// The largest body. 1024 slots with ten replicas each need less than a tenth of it.
-const BODY_BYTES_MAX: usize = 8 << 20;
-
-/// The timeout for a body.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for slot updates. A dashboard waits for one minute.
 pub(crate) const FILL_TIMEOUT: Duration = Duration::from_secs(55);
@@ -204,29 +195,6 @@ fn logged(
         Err(refusal) => log_refusal(request, &admin.log, command, refusal),
     }
     checked
-}
-
-/// Reads the body of a request.
-pub(crate) async fn read(request: &HttpRequest, body: Payload) -> Result<Bytes, Refusal> {
-    let too_large = || Refusal::new(format!("the body has more than {BODY_BYTES_MAX} bytes"));
-    let length = request.headers().get("content-length").and_then(|value| value.to_str().ok());
-    let length = length.and_then(|text| text.parse::<usize>().ok());
-    if length.is_some_and(|length| length > BODY_BYTES_MAX) {
-        return Err(too_large());
-    }
-    let connection = request.conn_data::<Rc<ConnectionState>>();
-    connection.iter().for_each(|connection| connection.read_body(true));
-    let read = timeout(BODY_TIMEOUT, body.to_bytes_limited(BODY_BYTES_MAX)).await;
-    connection.iter().for_each(|connection| connection.read_body(false));
-    match read {
-        Ok(Ok(Ok(body))) => {
-            crate::shared::audit::note(request, |notes| notes.body = body.clone());
-            Ok(body)
-        }
-        Ok(Ok(Err(_))) => Err(Refusal::new("the body cannot be read")),
-        Ok(Err(_)) => Err(too_large()),
-        Err(_) => Err(Refusal::new(format!("the body did not arrive within {BODY_TIMEOUT:?}"))),
-    }
 }
 
 /// The body of `PUT sentinels`. Unknown keys are ignored.

@@ -12,7 +12,8 @@ use admin_api::lease::LeaseForm;
 use discovery::lease::LeaseTerms;
 
 use crate::proxy::admin::Admin;
-use crate::proxy::commands::{accept_repeated, read};
+use crate::proxy::commands::accept_repeated;
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::log_command;

@@ -15,8 +15,9 @@ use routing::slot_lock::LockOrder;
 use routing::{KeySpace, LockChange};
 
 use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
-use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots, read};
+use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots};
 use crate::proxy::moves::mover;
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{check_fleet_proof, check_xauth};

@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
-use crate::proxy::commands::{FILL_TIMEOUT, accept, accept_for_slots, read};
+use crate::proxy::commands::{FILL_TIMEOUT, accept, accept_for_slots};
 use crate::proxy::view;
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{check_fleet_proof, check_xauth};

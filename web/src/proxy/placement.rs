@@ -11,8 +11,9 @@ use routing::placement::{KeyLink, KeyUsage, Placement, RuleSet, UseKind};
 use serde::de::DeserializeOwned;
 
 use crate::proxy::admin::Admin;
-use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots, read};
+use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots};
 use crate::proxy::moves::{check_own_slots, mover};
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{check_fleet_proof, check_xauth};

@@ -15,7 +15,8 @@ use routing::RoutingError;
 use tokio::time::Instant;
 
 use crate::proxy::admin::Admin;
-use crate::proxy::commands::{accept_repeated, read};
+use crate::proxy::commands::accept_repeated;
+use crate::shared::body::read;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::log_command;

@@ -41,7 +41,14 @@ impl Record {
             _ => BTreeSet::new(),
         };
         let has_effect = has_effect(order, &before, migrations);
-        Some(Self { order: order.clone(), before, has_effect, ended_drains })
+        let order = match *order {
+            // The event does not need the backup, which may be large.
+            Order::Restore { by_keys, .. } => {
+                Order::Restore { backup: serde_json::Value::Null, by_keys }
+            }
+            _ => order.clone(),
+        };
+        Some(Self { order, before, has_effect, ended_drains })
     }
 
     /// Adds the event, unless the order had no effect or only waits for a confirmation. `risks` were confirmed.

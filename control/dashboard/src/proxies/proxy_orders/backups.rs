@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::control::Control;
+use crate::orders::form::check_count;
 use crate::product::Durability;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
 
@@ -72,6 +73,10 @@ impl Backup {
             )));
         }
         let backup: Self = serde_json::from_value(json).map_err(invalid)?;
+        let servers: usize = backup.groups.iter().map(|group| group.servers.len()).sum();
+        check_count("addresses", servers + backup.proxies.len() + backup.sentinels.len())?;
+        check_count("groups", backup.groups.len())?;
+        check_count("slots", backup.slots.len())?;
         let proxies = backup.proxies.iter().map(|proxy| &proxy.admin_addr);
         for addr in proxies.chain(&backup.sentinels) {
             config::check_server(addr).map_err(invalid)?;

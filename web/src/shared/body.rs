@@ -1,0 +1,54 @@
+//! Reads the body of a request.
+//!
+//! Bounds: [`BODY_BYTES_MAX`], [`VALUES_MAX`] and [`BODY_TIMEOUT`]. All are checked before the body is parsed.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix_web::HttpRequest;
+use actix_web::web::{Bytes, Payload};
+use tokio::time::timeout;
+
+use crate::shared::audit;
+use crate::shared::reply::Refusal;
+use crate::shared::server::ConnectionState;
+
+/// The largest body. 1024 slots with ten replicas each need less than a tenth of it.
+const BODY_BYTES_MAX: usize = 8 << 20;
+
+/// The most values in a body. A value of two bytes can take hundreds once it is parsed.
+const VALUES_MAX: usize = 1 << 17;
+
+/// The timeout for a body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reads the body of a request.
+pub(crate) async fn read(request: &HttpRequest, body: Payload) -> Result<Bytes, Refusal> {
+    let too_large = || Refusal::new(format!("the body has more than {BODY_BYTES_MAX} bytes"));
+    let length = request.headers().get("content-length").and_then(|value| value.to_str().ok());
+    let length = length.and_then(|text| text.parse::<usize>().ok());
+    if length.is_some_and(|length| length > BODY_BYTES_MAX) {
+        return Err(too_large());
+    }
+    let connection = request.conn_data::<Rc<ConnectionState>>();
+    connection.iter().for_each(|connection| connection.read_body(true));
+    let read = timeout(BODY_TIMEOUT, body.to_bytes_limited(BODY_BYTES_MAX)).await;
+    connection.iter().for_each(|connection| connection.read_body(false));
+    match read {
+        Ok(Ok(Ok(body))) if values_in(&body) > VALUES_MAX => {
+            Err(Refusal::new(format!("the body has more than {VALUES_MAX} values")))
+        }
+        Ok(Ok(Ok(body))) => {
+            audit::note(request, |notes| notes.body = body.clone());
+            Ok(body)
+        }
+        Ok(Ok(Err(_))) => Err(Refusal::new("the body cannot be read")),
+        Ok(Err(_)) => Err(too_large()),
+        Err(_) => Err(Refusal::new(format!("the body did not arrive within {BODY_TIMEOUT:?}"))),
+    }
+}
+
+/// An upper bound for the values in a JSON text: each follows one of these characters.
+fn values_in(body: &[u8]) -> usize {
+    body.iter().filter(|byte| matches!(byte, b',' | b'[' | b'{')).count()
+}
