@@ -3,6 +3,7 @@
 //!
 //! Host names are not resolved here.
 
+use routing::quotable;
 use thiserror::Error;
 
 /// The beginning of an address that is only reached with TLS.
@@ -12,7 +13,7 @@ pub(crate) const TLS_SCHEME: &str = "rediss://";
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AddrError {
     /// The text is not `host:port`.
-    #[error("`{text}` is not an address, use host:port, like `127.0.0.1:6379` or `[::1]:6379`")]
+    #[error("`{}` is not an address, use host:port, like `127.0.0.1:6379` or `[::1]:6379`", quotable(.text))]
     Form {
         /// The input.
         text: String,
@@ -36,7 +37,8 @@ pub enum AddrError {
     },
     /// A path.
     #[error(
-        "`{text}` is a path, use host:port; only `unix_socket` and the servers of a proxy can be Unix sockets"
+        "`{}` is a path, use host:port; only `unix_socket` and the servers of a proxy can be Unix sockets",
+        quotable(.text)
     )]
     UnixSocket {
         /// The input.
@@ -48,7 +50,7 @@ pub enum AddrError {
     )]
     Tls,
     /// The URL of another kind of server.
-    #[error("`{scheme}://` is not supported here, use host:port")]
+    #[error("`{}://` is not supported here, use host:port", quotable(.scheme))]
     Scheme {
         /// The scheme.
         scheme: String,

@@ -198,7 +198,7 @@ fn read_credentials(text: &str) -> Result<(Option<String>, Secret), BackendUrlEr
 }
 
 fn read_database(text: &str) -> Result<u32, BackendUrlError> {
-    let refused = || BackendUrlError::Database { text: text.to_owned() };
+    let refused = || BackendUrlError::Database { text: routing::quotable(text).into() };
     match text {
         "" => Ok(0),
         _ if text.bytes().all(|b| b.is_ascii_digit()) => text.parse().map_err(|_| refused()),

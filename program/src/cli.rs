@@ -11,6 +11,7 @@ mod help;
 mod keys;
 mod placement;
 mod product;
+pub(crate) mod redaction;
 mod serve;
 pub(crate) mod settings;
 #[cfg(test)]

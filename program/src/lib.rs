@@ -43,7 +43,11 @@ pub fn main(version: &'static str) -> ExitCode {
         Some((name, command)) if name == detach::HELPER => {
             detach::run_helper(command).map_err(Failure::Other)
         }
-        _ => Cli::read(&cli::program().version(version).get_matches_from(arguments(given)))
+        _ => cli::program()
+            .version(version)
+            .try_get_matches_from(arguments(given))
+            .map_err(cli::redaction::without_passwords)
+            .and_then(|matches| Cli::read(&matches))
             .map_err(Failure::Usage)
             .and_then(commands::run),
     };

@@ -4,6 +4,7 @@
 //! Addresses are compared as strings, and host names are not resolved. Cloning is cheap, because
 //! clones share the string.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
@@ -17,6 +18,31 @@ pub const TLS_SCHEME: &str = "rediss://";
 #[must_use]
 pub fn host_and_port(addr: &str) -> &str {
     addr.strip_prefix(TLS_SCHEME).unwrap_or(addr)
+}
+
+/// What an error or a log may quote of a text that was given as an address. A valid address stays as it is.
+///
+/// People paste URLs and connection strings with passwords. So this only keeps what has the form of a scheme, a host and a
+/// port, or of a path.
+#[must_use]
+pub fn quotable(text: &str) -> Cow<'_, str> {
+    /// More than a host name and a port can have.
+    const BYTES_MAX: usize = 300;
+    /// A mistyped port with its separator.
+    const PORT_BYTES_MAX: usize = 7;
+    if text.contains('@') || text.len() > BYTES_MAX {
+        return "***".into();
+    }
+    let after_word = text.trim_start_matches(|c: char| c.is_ascii_alphabetic());
+    let place = after_word.strip_prefix("://").unwrap_or(text);
+    let rest = place.trim_start_matches(|c: char| c.is_alphanumeric() || "._-+/[*".contains(c));
+    let is_number =
+        |part: &str| part.len() <= 5 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_port = rest.len() <= PORT_BYTES_MAX && !rest.contains('=');
+    if is_port || rest.split([':', ']', '.', '/']).all(is_number) {
+        return text.into();
+    }
+    format!("{}***", text.strip_suffix(rest).unwrap_or_default()).into()
 }
 
 /// The address of a Redis server, `host:port`.
@@ -68,7 +94,7 @@ impl FromStr for BackendAddr {
     type Err = RoutingError;
 
     fn from_str(text: &str) -> Result<Self, RoutingError> {
-        let refused = || RoutingError::Address { text: text.to_owned() };
+        let refused = || RoutingError::Address { text: quotable(text).into() };
         if text.starts_with('/') && text.chars().all(|c| c.is_ascii_graphic() && c != ':') {
             return Ok(Self(Arc::from(text)));
         }
@@ -106,6 +132,24 @@ mod tests {
         let parsed = text.parse::<BackendAddr>();
         let got = parsed.as_ref().ok().map(|addr| (addr.host(), addr.port()));
         assert_eq!(got, expected, "`{text}`");
+    }
+
+    #[test]
+    fn only_hosts_and_ports_are_quoted() {
+        for text in ["a-1.b_2:65535", "rediss://[::ffff:127.0.0.1]:1", "/run/a.sock", "a:63x9", ""]
+        {
+            assert_eq!(quotable(text), text);
+        }
+        for (text, expected) in [
+            ("redis://:secret@a:1", "***"),
+            ("redis://user:my-secret", "redis://user***"),
+            ("a:1,password=x@y", "***"),
+            ("a:6379:deadbeef", "a***"),
+            ("password=x", "password***"),
+            ("unix:///a?password=x", "unix:///a***"),
+        ] {
+            assert_eq!(quotable(text), expected);
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Checks the form of an order, before anything executes, describes or records it.
 //!
-//! The leader has one thread, so the time of an oversized order would be missing for failovers.
+//! The leader has one thread, so the time of an oversized order would be missing for failovers. Viewers read
+//! the event of an order, so it must not contain a password.
 
 use routing::placement::RuleEdit;
 
@@ -14,10 +15,14 @@ impl Order {
     /// Checks what needs no product.
     ///
     /// # Errors
-    /// It exceeds a limit.
+    /// It exceeds a limit, or an address may contain a password.
     pub fn check_form(&self) -> Result<(), Refusal> {
         let addrs = self.addrs();
         check_count("addresses", addrs.len())?;
+        if addrs.iter().any(|addr| routing::quotable(addr) != addr.as_str()) {
+            let text = "this is not an address, use host:port. The password of a server belongs in `server_logins`";
+            return Err(Refusal::new(text));
+        }
         let check_rules =
             |edit: &RuleEdit| edit.check_count().map_err(|error| Refusal::new(error.to_string()));
         match self {

@@ -101,7 +101,8 @@ fn read(path: &Path) -> Result<Vec<Vec<BackendAddr>>> {
         Failure::Other(error) | Failure::Settings(error) => error,
         Failure::Usage(_) | Failure::Status(_) => anyhow!("cannot be read"),
     })?;
-    let (File { groups }, mut seen) = (toml::from_str(&text)?, BTreeSet::new());
+    let File { groups } = toml::from_str(&text).map_err(|error| invalid(&text, &error))?;
+    let mut seen = BTreeSet::new();
     ensure!(!groups.iter().any(Vec::is_empty), "each group needs at least one server");
     let mut server = |text: &String| {
         let addr = values::server(text).map_err(anyhow::Error::msg)?;
@@ -109,6 +110,14 @@ fn read(path: &Path) -> Result<Vec<Vec<BackendAddr>>> {
         Ok(addr)
     };
     groups.iter().map(|group| group.iter().map(&mut server).collect()).collect()
+}
+
+/// The text of the parser would quote the line and its strings, which may be URLs with passwords.
+fn invalid(text: &str, error: &toml::de::Error) -> anyhow::Error {
+    let start = error.span().map_or(0, |span| span.start);
+    let line = 1 + text.bytes().take(start).filter(|byte| *byte == b'\n').count();
+    let cause = error.message().split(" \"").next().unwrap_or_default();
+    anyhow!(r#"line {line}: {cause}. The form is: groups = [["primary:6379", "replica:6379"]]"#)
 }
 
 async fn execute(
