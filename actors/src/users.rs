@@ -46,8 +46,10 @@ struct Password {
 /// A password from `CONFIG SET requirepass`, for the proxy that replaces this one.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct ChangedPassword {
-    configured: String,
-    current: String,
+    #[serde(serialize_with = "Secret::serialize_exposed")]
+    configured: Secret,
+    #[serde(serialize_with = "Secret::serialize_exposed")]
+    current: Secret,
 }
 
 impl ClientUsers {
@@ -105,8 +107,8 @@ impl ClientUsers {
         let mut password = self.locked();
         password.is_frozen = true;
         (password.current != self.configured).then(|| ChangedPassword {
-            configured: self.configured.expose().to_owned(),
-            current: password.current.expose().to_owned(),
+            configured: self.configured.clone(),
+            current: password.current.clone(),
         })
     }
 
@@ -118,9 +120,9 @@ impl ClientUsers {
     /// Uses the password of the proxy that this one replaces, unless `session_auth` has changed.
     pub fn inherit(&self, changed: Option<&ChangedPassword>) {
         if let Some(changed) = changed
-            && changed.configured == self.configured.expose()
+            && changed.configured == self.configured
         {
-            self.locked().current = Secret::new(&changed.current);
+            self.locked().current = changed.current.clone();
         }
     }
 }

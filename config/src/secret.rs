@@ -1,14 +1,16 @@
 //! A string that must not be printed.
 //!
 //! A [`Secret`] is formatted as `***`, so passwords do not appear in logs, errors or pages.
-//! [`Secret::expose`] returns the string.
+//! It does not implement `Serialize`. [`Secret::expose`] and [`Secret::serialize_exposed`] are the only ways to the string.
 
 use std::fmt;
 
+use serde::{Deserialize, Serializer};
 use subtle::ConstantTimeEq as _;
 
 /// A password or another secret string.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(transparent)]
 pub struct Secret(String);
 
 impl Secret {
@@ -21,6 +23,14 @@ impl Secret {
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
+    }
+
+    /// For `serialize_with`, in a message whose receiver needs the string. Never log such a message.
+    ///
+    /// # Errors
+    /// Those of the serializer.
+    pub fn serialize_exposed<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
     }
 
     /// Whether the string is empty, which means "no password" everywhere.

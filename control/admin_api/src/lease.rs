@@ -55,7 +55,8 @@ pub struct Grantor {
     /// The token of the proxy.
     pub proxy: String,
     /// See [`grant_proof`].
-    pub proof: String,
+    #[serde(serialize_with = "Secret::serialize_exposed")]
+    pub proof: Secret,
 }
 
 /// The query of a request about grants.
@@ -113,7 +114,7 @@ impl Grantor {
         limit: Duration,
     ) -> Result<Bytes, ApiError> {
         let request = http.request(method, &url_of(&self.addr, GRANTS_PATH));
-        let request = request.insert_header((PROOF_HEADER, self.proof.as_str()));
+        let request = request.insert_header((PROOF_HEADER, self.proof.expose()));
         let request = request.query(&GrantQuery { proxy: self.proxy.clone() });
         successful(send(request.map_err(|_| ApiError::Body)?, Vec::new(), limit).await?)
     }

@@ -9,6 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
+use crate::orders::source_url::{INVALID_SOURCE, SOURCE_FORMS};
 use crate::product::slot_set;
 
 /// The user of changes that the dashboard makes by itself, in the event log.
@@ -56,8 +57,12 @@ pub(crate) struct Events {
 impl Events {
     /// The events of earlier leaders. Damaged ones are dropped.
     pub(crate) fn load(stored: &[u8]) -> Self {
-        let last = RefCell::new(serde_json::from_slice(stored).unwrap_or_default());
-        Self { last, counts: Cell::default() }
+        let mut last: VecDeque<ProductEvent> = serde_json::from_slice(stored).unwrap_or_default();
+        // 0.3.0 quoted an invalid source, with its password.
+        for event in last.iter_mut().filter(|event| event.action.contains(INVALID_SOURCE)) {
+            event.error = Some(SOURCE_FORMS.to_owned());
+        }
+        Self { last: RefCell::new(last), counts: Cell::default() }
     }
 
     pub(crate) fn add(&self, user: &str, action: String, error: Option<String>) {
@@ -133,4 +138,16 @@ pub(crate) fn now() -> u64 {
 pub(crate) fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_event_loses_the_password_of_its_source() {
+        let stored = br#"[{"time": 1, "user": "a", "action": "import an invalid address",
+            "error": "`h:1,password=s3cret` is not an address"}]"#;
+        assert_eq!(Events::load(stored).all()[0].error.as_deref(), Some(SOURCE_FORMS));
+    }
 }

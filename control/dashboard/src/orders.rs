@@ -8,6 +8,7 @@ pub(crate) mod order;
 pub(crate) mod placement;
 mod record;
 mod slots;
+pub(crate) mod source_url;
 mod text;
 
 use std::collections::BTreeSet;

@@ -20,11 +20,10 @@ use std::time::Duration;
 
 use admin_api::keys::{ImportFeed, ImportPhase, ImportReport, KeyLayout};
 use admin_api::stats::Stats;
-use config::BackendUrl;
 use coordinator::codis3::Proxy;
 use net::Credentials;
 use routing::durability::ClientAccess;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{Instant, timeout};
 use transfer::{ImportSource, ImportTargets, Origins, SourceNotes, TransferError};
@@ -34,7 +33,8 @@ use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
 use crate::migrations::arrivals::context;
-use crate::orders::order::{OrderResult, SourceUrl};
+use crate::orders::order::OrderResult;
+use crate::orders::source_url::SourceUrl;
 use crate::problems::Problem;
 use crate::product::{Product, ProductChange, Refusal};
 use crate::store::Document;
@@ -48,11 +48,20 @@ const FORCE_TIME: Duration = Duration::from_secs(20);
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct ImportRecord {
+    #[serde(serialize_with = "with_passwords")]
     sources: Vec<(SourceUrl, SourceNotes)>,
     /// The operator has stopped the writers of sources without a feed.
     allows_unfollowed: bool,
     /// The last import has ended with its keys.
     is_finished: bool,
+}
+
+/// The next leader has to log in to the sources.
+fn with_passwords<S: Serializer>(
+    sources: &[(SourceUrl, SourceNotes)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(sources.iter().map(|(url, notes)| (url.expose(), notes)))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,8 +115,7 @@ impl ImportRecord {
     /// A source without a password has that of `server_logins`, if any. It never gets that of the product.
     fn parsed(&self, control: &Control) -> Result<Vec<ImportSource>, Refusal> {
         let source = |(url, notes): &(SourceUrl, SourceNotes)| {
-            let url =
-                url.0.parse::<BackendUrl>().map_err(|error| Refusal::new(error.to_string()))?;
+            let url = url.parse()?;
             if url.database != 0 {
                 return Err(Refusal::new(format!(
                     "an import copies all databases: give {} without one",
@@ -132,7 +140,7 @@ impl ImportRecord {
     }
 
     fn addrs(&self) -> Vec<String> {
-        self.sources.iter().map(|(url, _)| format!("{url:?}")).collect()
+        self.sources.iter().map(|(url, _)| url.to_string()).collect()
     }
 }
 

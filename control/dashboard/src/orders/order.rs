@@ -6,6 +6,7 @@ use routing::durability::DurabilityMode;
 use routing::placement::{PlacementRule, RuleEdit, RuleReplacement};
 use serde::{Deserialize, Serialize};
 
+use super::source_url::SourceUrl;
 use crate::product::{RebalancePlan, Share};
 
 /// The beginning of the event of [`Order::Restore`].
@@ -182,22 +183,17 @@ pub enum KeysResult {
     Loaded(u64),
 }
 
-/// The address of a source, perhaps with a password.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceUrl(pub String);
-
-impl std::fmt::Debug for SourceUrl {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(
-            &self
-                .0
-                .parse()
-                .map_or("an invalid address".to_owned(), |it: config::BackendUrl| it.addr),
-        )
-    }
-}
-
 impl Order {
+    /// The body of its request. Unlike its usual JSON, this has the passwords of sources.
+    ///
+    /// # Errors
+    /// Those of `serde_json`.
+    pub fn to_request(&self) -> serde_json::Result<Vec<u8>> {
+        let Self::StartImport { sources } = self else { return serde_json::to_vec(self) };
+        let sources = Vec::from_iter(sources.iter().map(SourceUrl::expose));
+        serde_json::to_vec(&serde_json::json!({ "order": "start_import", "sources": sources }))
+    }
+
     /// Whether the order has only been accepted when it returns.
     #[must_use]
     pub fn is_queued(&self) -> bool {

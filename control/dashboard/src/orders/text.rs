@@ -88,10 +88,7 @@ fn of_keys(order: &Order) -> String {
             format!("load {keys} keys")
         }
         Order::StartImport { sources } => {
-            format!(
-                "import {}",
-                Vec::from_iter(sources.iter().map(|it| format!("{it:?}"))).join(", ")
-            )
+            format!("import {}", Vec::from_iter(sources.iter().map(ToString::to_string)).join(", "))
         }
         Order::VerifyImport => "verify the import".to_owned(),
         Order::FinishImport { is_forced: false } => "finish the import".to_owned(),

@@ -51,7 +51,7 @@ impl<'a> Client<'a> {
 
     /// Sends an order and returns the response.
     pub(crate) async fn order(&self, order: &Order) -> Result<String> {
-        let body = serde_json::to_vec(order).context("write the request")?;
+        let body = order.to_request().context("write the request")?;
         let is_confirmed = self.confirmation.is_some_and(|(_, is_given)| is_given);
         let query: &[_] = if is_confirmed { &[("confirm", "true")] } else { &[] };
         self.request(Method::POST, "/api/keyway/orders", query, body).await

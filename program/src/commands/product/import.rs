@@ -79,11 +79,11 @@ fn urls(given: &[String]) -> Result<Vec<SourceUrl>> {
     for url in given {
         match url.as_str() {
             "-" => match settings::read_from("standard input", std::io::stdin()) {
-                Ok(text) => urls.extend(text.split_whitespace().map(|it| SourceUrl(it.to_owned()))),
+                Ok(text) => urls.extend(text.split_whitespace().map(SourceUrl::new)),
                 Err(Failure::Other(error) | Failure::Settings(error)) => return Err(error),
                 Err(_) => bail!("read standard input"),
             },
-            _ => urls.push(SourceUrl(url.clone())),
+            _ => urls.push(SourceUrl::new(url)),
         }
     }
     Ok(urls)

@@ -64,7 +64,7 @@ impl LeaseSource {
         let settings = &self.settings;
         let proof =
             grant_proof(&settings.model.product_name, &settings.proxy_password, addr, token);
-        Grantor { addr: addr.to_owned(), proxy: token.to_owned(), proof: proof.expose().to_owned() }
+        Grantor { addr: addr.to_owned(), proxy: token.to_owned(), proof }
     }
 }
 
