@@ -73,7 +73,8 @@ pub(super) async fn check(
             log_refusal(request.request(), &admin.log, "change", &refusal);
             // The audit log shows what was requested.
             let body = request.extract::<web::Payload>().await?;
-            let _ = read(request.request(), body).await;
+            let body = read(request.request(), body).await;
+            let _ = body.and_then(|body| super::orders::parse(request.request(), &body));
             return Ok(request.error_response(refusal));
         }
         request.extensions_mut().insert(SignedIn(user.name.clone()));

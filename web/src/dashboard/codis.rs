@@ -19,7 +19,8 @@ use slog::info;
 use super::leader::{pass_on, user};
 use super::stats::{KEYS_PER_COMMAND, MICROS_PER_SECOND};
 use super::{DashboardAdmin, orders, stats};
-use crate::shared::body::read;
+use crate::shared::audit;
+use crate::shared::body::{invalid, read};
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 
@@ -147,6 +148,9 @@ async fn put(request: HttpRequest, admin: Data<DashboardAdmin>, body: Payload) -
     let Some((xauth, order)) = parse(&path, &body)? else {
         return Ok(reply::text(StatusCode::NOT_FOUND, "404 page not found\n"));
     };
+    if let Request::Order(order) = &order {
+        audit::note_parsed(&request, order);
+    }
     check(&admin, xauth)?;
     if let Some(response) = pass_on(&request, &admin, body.to_vec()).await? {
         return Ok(response);
@@ -329,8 +333,8 @@ fn assignments(body: &[u8]) -> Result<Vec<(u16, u16)>, Refusal> {
         #[serde(default, rename = "action")]
         _action: Value,
     }
-    let slots: Vec<Slot> = serde_json::from_slice(body)
-        .map_err(|error| Refusal::new(format!("invalid list of slots: {error}")))?;
+    let slots: Vec<Slot> =
+        serde_json::from_slice(body).map_err(|error| invalid("invalid list of slots", &error))?;
     Ok(slots.into_iter().map(|slot| (slot.id, slot.group_id)).collect())
 }
 

@@ -7,7 +7,8 @@ use serde_json::json;
 
 use super::leader::{pass_on, user};
 use super::{DashboardAdmin, ORDER_TIMEOUT, refused};
-use crate::shared::body::read;
+use crate::shared::audit;
+use crate::shared::body::{invalid, read};
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 
@@ -18,12 +19,19 @@ pub(super) async fn execute(
     body: Payload,
 ) -> Response {
     let body = read(&request, body).await?;
+    // A leader of a newer version may know more orders.
+    let order = parse(&request, &body);
     if let Some(response) = pass_on(&request, &admin, body.to_vec()).await? {
         return Ok(response);
     }
-    let order = serde_json::from_slice(&body);
-    let order = order.map_err(|error| Refusal::new(format!("invalid request: {error}")))?;
-    run(&request, &admin, order).await
+    run(&request, &admin, order?).await
+}
+
+/// Parses an order, and notes it for the audit log.
+pub(super) fn parse(request: &HttpRequest, body: &[u8]) -> Result<Order, Refusal> {
+    let order = serde_json::from_slice(body).map_err(|error| invalid("invalid request", &error))?;
+    audit::note_parsed(request, &order);
+    Ok(order)
 }
 
 /// Executes an order and returns its response.

@@ -23,7 +23,8 @@ use crate::proxy::coordinator::check_source_of_slots;
 use crate::proxy::meter::ResetStats;
 use crate::proxy::placement;
 use crate::proxy::registration::{after_fill, before_fill};
-use crate::shared::body::read;
+use crate::shared::audit;
+use crate::shared::body::{invalid, read};
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{log_command, log_refusal, verify_xauth};
@@ -94,6 +95,7 @@ pub(crate) async fn fill_slots(
     let key_space = admin.shared.commands.key_space();
     let (body, sets) = admin_api::durability::split(&body);
     let forms = slots::parse_request("body", body, key_space).map_err(refused)?;
+    audit::note_parsed(&request, &forms);
     let changes = slots::assignments(&forms, key_space).map_err(refused)?;
     let announcement = before_fill(&request, &admin).await?;
     // ORDER: no other request runs between the check and the messages to the actor.
@@ -144,6 +146,8 @@ pub(crate) async fn set_sentinels(
     accept_for_slots(&request, &admin, "sentinels")?;
     let body = read(&request, body).await?;
     let watch = WatchSentinels { servers: sentinels(&body)? };
+    let servers = Vec::from_iter(watch.servers.iter().map(BackendAddr::as_str));
+    audit::note_parsed(&request, &serde_json::json!({ "servers": servers }));
     admin.sentinels.send(watch).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;
     Ok(reply::ok())
 }
@@ -209,7 +213,7 @@ struct SentinelsForm {
 
 /// Parses the body of `PUT sentinels`.
 fn sentinels(body: &[u8]) -> Result<Vec<BackendAddr>, Refusal> {
-    let wrong = |error: serde_json::Error| Refusal::new(format!("body: {error}"));
+    let wrong = |error| invalid("body", &error);
     // Like Codis, ignore the case of keys. A struct would also accept an array.
     let fields: Map<String, Value> = serde_json::from_slice(body).map_err(wrong)?;
     let fields = fields.into_iter().map(|(key, value)| (key.to_ascii_lowercase(), value)).collect();

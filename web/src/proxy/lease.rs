@@ -13,7 +13,7 @@ use discovery::lease::LeaseTerms;
 
 use crate::proxy::admin::Admin;
 use crate::proxy::commands::accept_repeated;
-use crate::shared::body::read;
+use crate::shared::body::{invalid, read};
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::log_command;
@@ -25,8 +25,9 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) async fn change(request: HttpRequest, admin: Data<Admin>, body: Payload) -> Response {
     accept_repeated(&request, &admin, "lease")?;
     let body = read(&request, body).await?;
+    // The audit log must not get its proofs.
     let form: Option<LeaseForm> =
-        serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
+        serde_json::from_slice(&body).map_err(|error| invalid("body", &error))?;
     let Some(form) = form else {
         log_command(&request, &admin.log, "lease");
         admin.lease.free();

@@ -17,7 +17,7 @@ use routing::{KeySpace, LockChange};
 use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
 use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots};
 use crate::proxy::moves::mover;
-use crate::shared::body::read;
+use crate::shared::body::read_json;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{check_fleet_proof, check_xauth};
@@ -34,9 +34,7 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     let name = request.match_info().get("order").unwrap_or_default();
     let unknown = || Refusal::new(format!("unknown lock request `{name}`"));
     let order = LockOrder::of_name(name).ok_or_else(unknown)?;
-    let body = read(&request, body).await?;
-    let lock: LockForm =
-        serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    let lock: LockForm = read_json(&request, body).await?;
     // This proxy will authenticate itself at the participants.
     check_fleet_proof(&request, &admin, &lock.participants)?;
     let change = checked(order, &lock, admin.shared.commands.key_space())?;

@@ -13,13 +13,13 @@ use mover::{
     StartMove,
 };
 use routing::BackendAddr;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::proxy::admin::{ACTOR_TIMEOUT, Admin, no_response};
 use crate::proxy::commands::{FILL_TIMEOUT, accept, accept_for_slots};
 use crate::proxy::view;
-use crate::shared::body::read;
+use crate::shared::body::read_json;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{check_fleet_proof, check_xauth};
@@ -33,9 +33,7 @@ type AdminData = web::Data<Admin>;
 pub(crate) async fn start(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     accept_for_slots(&request, &admin, "slots/move")?;
     check_own_slots(&admin)?;
-    let body = read(&request, body).await?;
-    let move_request: MoveRequest =
-        serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    let move_request: MoveRequest = read_json(&request, body).await?;
     check_fleet_proof(&request, &admin, &move_request.proxies)?;
     let started = mover(&admin)?.send(StartMove(move_request)).timeout(FILL_TIMEOUT).await;
     let id = started.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?;
@@ -43,7 +41,7 @@ pub(crate) async fn start(request: HttpRequest, admin: AdminData, body: Payload)
 }
 
 /// The body of `POST slots/adopt`.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 struct AdoptForm {
     /// The other proxies, as in [`MoveRequest`].
@@ -55,9 +53,7 @@ struct AdoptForm {
 pub(crate) async fn adopt(request: HttpRequest, admin: AdminData, body: Payload) -> Response {
     accept_for_slots(&request, &admin, "slots/adopt")?;
     check_own_slots(&admin)?;
-    let body = read(&request, body).await?;
-    let form: AdoptForm =
-        serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    let form: AdoptForm = read_json(&request, body).await?;
     check_fleet_proof(&request, &admin, &form.proxies)?;
     let table =
         admin.topology.send(QuerySlots).timeout(ACTOR_TIMEOUT).await.map_err(no_response)?;

@@ -8,12 +8,13 @@ use config::CrossSlotTransactions;
 use mover::{ChangeRules, PlanRules, SuggestRules};
 use routing::KeySpace;
 use routing::placement::{KeyLink, KeyUsage, Placement, RuleSet, UseKind};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::proxy::admin::Admin;
 use crate::proxy::commands::{FILL_TIMEOUT, accept_for_slots};
 use crate::proxy::moves::{check_own_slots, mover};
-use crate::shared::body::read;
+use crate::shared::body::read_json;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::{check_fleet_proof, check_xauth};
@@ -83,7 +84,7 @@ pub(crate) async fn suggest(request: HttpRequest, admin: AdminData, body: Payloa
     Ok(reply::json(&advice.map_err(|_| Refusal::new(TOO_SLOW))?.map_err(refused)?))
 }
 
-async fn accepted<T: DeserializeOwned>(
+async fn accepted<T: DeserializeOwned + Serialize>(
     request: &HttpRequest,
     admin: &Admin,
     body: Payload,
@@ -97,8 +98,7 @@ async fn accepted<T: DeserializeOwned>(
     }
     accept_for_slots(request, admin, command)?;
     check_own_slots(admin)?;
-    let body = read(request, body).await?;
-    serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))
+    read_json(request, body).await
 }
 
 /// Refuses slots from a program that knows no rules: it would migrate the wrong keys.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::proxy::admin::Admin;
 use crate::proxy::commands::accept_repeated;
-use crate::shared::body::read;
+use crate::shared::body::read_json;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
 use crate::shared::security::log_command;
@@ -26,9 +26,7 @@ const VALID_MAX: Duration = Duration::from_secs(3600);
 /// Handles the request.
 pub(crate) async fn expect(request: HttpRequest, admin: Data<Admin>, body: Payload) -> Response {
     accept_repeated(&request, &admin, "primaries")?;
-    let body = read(&request, body).await?;
-    let form: PrimariesForm =
-        serde_json::from_slice(&body).map_err(|error| Refusal::new(format!("body: {error}")))?;
+    let form: PrimariesForm = read_json(&request, body).await?;
     form.addrs.iter().for_each(|(server, addr)| net::names::vouch(server, *addr));
     let expectation =
         expectation_of(form).map_err(|error| Refusal::new(format!("body: {error}")))?;

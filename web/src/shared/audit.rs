@@ -1,5 +1,7 @@
 //! Writes requests to the audit log: all that may change something, and all with a wrong password.
 //!
+//! A body is never copied, because it may contain anything. The log has the value that the handler has parsed from it.
+//!
 //! Bounds: a longer body than [`BODY_BYTES_MAX`] is replaced by its size.
 
 use std::sync::Arc;
@@ -7,16 +9,21 @@ use std::sync::Arc;
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::middleware::Next;
-use actix_web::web::{Bytes, Data};
+use actix_web::web::Data;
 use actix_web::{HttpMessage as _, HttpRequest};
 use actors::audit::{AuditEntry, AuditLog, RefusalKind};
 use admin_api::http::excerpt;
 use admin_api::lease::GRANTS_PATH;
+use routing::quotable;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::shared::server::Logs;
 
 const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// The fields with placement rules and ranges of slots.
+const NOT_ADDRESSES: [&str; 5] = ["add", "remove", "before", "replace", "slots"];
 
 /// The length of an xauth.
 const XAUTH_CHARS: usize = 32;
@@ -33,7 +40,8 @@ pub(crate) struct Notes {
     /// It has sent a valid password.
     pub(crate) is_verified: bool,
     pub(crate) has_wrong_secret: bool,
-    pub(crate) body: Bytes,
+    pub(crate) body_bytes: usize,
+    parsed: Option<Value>,
 }
 
 /// Adds to the notes of a request.
@@ -41,6 +49,15 @@ pub(crate) fn note(request: &HttpRequest, change: impl FnOnce(&mut Notes)) {
     if let Some(notes) = request.extensions_mut().get_mut() {
         change(notes);
     }
+}
+
+/// Notes what the body of a request means.
+pub(crate) fn note_parsed(request: &HttpRequest, value: &impl Serialize) {
+    note(request, |notes| {
+        if (1..=BODY_BYTES_MAX).contains(&notes.body_bytes) {
+            notes.parsed = serde_json::to_value(value).ok();
+        }
+    });
 }
 
 /// A change, which is also written if its connection ends first.
@@ -105,19 +122,22 @@ pub(crate) async fn record<B: MessageBody>(
     if is_wanted {
         let kind =
             (error.is_some() && (is_renewal || !notes.is_verified)).then_some(RefusalKind::Admin);
-        let entry =
-            AuditEntry { user: excerpt(&notes.user), details: details(&notes.body), ..entry };
+        let entry = AuditEntry {
+            user: excerpt(&notes.user),
+            details: details(notes, error.is_some()),
+            ..entry
+        };
         running.log.write(&entry.ended(error), kind);
     }
     response
 }
 
-/// The method and the URL, without anything that looks like an xauth.
+/// The method and the URL, without an xauth or a password.
 fn action(request: &HttpRequest) -> String {
     let is_xauth =
         |part: &str| part.len() >= XAUTH_CHARS && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let parts: Vec<_> =
-        request.path().split('/').map(|part| if is_xauth(part) { "***" } else { part }).collect();
+    let shown = |part| if is_xauth(part) { "***".into() } else { quotable(part) };
+    let parts: Vec<_> = request.match_info().as_str().split('/').map(shown).collect();
     let query = request
         .uri()
         .query()
@@ -130,11 +150,31 @@ fn action(request: &HttpRequest) -> String {
     ))
 }
 
-fn details(body: &[u8]) -> Value {
-    let parsed = Some(body)
-        .filter(|body| body.len() <= BODY_BYTES_MAX)
-        .and_then(|body| serde_json::from_slice(body).ok());
-    parsed.unwrap_or_else(|| {
-        if body.is_empty() { Value::Null } else { json!({ "body_bytes": body.len() }) }
-    })
+fn details(notes: Notes, is_refused: bool) -> Value {
+    match notes.parsed {
+        Some(mut parsed) => {
+            if is_refused {
+                redact(&mut parsed);
+            }
+            parsed
+        }
+        None if notes.body_bytes == 0 => Value::Null,
+        None => json!({ "body_bytes": notes.body_bytes }),
+    }
+}
+
+/// Nothing has checked the texts of a refused request, so each may be an address with a password.
+fn redact(value: &mut Value) {
+    match value {
+        Value::String(text) => *text = quotable(text).into_owned(),
+        Value::Array(items) => items.iter_mut().for_each(redact),
+        Value::Object(fields) => {
+            // This can be any file.
+            fields.remove("backup");
+            let others =
+                fields.iter_mut().filter(|(name, _)| !NOT_ADDRESSES.contains(&name.as_str()));
+            others.for_each(|(_, value)| redact(value));
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
 }

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use actix_web::HttpRequest;
 use actix_web::web::{Bytes, Payload};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::shared::audit;
@@ -39,13 +41,36 @@ pub(crate) async fn read(request: &HttpRequest, body: Payload) -> Result<Bytes, 
             Err(Refusal::new(format!("the body has more than {VALUES_MAX} values")))
         }
         Ok(Ok(Ok(body))) => {
-            audit::note(request, |notes| notes.body = body.clone());
+            audit::note(request, |notes| notes.body_bytes = body.len());
             Ok(body)
         }
         Ok(Ok(Err(_))) => Err(Refusal::new("the body cannot be read")),
         Ok(Err(_)) => Err(too_large()),
         Err(_) => Err(Refusal::new(format!("the body did not arrive within {BODY_TIMEOUT:?}"))),
     }
+}
+
+/// Reads and parses the body of a request, and notes the value for the audit log.
+pub(crate) async fn read_json<T: DeserializeOwned + Serialize>(
+    request: &HttpRequest,
+    body: Payload,
+) -> Result<T, Refusal> {
+    let body = read(request, body).await?;
+    let value = serde_json::from_slice(&body).map_err(|error| invalid("body", &error))?;
+    audit::note_parsed(request, &value);
+    Ok(value)
+}
+
+/// The refusal of a body. serde quotes a string that is in the wrong place, which may be a URL with a password.
+pub(crate) fn invalid(subject: &str, error: &serde_json::Error) -> Refusal {
+    let text = error.to_string();
+    let parts = text
+        .split_once("string \"")
+        .and_then(|(start, rest)| Some((start, rest.rsplit_once('"')?.1)));
+    Refusal::new(match parts {
+        Some((start, end)) => format!("{subject}: {start}string{end}"),
+        None => format!("{subject}: {text}"),
+    })
 }
 
 /// An upper bound for the values in a JSON text: each follows one of these characters.

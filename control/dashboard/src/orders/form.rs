@@ -16,7 +16,7 @@ impl Order {
     ///
     /// # Errors
     /// It exceeds a limit, or an address may contain a password.
-    pub fn check_form(&self) -> Result<(), Refusal> {
+    pub(super) fn check_form(&self) -> Result<(), Refusal> {
         let addrs = self.addrs();
         check_count("addresses", addrs.len())?;
         if addrs.iter().any(|addr| routing::quotable(addr) != addr.as_str()) {
