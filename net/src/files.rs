@@ -1,8 +1,26 @@
-//! Replaces a file so that it has its old or its new content after a crash.
+//! Writes stored files: whole despite a crash, and for their owner alone if they can contain a password.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
+
+const PRIVATE_MODE: u32 = 0o600;
+
+/// Creates or empties a file that only its owner can read.
+///
+/// # Errors
+/// It cannot be opened.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    make_private(path);
+    File::options().read(true).write(true).create(true).truncate(true).mode(PRIVATE_MODE).open(path)
+}
+
+/// Lets only the owner read a file of an earlier version, if there is one.
+pub fn make_private(path: &Path) {
+    // The file of another user is replaced by the next change.
+    let _ = fs::set_permissions(path, Permissions::from_mode(PRIVATE_MODE));
+}
 
 /// Writes `file`, which was just opened at the path `temporary`, and renames it to `path`.
 ///

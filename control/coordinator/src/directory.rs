@@ -1,7 +1,7 @@
 //! A coordinator in a local directory, for installations without another one.
 //!
 //! ```text
-//!   keyway.tree        all nodes as JSON; replaced by an atomic rename
+//!   keyway.tree        all nodes as JSON, for its owner alone; replaced by an atomic rename
 //!   keyway.lock        locked by readers (shared) and writers (exclusive) of the tree
 //!   keyway.sessions/N  locked by the process of session N while it is alive
 //! ```
@@ -10,7 +10,7 @@
 //! kernel releases the locks of a dead process immediately, so no manual cleanup is needed. A
 //! session ends with its process, and the next process that reads the directory deletes its nodes.
 //!
-//! All processes of a machine can share a directory. They notice changes within [`POLL_PERIOD`].
+//! All processes of a user can share a directory. They notice changes within [`POLL_PERIOD`].
 //! The directory must be on a file system that supports locks, so not on an old NFS. Restore
 //! `keyway.tree` from a backup only while no process uses the directory: a process ignores an older
 //! tree than the one that it knows.
@@ -182,6 +182,9 @@ fn new_session(root: &Path) -> io::Result<Attempt<(SessionId, File)>> {
     let Some(_lock) = try_lock(&root.join(LOCK), LockMode::Exclusive)? else {
         return Ok(Attempt::Busy);
     };
+    for name in [TREE, TREE_NEW] {
+        net::files::make_private(&root.join(name));
+    }
     let taken: Vec<SessionId> = fs::read_dir(&sessions)?
         .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
         .collect();
@@ -307,7 +310,7 @@ impl Files {
     /// Replaces the tree. The caller holds the exclusive lock.
     fn store(&self, tree: Tree) -> io::Result<()> {
         let new = self.root.join(TREE_NEW);
-        let file = File::options().read(true).write(true).create(true).truncate(true).open(&new)?;
+        let file = net::files::create_private(&new)?;
         let bytes = serde_json::to_vec(&TreeFile { format: FORMAT, tree: &tree })?;
         net::files::replace(&file, &new, &self.root.join(TREE), &bytes)?;
         self.see(tree, file);

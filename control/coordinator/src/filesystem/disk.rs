@@ -340,7 +340,7 @@ impl Disk {
     /// Replaces one of our own files.
     fn write_own(&self, name: &str, content: &impl Serialize) -> io::Result<()> {
         let temporary = self.root.join(TEMPORARY);
-        let (file, bytes) = (File::create(&temporary)?, serde_json::to_vec(content)?);
+        let (file, bytes) = (net::files::create_private(&temporary)?, serde_json::to_vec(content)?);
         net::files::replace(&file, &temporary, &self.root.join(name), &bytes)
     }
 

@@ -65,6 +65,11 @@ pub(super) fn write_nodes(root: &Path, nodes: &BTreeMap<String, Option<Form>>) -
     Ok(())
 }
 
+/// Whether a node can contain a password. The programs of Codis read the other nodes, perhaps as another user.
+fn is_private(path: &str) -> bool {
+    path.ends_with("/import")
+}
+
 /// Writes the data of nodes to temporary files.
 fn write_temporary<'n>(
     root: &Path,
@@ -74,6 +79,9 @@ fn write_temporary<'n>(
     for (path, form) in nodes {
         if let Some(Form::File(data)) = form {
             let file = root.join(format!("{TEMPORARY}-{}", files.len()));
+            if is_private(path) {
+                net::files::create_private(&file)?;
+            }
             fs::write(&file, data.bytes())?;
             files.push((path.as_str(), file));
         }
@@ -139,6 +147,9 @@ pub(super) fn read_nodes(root: &Path) -> io::Result<BTreeMap<NodePath, Form>> {
                 if metadata.len() > DATA_BYTES_MAX as u64 {
                     let cause = format!("node `{path}` is larger than {DATA_BYTES_MAX} bytes");
                     return Err(io::Error::new(ErrorKind::InvalidData, cause));
+                }
+                if is_private(path.as_str()) {
+                    net::files::make_private(&entry.path());
                 }
                 found.insert(path, Form::File(fs::read(entry.path())?.into()));
             }
