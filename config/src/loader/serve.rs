@@ -141,6 +141,11 @@ impl ServeLoader {
         }
     }
 
+    /// Replaces the servers by those of the command line.
+    pub fn servers(&mut self, servers: crate::Servers) {
+        self.proxy.config.servers = servers;
+    }
+
     /// Validates the settings.
     ///
     /// # Errors
@@ -172,6 +177,11 @@ impl ServeLoader {
         let (proxy, dashboard) = (proxy.finish()?, dashboard.finish()?);
         warnings.extend(proxy.warnings.into_iter().chain(dashboard.warnings));
         let mut config = Served { proxy: proxy.config, dashboard: dashboard.config };
+        for logins in [&mut config.proxy.server_logins, &mut config.dashboard.server_logins] {
+            logins.extend(
+                config.proxy.servers.iter().filter(|url| !url.password.is_empty()).cloned(),
+            );
+        }
         let (users, password) = (&mut config.dashboard.users, config.proxy.admin_auth.clone());
         if !password.is_empty() && users.iter().all(|user| user.name != ADMIN_USER) {
             users.push(User { name: ADMIN_USER.to_owned(), role: UserRole::Operator, password });

@@ -49,21 +49,18 @@ fn load(args: &ServeArgs, text: &str) -> Result<Loaded<Served>, Failure> {
     loader.file(&args.config.clone().unwrap_or_default().display().to_string(), text);
     loader.environment(&settings::environment()?);
     args.given().for_each(|(flag, key, value)| loader.flag(flag, key, value));
+    if !args.servers.is_empty() {
+        loader.servers(slots::urls(&args.servers)?);
+    }
     let mut loaded = loader
         .finish()
         .inspect_err(settings::report_warnings)
         .map_err(|error| Failure::Settings(error.into()))?;
     let Served { proxy, dashboard } = &mut loaded.config;
-    if !args.servers.is_empty() {
-        proxy.servers = slots::urls(&args.servers)?;
-    }
     if proxy.servers.iter().any(|url| url.database != 0) {
         return Err(Failure::Settings(anyhow!(
             "remove the database from the URL of the server: clients choose it with SELECT"
         )));
-    }
-    for logins in [&mut proxy.server_logins, &mut dashboard.server_logins] {
-        logins.extend(proxy.servers.iter().filter(|url| !url.password.is_empty()).cloned());
     }
     if let (StatePath::Directory(path), StatePath::Auto) = (&proxy.state_dir, &dashboard.state_dir)
     {
