@@ -12,6 +12,7 @@
 //! contain the setting names of older proxies ([`crate::earlier`]). Names are case-insensitive, and `-`
 //! equals `_`.
 
+pub(crate) mod any_file;
 pub(crate) mod serve;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -86,3 +86,14 @@ fn a_reborndb_proxy_can_be_replaced() {
     let has_key = |server: &RedisServer| server.client().text(&["EXISTS", "key"]) == ":1\r\n";
     assert!(has_key(&product.one) || has_key(&product.two));
 }
+
+#[test]
+fn a_file_of_reborndb_needs_no_id_for_its_check() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = "coordinator_addr=127.0.0.1:2181\nproduct=test\n";
+    std::fs::write(dir.path().join("config.ini"), text).unwrap();
+    let mut command = integration::proxy::command(dir.path());
+    let output = command.args(["check", "config.ini", "--topology", "reborn"]).output().unwrap();
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && notes.contains("`--id NAME`"), "{notes}");
+}

@@ -57,6 +57,7 @@ pub(crate) fn load_text(name: &str, text: &str, topology: Option<&str>) -> Resul
     if let Some(topology) = topology {
         loader.flag("--topology", "topology", topology);
     }
+    loader.expect_id_flag();
     Ok(loader.finish().inspect_err(report_warnings)?)
 }
 
