@@ -53,6 +53,7 @@ pub use choices::{
 pub use dashboard::DashboardConfig;
 pub use datacenters::datacenters;
 pub use error::{ConfigError, Origin, Problem};
+pub use loader::any_file::AnySettings;
 pub use loader::serve::{ADMIN_USER, ServeLoader, Served};
 pub use loader::{Loaded, Loader, ReadSecret, has_secrets};
 pub use open_ports::with_plain_names;

@@ -86,6 +86,7 @@ impl Cli {
             (&mut cli.command, matches.subcommand())
         {
             let is_flag = |name| admin.value_source(name) == Some(ValueSource::CommandLine);
+            args.is_config_inherited = !is_flag("config");
             if let AdminCommand::Product(command) = &args.command {
                 // The commands for proxies have an argument of the same name.
                 if !is_flag("proxy")
@@ -99,7 +100,8 @@ impl Cli {
                 && !is_flag("proxy")
                 && !is_flag("config")
             {
-                (args.proxy, args.config) = (Vec::new(), None);
+                args.proxy.clear();
+                args.skips_proxy = true;
             }
         }
         Ok(cli)

@@ -40,4 +40,5 @@ mod second_faults;
 mod sentinels;
 mod serve;
 mod server_access;
+mod settings_files;
 mod tls;

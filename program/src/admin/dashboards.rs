@@ -32,3 +32,10 @@ pub(crate) async fn choose_dashboard(addrs: &[String]) -> Option<String> {
     }
     chosen
 }
+
+/// Whether a dashboard listens on an address. This request has no login.
+pub(crate) async fn is_dashboard(addr: &str) -> bool {
+    let request =
+        HttpClient::new(ANSWER_TIMEOUT).request(Method::GET, &url_of(addr, "/api/topom/model"));
+    send(request, Vec::new(), ANSWER_TIMEOUT).await.is_ok_and(|response| response.status == 200)
+}

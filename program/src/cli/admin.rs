@@ -42,9 +42,15 @@ pub(crate) struct AdminArgs {
     /// `USER:PASSWORD` for a dashboard with users; prefer the environment variable
     #[arg(long, value_name = "LOGIN", env = "KEYWAY_LOGIN", global = true, hide_env_values = true)]
     pub(crate) login: Option<String>,
-    /// Configuration file of the proxy with its address, product and password
+    /// Settings file of `keyway serve`, a proxy or a dashboard, with its addresses and passwords
     #[arg(short, long, value_name = "FILE", env = "KEYWAY_CONFIG", global = true)]
     pub(crate) config: Option<PathBuf>,
+    /// Only the environment names that file, so it may be meant for another command.
+    #[arg(skip)]
+    pub(crate) is_config_inherited: bool,
+    /// The command line names a dashboard, and no proxy of the environment is asked.
+    #[arg(skip)]
+    pub(crate) skips_proxy: bool,
     /// Name of the product [default: from the configuration file, or from the proxy]
     #[arg(
         long, alias = "product_name", value_name = "NAME", env = "KEYWAY_PRODUCT_NAME",

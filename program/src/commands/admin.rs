@@ -1,30 +1,30 @@
 //! `keyway admin`: sends a request to a running proxy and shows the response.
 
+mod settings_file;
+mod target;
+
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use admin_api::Model;
 use admin_api::servers::BackendReport;
 use admin_api::slots::{is_saved_file, parse_file, parse_request, saved_rules};
 use anyhow::{Context as _, Result, anyhow, bail};
-use config::{Config, DashboardConfig, Secret, TlsSettings};
+use config::Config;
 use dashboard::Logins;
 use routing::{BackendAddr, KeySpace};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use self::target::{authenticate, manager};
 use super::placement::{self, Owner};
 use super::product;
 use crate::admin::client::{Client, Proxy};
-use crate::admin::dashboards::choose_dashboard;
 use crate::admin::tables;
-use crate::cli::settings;
 use crate::cli::settings::usage_error_of;
-use crate::cli::{AdminArgs, AdminCommand, PlacementCommand, ProductCommand, SlotsCommand};
+use crate::cli::{AdminArgs, AdminCommand, SlotsCommand};
 use crate::process::output;
 use crate::process::output::Failure;
-use crate::process::security::use_as_client;
 use crate::start::slots::KEY_SPACE;
 
 /// The largest slot file: the limit of the proxy for a request.
@@ -35,52 +35,7 @@ const STATS_PARTS: u8 = 1 | 4;
 
 /// Runs the command.
 pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
-    let is_for_product = matches!(args.command, AdminCommand::Product(_));
-    let served = args.config.as_deref().map(load_served).transpose()?.flatten();
-    let is_own = if served.is_some() { args.dashboard.is_empty() } else { !is_for_product };
-    let login = served
-        .as_ref()
-        .filter(|it| !it.admin_auth.is_empty())
-        .map(|it| format!("{}:{}", config::ADMIN_USER, it.admin_auth.expose()));
-    let config = match args.config.as_deref() {
-        _ if served.is_some() => served,
-        // KEYWAY_CONFIG may name the file of a dashboard, or one that this user cannot read.
-        Some(path) if is_for_product => args
-            .dashboard
-            .is_empty()
-            .then(|| load(path).ok())
-            .flatten()
-            .filter(|it| !it.dashboards.is_empty() || !args.proxy.is_empty()),
-        path => path.map(load).transpose()?,
-    };
-    let mut is_https = false;
-    for addr in args.proxy.iter_mut().chain(&mut args.dashboard) {
-        is_https |= addr.is_tls();
-        *addr = addr.with_tls(false);
-    }
-    let (mut tls, mut servers) =
-        (args.tls.settings(config.as_ref().map(Config::tls), is_https), Logins::default());
-    if let AdminCommand::Product(ProductCommand::Keys { .. }) = args.command {
-        let of_servers;
-        (servers, of_servers) =
-            product::keys::access::load(args.config.as_deref(), args.product_auth.as_deref())?;
-        tls = TlsSettings {
-            own: tls.own,
-            is_for_admin: tls.is_for_admin,
-            coordinator: tls.coordinator,
-            is_for_coordinators: false,
-            ..of_servers
-        };
-    }
-    use_as_client(&tls, config.is_some() && args.proxy.is_empty() && is_own)?;
-    for (secret, variable) in [
-        (&mut args.login, "KEYWAY_LOGIN_FILE"),
-        (&mut args.admin_auth, "KEYWAY_ADMIN_AUTH_FILE"),
-        (&mut args.product_auth, "KEYWAY_PRODUCT_AUTH_FILE"),
-    ] {
-        *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
-    }
-    args.login = args.login.or(login);
+    let (config, servers) = settings_file::apply(&mut args)?;
     actix_rt::System::new().block_on(run_async(&args, config, &servers))
 }
 
@@ -90,13 +45,7 @@ async fn run_async(
     servers: &Logins,
 ) -> Result<(), Failure> {
     if let AdminCommand::Product(command) = &args.command {
-        let mut dashboard = dashboard_addr(args, config.as_ref()).await?;
-        if let Some(addr) = args.proxy.first().map(BackendAddr::as_str) {
-            let proxy = authenticate(addr, args, config.as_ref()).await?;
-            let found =
-                dashboard_of_proxy(args, config.as_ref(), (addr, &proxy), dashboard).await?;
-            dashboard = found.with_context(|| format!("the proxy {addr} has no dashboard of Keyway: `stats`, `slots` and `backends` show its state"))?;
-        }
+        let dashboard = target::dashboard(args, config.as_ref()).await?;
         return product::run(&dashboard, (args.login.as_deref(), servers), command, args.json)
             .await;
     }
@@ -116,8 +65,11 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
         (None, None) => Config::default().admin_addr,
     };
     if let Some(dashboard) = manager(args, config.as_ref(), &addr).await? {
-        return run_on_dashboard(args, &dashboard, authenticate(&addr, args, config.as_ref()))
-            .await;
+        let is_asked = args.dashboard.is_empty() || !args.proxy.is_empty() || config.is_some();
+        let proxy = async {
+            if is_asked { authenticate(&addr, args, config.as_ref()).await.ok() } else { None }
+        };
+        return run_on_dashboard(args, &dashboard, proxy).await;
     }
     if !args.dashboard.is_empty() && args.proxy.is_empty() {
         let text = "this command concerns one proxy: name it with --proxy, or see `keyway admin --help` \
@@ -174,14 +126,12 @@ async fn run_for_proxy(args: &AdminArgs, config: Option<Config>) -> Result<(), F
 async fn run_on_dashboard(
     args: &AdminArgs,
     addr: &BackendAddr,
-    proxy: impl Future<Output = Result<Proxy>>,
+    proxy: impl Future<Output = Option<Proxy>>,
 ) -> Result<(), Failure> {
     let dashboard = product::Client::new(addr, args.login.as_deref());
     match &args.command {
         AdminCommand::Slots { command: Some(SlotsCommand::Status { .. }) } if args.json => {
-            let is_asked =
-                args.dashboard.is_empty() || !args.proxy.is_empty() || args.config.is_some();
-            let proxy = if is_asked { proxy.await.ok() } else { None };
+            let proxy = proxy.await;
             Ok(super::slots::print_with_product(proxy.as_ref(), &dashboard.product().await?)
                 .await?)
         }
@@ -194,75 +144,6 @@ async fn run_on_dashboard(
         }
         _ => Ok(placement::readiness(dashboard, args.json).await?),
     }
-}
-
-/// The dashboards of the command line, or else those of the settings.
-fn named_dashboards(args: &AdminArgs, config: Option<&Config>) -> Vec<String> {
-    match config.filter(|_| args.dashboard.is_empty()) {
-        Some(config) => config::addr_items(&config.dashboards).map(str::to_owned).collect(),
-        None => args.dashboard.iter().map(ToString::to_string).collect(),
-    }
-}
-
-async fn dashboard_addr(args: &AdminArgs, config: Option<&Config>) -> Result<BackendAddr> {
-    let chosen = choose_dashboard(&named_dashboards(args, config)).await;
-    Ok(chosen.unwrap_or_else(|| DashboardConfig::default().admin_addr).parse()?)
-}
-
-/// The dashboard that executes the command. `None`: the proxy at `addr` does.
-async fn manager(
-    args: &AdminArgs,
-    config: Option<&Config>,
-    addr: &str,
-) -> Result<Option<BackendAddr>> {
-    if !args.command.may_be_for_dashboards() {
-        return Ok(None);
-    }
-    // In the container of a dashboard, KEYWAY_ADMIN is the address on which a proxy would listen.
-    let is_named = args.proxy.iter().any(|proxy| !proxy.as_str().starts_with("0.0.0.0:"));
-    let (is_named, given) = (is_named || config.is_some(), dashboard_addr(args, config).await?);
-    if !args.dashboard.is_empty() && !is_named {
-        return Ok(Some(given));
-    }
-    let Ok(proxy) = authenticate(addr, args, config).await else {
-        let dashboard = product::Client::new(&given, args.login.as_deref());
-        let is_used = !is_named && dashboard.product().await.is_ok();
-        return Ok(is_used.then_some(given));
-    };
-    let shows_own = matches!(
-        args.command,
-        AdminCommand::Slots { command: None }
-            | AdminCommand::Readiness
-            | AdminCommand::Placement { command: PlacementCommand::List }
-    );
-    if shows_own {
-        return Ok(None);
-    }
-    dashboard_of_proxy(args, config, (addr, &proxy), given).await
-}
-
-/// The dashboard that assigns the slots of a proxy: `given`, if the user has named it.
-async fn dashboard_of_proxy(
-    args: &AdminArgs,
-    config: Option<&Config>,
-    (addr, proxy): (&str, &Proxy),
-    given: BackendAddr,
-) -> Result<Option<BackendAddr>> {
-    let Some(leader) = super::slots::dashboard_of(proxy).await else { return Ok(None) };
-    let is_default = named_dashboards(args, config).is_empty();
-    if is_default && args.login.is_none() {
-        return Ok(Some(leader.parse()?));
-    }
-    // The login only goes to an address that the user has chosen.
-    if is_default && given.as_str() != leader {
-        bail!("a dashboard assigns the slots of {addr}: add --dashboard {leader}");
-    }
-    let report = product::Client::new(&given, args.login.as_deref()).product().await?;
-    let model: Model = read(&proxy.get("model").await?)?;
-    if !report.proxies.iter().any(|one| one.token == model.token) {
-        bail!("the proxy {addr} does not belong to the dashboard {given}, but to {leader}");
-    }
-    Ok(Some(given))
 }
 
 fn check_proxies(args: &AdminArgs) -> Result<()> {
@@ -282,30 +163,6 @@ fn check_proxies(args: &AdminArgs) -> Result<()> {
         );
     }
     Ok(())
-}
-
-/// The settings of the proxy, with the address of its dashboard, if the file is one of `keyway serve`.
-fn load_served(path: &Path) -> Result<Option<Config>, Failure> {
-    let Some(text) = settings::read(path).ok().filter(|text| config::ServeLoader::is_for(text))
-    else {
-        return Ok(None);
-    };
-    let served = settings::load_served(&path.display().to_string(), &text)?.config;
-    Ok(Some(Config { dashboards: served.dashboard.admin_addr, ..served.proxy }))
-}
-
-fn load(path: &Path) -> Result<Config, Failure> {
-    let text = settings::read(path)?;
-    // The proxy itself reports the warnings.
-    Ok(settings::load_text(&path.display().to_string(), &text, None)?.config)
-}
-
-async fn authenticate(addr: &str, args: &AdminArgs, config: Option<&Config>) -> Result<Proxy> {
-    let product_name = args.product_name.as_deref().or(config.map(|config| &*config.product_name));
-    let given = [&args.admin_auth, &args.product_auth].into_iter().flatten();
-    let given = given.map(Secret::new).find(|password| !password.is_empty());
-    let password = given.or_else(|| config?.admin_passwords().first().copied().cloned());
-    Client::new(addr).authenticate(product_name, &password.unwrap_or_default()).await
 }
 
 async fn request(

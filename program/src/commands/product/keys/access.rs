@@ -1,12 +1,11 @@
 //! How `keyway admin keys` reaches the servers: with the settings of a dashboard or of a proxy.
 
-use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::keys::KeyLayout;
 use anyhow::{Result, bail};
-use config::{Config, DashboardConfig, Loader, Secret, ServeLoader, TlsSettings};
+use config::{AnySettings, Config, DashboardConfig, Loader, Secret, Table as _, TlsSettings};
 use dashboard::Logins;
 use net::client::within;
 use net::{Connector, Credentials};
@@ -24,34 +23,24 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(5);
 const VARIABLES: [&str; 4] =
     ["KEYWAY_PRODUCT_AUTH", "KEYWAY_PRODUCT_USER", "KEYWAY_BACKEND_TLS", "KEYWAY_SERVER_LOGINS"];
 
-/// Reads a file of any kind, and the environment. `password` is that of the command line.
+/// Adds the environment to the settings of a file. `password` is that of the command line.
 pub(crate) fn load(
-    path: Option<&Path>,
+    file: Option<AnySettings>,
     password: Option<&str>,
 ) -> Result<(Logins, TlsSettings), Failure> {
-    let name = path.map(|path| path.display().to_string()).unwrap_or_default();
-    let text = path.map(settings::read).transpose()?.unwrap_or_default();
-    let mut base = DashboardConfig::default();
-    let mut file = Loader::<DashboardConfig>::new().reading_secrets(settings::read_secret);
-    file.file(&name, &text);
-    match file.finish() {
-        _ if ServeLoader::is_for(&text) => {
-            base = settings::load_served(&name, &text)?.config.dashboard;
-        }
-        Ok(loaded) if loaded.warnings.is_empty() => base = loaded.config,
-        of_dashboard => {
-            let mut file = Loader::<Config>::new().reading_secrets(settings::read_secret);
-            file.file(&name, &text);
-            match file.finish() {
-                Ok(loaded) => base = of_proxy(loaded.config, base),
-                Err(_) => base = of_dashboard?.config,
-            }
-        }
-    }
+    let base = match file {
+        Some(AnySettings::Served(served)) => served.dashboard,
+        Some(AnySettings::Dashboard(config)) => *config,
+        Some(AnySettings::Proxy(config)) => of_proxy(*config),
+        None => DashboardConfig::default(),
+    };
     let mut loader = Loader::from_config(base).reading_secrets(settings::read_secret);
-    let is_relevant =
-        |(name, _): &(String, String)| VARIABLES.iter().any(|it| name.starts_with(it));
-    loader.environment(Vec::from_iter(settings::environment()?.into_iter().filter(is_relevant)));
+    let for_dashboard = |(name, value): (String, String)| {
+        let is_relevant =
+            !value.is_empty() && VARIABLES.iter().any(|start| name.starts_with(start));
+        is_relevant.then(|| (name.replacen(Config::PREFIX, DashboardConfig::PREFIX, 1), value))
+    };
+    loader.environment(settings::environment()?.into_iter().filter_map(for_dashboard));
     let config = loader.finish()?.config;
     let mut logins = crate::dashboard::logins(&config);
     if let Some(password) = password.filter(|it| !it.is_empty()) {
@@ -60,11 +49,11 @@ pub(crate) fn load(
     Ok((logins, config.tls()))
 }
 
-fn of_proxy(proxy: Config, base: DashboardConfig) -> DashboardConfig {
+fn of_proxy(proxy: Config) -> DashboardConfig {
     DashboardConfig {
         product_auth: proxy.product_auth,
         product_user: proxy.product_user,
-        server_logins: proxy.servers,
+        server_logins: [proxy.server_logins, proxy.servers].concat(),
         backend_tls: proxy.backend_tls,
         backend_tls_ca_file: proxy.backend_tls_ca_file,
         backend_tls_cert_file: proxy.backend_tls_cert_file,
@@ -72,7 +61,7 @@ fn of_proxy(proxy: Config, base: DashboardConfig) -> DashboardConfig {
         backend_tls_server_name: proxy.backend_tls_server_name,
         backend_tls_verify: proxy.backend_tls_verify,
         backend_tls_verify_name: proxy.backend_tls_verify_name,
-        ..base
+        ..DashboardConfig::default()
     }
 }
 

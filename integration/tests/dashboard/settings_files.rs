@@ -1,0 +1,55 @@
+//! `keyway admin --config` acts on the product of its file, or on none.
+
+#![cfg(test)]
+
+use integration::RedisServer;
+
+use crate::serve::Machine;
+
+#[test]
+fn a_file_that_does_not_load_is_an_error() {
+    let server = RedisServer::start();
+    let machine = Machine::new("");
+    let _running = machine.serve(&server.addr().to_string());
+    std::fs::write(machine.dir.path().join("invalid.toml"), "workers = 'many'").unwrap();
+    let named = format!("--dashboard {} --login admin:a:b", machine.addrs[2]);
+    for file in ["misspelt.toml", "invalid.toml"] {
+        for flags in ["", &named] {
+            let error = machine.admin(&format!("--config {file} {flags} status")).unwrap_err();
+            assert!(error.contains(file), "{error}");
+            let mut inherited = machine.command(&format!("admin {flags} status"));
+            let output = inherited.env("KEYWAY_CONFIG", file).output().unwrap();
+            assert_eq!(output.status.success(), !flags.is_empty(), "{output:?}");
+            assert_eq!(String::from_utf8_lossy(&output.stderr).contains(file), flags.is_empty());
+        }
+    }
+}
+
+#[test]
+fn each_kind_of_file_leads_to_its_dashboard_and_its_servers() {
+    let server =
+        RedisServer::options().password("pw").option("repl-diskless-sync-delay", "0").start();
+    let urls = format!("['redis://:pw@{}']", server.addr());
+    let machine = Machine::new(&format!("servers = {urls}"));
+    machine.edit("admin_password", "#");
+    let _running = machine.serve("");
+    machine.admin("keys save of-serve").unwrap();
+    let [_, proxy, dashboard] = machine.addrs;
+    for (kind, text) in [
+        ("proxy", format!("admin_addr = '{proxy}'\nworkers = 1")),
+        ("dashboard", format!("admin_addr = '{dashboard}'\nfailover = 'on'")),
+        ("either", format!("admin_addr = '{dashboard}'")),
+    ] {
+        let text = format!("{text}\nserver_logins = {urls}");
+        std::fs::write(machine.dir.path().join(kind), text).unwrap();
+        let admin = |line: &str| machine.admin(&format!("--config {kind} {line}")).unwrap();
+        assert!(admin("status").contains(&server.addr().to_string()), "{kind}");
+        admin("slots status");
+        admin(&format!("keys save of-{kind}"));
+    }
+    // As for `serve` itself, a variable takes precedence.
+    machine.edit(&dashboard.to_string(), &proxy.to_string());
+    let mut status = machine.command("admin status");
+    let output = status.env("KEYWAY_DASHBOARD_LISTEN", dashboard.to_string()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}

@@ -1,0 +1,103 @@
+//! Completes the arguments of `keyway admin` from a settings file and the environment.
+//!
+//! A file that does not load is an error, because the default addresses may be those of another product.
+
+use std::path::Path;
+
+use config::{AnySettings, Config, DashboardConfig, TlsSettings};
+use dashboard::Logins;
+
+use crate::cli::{AdminArgs, AdminCommand, ProductCommand, settings};
+use crate::commands::product::keys::access;
+use crate::process::output::Failure;
+use crate::process::security::use_as_client;
+
+/// Also sets up TLS. Returns the settings of the file's proxy, and the logins for commands that reach the servers.
+pub(super) fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Logins), Failure> {
+    for (secret, variable) in [
+        (&mut args.login, "KEYWAY_LOGIN_FILE"),
+        (&mut args.admin_auth, "KEYWAY_ADMIN_AUTH_FILE"),
+        (&mut args.product_auth, "KEYWAY_PRODUCT_AUTH_FILE"),
+    ] {
+        *secret = settings::given_or_from_file(secret.as_deref(), variable)?;
+    }
+    let is_for_product = matches!(args.command, AdminCommand::Product(_));
+    let names_dashboard = !args.dashboard.is_empty();
+    let names_product = names_dashboard || (is_for_product && !args.proxy.is_empty());
+    let file = match args.config.as_deref().map(load).transpose() {
+        Err(_) if args.is_config_inherited && names_product => None,
+        file => file?,
+    };
+    let is_for_another =
+        args.skips_proxy || (args.is_config_inherited && is_for_product && names_dashboard);
+    // `is_own`: the certificate of the file may be that of the process which gets the request.
+    let (config, tls, is_own) = match file.clone() {
+        Some(AnySettings::Served(served)) => {
+            let password = Some(served.proxy.admin_auth.expose()).filter(|text| !text.is_empty());
+            let login = password.map(|password| format!("{}:{password}", config::ADMIN_USER));
+            args.login = args.login.take().or(login);
+            let tls = served.proxy.tls();
+            let config = Config { dashboards: served.dashboard.admin_addr, ..served.proxy };
+            (Some(config), Some(tls), !names_dashboard)
+        }
+        Some(AnySettings::Proxy(config)) if !is_for_another => {
+            let tls = config.tls();
+            (Some(*config), Some(tls), true)
+        }
+        Some(AnySettings::Dashboard(config)) if !is_for_another => {
+            take_dashboard(args, &config)?;
+            (None, Some(config.tls()), !names_dashboard)
+        }
+        _ => (None, None, false),
+    };
+    let mut is_https = false;
+    for addr in args.proxy.iter_mut().chain(&mut args.dashboard) {
+        is_https |= addr.is_tls();
+        *addr = addr.with_tls(false);
+    }
+    let mut tls = args.tls.settings(tls, is_https);
+    let mut servers = Logins::default();
+    if let AdminCommand::Product(ProductCommand::Keys { .. }) = args.command {
+        let of_servers;
+        (servers, of_servers) = access::load(file, args.product_auth.as_deref())?;
+        tls = TlsSettings {
+            own: tls.own,
+            is_for_admin: tls.is_for_admin,
+            coordinator: tls.coordinator,
+            is_for_coordinators: false,
+            ..of_servers
+        };
+    }
+    use_as_client(&tls, is_own && args.proxy.is_empty())?;
+    Ok((config.filter(|_| !args.skips_proxy), servers))
+}
+
+fn load(path: &Path) -> Result<AnySettings, Failure> {
+    let text = settings::read(path)?;
+    let name = path.display().to_string();
+    let mut variables = settings::environment()?;
+    // Here, KEYWAY_ADMIN is `--proxy`, which can be a list.
+    variables.retain(|(name, value)| name != "KEYWAY_ADMIN" && !value.is_empty());
+    let load = |variables: &[_]| AnySettings::load(&name, &text, variables, settings::read_secret);
+    let loaded = load(&variables).or_else(|_| {
+        // These are also arguments, which may contradict the file.
+        let passwords = ["KEYWAY_ADMIN_AUTH", "KEYWAY_PRODUCT_AUTH"];
+        variables.retain(|(name, _)| !passwords.iter().any(|start| name.starts_with(start)));
+        load(&variables)
+    });
+    Ok(loaded.inspect_err(settings::report_warnings)?)
+}
+
+/// Takes the address of a dashboard and its password for proxies, unless the arguments have others.
+fn take_dashboard(args: &mut AdminArgs, config: &DashboardConfig) -> anyhow::Result<()> {
+    if args.dashboard.is_empty() {
+        args.dashboard.push(config.admin_addr.parse()?);
+    }
+    if args.admin_auth.is_none() && args.product_auth.is_none() {
+        let password = [&config.proxy_auth, &config.product_auth]
+            .into_iter()
+            .find(|password| !password.is_empty());
+        args.admin_auth = password.map(|password| password.expose().to_owned());
+    }
+    Ok(())
+}
