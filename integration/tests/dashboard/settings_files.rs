@@ -2,7 +2,7 @@
 
 #![cfg(test)]
 
-use integration::RedisServer;
+use integration::{KeywayProxy, RedisServer};
 
 use crate::serve::Machine;
 
@@ -52,4 +52,25 @@ fn each_kind_of_file_leads_to_its_dashboard_and_its_servers() {
     let mut status = machine.command("admin status");
     let output = status.env("KEYWAY_DASHBOARD_LISTEN", dashboard.to_string()).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn readiness_asks_all_proxies() {
+    let server = RedisServer::start();
+    let machine = Machine::new("");
+    let _running = machine.serve(&server.addr().to_string());
+    let [_, proxy, dashboard] = machine.addrs;
+    let settings = format!("admin_auth = 'a:b'\ndashboards = '{dashboard}'");
+    let second = KeywayProxy::options().config(&settings).start();
+    machine.wait("both proxies are online", |product| product["proxies"][1]["is_online"] == true);
+    second.client().command(&["SUNION", "a", "b", "c"]);
+    let named = format!("--dashboard {dashboard}");
+    for flags in ["", &named, &format!("{named} -c keyway.toml"), &format!("--proxy {proxy}")] {
+        let report = machine.admin(&format!("{flags} readiness")).unwrap();
+        assert!(report.to_lowercase().contains("sunion"), "{flags}: {report}");
+    }
+    let report = machine.admin("--json readiness").unwrap();
+    assert!(report.contains("sunion") && report.contains("only_server"), "{report}");
+    let output = machine.command("admin --login admin:wrong readiness").output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is unknown"), "{output:?}");
 }

@@ -142,7 +142,7 @@ async fn run_on_dashboard(
             let dashboard = dashboard.with_confirmation(Some(("--yes", command.is_confirmed())));
             placement::run(&Owner::Dashboard(dashboard), command, args.json).await
         }
-        _ => Ok(placement::readiness(dashboard, args.json).await?),
+        _ => Ok(placement::readiness(dashboard, proxy.await.as_ref(), args.json).await?),
     }
 }
 

@@ -187,13 +187,23 @@ pub(super) async fn slot_file(proxy: &Proxy, slots: String) -> Result<String> {
 }
 
 /// `readiness` for all proxies of a dashboard.
-pub(super) async fn readiness(dashboard: product::Client<'_>, is_json: bool) -> Result<()> {
+pub(super) async fn readiness(
+    dashboard: product::Client<'_>,
+    proxy: Option<&Proxy>,
+    is_json: bool,
+) -> Result<()> {
     let advice = Owner::Dashboard(dashboard).advice().await?;
     if is_json {
-        return print(&serde_json::to_string(&PlacementAdvice {
-            judgement: advice.current.clone(),
-            ..advice
-        })?);
+        // Scripts that name a proxy also read the fields of its own report.
+        let mut fields = match proxy {
+            Some(proxy) => read(&proxy.page(READINESS_PATH, &[]).await?)?,
+            None => serde_json::Map::new(),
+        };
+        let advice = PlacementAdvice { judgement: advice.current.clone(), ..advice };
+        if let Value::Object(of_product) = serde_json::to_value(advice)? {
+            fields.extend(of_product);
+        }
+        return print(&serde_json::to_string(&fields)?);
     }
     advice.warnings.iter().for_each(|text| warn(text));
     let table = (!advice.commands.is_empty())

@@ -12,7 +12,7 @@ use crate::admin::client::{Client, Proxy};
 use crate::admin::dashboards::{choose_dashboard, is_dashboard};
 use crate::cli::{AdminArgs, AdminCommand, PlacementCommand};
 use crate::commands::product;
-use crate::commands::slots::dashboard_of;
+use crate::commands::slots::{dashboard_of, warn};
 
 /// The dashboard for a command that concerns the whole product.
 pub(super) async fn dashboard(args: &AdminArgs, config: Option<&Config>) -> Result<BackendAddr> {
@@ -109,13 +109,29 @@ pub(super) async fn manager(
     let shows_own = matches!(
         args.command,
         AdminCommand::Slots { command: None }
-            | AdminCommand::Readiness
             | AdminCommand::Placement { command: PlacementCommand::List }
     );
     if shows_own && (args.dashboard.is_empty() || !args.proxy.is_empty()) {
         return Ok(None);
     }
-    dashboard_of_proxy(args, config, (addr, &proxy), given).await
+    let found = dashboard_of_proxy(args, config, (addr, &proxy), given).await;
+    if matches!(args.command, AdminCommand::Readiness) && args.dashboard.is_empty() {
+        return Ok(if_usable(found, args).await);
+    }
+    found
+}
+
+/// An operator who can only reach a proxy still gets its part of the answer, without a verdict.
+async fn if_usable(found: Result<Option<BackendAddr>>, args: &AdminArgs) -> Option<BackendAddr> {
+    let checked = match found.transpose()? {
+        Ok(addr) => {
+            let report = product::Client::new(&addr, args.login.as_deref()).product().await;
+            report.map(|_| addr)
+        }
+        Err(error) => Err(error),
+    };
+    let unknown = "the readiness of the product is unknown, and this report only covers one proxy";
+    checked.inspect_err(|error| warn(&format!("{unknown}: {error:#}"))).ok()
 }
 
 /// The dashboard that assigns the slots of a proxy: `given`, if the user has named it.
