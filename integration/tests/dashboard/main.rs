@@ -37,6 +37,7 @@ mod restarts;
 mod roles;
 mod scene;
 mod second_faults;
+mod secrets;
 mod sentinels;
 mod serve;
 mod server_access;
