@@ -10,7 +10,7 @@ use crate::recording::{
 const FILE: &str = "command-line.txt";
 
 /// The commands with settings: their name, the prefix of their variables, and how to print and check a file.
-const PROGRAMS: [(&str, &str, &[&str], &[&str]); 2] = [
+const PROGRAMS: [(&str, &str, &[&str], &[&str]); 3] = [
     ("proxy", "KEYWAY_", &["--default-config"], &["check"]),
     (
         "dashboard",
@@ -18,6 +18,7 @@ const PROGRAMS: [(&str, &str, &[&str], &[&str]); 2] = [
         &["dashboard", "--default-config"],
         &["check", "--dashboard"],
     ),
+    ("serve", "KEYWAY_", &["serve", "--default-config"], &["check"]),
 ];
 
 /// Adds the names in the help of a command and of its subcommands. `general` has the flags with variables that the help
@@ -144,7 +145,9 @@ fn all_commands_flags_and_variables_of_releases_exist() {
 fn all_settings_of_releases_are_accepted() {
     for (command, _, _, check) in PROGRAMS {
         for file in recorded(&format!("{command}.toml")) {
-            assert!(read(&file).contains("product_name = "));
+            let setting =
+                if command == "serve" { "dashboard_listen = " } else { "product_name = " };
+            assert!(read(&file).contains(setting));
             let output = run(&[check, &[file.to_str().expect("text")]].concat(), &[]);
             let is_known = !String::from_utf8_lossy(&output.stderr).contains("unknown setting");
             assert!(output.status.success() && is_known, "{output:?}");

@@ -151,6 +151,14 @@ fn has(names: &Names, name: &str) -> bool {
         || names.range(start.clone()..).next().is_some_and(|it| it.starts_with(&start))
 }
 
+/// The metrics in this Grafana file of all releases.
+fn metrics_of_panels(file: &str) -> Names {
+    let dashboards: String = recorded(file).iter().map(|file| read(file)).collect();
+    let words = dashboards.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let metrics = words.filter(|word| word.starts_with("keyway_") || word.starts_with("process_"));
+    metrics.map(str::to_owned).collect()
+}
+
 #[test]
 fn routes_and_metrics_can_be_recorded() {
     let has_dashboard = has_dashboard();
@@ -190,18 +198,24 @@ fn all_routes_fields_and_metrics_of_releases_exist() {
 #[test]
 fn the_grafana_dashboards_of_releases_have_data_for_every_panel() {
     let scene = Scene::start(false);
-    let dashboards: String = recorded("grafana.json").iter().map(|file| read(file)).collect();
-    let words = dashboards.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-    let metrics = words.filter(|word| word.starts_with("keyway_") || word.starts_with("process_"));
     let name = |metric: &str| match metric.starts_with("keyway_coordinator_") {
         true => format!("metric {metric}"),
         false => format!("proxy sample {metric}"),
     };
-    let mut missing: Names = metrics.map(name).collect();
+    let mut missing: Names = metrics_of_panels("grafana.json").iter().map(|it| name(it)).collect();
     assert!(missing.contains("proxy sample keyway_cpu_seconds_total"), "{missing:?}");
     wait_until("all metrics have samples", DEADLINE, || {
         let names = scene.names();
         missing.retain(|name| !has(&names, name));
         if missing.is_empty() { Ok(()) } else { Err(missing.clone()) }
     });
+}
+
+/// Some of them only have samples with replicas, or during a migration.
+#[test]
+fn the_metrics_of_the_product_panels_of_releases_exist() {
+    let (mut missing, names) = (metrics_of_panels("grafana-product.json"), described_metrics());
+    assert!(missing.contains("keyway_product_slots"), "{missing:?}");
+    missing.retain(|metric| !has(&names, &format!("metric {metric}")));
+    assert!(missing.is_empty(), "{missing:?}");
 }
