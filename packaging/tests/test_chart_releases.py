@@ -38,6 +38,12 @@ def volumes(values):
     return found
 
 
+def all_volumes(values):
+    """Also those with `highAvailability`, which adds etcd."""
+    available = volumes(values | {"highAvailability": True})
+    return volumes(values) | {f"{name} with highAvailability": fields for name, fields in available.items()}
+
+
 class EarlierReleases(unittest.TestCase):
     def test_their_values_exist_and_give_the_same_volumes(self):
         current = yaml.safe_load(run(tool("helm"), "show", "values", dist("*-chart.tgz")))
@@ -47,9 +53,9 @@ class EarlierReleases(unittest.TestCase):
             values = yaml.safe_load(file.read_text())
             self.assertEqual(set(names(values)) - set(names(current)), set())
             recorded = json.loads(file.with_name("chart-volumes.json").read_text())
-            for now in [volumes(values), volumes({})]:
+            for now in [all_volumes(values), all_volumes({})]:
                 self.assertEqual({name: now.get(name) for name in recorded}, recorded)
 
 
 if __name__ == "__main__":
-    print(json.dumps(volumes({}), indent=1))
+    print(json.dumps(all_volumes({}), indent=1))
