@@ -7,8 +7,13 @@
 
 mod builds;
 mod command_line;
+mod durability;
 mod formats;
 mod http;
+mod imports;
+mod key_backups;
 mod moves;
 mod product;
 mod recording;
+mod rule_changes;
+mod serve;

@@ -26,7 +26,7 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { servers: Servers::start(), dir: temporary(), ports: (free_port(), free_port()) }
     }
 
@@ -37,7 +37,7 @@ impl Site {
         site
     }
 
-    fn places(&self) -> Places {
+    pub(crate) fn places(&self) -> Places {
         let mut places = self.servers.places();
         places.push(("@admin@", format!("127.0.0.1:{}", self.ports.1)));
         places

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use integration::proxy::command;
-use integration::{KeywayProxy, RedisServer};
+use integration::{KeywayProxy, RawClient, RedisServer};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The number of keys in a recorded directory.
-const KEYS: u64 = 600;
+pub(crate) const KEYS: u64 = 600;
 
 /// The file that lists the keys of each server.
 const KEYS_FILE: &str = "keys.json";
@@ -44,7 +44,7 @@ pub(crate) fn temporary() -> TempDir {
     TempDir::new().expect("make a folder")
 }
 
-fn files(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).expect("list a folder");
     entries.map(|entry| entry.expect("a file").path()).collect()
 }
@@ -121,15 +121,13 @@ impl Servers {
 
     /// Writes all keys to the first server.
     pub(crate) fn fill(&self) {
-        write_keys(&self.first, 0..KEYS);
+        write_keys(&mut self.first.client(), 0..KEYS);
     }
 
     /// Records the files of a directory with these extensions, and the keys of the servers.
     pub(crate) fn record(&self, dir: &Path, extension: &str, places: &Places, recording: &Path) {
         for path in files(dir).iter().filter(|it| it.extension() == Some(extension.as_ref())) {
-            let text: String = read(path).lines().map(str::trim_start).collect();
-            let text = places.iter().fold(text, |text, (name, value)| text.replace(value, name));
-            write(&recording.join(path.file_name().expect("a name")), &text);
+            record_file(path, places, &recording.join(path.file_name().expect("a name")));
         }
         // ORDER: a key that migrates in between is listed twice, and not lost.
         let (first, second) = (numbers(&self.first), numbers(&self.second));
@@ -138,14 +136,11 @@ impl Servers {
 
     /// Restores a recorded directory, and the keys of the servers.
     pub(crate) fn restore(&self, recording: &Path, places: &Places, dir: &Path) {
-        for path in files(recording).iter().filter(|path| !path.ends_with(KEYS_FILE)) {
-            let text = places.iter().fold(read(path), |text, (name, to)| text.replace(name, to));
-            write(&dir.join(path.file_name().expect("a name")), &text);
-        }
+        restore_files(recording, places, dir);
         let keys = read_json(&recording.join(KEYS_FILE));
         for (server, name) in [(&self.first, "first"), (&self.second, "second")] {
             let numbers = keys[name].as_array().expect("a list");
-            write_keys(server, numbers.iter().filter_map(Value::as_u64));
+            write_keys(&mut server.client(), numbers.iter().filter_map(Value::as_u64));
         }
     }
 
@@ -155,12 +150,50 @@ impl Servers {
         let has_moved = |number: &u64| routing::slot_of(key(*number).as_bytes()).number() >= 512;
         let (moved, others): (Vec<u64>, Vec<u64>) = (0..KEYS).partition(has_moved);
         assert_eq!((numbers(&self.first), numbers(&self.second)), (others, moved));
-        let mut client = proxy.client();
-        for number in 0..KEYS {
-            let key = key(number);
-            assert_eq!(client.text(&["GET", &key]), format!("${}\r\n{key}\r\n", key.len()));
+        check_keys(&mut proxy.client());
+    }
+}
+
+/// Checks that a client reads all keys.
+pub(crate) fn check_keys(client: &mut RawClient) {
+    for key in (0..KEYS).map(key) {
+        assert_eq!(client.text(&["GET", &key]), format!("${}\r\n{key}\r\n", key.len()));
+    }
+}
+
+/// Copies a file with names instead of addresses and details of the machine. JSON loses its indentation.
+pub(crate) fn record_file(path: &Path, places: &Places, to: &Path) {
+    let mut text = read(path);
+    if text.starts_with(['{', '[']) {
+        text = text.lines().map(str::trim_start).collect();
+    }
+    let text = places.iter().fold(text, |text, (name, value)| text.replace(value, name));
+    let temporary = std::env::temp_dir();
+    for detail in [env!("CARGO_MANIFEST_DIR"), &temporary.to_string_lossy(), "127.0.0.1:"] {
+        assert!(!text.contains(detail), "`{}` contains `{detail}`", path.display());
+    }
+    write(to, &text);
+}
+
+/// Copies recorded files and folders, and replaces the names in them.
+pub(crate) fn restore_files(recording: &Path, places: &Places, dir: &Path) {
+    for path in files(recording).iter().filter(|path| !path.ends_with(KEYS_FILE)) {
+        let copy = dir.join(path.file_name().expect("a name"));
+        if path.is_dir() {
+            restore_files(path, places, &copy);
+        } else {
+            write(
+                &copy,
+                &places.iter().fold(read(path), |text, (name, to)| text.replace(name, to)),
+            );
         }
     }
+}
+
+/// Names for the run id and the replication id of a server. With these, a new server does not count as restarted.
+pub(crate) fn ids_of(server: &RedisServer, [run, history]: [&'static str; 2]) -> Places {
+    let info = |section, field| server.info(section, field).expect("an id");
+    vec![(run, info("server", "run_id")), (history, info("replication", "master_replid"))]
 }
 
 fn key(number: u64) -> String {
@@ -168,8 +201,7 @@ fn key(number: u64) -> String {
 }
 
 /// Writes keys whose values are their names.
-fn write_keys(server: &RedisServer, numbers: impl Iterator<Item = u64>) {
-    let mut client = server.client();
+pub(crate) fn write_keys(client: &mut RawClient, numbers: impl Iterator<Item = u64>) {
     for key in numbers.map(key) {
         assert_eq!(client.text(&["SET", &key, &key]), "+OK\r\n");
     }
