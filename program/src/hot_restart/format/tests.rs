@@ -62,6 +62,31 @@ fn the_messages_of_release_1820d1c4_are_read_and_written() {
     ));
 }
 
+/// The proxy has durable writes, a running import, a placement rule and a changed password.
+#[test]
+fn the_messages_of_release_e8050745_are_read_and_written() {
+    let recorded = include_str!("e8050745-proxy.txt");
+    let [Request::Begin(begin), Request::Take, Request::Serving] = &read(recorded, "new ")[..]
+    else {
+        panic!("other requests");
+    };
+    assert!(begin.format_max.common().has_durability());
+    let answers = read(recorded, "old ");
+    assert!(matches!(
+        answers[..],
+        [
+            Answer::Offer(_),
+            Answer::Slots(_),
+            Answer::Client(_),
+            Answer::Subscriber { .. },
+            Answer::Released { .. }
+        ]
+    ));
+    let recorded = include_str!("e8050745-services.txt");
+    assert_eq!(read::<services::Request>(recorded, "new ").len(), 2);
+    assert_eq!(read::<services::Answer>(recorded, "old ").len(), 2);
+}
+
 #[test]
 fn only_a_message_in_a_newer_format_is_refused() {
     Format::check(&serde_json::to_vec(&Request::Begin(Begin::new())).unwrap()).unwrap();
