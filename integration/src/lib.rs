@@ -1,6 +1,7 @@
 //! Fixtures for the black-box tests: real servers, the keyway binary, and raw clients.
 //!
 //! * [`wait`]: deadlines, and waiting for a condition with [`wait_until`].
+//! * [`time_limits`]: requests that must succeed although a test has shortened a time limit.
 //! * [`process`]: a child process that is killed at the end of the test.
 //! * [`redis_server`]: a real `redis-server`.
 //! * [`redis_cluster`]: a real Redis Cluster.
@@ -63,6 +64,7 @@ pub mod redis_server;
 pub mod reply;
 pub mod sentinel;
 pub mod slot_mover;
+pub mod time_limits;
 pub mod value;
 pub mod wait;
 pub mod workload;

@@ -197,11 +197,10 @@ fn waiting_for_an_earlier_reply_causes_write_time() {
 #[test]
 fn timeouts_are_in_the_slow_log() {
     let mut server = RedisServer::start();
-    let options = KeywayProxy::options().config("backend_recv_timeout = \"500ms\"");
-    let options = options.config("fill_timeout = \"1s\"").workers(1).over([&server]);
-    let proxy = options.start();
+    let options = KeywayProxy::options().reply_timeout(Duration::from_millis(500));
+    let proxy = options.workers(1).over([&server]).start();
     let mut client = proxy.client();
-    client.command(&["SET", "key", "value"]);
+    client.served(&["SET", "key", "value"]);
     server.freeze();
     let reply = client.text(&["GET", "key"]);
     assert!(reply.starts_with('-'), "{reply}");

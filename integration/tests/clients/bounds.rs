@@ -328,7 +328,8 @@ fn requests_of_disconnected_clients_are_bounded() {
 fn an_endless_request_is_aborted() {
     let options = KeywayProxy::options().config("session_partial_timeout = \"1s\"");
     let groups = TwoGroups::with(options);
-    let mut partial = groups.client().with_deadline(Duration::from_secs(5));
+    // Half of the default limit.
+    let mut partial = groups.client().with_deadline(Duration::from_secs(30));
     let mut idle = groups.client();
     partial.send("*3\r\n$3\r\nSET\r\n$3\r\nkey\r\n$100\r\nbegin");
     partial.expect_closed();

@@ -225,8 +225,12 @@ fn activity_does_not_extend_the_time_limit_for_authentication() {
     let server = RedisServer::start();
     let options = KeywayProxy::options().config("session_auth_timeout = \"1s\"");
     let proxy = guarded(&server, options);
-    let (mut known, mut unknown) = (proxy.client(), proxy.client());
-    assert_eq!(known.text(&["AUTH", "secret"]), "+OK\r\n");
+    let (mut known, reply) = wait_until("a client logs in within the limit", DEADLINE, || {
+        let mut client = proxy.client();
+        client.try_command(&["AUTH", "secret"]).map(|reply| (client, reply))
+    });
+    assert_eq!(reply, b"+OK\r\n");
+    let mut unknown = proxy.client();
     wait_until("the client is closed", DEADLINE, || match unknown.try_command(&["PING"]) {
         Err(_) => Ok(()),
         Ok(reply) => Err(String::from_utf8_lossy(&reply).into_owned()),

@@ -3,7 +3,6 @@
 //! The requests are random with a fixed seed; only the timing differs between runs.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use integration::groups::Group;
 use integration::raw_client::encode;
@@ -223,7 +222,7 @@ fn memory_of_disconnected_clients_is_freed() {
     let key = Group::One.key("key");
     let come_and_go = |rounds: usize| {
         for _ in 0..rounds {
-            let mut client = groups.client().with_deadline(Duration::from_secs(5));
+            let mut client = groups.client();
             client.send([encode(&["SET", &key, &value]), encode(&["GET", &key])].concat());
             assert_eq!(client.read_reply(), b"+OK\r\n");
         }

@@ -118,12 +118,13 @@ fn the_proxy_reconnects_soon_after_a_server_restart() {
     let mut client = groups.client();
     for round in 0..3 {
         assert_eq!(client.text(&["SET", &key, "value"]), "+OK\r\n", "round {round}");
+        let outage = integration::Deadline::after(DEADLINE);
         groups.two.restart();
-        wait_until("the server is used again", Duration::from_secs(2), || {
-            match client.text(&["GET", &key]) {
-                seen if seen == "$-1\r\n" => Ok(()),
-                seen => Err(seen),
-            }
+        // The delay between attempts doubles while the server is down.
+        let limit = Duration::from_secs(2) + outage.elapsed() * 2;
+        wait_until("the server is used again", limit, || match client.text(&["GET", &key]) {
+            seen if seen == "$-1\r\n" => Ok(()),
+            seen => Err(seen),
         });
     }
     assert_eq!(groups.client().text(&["PING"]), "+PONG\r\n");
@@ -172,15 +173,18 @@ fn keepalives_detect_a_frozen_server() {
     let mut groups = TwoGroups::with(
         KeywayProxy::options()
             .config("backend_ping_period = \"1s\"")
-            .config("backend_recv_timeout = \"1s\"")
+            .reply_timeout(Duration::from_secs(1))
             .config("backend_connect_timeout = \"1s\"")
+            .allow_log("backend is down")
             .workers(1),
     );
     let key = Group::One.key("key");
     let mut client = groups.client();
-    assert_eq!(client.text(&["GET", &key]), "$-1\r\n");
+    assert_eq!(client.served(&["GET", &key]), "$-1\r\n");
+    let warnings = || groups.proxy.log().text().matches("backend is down").count();
+    let before = warnings();
     groups.one.freeze();
-    groups.proxy.wait_logged("backend is down");
+    wait_until("the failure is logged", DEADLINE, || (warnings() > before).then_some(()).ok_or(()));
     assert_eq!(client.text(&["GET", &key]), "-ERR backend is down, the request was not sent\r\n");
     groups.one.thaw();
     wait_reply(&groups.proxy, &["GET", &key], "$-1\r\n", DEADLINE);

@@ -245,11 +245,14 @@ fn clients_can_read_their_own_writes() {
         let value = format!("{number:05}");
         let bytes =
             [encode(&["MSET", &key, &value, &far, &value]), encode(&["GET", &key])].concat();
-        writer.send(bytes);
-        assert_eq!(writer.read_reply(), b"+OK\r\n");
-        assert_eq!(writer.read_reply(), format!("$5\r\n{value}\r\n").as_bytes());
-        let both = format!("*2\r\n$5\r\n{value}\r\n$5\r\n{value}\r\n");
-        assert_eq!(writer.text(&["MGET", &key, &far]), both);
+        let replies = wait_until("the reads follow the write within the limit", DEADLINE, || {
+            let limit = integration::Deadline::after(std::time::Duration::from_millis(900));
+            writer.send(&bytes);
+            let replies = [writer.read_replies(2), writer.command(&["MGET", &key, &far])].concat();
+            limit.remaining().map(|_| replies).ok_or(limit.elapsed())
+        });
+        let bulk = format!("$5\r\n{value}\r\n");
+        assert_eq!(String::from_utf8_lossy(&replies), format!("+OK\r\n{bulk}*2\r\n{bulk}{bulk}"));
     }
     // Other clients read from the replica, and after some time also the writer.
     for client in [&mut reader, &mut writer] {

@@ -2,7 +2,10 @@
 
 #![cfg(test)]
 
+use std::time::Duration;
+
 use integration::ports::free_port;
+use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until};
 use serde_json::{Value, json};
@@ -11,7 +14,7 @@ use tempfile::TempDir;
 /// Group 1 has the first two servers, and group 2 the others.
 struct Scene {
     proxy: KeywayProxy,
-    options: integration::proxy::ProxyOptions,
+    options: ProxyOptions,
     dashboard: KeywayDashboard,
     servers: Vec<RedisServer>,
     _dir: TempDir,
@@ -47,6 +50,10 @@ fn ask(mut client: RawClient, line: &str) -> String {
 
 impl Scene {
     fn start(mode: &str, after: &str, settings: &str) -> Self {
+        Self::with(mode, after, KeywayProxy::options().config(settings))
+    }
+
+    fn with(mode: &str, after: &str, options: ProxyOptions) -> Self {
         let (dir, mut servers) = (TempDir::new().unwrap(), Vec::new());
         for _ in 0..2 {
             let primary = RedisServer::start();
@@ -61,26 +68,30 @@ impl Scene {
                 ("KEYWAY_DASHBOARD_MIGRATION_METHOD", "migrate"),
             ],
         );
-        let options = KeywayProxy::options()
+        let options = options
             .argument(&format!("--dashboard={}", dashboard.addr()))
             .ports(free_port(), free_port())
-            .config("cross_slot_transactions = 'split'")
-            .config(settings);
+            .config("cross_slot_transactions = 'split'");
         dashboard.add_servers(&[servers[0].addr(), servers[2].addr()]);
         let scene = Self { proxy: options.clone().start(), options, dashboard, servers, _dir: dir };
         scene.wait("the proxy is online", |it| it["proxies"][0]["is_online"] == true);
         scene.dashboard.expect(&json!({"order": "set_durability", "mode": mode}));
-        for line in ["SET {x}old 1", "RPUSH {x}list job", "SETRANGE {x}large 1000000 end"] {
-            assert!(!scene.ask(line).starts_with('-'));
+        for line in ["RPUSH {x}list job", "SETRANGE {x}large 1000000 end"] {
+            assert!(!ask(scene.servers[0].client(), line).starts_with('-'));
         }
         let code = "#!lua name=l\nredis.register_function('count', function(k) return redis.call('incr', k[1]) end)";
-        scene.proxy.client().command(&["FUNCTION", "LOAD", code]);
+        scene.proxy.client().served(&["FUNCTION", "LOAD", "REPLACE", code]);
+        assert_eq!(scene.served("SET {x}old 1"), "+OK");
         scene.wait("the replica has the keys", |it| it["groups"][0]["servers"][1]["keys"] == 3);
         scene
     }
 
     fn ask(&self, line: &str) -> String {
         ask(self.proxy.client(), line)
+    }
+
+    fn served(&self, line: &str) -> String {
+        self.proxy.client().served(&Vec::from_iter(tagged(line).split(' '))).trim_end().to_owned()
     }
 
     fn wait(&self, what: &str, is_reached: impl Fn(&Value) -> bool) -> Value {
@@ -127,7 +138,8 @@ impl Scene {
 
 #[test]
 fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart() {
-    let mut scene = Scene::start("on", "10m", "backend_recv_timeout = '3s'");
+    let mut scene =
+        Scene::with("on", "10m", KeywayProxy::options().reply_timeout(Duration::from_secs(3)));
     let new = scene.options.clone().argument("--replace").start();
     assert!(std::mem::replace(&mut scene.proxy, new).wait_exit(DEADLINE).success());
     scene.cut_replica();
@@ -258,6 +270,9 @@ fn an_invalidation_that_overtakes_a_held_reply_is_repeated() {
     assert_eq!([client.read_reply(), client.read_reply()], [b"$1\r\n1\r\n".to_vec(), message]);
 }
 
+/// How long a write waits for the confirmation of a move.
+const MOVE_LIMIT: Duration = Duration::from_secs(2);
+
 /// Moves the slot of a tag to the other group, key by key, and returns when the proxy uses both.
 fn migrate(scene: &Scene, tag: &str) {
     let slot = routing::slot_of(tagged(tag).as_bytes()).index();
@@ -282,18 +297,19 @@ fn migrate(scene: &Scene, tag: &str) {
 fn a_moving_key_is_readable_but_only_writable_when_both_groups_have_confirmed_its_move() {
     // The replica of the target stalls, and then that of the source.
     for tag in ["{y}", "{x}"] {
-        let mut scene = Scene::start("on", "10m", "backend_recv_timeout = '2s'");
-        assert_eq!(scene.ask("SET {y}old 1"), "+OK");
+        let mut scene = Scene::with("on", "10m", KeywayProxy::options().reply_timeout(MOVE_LIMIT));
+        assert_eq!(scene.served("SET {y}old 1"), "+OK");
         scene.servers[1].freeze();
         migrate(&scene, tag);
         for command in ["INCR", "WATCH"] {
             let reply = scene.ask(&format!("{command} {tag}old"));
             assert!(reply.starts_with('-'), "{reply}");
-            assert_eq!(scene.ask(&format!("GET {tag}old")), "$1\r\n1");
+            assert_eq!(scene.served(&format!("GET {tag}old")), "$1\r\n1");
         }
         assert_eq!(ask(scene.servers[2].client(), &format!("EXISTS {tag}old")), ":1");
         scene.servers[1].thaw();
-        assert_eq!(scene.ask(&format!("INCR {tag}old")), ":2");
+        assert_eq!(scene.served(&format!("SETRANGE {tag}old 1 x")), ":2");
+        assert_eq!(scene.served(&format!("GET {tag}old")), "$2\r\n1x");
     }
 }
 

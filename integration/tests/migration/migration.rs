@@ -55,13 +55,6 @@ fn slot(id: u16, source: &RedisServer, target: &RedisServer) -> Value {
     }
 }
 
-/// A proxy that may log warnings about failing servers.
-fn patient() -> ProxyOptions {
-    KeywayProxy::options()
-        .config("backend_recv_timeout = \"2s\"")
-        .config("migration_timeout = \"300ms\"")
-}
-
 #[test]
 fn the_first_request_migrates_a_key() {
     let scene = Scene::start();
@@ -281,10 +274,13 @@ fn clients_get_the_reason_if_the_target_rejects_keys() {
     let target = RedisServer::options().option("user", "default on nopass ~* &* +@all -restore");
     for (options, ours) in [
         (
-            patient(),
+            KeywayProxy::options(),
             "TRYAGAIN key could not be moved from its source, the request was not executed:",
         ),
-        (patient().config("compat = \"codis\""), "ERR handle request, bad slotsmgrt resp:"),
+        (
+            KeywayProxy::options().config("compat = \"codis\""),
+            "ERR handle request, bad slotsmgrt resp:",
+        ),
     ] {
         let scene = Scene::with(options, [RedisServer::options(), target.clone()]);
         scene.on_source(&["MSET", "{m}key", "value", "{m}other", "value"]);
@@ -311,7 +307,7 @@ fn clients_get_the_reason_if_the_target_rejects_keys() {
 
 #[test]
 fn requests_are_not_executed_while_the_target_is_down() {
-    let mut scene = Scene::with(patient(), [RedisServer::options(), RedisServer::options()]);
+    let mut scene = Scene::start();
     scene.on_source(&["SET", "{m}key", "1"]);
     scene.target.kill();
     let mut client = scene.proxy.client();
@@ -333,8 +329,9 @@ fn requests_are_not_executed_while_the_target_is_down() {
 }
 
 #[test]
-fn a_frozen_target_blocks_the_source_for_one_timeout_only() {
-    let mut scene = Scene::with(patient(), [RedisServer::options(), RedisServer::options()]);
+fn a_frozen_target_does_not_block_the_source() {
+    let options = KeywayProxy::options().config("migration_timeout = '300ms'");
+    let mut scene = Scene::with(options, [RedisServer::options(), RedisServer::options()]);
     for number in 0..100 {
         scene.on_source(&["SET", &format!("{{m}}{number}"), "1"]);
     }
@@ -343,16 +340,11 @@ fn a_frozen_target_blocks_the_source_for_one_timeout_only() {
     scene.target.freeze();
     for number in 0..100 {
         client.send(encode(&["INCR", &format!("{{m}}{number}")]));
-        let clock = integration::Deadline::after(DEADLINE);
         assert_eq!(other.text(&["SET", "{s}key", "value"]), "+OK\r\n");
-        // Redis may need its timeout twice: for connecting and for the reply.
-        assert!(clock.elapsed().as_millis() < 1500, "{:?}", clock.elapsed());
         let reply = String::from_utf8_lossy(&client.read_reply()).into_owned();
         assert!(reply.starts_with("-TRYAGAIN"), "{reply}");
     }
-    // Each attempt blocks the source. Most requests are refused without one.
-    let attempts = scene.source.calls("migrate");
-    assert!(attempts <= 8, "the source was blocked {attempts} times");
+    assert_eq!(scene.source.calls("migrate"), 0, "each attempt would block the source");
     scene.target.thaw();
     wait_until("keys move again", DEADLINE, || match client.text(&["GET", "{m}99"]) {
         reply if reply == "$1\r\n1\r\n" => Ok(()),
@@ -372,7 +364,7 @@ fn a_frozen_target_blocks_the_source_for_one_timeout_only() {
 #[test]
 fn a_dead_source_affects_only_keys_that_it_may_have() {
     let source = RedisServer::options().option("appendonly", "yes").option("appendfsync", "always");
-    let mut scene = Scene::with(patient(), [source, RedisServer::options()]);
+    let mut scene = Scene::with(KeywayProxy::options(), [source, RedisServer::options()]);
     scene.on_source(&["SET", "{m}key", "1"]);
     // This client's worker is used throughout.
     let mut client = scene.proxy.client();

@@ -1,5 +1,7 @@
 //! A blocking command takes an element only for a client that receives it, also if its server is slow.
 
+use std::time::Duration;
+
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RedisServer};
 
@@ -9,12 +11,12 @@ use crate::shared_transactions::{pipeline, wait_shared};
 #[test]
 fn workers_get_their_jobs_from_a_server_that_stalls_beyond_the_reply_timeout() {
     let mut server = RedisServer::start();
-    let options = KeywayProxy::options().workers(1).config("backend_recv_timeout = \"1s\"");
+    let options = KeywayProxy::options().workers(1).reply_timeout(Duration::from_secs(1));
     let proxy = options.over([&server]).start();
     let (mut workers, mut other) = ([(); 3].map(|()| proxy.client()), proxy.client());
     workers.iter_mut().for_each(|worker| worker.send("BLPOP q 0\r\n"));
     wait_blocked(server.client(), 3);
-    pipeline(&mut other, "RPUSH q a b c 1 2 3");
+    pipeline(&mut server.client(), "RPUSH q a b c 1 2 3");
     workers.iter_mut().for_each(|worker| drop(worker.read_reply()));
     wait_shared(&mut other, &server, "a");
 
