@@ -15,8 +15,8 @@ use integration::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// The maximum duration of an immediate reaction, on a busy machine.
-const SOON: Duration = Duration::from_secs(2);
+/// The maximum duration of an immediate reaction, on a busy machine. A session of a minute is neither renewed nor over by then.
+const SOON: Duration = Duration::from_secs(10);
 
 /// The longest session timeout of these tests. The proxy connects again within this time.
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -258,7 +258,7 @@ fn a_killed_proxy_registers_immediately_after_a_restart() {
 fn a_deleted_or_overwritten_node_is_restored_immediately() {
     let (server, zookeeper) = (RedisServer::start(), ZooKeeper::start());
     let client = zookeeper.client();
-    let proxy = options("zookeeper", zookeeper.addr(), &server)
+    let proxy = patient("zookeeper", zookeeper.addr(), &server, "1m")
         .allow_log("another client has overwritten the node of the proxy")
         .start();
     let path = path_of(&proxy);
@@ -361,7 +361,7 @@ fn a_coordinator_that_starts_after_the_proxy_is_found() {
 #[test]
 fn a_proxy_is_registered_in_etcd_while_it_accepts_clients() {
     let (server, mut etcd) = (RedisServer::start(), Etcd::start());
-    let mut proxy = options("etcd", etcd.addr(), &server)
+    let mut proxy = patient("etcd", etcd.addr(), &server, "1m")
         .allow_log("another client has overwritten the node of the proxy")
         .start();
     let path = path_of(&proxy);

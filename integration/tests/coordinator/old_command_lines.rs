@@ -42,7 +42,7 @@ fn a_codis_2_proxy_can_be_replaced() {
     let ini = format!(
         "zk={zk}\nproduct=test\nproxy_id=proxy_1\ndashboard_addr={dashboard}\nproto=tcp4\n\
          password=\nbackend_ping_period=5\nsession_max_timeout=1800\nsession_max_bufsize=131072\n\
-         session_max_pipeline=1024\nzk_session_timeout=4000\ntopology=codis2\n"
+         session_max_pipeline=1024\nzk_session_timeout=40000\ntopology=codis2\n"
     );
     let options = ProxyOptions::default().ini(&ini).argument("--log-filesize=1gb");
     let proxy = options.allow_log("is ignored").start();

@@ -77,7 +77,7 @@ fn a_change_leaves_the_rest_of_the_product_as_codis_has_stored_it() {
     {
         nodes.put(&path(name), data);
     }
-    let dashboard = KeywayDashboard::on_zookeeper(&zookeeper.addr().to_string(), "4s");
+    let dashboard = KeywayDashboard::on_zookeeper(&zookeeper.addr().to_string(), "30s");
     dashboard.wait_product("it leads", DEADLINE, |product| product["groups"][1]["id"] == 2);
     dashboard.wait_product("the promotion is dropped", DEADLINE, |product| {
         product["events"].to_string().contains("had only begun to promote 127.0.0.1:2")

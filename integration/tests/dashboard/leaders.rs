@@ -5,7 +5,7 @@ use integration::zookeeper::{Lifetime, NodeAcl};
 use integration::{DEADLINE, KeywayDashboard, RedisServer, ZooKeeper, wait_until};
 use serde_json::{Value, json};
 
-use crate::scene::{is_idle, proxy_of, sizes};
+use crate::scene::{is_idle, proxy_of, sizes, store_product};
 
 const SESSION: &str = "2s";
 
@@ -60,10 +60,10 @@ fn every_dashboard_accepts_requests_and_a_new_leader_continues() {
 fn a_suspended_leader_does_not_write_when_it_continues() {
     let zookeeper = ZooKeeper::start();
     let server = RedisServer::start();
+    store_product(&zookeeper, &server);
     let mut dashboards = vec![dashboard(&zookeeper), dashboard(&zookeeper)];
     let first = leader(&dashboards);
     let other = 1 - first;
-    dashboards[first].add_servers(&[server.addr()]);
     dashboards[first].freeze();
     wait_until("the other one leads", DEADLINE, || {
         if dashboards[other].is_leader() { Ok(()) } else { Err("it does not") }

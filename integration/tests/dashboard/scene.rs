@@ -35,6 +35,13 @@ impl Scene {
     }
 }
 
+/// Stores a product with one server. On a busy machine, its many transactions would outlast a short session.
+pub(crate) fn store_product(zookeeper: &integration::ZooKeeper, server: &RedisServer) {
+    let dashboard = KeywayDashboard::on_zookeeper(&zookeeper.addr().to_string(), "30s");
+    dashboard.wait_product("it leads", integration::DEADLINE, |_| true);
+    dashboard.add_servers(&[server.addr()]);
+}
+
 /// Starts a proxy that registers with a dashboard.
 pub(crate) fn proxy_of(dashboard: &KeywayDashboard) -> KeywayProxy {
     proxy_with(dashboard, KeywayProxy::options())

@@ -122,9 +122,9 @@ fn codis_ha_chooses_the_replica_that_the_dashboard_accepts() {
 fn the_statistics_are_not_refused_without_a_leader_or_a_coordinator() {
     let (server, mut zookeeper) = (RedisServer::start(), ZooKeeper::start());
     let addr = zookeeper.addr().to_string();
+    crate::scene::store_product(&zookeeper, &server);
     let mut first = KeywayDashboard::on_zookeeper(&addr, "2s");
     first.wait_product("it leads", DEADLINE, |_| true);
-    first.add_servers(&[server.addr()]);
     let mut second = KeywayDashboard::on_zookeeper(&addr, "2s");
     second.wait_product("it follows", DEADLINE, |_| true);
     first.kill();
