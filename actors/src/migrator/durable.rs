@@ -8,6 +8,8 @@
 //! The first confirmation keeps a failover of the target from losing the key. The second one keeps a failover of the source from
 //! bringing back a key that a client has changed. Until then both copies are equal, so reads wait for no replica.
 //!
+//! A release that fails only fails the writes that were waiting when it began. Later writes get a new one, with its own time limit.
+//!
 //! Bounds: those of the gate. A slot update waits for confirmations for at most [`DRAIN_PATIENCE_MS`].
 
 use std::collections::BTreeMap;
@@ -29,6 +31,8 @@ const DRAIN_PATIENCE_MS: u64 = 500;
 pub(super) struct Release {
     lane: LaneId,
     keys: Keys,
+    /// The first request that has entered after the release began.
+    first_later: EntryId,
 }
 
 /// The releases that wait at a gate.
@@ -95,9 +99,10 @@ impl MigratorActor {
         if keys.is_empty() {
             return;
         }
-        keys.iter().for_each(|key| self.queues.set_state(key, KeyState::Copied));
+        let first_later = self.queues.next_id();
+        keys.iter().for_each(|key| self.queues.set_state(key, KeyState::Copied(first_later)));
         self.waiting_by_slot.add(&keys);
-        self.confirm(Release { lane: lane.clone(), keys: keys.clone() }, first);
+        self.confirm(Release { lane: lane.clone(), keys: keys.clone(), first_later }, first);
         self.advance(keys);
     }
 
@@ -113,26 +118,37 @@ impl MigratorActor {
         self.confirmations.open.insert(number, (release, self.worker.clock.now_ms()));
     }
 
-    /// Fails the writes that wait for a release. They were not sent.
-    pub(super) fn abandon(&mut self, Release { lane, keys }: &Release) {
+    /// Fails the writes that have waited for a whole release; they were not sent. Begins again for later ones.
+    pub(super) fn abandon(&mut self, Release { lane, keys, first_later }: &Release) {
         self.waiting_by_slot.remove(keys);
         let mut keys = keys.clone();
-        keys.retain(|key| self.queues.state(key) == Some(KeyState::Copied));
+        // A release outlasts the read that began it, so a key may have a newer one.
+        keys.retain(|key| self.queues.state(key) == Some(KeyState::Copied(*first_later)));
         keys.iter().for_each(|key| self.queues.set_state(key, KeyState::Unconfirmed));
         let is_refused = [&lane.migration.source, &lane.migration.target]
             .into_iter()
             .any(|it| self.worker.shared.in_sync.refuses_writes(it));
         let failure =
             if is_refused { RequestFailure::NoReplicas } else { RequestFailure::MoveFailed };
+        let may_repeat = !is_refused && self.drains.is_empty();
+        let mut later = Vec::new();
         for id in self.queues.waiting_for(&keys) {
-            if !self.only_reads(id)
-                && let Some((own, waiting)) = self.remove(id)
-            {
+            if self.only_reads(id) {
+                continue;
+            }
+            if may_repeat && id >= *first_later {
+                later.push(id);
+            } else if let Some((own, waiting)) = self.remove(id) {
                 self.fail(&waiting, failure, None);
                 keys.extend(own);
             }
         }
+        // ORDER: the reads before the later writes run first, because they would wait for the new copy.
         self.advance(keys);
+        // The target may have lost its copy, so a new confirmation alone would not be enough.
+        for id in later {
+            self.request_keys(id);
+        }
     }
 
     /// Gives up the confirmations that delay a slot update.

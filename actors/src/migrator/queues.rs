@@ -38,8 +38,9 @@ pub(super) enum KeyState {
     Unrequested,
     /// It waits in a lane or is being moved.
     Requested,
-    /// The target has its value, and replicas have to confirm the move (`durable.rs`).
-    Copied,
+    /// The target has its value, and replicas have to confirm the move (`durable.rs`). The id identifies the latest
+    /// release of the key: requests from this one on have entered after it began.
+    Copied(EntryId),
     /// They did not confirm it. The next request begins again.
     Unconfirmed,
     /// The source does not have it, and does not get it again.
@@ -76,6 +77,11 @@ impl<P> KeyQueues<P> {
     /// The payloads of all requests, in the order of entry.
     pub(super) fn payloads(&self) -> impl Iterator<Item = &P> {
         self.entries.values().map(|entry| &entry.payload)
+    }
+
+    /// The id that the next request gets.
+    pub(super) fn next_id(&self) -> EntryId {
+        EntryId(self.next)
     }
 
     /// Whether a request waits for a key.

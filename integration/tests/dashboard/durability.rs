@@ -7,7 +7,10 @@ use std::time::Duration;
 use integration::ports::free_port;
 use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
-use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until};
+use integration::wait::let_pass;
+use integration::{
+    DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until,
+};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -311,6 +314,33 @@ fn a_moving_key_is_readable_but_only_writable_when_both_groups_have_confirmed_it
         assert_eq!(scene.served(&format!("SETRANGE {tag}old 1 x")), ":2");
         assert_eq!(scene.served(&format!("GET {tag}old")), "$2\r\n1x");
     }
+}
+
+#[test]
+fn a_write_to_a_moving_key_does_not_inherit_the_deadline_of_an_earlier_request() {
+    let options = KeywayProxy::options().reply_timeout(MOVE_LIMIT).workers(1);
+    let mut scene = Scene::with("on", "10m", options);
+    scene.servers[1].freeze();
+    migrate(&scene, "{x}");
+    // A slot update would end the confirmations early.
+    scene.dashboard.freeze();
+    let send = |line: &str| {
+        let mut client = scene.proxy.client();
+        client.send(tagged(line) + "\r\n");
+        client
+    };
+    // One confirmation outlasts its read, and a write waits for the other one.
+    assert_eq!(scene.served("GET {x}old"), "$1\r\n1");
+    let mut earlier = send("RPUSH {x}list earlier");
+    let_pass(MOVE_LIMIT / 2);
+    let limit = Deadline::after(MOVE_LIMIT);
+    let later = ["INCR {x}old", "RPUSH {x}list later"].map(send);
+    assert!(earlier.read_reply().starts_with(b"-TRYAGAIN"));
+    scene.servers[1].thaw();
+    let replies = later.map(|mut client| String::from_utf8(client.read_reply()).unwrap());
+    let is_late = |reply: &str| reply.starts_with('-') && limit.remaining().is_none();
+    assert!(replies.iter().all(|it| it == ":2\r\n" || is_late(it)), "{replies:?}");
+    scene.dashboard.thaw();
 }
 
 #[test]
