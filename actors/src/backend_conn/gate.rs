@@ -7,10 +7,11 @@
 //! Invariants: I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
 //!
 //! Bounds: one confirmation at a time per worker and server, on connections that no client uses. It covers all replies that were
-//! waiting when it began. Replies fail after `backend_recv_timeout`, and at once above [`HELD_BYTES_MAX`].
+//! waiting when it began. Each reply fails after its own `backend_recv_timeout`, and at once above [`HELD_BYTES_MAX`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +78,7 @@ pub(crate) fn hold(
             origin: origin.clone(),
             conns: BTreeMap::new(),
             goal: None,
-            awaited: None,
+            awaited: Rc::default(),
         };
         actix_rt::spawn(keeper.run(Rc::clone(&gate)));
         gate
@@ -130,7 +131,7 @@ struct Keeper {
     /// What the current confirmation needs.
     goal: Option<Position>,
     /// The replica for which it waits.
-    awaited: Option<BackendAddr>,
+    awaited: Rc<RefCell<Option<BackendAddr>>>,
 }
 
 impl Keeper {
@@ -139,41 +140,24 @@ impl Keeper {
         let limit = Some(worker.settings.config.backend_recv_timeout)
             .filter(|it| !it.is_zero())
             .unwrap_or(LONG_TIME);
+        let (server, awaited) = (self.origin.0.clone(), Rc::clone(&self.awaited));
         while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || gate.bytes.get() > 0 {
-            let mut waiters = gate.waiters.take();
-            let Some(first) = waiters.first() else { continue };
-            (self.goal, self.awaited) = (None, None);
-            let result = timeout_at(first.since + limit, self.confirm_with_lease()).await;
-            let now = Instant::now();
-            if result.is_err() {
-                let in_time =
-                    waiters.split_off(waiters.partition_point(|it| it.since + limit <= now));
-                gate.waiters.borrow_mut().splice(..0, in_time);
-                gate.woken.notify_one();
-                self.report_timeout();
-            }
-            let is_confirmed = result == Ok(true);
-            for Waiter { since, bytes, finish } in waiters {
+            self.goal = None;
+            awaited.take();
+            let finish = |Waiter { since, bytes, finish }, result: Option<bool>| {
+                if result.is_none()
+                    && let Some(replica) = &*awaited.borrow()
+                {
+                    report_timeout(&worker, &server, replica);
+                }
                 gate.bytes.update(|sum| sum - bytes);
-                worker
-                    .counters
-                    .confirmations
-                    .record((now - since).as_micros().try_into().unwrap_or(u64::MAX), 1);
-                finish(is_confirmed);
-            }
+                let waited_us = since.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
+                worker.counters.confirmations.record(waited_us, 1);
+                finish(result == Some(true));
+            };
+            settle(gate.waiters.take(), limit, self.confirm_with_lease(), finish).await;
         }
         worker.servers.gates.0.borrow_mut().remove(&self.origin);
-    }
-
-    /// The dashboard may reach a replica that this proxy does not reach.
-    fn report_timeout(&self) {
-        if let Some(replica) = &self.awaited {
-            self.worker.shared.refusals.note(
-                self.origin.0.to_string(),
-                format!("the replica {replica} does not confirm writes to this proxy"),
-                self.worker.clock.now_ms(),
-            );
-        }
     }
 
     /// Without a lease, the dashboard changes the sets without this proxy. It sends the current ones before the next lease.
@@ -183,7 +167,7 @@ impl Keeper {
             if !self.worker.shared.lease.is_over(self.worker.clock.now_us()) {
                 return true;
             }
-            self.awaited = None;
+            self.awaited.take();
             sleep(PAUSE_MAX).await;
         }
         false
@@ -216,7 +200,7 @@ impl Keeper {
         // INVARIANT I-1.
         for (replica, id) in group.run_ids.iter().filter(|(addr, _)| **addr != server) {
             let (goal, begun) = (self.goal().await?, Instant::now());
-            self.awaited = Some(replica.clone());
+            self.awaited.replace(Some(replica.clone()));
             for count in 0.. {
                 match self.info(replica, Some(id)).await {
                     Ok(info) if goal.is_in(&info) => break,
@@ -278,9 +262,61 @@ impl Keeper {
     }
 }
 
+/// Finishes each waiter with the result of a confirmation, or with `None` at its own deadline.
+///
+/// The confirmation continues when a waiter expires. A new one would only have the time until the next deadline, which under
+/// load is too short for a healthy replica.
+async fn settle(
+    waiters: Vec<Waiter>,
+    limit: Duration,
+    confirmation: impl Future<Output = bool>,
+    mut finish: impl FnMut(Waiter, Option<bool>),
+) {
+    let (mut confirmation, mut result) = (pin!(confirmation), None);
+    for waiter in waiters {
+        if result.is_none() {
+            result = timeout_at(waiter.since + limit, &mut confirmation).await.ok();
+        }
+        finish(waiter, result);
+    }
+}
+
+/// The dashboard may reach a replica that this proxy does not reach.
+fn report_timeout(worker: &Worker, server: &BackendAddr, replica: &BackendAddr) {
+    worker.shared.refusals.note(
+        server.to_string(),
+        format!("the replica {replica} does not confirm writes to this proxy"),
+        worker.clock.now_ms(),
+    );
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_confirmation_continues_when_its_oldest_waiters_expire() {
+        let ms = Duration::from_millis;
+        let waiters = [0, 10, 20, 30].map(|it| Waiter {
+            since: Instant::now() + ms(it),
+            bytes: 0,
+            finish: Box::new(drop),
+        });
+        let recovered = Notify::new();
+        let confirmation = async {
+            recovered.notified().await;
+            true
+        };
+        let mut results = Vec::new();
+        settle(waiters.into(), ms(100), confirmation, |_, result| {
+            results.push(result);
+            if results.len() == 2 {
+                recovered.notify_one();
+            }
+        })
+        .await;
+        assert_eq!(results, [None, None, Some(true), Some(true)]);
+    }
 
     #[test]
     fn offsets_only_count_within_one_history() {
