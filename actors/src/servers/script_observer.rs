@@ -192,7 +192,9 @@ impl ScriptObserver {
         {
             return;
         }
-        let is_shown = shared.settings.config.key_names == KeyNames::Show;
+        // The dashboard shows this problem to readers who may lack the password of the proxy.
+        let config = &shared.settings.config;
+        let is_shown = config.key_names == KeyNames::Show && !config.protects_key_names();
         let key = if is_shown {
             format!("the key `{:.200}`", key.escape_ascii().to_string())
         } else {

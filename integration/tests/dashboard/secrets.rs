@@ -7,7 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use integration::admin::{AdminClient, dashboard_xauth};
-use integration::{KeywayDashboard, RedisServer};
+use integration::groups::Group;
+use integration::{DEADLINE, KeywayDashboard, RedisServer, wait_until};
 use serde_json::json;
 
 use crate::serve::{Machine, stop};
@@ -196,7 +197,21 @@ fn the_store_of_codis_has_the_password_in_a_private_file() {
     assert!(files.iter().all(|file| mode(file) == 0o600), "{files:?}");
     let node = files.iter().find(|file| file.ends_with("import")).unwrap();
     fs::set_permissions(node, fs::Permissions::from_mode(0o644)).unwrap();
-    start()
-        .wait_product("it leads", integration::DEADLINE, |product| product["import"].is_object());
+    start().wait_product("it leads", DEADLINE, |product| product["import"].is_object());
     assert_eq!(mode(node), 0o600);
+}
+
+#[test]
+fn the_open_routes_for_codis_do_not_name_the_key_of_a_script() {
+    let servers = [(); 2].map(|()| RedisServer::start());
+    let machine = Machine::new("codis_tools = true");
+    let _running = machine.serve(&format!("{} {}", servers[0].addr(), servers[1].addr()));
+    let mut client = machine.client();
+    let [declared, other] = Group::BOTH.map(|group| group.key(MARK));
+    let page = wait_until("the script is a problem", DEADLINE, || {
+        client.command(&["EVAL", "return redis.call('SET', ARGV[1], 1)", "1", &declared, &other]);
+        let page = AdminClient::anonymous(machine.addrs[2]).get("/topom/stats").text();
+        page.contains("a script writes").then_some(page).ok_or(())
+    });
+    check("/topom/stats", &page);
 }
