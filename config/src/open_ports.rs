@@ -41,7 +41,9 @@ impl DashboardConfig {
         let port = |is_protected, setting| {
             open_port(&self.admin_addr, has_certificates || is_protected, "use", setting)
         };
-        port(!self.users.is_empty(), "users").or_else(|| port(has_secret, "proxy_auth"))
+        port(!self.users.is_empty(), "users")
+            .or_else(|| port(has_secret, "proxy_auth"))
+            .or_else(|| port(!self.codis_tools, "codis_tools = false"))
     }
 }
 
@@ -61,4 +63,21 @@ fn open_port(addr: &str, is_protected: bool, action: &str, setting: &str) -> Opt
         || addr.parse::<SocketAddr>().is_ok_and(|addr| addr.ip().is_loopback());
     (!is_local && !is_protected)
         .then(|| format!("other machines can {action} {addr} without a password: set `{setting}`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tools_of_codis_open_a_port_despite_its_users() {
+        let config = DashboardConfig {
+            admin_addr: "0.0.0.0:1".to_owned(),
+            users: vec!["a:operator:b".parse().unwrap()],
+            proxy_auth: crate::Secret::new("c"),
+            ..DashboardConfig::default()
+        };
+        assert_eq!(config.open_port(), None);
+        assert!(DashboardConfig { codis_tools: true, ..config }.open_port().is_some());
+    }
 }
