@@ -74,3 +74,25 @@ fn readiness_asks_all_proxies() {
     let output = machine.command("admin --login admin:wrong readiness").output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("is unknown"), "{output:?}");
 }
+
+#[test]
+fn the_file_of_another_product_is_refused_unless_a_proxy_is_named() {
+    let server = RedisServer::start();
+    let machine = Machine::new("");
+    machine.edit("admin_password", "#");
+    let _running = machine.serve(&server.addr().to_string());
+    let [_, proxy, dashboard] = machine.addrs;
+    let admin = |text: &str, line: &str| {
+        std::fs::write(machine.dir.path().join("other"), format!("product_name = 'other'\n{text}"))
+            .unwrap();
+        machine.admin(&format!("--config other {line}"))
+    };
+    for start in ["dashboard_listen", "failover = 'on'\nadmin_addr", "admin_addr"] {
+        for line in ["migrations pause", "readiness"] {
+            let error = admin(&format!("{start} = '{dashboard}'"), line).unwrap_err();
+            assert!(error.contains("manages `codis-demo`"), "{error}");
+        }
+    }
+    assert!(admin(&format!("admin_addr = '{proxy}'"), "readiness").is_err());
+    admin("failover = 'on'", &format!("--proxy {proxy} status")).unwrap();
+}

@@ -33,9 +33,11 @@ pub(crate) async fn choose_dashboard(addrs: &[String]) -> Option<String> {
     chosen
 }
 
-/// Whether a dashboard listens on an address. This request has no login.
-pub(crate) async fn is_dashboard(addr: &str) -> bool {
+/// The name of the product, if a dashboard listens on an address. This request has no login.
+pub(crate) async fn product_at(addr: &str) -> Option<String> {
     let request =
         HttpClient::new(ANSWER_TIMEOUT).request(Method::GET, &url_of(addr, "/api/topom/model"));
-    send(request, Vec::new(), ANSWER_TIMEOUT).await.is_ok_and(|response| response.status == 200)
+    let response = send(request, Vec::new(), ANSWER_TIMEOUT).await.ok()?;
+    let model: serde_json::Value = serde_json::from_slice(response.body.as_ref()).ok()?;
+    Some(model.get("product_name")?.as_str()?.to_owned())
 }

@@ -87,6 +87,13 @@ pub(crate) struct AdminArgs {
     pub(crate) command: AdminCommand,
 }
 
+impl AdminArgs {
+    /// Whether they choose a proxy. In the container of a dashboard, KEYWAY_ADMIN is only the address on which one would listen.
+    pub(crate) fn names_proxy(&self) -> bool {
+        self.proxy.iter().any(|proxy| !proxy.as_str().starts_with("0.0.0.0:"))
+    }
+}
+
 /// A command for a proxy.
 #[derive(Subcommand)]
 pub(crate) enum AdminCommand {

@@ -35,8 +35,10 @@ const STATS_PARTS: u8 = 1 | 4;
 
 /// Runs the command.
 pub(crate) fn run(mut args: AdminArgs) -> Result<(), Failure> {
-    let (config, servers) = settings_file::apply(&mut args)?;
-    actix_rt::System::new().block_on(run_async(&args, config, &servers))
+    actix_rt::System::new().block_on(async {
+        let (config, servers) = settings_file::apply(&mut args).await?;
+        Box::pin(run_async(&args, config, &servers)).await
+    })
 }
 
 async fn run_async(

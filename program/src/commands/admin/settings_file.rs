@@ -7,13 +7,14 @@ use std::path::Path;
 use config::{AnySettings, Config, DashboardConfig, TlsSettings};
 use dashboard::Logins;
 
+use crate::admin::dashboards::product_at;
 use crate::cli::{AdminArgs, AdminCommand, ProductCommand, settings};
 use crate::commands::product::keys::access;
 use crate::process::output::Failure;
 use crate::process::security::use_as_client;
 
 /// Also sets up TLS. Returns the settings of the file's proxy, and the logins for commands that reach the servers.
-pub(super) fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Logins), Failure> {
+pub(super) async fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Logins), Failure> {
     for (secret, variable) in [
         (&mut args.login, "KEYWAY_LOGIN_FILE"),
         (&mut args.admin_auth, "KEYWAY_ADMIN_AUTH_FILE"),
@@ -30,6 +31,7 @@ pub(super) fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Logins), Fa
     };
     let is_for_another =
         args.skips_proxy || (args.is_config_inherited && is_for_product && names_dashboard);
+    let claim = file.as_ref().filter(|_| !names_dashboard).and_then(|file| claim_of(file, args));
     // `is_own`: the certificate of the file may be that of the process which gets the request.
     let (config, tls, is_own) = match file.clone() {
         Some(AnySettings::Served(served)) => {
@@ -69,7 +71,41 @@ pub(super) fn apply(args: &mut AdminArgs) -> Result<(Option<Config>, Logins), Fa
         };
     }
     use_as_client(&tls, is_own && args.proxy.is_empty())?;
+    if let Some((addr, name)) = claim {
+        check_product(&addr, &name).await?;
+    }
     Ok((config.filter(|_| !args.skips_proxy), servers))
+}
+
+/// The address from a file that will get a command for a product, and the name that the file gives this product.
+///
+/// The process of the file may have another address from its command line. The default name proves nothing for the same reason.
+fn claim_of(file: &AnySettings, args: &AdminArgs) -> Option<(String, String)> {
+    let (addr, name) = match file {
+        AnySettings::Served(served) => {
+            (&served.dashboard.admin_addr, &served.dashboard.product_name)
+        }
+        AnySettings::Dashboard(config) => (&config.admin_addr, &config.product_name),
+        AnySettings::Proxy(config) if config.dashboards.is_empty() => {
+            (&config.admin_addr, &config.product_name)
+        }
+        AnySettings::Proxy(_) => return None,
+    };
+    let name = args.product_name.as_ref().unwrap_or(name);
+    let is_for_product =
+        matches!(args.command, AdminCommand::Product(_)) || args.command.may_be_for_dashboards();
+    (is_for_product && !args.names_proxy() && *name != Config::default().product_name)
+        .then(|| (addr.clone(), name.clone()))
+}
+
+/// Runs before any password is sent. If no dashboard answers there, the command itself fails or finds the proxy.
+async fn check_product(addr: &str, name: &str) -> anyhow::Result<()> {
+    match product_at(addr).await.filter(|found| found != name) {
+        Some(found) => anyhow::bail!(
+            "the settings file is for the product `{name}`, but {addr} manages `{found}`: add --dashboard"
+        ),
+        None => Ok(()),
+    }
 }
 
 fn load(path: &Path) -> Result<AnySettings, Failure> {
@@ -90,7 +126,8 @@ fn load(path: &Path) -> Result<AnySettings, Failure> {
 
 /// Takes the address of a dashboard and its password for proxies, unless the arguments have others.
 fn take_dashboard(args: &mut AdminArgs, config: &DashboardConfig) -> anyhow::Result<()> {
-    if args.dashboard.is_empty() {
+    // A named proxy knows its own dashboard.
+    if args.dashboard.is_empty() && !args.names_proxy() {
         args.dashboard.push(config.admin_addr.parse()?);
     }
     if args.admin_auth.is_none() && args.product_auth.is_none() {

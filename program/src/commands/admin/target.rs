@@ -9,7 +9,7 @@ use routing::BackendAddr;
 
 use super::read;
 use crate::admin::client::{Client, Proxy};
-use crate::admin::dashboards::{choose_dashboard, is_dashboard};
+use crate::admin::dashboards::{choose_dashboard, product_at};
 use crate::cli::{AdminArgs, AdminCommand, PlacementCommand};
 use crate::commands::product;
 use crate::commands::slots::{dashboard_of, warn};
@@ -35,7 +35,7 @@ async fn dashboard_of_file(
     default: &BackendAddr,
 ) -> Result<BackendAddr> {
     let addr = config.admin_addr.as_str();
-    if is_dashboard(addr).await {
+    if product_at(addr).await.is_some() {
         return Ok(addr.parse()?);
     }
     if let Ok(proxy) = authenticate(addr, args, Some(config)).await
@@ -91,14 +91,13 @@ pub(super) async fn manager(
     if !args.command.may_be_for_dashboards() {
         return Ok(None);
     }
-    // In the container of a dashboard, KEYWAY_ADMIN is the address on which a proxy would listen.
-    let is_named = args.proxy.iter().any(|proxy| !proxy.as_str().starts_with("0.0.0.0:"));
-    let (is_named, given) = (is_named || config.is_some(), dashboard_addr(args, config).await?);
+    let is_named = args.names_proxy() || config.is_some();
+    let given = dashboard_addr(args, config).await?;
     if !args.dashboard.is_empty() && !is_named {
         return Ok(Some(given));
     }
     let Ok(proxy) = authenticate(addr, args, config).await else {
-        if config.is_some() && is_dashboard(addr).await {
+        if config.is_some() && product_at(addr).await.is_some() {
             return Ok(Some(addr.parse()?));
         }
         let dashboard = product::Client::new(&given, args.login.as_deref());
@@ -113,6 +112,10 @@ pub(super) async fn manager(
     );
     if shows_own && (args.dashboard.is_empty() || !args.proxy.is_empty()) {
         return Ok(None);
+    }
+    if config.is_some() && matches!(args.command, AdminCommand::Readiness) {
+        // Its report may need no xauth, so only this shows that the proxy has the product of the file.
+        proxy.get("xping/{xauth}").await?;
     }
     let found = dashboard_of_proxy(args, config, (addr, &proxy), given).await;
     if matches!(args.command, AdminCommand::Readiness) && args.dashboard.is_empty() {
