@@ -92,7 +92,8 @@ fn white_space(path: &str, text: &str) -> Vec<Finding> {
 
 fn last_line(path: &str, text: &str) -> Option<Finding> {
     let is_wrong = !text.is_empty() && (!text.ends_with('\n') || text.ends_with("\n\n"));
-    is_wrong.then(|| Finding {
+    // A recorded file must stay as its release has written it.
+    (is_wrong && !path.starts_with(super::links::RECORDINGS)).then(|| Finding {
         path: path.to_owned(),
         line: text.lines().count(),
         rule: "last-line",

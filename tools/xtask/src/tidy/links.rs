@@ -8,7 +8,7 @@ use super::source::Tree;
 const INDEX: &str = "docs/README.md";
 
 /// Files of earlier releases name their documents.
-const RECORDINGS: &str = "integration/tests/releases/recordings/";
+pub(super) const RECORDINGS: &str = "integration/tests/releases/recordings/";
 
 pub(super) fn check(tree: &Tree, exists: &dyn Fn(&str) -> bool) -> Vec<Finding> {
     let (mut findings, mut indexed) = (Vec::new(), BTreeSet::new());
