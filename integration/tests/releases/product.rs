@@ -204,7 +204,7 @@ fn backups_of_releases_are_restored() {
         servers.second.client().command(&["FLUSHALL"]);
         let dashboard = KeywayDashboard::in_directory(home.path());
         admin(&dashboard, &["restore", &directory(files.path()).join(BACKUP).to_string_lossy()]);
-        let product = dashboard.product().expect("a leader");
+        let product = wait_until("the dashboard leads again", DEADLINE, || dashboard.product());
         assert_eq!(product["groups"][0]["slots"], "0-1023");
         assert_eq!(product["groups"][1]["servers"][0]["addr"], json!(servers.second.addr()));
         let proxy = proxy_of(&dashboard);
