@@ -2,142 +2,17 @@
 
 #![cfg(test)]
 
+mod scene;
+
 use std::time::Duration;
 
 use integration::ports::free_port;
-use integration::proxy::ProxyOptions;
 use integration::raw_client::encode;
 use integration::wait::let_pass;
-use integration::{
-    DEADLINE, Deadline, KeywayDashboard, KeywayProxy, RawClient, RedisServer, wait_until,
-};
+use integration::{DEADLINE, Deadline, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-/// Group 1 has the first two servers, and group 2 the others.
-struct Scene {
-    proxy: KeywayProxy,
-    options: ProxyOptions,
-    dashboard: KeywayDashboard,
-    servers: Vec<RedisServer>,
-    _dir: TempDir,
-}
-
-/// Each way to write, and the end of its last reply. `{x}` is a tag of group 1, and `{y}` one of group 2.
-const WRITES: [(&str, &str); 10] = [
-    ("SET {x}1 1", "+OK"),
-    ("MSET {x}2 1 {y}2 1", "+OK"),
-    ("MULTI;INCR {x}3;EXEC", ":1"),
-    ("WATCH {x}4;MULTI;INCR {x}4;EXEC", ":1"),
-    ("MULTI;INCR {y}5;INCR {x}5;EXEC", ":1"),
-    ("EVAL return(redis.call('incr',KEYS[1])) 1 {x}6", ":1"),
-    ("FCALL count 1 {x}7", ":1"),
-    ("BLMOVE {x}list {x}8 LEFT LEFT 0", "job"),
-    ("GETSET {x}large 1", "end"),
-    ("SETNX {x}old 2", ":0"),
-];
-
-fn tagged(text: &str) -> String {
-    let tag = |group| {
-        (0..100)
-            .map(|it| format!("{{{it}}}"))
-            .find(|it| routing::slot_of(it.as_bytes()).index() / 512 == group)
-            .unwrap()
-    };
-    text.replace("{x}", &tag(0)).replace("{y}", &tag(1))
-}
-
-fn ask(mut client: RawClient, line: &str) -> String {
-    client.text(&Vec::from_iter(tagged(line).split(' '))).trim_end().to_owned()
-}
-
-impl Scene {
-    fn start(mode: &str, after: &str, settings: &str) -> Self {
-        Self::with(mode, after, KeywayProxy::options().config(settings))
-    }
-
-    fn with(mode: &str, after: &str, options: ProxyOptions) -> Self {
-        let (dir, mut servers) = (TempDir::new().unwrap(), Vec::new());
-        for _ in 0..2 {
-            let primary = RedisServer::start();
-            let replica = RedisServer::options().replica_of(&primary).start();
-            servers.extend([primary, replica]);
-        }
-        let dashboard = KeywayDashboard::with_failover(
-            dir.path(),
-            None,
-            &[
-                ("KEYWAY_DASHBOARD_FAILOVER_AFTER", after),
-                ("KEYWAY_DASHBOARD_MIGRATION_METHOD", "migrate"),
-            ],
-        );
-        let options = options
-            .argument(&format!("--dashboard={}", dashboard.addr()))
-            .ports(free_port(), free_port())
-            .config("cross_slot_transactions = 'split'");
-        dashboard.add_servers(&[servers[0].addr(), servers[2].addr()]);
-        let scene = Self { proxy: options.clone().start(), options, dashboard, servers, _dir: dir };
-        scene.wait("the proxy is online", |it| it["proxies"][0]["is_online"] == true);
-        scene.dashboard.expect(&json!({"order": "set_durability", "mode": mode}));
-        for line in ["RPUSH {x}list job", "SETRANGE {x}large 1000000 end"] {
-            assert!(!ask(scene.servers[0].client(), line).starts_with('-'));
-        }
-        let code = "#!lua name=l\nredis.register_function('count', function(k) return redis.call('incr', k[1]) end)";
-        scene.proxy.client().served(&["FUNCTION", "LOAD", "REPLACE", code]);
-        assert_eq!(scene.served("SET {x}old 1"), "+OK");
-        scene.wait("the replica has the keys", |it| it["groups"][0]["servers"][1]["keys"] == 3);
-        scene
-    }
-
-    fn ask(&self, line: &str) -> String {
-        ask(self.proxy.client(), line)
-    }
-
-    fn served(&self, line: &str) -> String {
-        self.proxy.client().served(&Vec::from_iter(tagged(line).split(' '))).trim_end().to_owned()
-    }
-
-    fn wait(&self, what: &str, is_reached: impl Fn(&Value) -> bool) -> Value {
-        wait_until(what, DEADLINE, || {
-            self.dashboard
-                .product()
-                .and_then(|it| if is_reached(&it) { Ok(it) } else { Err(it.to_string()) })
-        })
-    }
-
-    /// The replica of group 1 still answers, but receives nothing.
-    fn cut_replica(&self) {
-        integration::log::note_fault();
-        ask(self.servers[1].client(), "CONFIG SET masterauth wrong");
-        assert_eq!(ask(self.servers[0].client(), "CLIENT KILL TYPE replica"), ":1");
-    }
-
-    /// Sends all writes. The result reads their last replies.
-    fn write(&self) -> impl Iterator<Item = (String, &'static str)> + use<> {
-        let clients = WRITES.map(|(lines, _)| {
-            let mut client = self.proxy.client();
-            tagged(lines)
-                .split(';')
-                .for_each(|line| client.send(encode(&Vec::from_iter(line.split(' ')))));
-            client
-        });
-        clients.into_iter().zip(WRITES).map(|(mut client, (lines, end))| {
-            (
-                String::from_utf8(client.read_replies(lines.split(';').count()))
-                    .unwrap()
-                    .trim_end()
-                    .to_owned(),
-                end,
-            )
-        })
-    }
-
-    fn wait_executed(&self) {
-        wait_until("the primary has the writes", DEADLINE, || {
-            (ask(self.servers[0].client(), "DBSIZE") == ":10").then_some(()).ok_or(())
-        });
-    }
-}
+use self::scene::{Scene, ask, tagged};
 
 #[test]
 fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart() {
@@ -154,9 +29,7 @@ fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart
             "{reply:.200}"
         );
     }
-    scene.wait("it is a problem", |it| {
-        it["problems"].to_string().contains("does not confirm writes")
-    });
+    scene.wait_problem("does not confirm writes");
 }
 
 #[test]
@@ -324,11 +197,7 @@ fn a_write_to_a_moving_key_does_not_inherit_the_deadline_of_an_earlier_request()
     migrate(&scene, "{x}");
     // A slot update would end the confirmations early.
     scene.dashboard.freeze();
-    let send = |line: &str| {
-        let mut client = scene.proxy.client();
-        client.send(tagged(line) + "\r\n");
-        client
-    };
+    let send = |line| scene.send(line);
     // One confirmation outlasts its read, and a write waits for the other one.
     assert_eq!(scene.served("GET {x}old"), "$1\r\n1");
     let mut earlier = send("RPUSH {x}list earlier");
@@ -364,7 +233,7 @@ fn the_silent_member_of_an_emptied_primary_is_only_removed_with_a_confirmation()
     scene.servers[1].freeze();
     scene.servers[0].kill();
     scene.servers[0].restart();
-    scene.wait("the group waits", |it| it["problems"].to_string().contains("only it may have"));
+    scene.wait_problem("only it may have");
     let order = json!({"order": "remove_server", "group": 1, "addr": scene.servers[1].addr()});
     assert!(
         scene.dashboard.order(&order).unwrap_err().contains("only copy of acknowledged writes")
@@ -394,9 +263,7 @@ fn strict_refuses_planned_steps_that_would_stop_writes() {
         .dashboard
         .confirm(&json!({"order": "migrate", "slots": [[slot, 3]], "allow": {"scripts": true}}))
         .unwrap();
-    scene.wait("the move waits", |it| {
-        it["problems"].to_string().contains("they move when it has one")
-    });
+    scene.wait_problem("they move when it has one");
     assert_eq!(scene.ask("INCR {x}old"), ":2");
     scene.dashboard.expect(&json!({"order": "cancel_migrations", "slots": [slot]}));
 
