@@ -130,7 +130,7 @@ fn kind_of(worker: &Worker, request: &ForwardRequest, bytes: &[u8]) -> Kind {
                     && request.len <= REQUEST_BYTES_MAX
                     && worker.stats.hot_set.borrow().contains(request.slot.number(), key)
             };
-            (command.is_readonly() && !command.may_replicate())
+            (command.is_readonly() && command.effect() == command::Effect::Read)
                 .then(|| if is_hot() { Kind::Hot } else { Kind::Read })
         })
     };

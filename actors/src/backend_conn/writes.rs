@@ -34,7 +34,7 @@ pub(crate) fn may_write(worker: &Worker, mut frame: &[u8]) -> bool {
         let args = Args::new(frame, &spans);
         // The proxy sends this invalid digest before it unblocks a client.
         let is_own = args.get(0) == Some(b"EVALSHA") && args.get(1) == Some(b"0");
-        if !is_own && worker.commands.may_change_data(&args) {
+        if !is_own && worker.commands.effect(&args).is_write() {
             break;
         }
         frame = frame.get(len..).unwrap_or_default();

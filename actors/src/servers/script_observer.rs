@@ -182,7 +182,7 @@ impl ScriptObserver {
         }
     }
 
-    /// Raises a problem if a script has written a key on a server that does not have its slot.
+    /// Raises a problem if a script may have written a key on a server that does not have its slot.
     fn check_place(&self, KeyPair { databases: [_, database], keys: [_, key], .. }: &KeyPair<'_>) {
         let Worker { servers, shared, .. } = &*self.worker;
         let slot = servers.placement.borrow().of(*database).current_slot_of(key);

@@ -12,8 +12,9 @@ pub(super) mod executor;
 mod watched;
 
 use command::{
-    AllServersCommand, Args, Command, CommandId, CommandTable, LocalCommand, OperatorCommand, Plan,
-    Planned, PubSubCommand, ReadValues, Rejection, ReplyShape, TrackingCommand, TransactionCommand,
+    AllServersCommand, Args, Command, CommandId, CommandTable, Effect, LocalCommand,
+    OperatorCommand, Plan, Planned, PubSubCommand, ReadValues, Rejection, ReplyShape,
+    TrackingCommand, TransactionCommand,
 };
 use resp::value::Value;
 use routing::SlotId;
@@ -108,7 +109,7 @@ pub(super) struct Queue {
     is_complete: bool,
     /// The bytes of all requests.
     bytes: usize,
-    pub(super) may_write: bool,
+    pub(super) effect: Effect,
     /// A request is one for which the proxy has its own function.
     has_local: bool,
     /// The size of a reply depends on the stored data.
@@ -160,9 +161,9 @@ impl Transaction {
         self.0.is_some()
     }
 
-    /// Whether a queued request may change data.
-    pub(super) fn may_write(&self) -> bool {
-        self.0.as_ref().is_some_and(|queue| queue.may_write)
+    /// The greatest effect of the queued requests.
+    pub(super) fn effect(&self) -> Effect {
+        self.0.as_ref().map_or(Effect::Read, |queue| queue.effect)
     }
 
     /// The bytes of the queued requests.
@@ -218,8 +219,9 @@ impl Transaction {
     ) -> Result<Option<Reason>, QueueError> {
         let Some(queue) = &mut self.0 else { return Ok(None) };
         let is_allowed = planned.command.is_none_or(Command::is_allowed_in_transaction);
-        queue.may_write |=
-            planned.command.is_some_and(|command| command.request_may_replicate(args));
+        if !queue.effect.is_write() {
+            queue.effect = queue.effect.max(commands.effect(args));
+        }
         queue.runs_script |= planned.command.is_some_and(Command::runs_script);
         queue.feeds_queue |= planned.command.is_some_and(Command::feeds_queue);
         queue.has_local |= matches!(planned.plan, Plan::Local(_));

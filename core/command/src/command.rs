@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::value::RawValue;
 
 use crate::Access;
-use crate::Args;
 use crate::data;
+use crate::effect::Effect;
 use crate::keys::KeyRule;
 use crate::keys::KeySpec;
 use crate::policy::Policy;
@@ -140,19 +140,15 @@ impl Command {
         self.flags.write
     }
 
-    /// Whether replicas may have to repeat the command: it changes data, or may do so. CLIENT PAUSE
-    /// WRITE delays such commands.
+    /// The greatest effect of its requests. [`crate::CommandTable::effect`] also knows other commands.
     #[must_use]
-    pub fn may_replicate(&self) -> bool {
-        const OTHERS: [&str; 6] = ["eval", "evalsha", "fcall", "pfcount", "publish", "spublish"];
-        self.flags.write || OTHERS.contains(&&*self.name)
-    }
-
-    /// As [`Self::may_replicate`], for one request: a script can declare that it does not write.
-    #[must_use]
-    pub fn request_may_replicate(&self, args: &Args<'_>) -> bool {
-        let is_reading = || args.get(1).is_some_and(has_no_writes);
-        self.may_replicate() && !(&*self.name == "eval" && is_reading())
+    pub fn effect(&self) -> Effect {
+        match &*self.name {
+            "eval" | "evalsha" | "fcall" => Effect::Write,
+            "pfcount" | "publish" | "spublish" => Effect::Replicated,
+            _ if self.flags.write => Effect::Write,
+            _ => Effect::Read,
+        }
     }
 
     /// Whether equal requests get the same reply from the same data, apart from the order of its elements.
@@ -265,28 +261,4 @@ impl Command {
 pub(crate) fn takes(arity: i32, args: usize) -> bool {
     let wanted = arity.unsigned_abs() as usize;
     if arity >= 0 { args == wanted } else { args >= wanted }
-}
-
-/// Whether the first line of a script has the flag `no-writes`: `#!lua flags=no-writes,allow-stale`.
-fn has_no_writes(script: &[u8]) -> bool {
-    let line = script.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    line.starts_with(b"#!")
-        && line
-            .split(u8::is_ascii_whitespace)
-            .filter_map(|word| word.strip_prefix(b"flags="))
-            .any(|flags| flags.split(|byte| *byte == b',').any(|flag| flag == b"no-writes"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::has_no_writes;
-
-    #[test]
-    fn a_script_can_declare_that_it_does_not_write() {
-        assert!(has_no_writes(b"#!lua flags=no-writes\nreturn 1"));
-        assert!(has_no_writes(b"#!lua name=x flags=allow-stale,no-writes\r\nreturn 1"));
-        for script in ["", "#!lua", "#!lua\n flags=no-writes", "return 1 -- flags=no-writes"] {
-            assert!(!has_no_writes(script.as_bytes()), "{script}");
-        }
-    }
 }

@@ -105,19 +105,6 @@ impl CommandTable {
         )
     }
 
-    /// Whether a request may change keys or functions. An unknown command may.
-    #[must_use]
-    pub fn may_change_data(&self, args: &Args<'_>) -> bool {
-        match self.resolve(args) {
-            Ok(command) => {
-                command.request_may_replicate(args)
-                    && !matches!(command.name(), "pfcount" | "publish" | "spublish")
-            }
-            Err(_) => !Learned::of(self, args)
-                .is_some_and(|it| it.called(args).is_ok_and(|it| it.access == Access::Read)),
-        }
-    }
-
     /// Stores what the servers have replied about a name. Without a reply, a command of the table is
     /// assumed to exist: a server that lacks it returns the error itself.
     pub fn learn(&self, name: &[u8], description: &Description, now_ms: u64) {
@@ -212,6 +199,13 @@ impl LearnedCommands {
 }
 
 impl Learned {
+    /// Whether the servers have described the command of a request as one that only reads.
+    pub(crate) fn is_read(table: &CommandTable, args: &Args<'_>) -> bool {
+        Self::of(table, args).is_some_and(|learned| {
+            learned.called(args).is_ok_and(|called| called.access == Access::Read)
+        })
+    }
+
     /// The description of a request's command, if that is not in the table.
     pub(crate) fn of(table: &CommandTable, args: &Args<'_>) -> Option<Arc<Self>> {
         args.get(0).filter(|name| table.lookup(name).is_none())?;

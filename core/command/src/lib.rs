@@ -12,6 +12,7 @@
 //! * [`CommandTable`]: all commands with their arity, flags, key positions and [`Policy`].
 //! * [`Dialect`]: the proxy whose behavior Keyway imitates, and the commands it refuses.
 //! * [`Plan`]: how to handle a request. A command without an explicit policy is never forwarded.
+//! * [`Effect`]: whether a request may write.
 //! * [`FanOutRequest`], [`Merge`]: split a multi-key command over several backends, and merge the
 //!   replies.
 //! * [`ReplyShape`], [`Converter`]: convert replies of servers that do not support RESP3.
@@ -26,6 +27,7 @@ mod command;
 mod conversion;
 mod data;
 mod dialect;
+mod effect;
 mod error;
 mod fan_out;
 mod glob;
@@ -56,6 +58,7 @@ pub use command::CommandId;
 pub use conversion::Converter;
 pub use conversion::ReplyShape;
 pub use dialect::Dialect;
+pub use effect::Effect;
 pub use error::TableError;
 pub use fan_out::FanOutRequest;
 pub use fan_out::Part;

@@ -98,7 +98,7 @@ impl ScriptCall {
         })
     }
 
-    /// Visits each undeclared key in one of its commands, with whether that is a write.
+    /// Visits each undeclared key in one of its commands, with whether that may be a write.
     pub fn undeclared_keys(
         &self,
         table: &CommandTable,
@@ -134,7 +134,7 @@ impl ScriptCall {
                 keys,
                 is_pattern,
             };
-            visit(&pair, !is_pattern && command.is_some_and(Command::is_write));
+            visit(&pair, !is_pattern && table.effect(args).is_write());
         }
     }
 }
@@ -161,7 +161,7 @@ mod tests {
             (r#"[3 lua] "get" "a""#, "3 a;"),
             (r#"[2 lua] "DEL" "a" "b c""#, "2 b c written;"),
             (r#"[2 lua] "scan" "0" "MATCH" "job:?*""#, "2 job:*;"),
-            (r#"[2 lua] "json.get" "doc" "$""#, "2 doc;"),
+            (r#"[2 lua] "json.get" "doc" "$""#, "2 doc written;"),
             (r#"[2 lua] "publish" "news" "1""#, ""),
             ("[x lua] ", ""),
         ] {

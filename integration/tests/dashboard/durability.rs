@@ -12,7 +12,7 @@ use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
-use self::scene::{Scene, ask, tagged};
+use self::scene::{SEARCH, Scene, ask, tagged};
 
 #[test]
 fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart() {
@@ -30,6 +30,20 @@ fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart
         );
     }
     scene.wait_problem("does not confirm writes");
+}
+
+#[test]
+fn a_transaction_with_only_the_writes_of_a_module_waits_for_the_replica() {
+    let server = || RedisServer::options().redis7().option("loadmodule", SEARCH);
+    let options = KeywayProxy::options().reply_timeout(Duration::from_secs(3));
+    let scene = Scene::of_servers("on", "10m", options, [server(), server()]);
+    scene.cut_replica();
+    let clients = ["WATCH {x}0;MULTI", "MULTI;PING"]
+        .map(|begin| scene.send(&format!("{begin};FT.SUGADD {{x}}1 word 1;EXEC")));
+    for mut client in clients {
+        let replies = String::from_utf8(client.read_replies(4)).unwrap();
+        assert!(replies.contains("did not confirm"), "{replies}");
+    }
 }
 
 #[test]

@@ -92,7 +92,7 @@ impl Blocking {
     /// Returns the reply for the client; `None` if the command was interrupted and has taken nothing.
     async fn run(&mut self) -> Result<Option<Bytes>, RequestFailure> {
         while let Some(mut conn) = self.connect().await? {
-            conn.admit(self.request.is_write())?;
+            conn.admit(self.request.is_write)?;
             let started = Instant::now();
             let mut answer = self.attempt(&mut conn).await?;
             if !answer.is_unblocked
@@ -106,7 +106,7 @@ impl Blocking {
             }
             self.is_repeated = true;
             let is_converting = conn.is_converting();
-            let confirmation = conn.confirmation(self.request.is_write(), &answer.reply);
+            let confirmation = conn.confirmation(self.request.is_write, &answer.reply);
             if answer.is_unblocked {
                 drop(conn);
             } else {

@@ -306,7 +306,7 @@ async fn finish(
     queue: &Queue,
 ) -> Result<Outcome, RequestFailure> {
     let Some((mut conn, answer)) = executed else { return Ok(Outcome::Changed) };
-    let confirmation = conn.confirmation(queue.may_write, &answer);
+    let confirmation = conn.confirmation(queue.effect.is_write(), &answer);
     let is_converting = conn.is_converting();
     if let Some(database) = queue.selected_database(&answer) {
         conn.note_database(database);
@@ -396,7 +396,7 @@ async fn run_queue(
     if begun.starts_with(b"-") {
         return Ok((conn, begun));
     }
-    conn.admit(queue.may_write)?;
+    conn.admit(queue.effect.is_write())?;
     let executed = within(servers.reply_timeout(), execute_queue(&mut conn, queue)).await;
     Ok((conn, executed.map_err(|error| failed(&error))?))
 }

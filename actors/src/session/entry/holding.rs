@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use command::{
-    Args, CommandTable, Description, LocalCommand, OperatorCommand, Plan, Planned,
+    Args, CommandTable, Description, Effect, LocalCommand, OperatorCommand, Plan, Planned,
     TransactionCommand,
 };
 use resp::value::Value;
@@ -85,24 +85,31 @@ impl Stage for EarlierReplies {
     }
 }
 
+/// The effect of a request; `None` if it is only queued or refused.
+fn effect_now(session: &SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> Option<Effect> {
+    match planned.plan {
+        Plan::Reject(_) => None,
+        Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec)) => {
+            Some(session.client.transaction.effect())
+        }
+        _ if session.client.transaction.is_open() => None,
+        _ => Some(session.worker.commands.effect(args)),
+    }
+}
+
 /// Whether a request has to wait because of CLIENT PAUSE.
 #[cold]
 fn pause_before(session: &mut SessionActor, planned: &Planned<'_>, args: &Args<'_>) -> bool {
     let Some(order) = session.worker.pause.current() else {
         return false;
     };
-    let may_write = match planned.plan {
-        // Operators can always change or end the pause.
+    let Some(effect) = effect_now(session, planned, args) else { return false };
+    // Operators can always change or end the pause.
+    let is_exempt = matches!(
+        planned.plan,
         Plan::Local(LocalCommand::Operator(OperatorCommand::Pause | OperatorCommand::Unpause))
-        | Plan::Reject(_) => return false,
-        Plan::Local(LocalCommand::Transaction(TransactionCommand::Exec)) => {
-            session.client.transaction.may_write()
-        }
-        _ if session.client.transaction.is_open() => return false,
-        // Commands that are not in the table may do anything.
-        _ => planned.command.is_none_or(|command| command.request_may_replicate(args)),
-    };
-    if order.is_for_writes && !may_write {
+    );
+    if is_exempt || (order.is_for_writes && effect == Effect::Read) {
         return false;
     }
     let pause = Rc::clone(&session.worker.pause);

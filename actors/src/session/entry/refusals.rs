@@ -6,7 +6,6 @@ use slog::info;
 
 use super::execution::is_exec;
 use super::{Outcome, Request, Stage};
-use crate::backend_conn::writes::may_write;
 use crate::message::client_error::{CloseReason, RequestFailure, text};
 use crate::session::dialect_rules::{DialectRules, Unauthenticated};
 use crate::session::pushes::refusal_for_subscriber;
@@ -137,13 +136,11 @@ fn refuse_for_import(session: &mut SessionActor, request: &Request<'_>) -> Outco
     let (is_write, is_read) = match planned.plan {
         Plan::Reject(_) => (false, false),
         _ if is_exec => {
-            let mut queued =
-                session.client.transaction.queued().into_iter().flat_map(|it| it.each_request());
-            (queued.any(|it| may_write(&session.worker, it)), session.client.transaction.is_open())
+            (session.client.transaction.effect().is_write(), session.client.transaction.is_open())
         }
         // The sequence of a replica would be incomplete, too.
         _ => (
-            commands.may_change_data(args),
+            commands.effect(args).is_write(),
             planned.command.is_none_or(|it| {
                 it.is_readonly() || it.runs_script() || it.name().ends_with("sync")
             }),

@@ -41,6 +41,7 @@ struct RelativeId {
 pub(super) struct Request {
     args: Vec<Box<[u8]>>,
     pub(super) keys: RequestKeys,
+    pub(super) is_write: bool,
     /// The shape of its reply, for servers without RESP3.
     pub(super) shape: &'static ReplyShape,
     /// The index of the time limit.
@@ -54,10 +55,6 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn is_write(&self) -> bool {
-        !self.args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"xread"))
-    }
-
     pub(super) fn new(call: &Call<'_>) -> Self {
         let (commands, name) = (&call.worker.commands, call.command.name());
         let args: Vec<Box<[u8]>> = call.args.iter().map(Box::from).collect();
@@ -85,6 +82,7 @@ impl Request {
             relative_ids: relative_ids.collect(),
             args,
             keys: keys.into_iter().collect(),
+            is_write: call.command.effect().is_write(),
             shape: commands.reply_shape(call.args),
             limit_index,
             unit,

@@ -19,7 +19,7 @@ pub(in crate::session::commands) fn script(call: &mut Call<'_>) {
         call.args.get(1).filter(|_| call.command.name().starts_with("evalsha")).map(Box::from),
     );
     queue.keys = commands.request_keys(call.args).into_iter().collect();
-    queue.may_write = commands.may_change_data(call.args);
+    queue.effect = commands.effect(call.args);
     queue.script_user = call.client.script_user();
     // Without memory, Redis 7.0 refuses to queue any script. In a cluster, MULTI distinguishes redirections from the errors of scripts.
     queue.is_bare = !call.worker.servers.is_cluster;

@@ -57,7 +57,7 @@ pub(super) async fn execute(
     let refused = |answer| Ok(Some(Outcome::Executed { answer, is_converting: false }));
     for reservation in reservations {
         let mut conn = servers.connect(reservation).await?;
-        conn.admit(queue.may_write)?;
+        conn.admit(queue.effect.is_write())?;
         match begun(servers, &mut conn, queue).await? {
             Some(answer) if answer.starts_with(b"-") => return refused(discarded(&answer)),
             Some(_) => conns.push(conn),
@@ -71,9 +71,9 @@ pub(super) async fn execute(
         return refused(discarded(&refusal));
     }
     let last = conns.split_off(conns.len() - usize::from(!queue.published.is_empty()));
-    let mut results = commit(servers, conns, queue.may_write).await;
+    let mut results = commit(servers, conns, queue.effect.is_write()).await;
     if results.iter().all(|result| result.replies.is_ok()) {
-        results.extend(commit(servers, last, queue.may_write).await);
+        results.extend(commit(servers, last, queue.effect.is_write()).await);
     } else {
         results.extend(last.into_iter().map(|conn| PartResult {
             server: conn.server().to_string(),
