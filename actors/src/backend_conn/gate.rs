@@ -4,10 +4,12 @@
 //! replies wait ─► INFO of the server: its offset ─► INFO of each other server, until it has this offset ─► the replies leave
 //! ```
 //!
-//! Invariants: I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
+//! Invariants:
+//! I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
+//! I-7 above [`HELD_BYTES_MAX`], sessions hold new writes back. The replies to executed writes only have the limits of all replies.
 //!
 //! Bounds: one confirmation at a time per worker and server, on connections that no client uses. It covers all replies that were
-//! waiting when it began. Each reply fails after its own `backend_recv_timeout`, and at once above [`HELD_BYTES_MAX`].
+//! waiting when it began. Each reply fails after its own `backend_recv_timeout`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -24,11 +26,11 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{BackendRole, ConnMode, Target, connect};
 use crate::server_state::in_sync::Confirmers;
-use crate::worker::Worker;
+use crate::worker::{BufferGauge, Worker};
 
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-/// What a larger reply counts, so that a single one does not fail the writes of other clients. At most four are held.
+/// What a larger reply counts, so that a single one does not delay the writes of other clients.
 const COUNTED_BYTES_MAX: usize = HELD_BYTES_MAX / 4;
 
 /// What a waiter counts besides its replies.
@@ -46,7 +48,39 @@ type Origin = (BackendAddr, Option<Arc<str>>);
 
 /// The gates of a worker.
 #[derive(Default)]
-pub(crate) struct Gates(RefCell<BTreeMap<Origin, Rc<Gate>>>);
+pub(crate) struct Gates {
+    by_origin: RefCell<BTreeMap<Origin, Rc<Gate>>>,
+    /// The number of full gates.
+    full: Cell<usize>,
+    /// Notified when a gate is no longer full.
+    pub(crate) relieved: Notify,
+}
+
+impl Gates {
+    #[inline]
+    pub(crate) fn is_any_full(&self) -> bool {
+        self.full.get() > 0
+    }
+
+    /// The servers that must get no new writes.
+    pub(crate) fn full_servers(&self) -> Vec<BackendAddr> {
+        let gates = self.by_origin.borrow();
+        gates
+            .iter()
+            .filter(|(_, gate)| gate.is_full())
+            .map(|((server, _), _)| server.clone())
+            .collect()
+    }
+
+    fn set_bytes(&self, gate: &Gate, bytes: usize) {
+        let was_full = gate.is_full();
+        gate.bytes.set(bytes);
+        self.full.update(|full| full + usize::from(gate.is_full()) - usize::from(was_full));
+        if was_full && !gate.is_full() {
+            self.relieved.notify_waiters();
+        }
+    }
+}
 
 #[derive(Default)]
 struct Gate {
@@ -55,10 +89,30 @@ struct Gate {
     woken: Notify,
 }
 
+impl Gate {
+    fn is_full(&self) -> bool {
+        self.bytes.get() >= HELD_BYTES_MAX
+    }
+}
+
 struct Waiter {
     since: Instant,
     bytes: usize,
     finish: Box<dyn FnOnce(bool)>,
+}
+
+impl Waiter {
+    /// What it counts against the limit of its gate.
+    fn counted_bytes(&self) -> usize {
+        self.bytes.min(COUNTED_BYTES_MAX) + WAITER_BYTES
+    }
+}
+
+/// Logs that the reply to an executed write exceeds a limit of memory.
+#[cold]
+pub(crate) fn report_discarded(worker: &Worker, server: &BackendAddr, bytes: usize, setting: &str) {
+    slog::warn!(worker.log, "the reply to an executed write was discarded: it exceeds a limit";
+        "backend" => %server, "bytes" => bytes, "setting" => setting);
 }
 
 /// Calls `finish` with whether the writes that a server has answered until now are confirmed. `bytes` is the size of their replies.
@@ -68,9 +122,17 @@ pub(crate) fn hold(
     bytes: usize,
     finish: Box<dyn FnOnce(bool)>,
 ) {
+    if bytes >= BufferGauge::STEP_BYTES {
+        let buffered = &worker.shared.buffered;
+        if buffered.is_over_because_of(bytes, worker.shared.clients()) {
+            report_discarded(worker, server, bytes, "proxy_max_offheap_size");
+            return finish(false);
+        }
+        buffered.change(0, bytes);
+    }
     let run_id =
         worker.shared.in_sync.group_of(server).and_then(|it| it.run_ids.get(server).cloned());
-    let mut gates = worker.servers.gates.0.borrow_mut();
+    let mut gates = worker.servers.gates.by_origin.borrow_mut();
     let gate = gates.entry((server.clone(), run_id)).or_insert_with_key(|origin| {
         let gate = Rc::<Gate>::default();
         let keeper = Keeper {
@@ -83,12 +145,9 @@ pub(crate) fn hold(
         actix_rt::spawn(keeper.run(Rc::clone(&gate)));
         gate
     });
-    let bytes = bytes.min(COUNTED_BYTES_MAX) + WAITER_BYTES;
-    if gate.bytes.get() >= HELD_BYTES_MAX {
-        return finish(false);
-    }
-    gate.bytes.update(|sum| sum + bytes);
-    gate.waiters.borrow_mut().push(Waiter { since: Instant::now(), bytes, finish });
+    let waiter = Waiter { since: Instant::now(), bytes, finish };
+    worker.servers.gates.set_bytes(gate, gate.bytes.get() + waiter.counted_bytes());
+    gate.waiters.borrow_mut().push(waiter);
     gate.woken.notify_one();
 }
 
@@ -144,20 +203,24 @@ impl Keeper {
         while timeout(LONG_TIME, gate.woken.notified()).await.is_ok() || gate.bytes.get() > 0 {
             self.goal = None;
             awaited.take();
-            let finish = |Waiter { since, bytes, finish }, result: Option<bool>| {
+            let finish = |waiter: Waiter, result: Option<bool>| {
                 if result.is_none()
                     && let Some(replica) = &*awaited.borrow()
                 {
                     report_timeout(&worker, &server, replica);
                 }
-                gate.bytes.update(|sum| sum - bytes);
+                worker.servers.gates.set_bytes(&gate, gate.bytes.get() - waiter.counted_bytes());
+                let Waiter { since, bytes, finish } = waiter;
+                if bytes >= BufferGauge::STEP_BYTES {
+                    worker.shared.buffered.change(bytes, 0);
+                }
                 let waited_us = since.elapsed().as_micros().try_into().unwrap_or(u64::MAX);
                 worker.counters.confirmations.record(waited_us, 1);
                 finish(result == Some(true));
             };
             settle(gate.waiters.take(), limit, self.confirm_with_lease(), finish).await;
         }
-        worker.servers.gates.0.borrow_mut().remove(&self.origin);
+        worker.servers.gates.by_origin.borrow_mut().remove(&self.origin);
     }
 
     /// Without a lease, the dashboard changes the sets without this proxy. It sends the current ones before the next lease.

@@ -94,6 +94,14 @@ impl BackendConnActor {
         if is_open {
             return self.pieces.bytes.set(bytes);
         }
+        if !fits {
+            gate::report_discarded(
+                &self.worker,
+                &self.status.target.addr,
+                bytes,
+                "session_output_bytes_max",
+            );
+        }
         let (batches, reply_to) = (self.pieces.batches.take(), reply_to.clone());
         let finish = move |is_confirmed| finish(&reply_to, batches, is_confirmed && fits);
         gate::hold(

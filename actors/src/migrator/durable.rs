@@ -106,7 +106,7 @@ impl MigratorActor {
         self.advance(keys);
     }
 
-    #[expect(clippy::disallowed_methods, reason = "BOUND: the gate bounds its waiters")]
+    #[expect(clippy::disallowed_methods, reason = "BOUND: one per open release")]
     pub(super) fn confirm(&mut self, release: Release, side: Side) {
         let Some(reply_to) = self.confirmations.reply_to.clone() else { return };
         let (number, migration) = (self.confirmations.next, &release.lane.migration);

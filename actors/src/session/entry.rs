@@ -67,6 +67,7 @@ stages! {
     planning::FinalPlan,
     permissions::ScriptRestriction,
     holding::ClientPause,
+    holding::GateLimit,
     holding::EarlierReplies,
     key_uses::ScriptObservation,
     user_limits::RateLimit,

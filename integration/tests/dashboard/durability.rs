@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod held_replies;
 mod scene;
 
 use std::time::Duration;

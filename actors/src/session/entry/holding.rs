@@ -3,6 +3,7 @@
 //! | reason                                                         | until                    |
 //! |----------------------------------------------------------------|--------------------------|
 //! | CLIENT PAUSE (`worker/pause.rs`)                               | the end of the pause     |
+//! | too many replies wait for replicas (`backend_conn/gate.rs`)    | enough of them have left |
 //! | the command is unknown (`command::CommandTable::name_to_learn`)| a server has described it |
 //!
 //! The request stays in `stalled`, and the session reads no others, so TCP limits the waiting data. A task
@@ -17,14 +18,16 @@ use command::{
     TransactionCommand,
 };
 use resp::value::Value;
+use routing::SlotId;
 use slog::{Logger, warn};
 use tokio::time::timeout;
 
-use super::{Outcome, Request, Stage, units};
+use super::{Outcome, Request, Stage, permissions, units};
 use crate::message::reply::Reply;
 use crate::servers::Servers;
 use crate::session::commands::ANSWER_TIMEOUT;
 use crate::session::{Phase, SessionActor, authentication, key_order};
+use crate::worker::Worker;
 
 /// Holds requests during CLIENT PAUSE.
 pub(super) struct ClientPause;
@@ -41,6 +44,54 @@ impl Stage for ClientPause {
             !Self::may_skip(session) && pause_before(session, &request.planned, &request.args),
         )
     }
+}
+
+/// Holds the writes for a server whose gate is full (INVARIANT I-7). Here they delay no other client, and no slot update.
+pub(super) struct GateLimit;
+
+impl Stage for GateLimit {
+    #[inline]
+    fn may_skip(session: &SessionActor) -> bool {
+        !session.worker.servers.gates.is_any_full()
+    }
+
+    #[inline]
+    fn run(session: &mut SessionActor, request: &mut Request<'_>) -> Outcome {
+        Outcome::wait_if(!Self::may_skip(session) && gate_before(session, request))
+    }
+}
+
+/// Whether a request has to wait for a full gate. The deadlines of the held replies limit that.
+#[cold]
+fn gate_before(session: &mut SessionActor, request: &Request<'_>) -> bool {
+    if effect_now(session, &request.planned, &request.args) != Some(Effect::Write) {
+        return false;
+    }
+    let worker = Rc::clone(&session.worker);
+    let slots = match session.client.transaction.queued() {
+        Some(queue) => queue.slots.clone(),
+        None => {
+            let keys = request.commands.request_keys(&request.args);
+            keys.iter().map(|key| worker.slot_of(session.client.next_database(), key)).collect()
+        }
+    };
+    if !has_full_gate(&worker, &slots) {
+        return false;
+    }
+    permissions::hold_briefly(session, async move {
+        while has_full_gate(&worker, &slots) {
+            worker.servers.gates.relieved.notified().await;
+        }
+    });
+    true
+}
+
+/// A write without slots may go to any server.
+fn has_full_gate(worker: &Worker, slots: &[SlotId]) -> bool {
+    worker.servers.gates.full_servers().iter().any(|server| {
+        slots.is_empty()
+            || slots.iter().any(|slot| worker.servers.slot_owners.may_serve(server, *slot))
+    })
 }
 
 /// Holds a request that must not overtake earlier ones, until their replies have arrived.

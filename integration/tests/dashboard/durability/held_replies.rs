@@ -1,0 +1,58 @@
+//! A job that a server has taken reaches its client, while the reply waits for a replica.
+
+use integration::{DEADLINE, KeywayProxy, RawClient, wait_until};
+
+use super::scene::{Scene, ask, tagged};
+
+const LARGE_JOB_BYTES: usize = 1 << 20;
+
+/// Starts workers that wait for one job each. Then the replica stalls, and the primary gives them their jobs.
+fn take_jobs(scene: &mut Scene, count: usize, bytes: usize) -> Vec<RawClient> {
+    let workers = (0..count).map(|_| scene.send("BLPOP {x}jobs 0")).collect();
+    wait_until("the workers wait", DEADLINE, || {
+        let blocked = scene.servers[0].info("clients", "blocked_clients");
+        (blocked == Some(count.to_string())).then_some(()).ok_or(blocked)
+    });
+    scene.servers[1].freeze();
+    let script = format!(
+        "local job = string.rep('j', {bytes}) for _ = 1, {count} do redis.call('rpush', KEYS[1], job) end"
+    );
+    scene.servers[0].client().command(&["EVAL", &script, "1", &tagged("{x}jobs")]);
+    workers
+}
+
+fn delivered(workers: &mut [RawClient]) -> usize {
+    workers.iter_mut().map(RawClient::read_reply).filter(|reply| reply.ends_with(b"j\r\n")).count()
+}
+
+#[test]
+fn a_full_gate_delays_new_writes_to_its_group_and_discards_no_job() {
+    let mut scene = Scene::start("on", "10m", "workers = 1");
+    let mut workers = take_jobs(&mut scene, 70, LARGE_JOB_BYTES);
+    wait_until("the proxy holds the jobs", DEADLINE, || {
+        let info = scene.ask("INFO");
+        let held = info
+            .lines()
+            .find_map(|line| line.strip_prefix("clients_buffered_bytes:")?.parse().ok());
+        (held >= Some(70 * LARGE_JOB_BYTES)).then_some(()).ok_or(held)
+    });
+    let mut later =
+        ["PING;INCR {x}old;GET {x}old", "MULTI;INCR {x}new;EXEC"].map(|lines| scene.send(lines));
+    later.iter_mut().for_each(|client| drop(client.read_reply()));
+    assert_eq!(["INCR {y}other", "GET {x}old"].map(|line| scene.ask(line)), [":1", "$1\r\n1"]);
+    assert_eq!(ask(scene.servers[0].client(), "EXISTS {x}new"), ":0");
+    scene.servers[1].thaw();
+    assert_eq!(delivered(&mut workers), 70);
+    assert_eq!(later[0].read_replies(2), b":2\r\n$1\r\n2\r\n");
+    assert_eq!(later[1].read_replies(2), b"+QUEUED\r\n*1\r\n:1\r\n");
+}
+
+#[test]
+fn a_reply_above_the_memory_limit_of_the_proxy_is_logged() {
+    let message = "the reply to an executed write was discarded: it exceeds a limit";
+    let options =
+        KeywayProxy::options().config("proxy_max_offheap_size = '4mb'").allow_log(message);
+    let mut scene = Scene::with("on", "10m", options);
+    let _workers = take_jobs(&mut scene, 10, LARGE_JOB_BYTES);
+    scene.proxy.wait_logged(message);
+}
