@@ -25,6 +25,7 @@
 //! * [`new`]: the other one;
 //! * [`link`]: the messages, and [`mod@format`]: their version;
 //! * [`progress`]: whether this process can be replaced now;
+//! * [`sets`]: changes of the in-sync sets, which do not end the old process;
 //! * [`services`]: the same for a process with several services;
 //! * [`spawn`]: starts a new process on SIGUSR2, with [`detach`].
 
@@ -35,6 +36,7 @@ pub(crate) mod new;
 pub(crate) mod old;
 mod progress;
 pub(crate) mod services;
+mod sets;
 pub(crate) mod spawn;
 
 use std::collections::BTreeMap;

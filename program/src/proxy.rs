@@ -320,7 +320,10 @@ async fn stop(
         // ORDER: the connection to the successor closes last. It then knows that no requests are in flight.
         let deadline = match &mut successor {
             Some(successor) => proxy.hand_over(successor, deadline).await,
-            None => deadline,
+            None => {
+                proxy.leave();
+                deadline
+            }
         };
         let sign_off = async {
             // The successor continues with the registration.

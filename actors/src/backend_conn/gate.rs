@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use net::client::{info_field, within};
@@ -218,7 +219,10 @@ impl Keeper {
                 worker.counters.confirmations.record(waited_us, 1);
                 finish(result == Some(true));
             };
+            let busy_gates = &worker.shared.in_sync.busy_gates;
+            busy_gates.fetch_add(1, Ordering::Relaxed);
             settle(gate.waiters.take(), limit, self.confirm_with_lease(), finish).await;
+            busy_gates.fetch_sub(1, Ordering::Relaxed);
         }
         worker.servers.gates.by_origin.borrow_mut().remove(&self.origin);
     }

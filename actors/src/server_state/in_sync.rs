@@ -3,12 +3,12 @@
 //! With the mode `off`, requests only read one flag.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 
 use routing::durability::{ClientAccess, DurabilityForm, DurabilityMode};
 use routing::{BackendAddr, RoutingError};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc, oneshot};
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -18,6 +18,10 @@ pub struct InSyncSets {
     table: RwLock<InSyncTable>,
     /// Notified after each change. A `watch` would wake in a random order, which the simulation cannot repeat.
     pub(crate) changed: Notify,
+    /// The number of gates that hold replies.
+    pub(crate) busy_gates: AtomicUsize,
+    /// Passes the current sets to the process that this one replaces, and answers when it uses them.
+    predecessor: OnceLock<mpsc::Sender<oneshot::Sender<()>>>,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +31,8 @@ struct InSyncTable {
     groups: BTreeMap<BackendAddr, Arc<Confirmers>>,
     /// Another process of this proxy may still use an earlier form.
     is_new: bool,
+    /// The form is from the process that replaces this one. A late update of the dashboard is older.
+    is_from_successor: bool,
 }
 
 /// The servers of one group.
@@ -72,6 +78,38 @@ impl InSyncSets {
         if self.table().form == *form {
             return Ok(self.table().is_new);
         }
+        self.replace(form, false).map(|()| true)
+    }
+
+    /// Uses the sets of the process that replaces this one.
+    ///
+    /// # Errors
+    /// An address is invalid.
+    pub fn set_from_successor(&self, form: &DurabilityForm) -> Result<(), RoutingError> {
+        self.replace(form, true)
+    }
+
+    /// Returns the requests of [`Self::update_predecessor`].
+    pub fn connect_predecessor(&self) -> mpsc::Receiver<oneshot::Sender<()>> {
+        let (sender, requests) = mpsc::channel(1);
+        self.predecessor.get_or_init(|| sender);
+        requests
+    }
+
+    /// Passes the current sets to the process that this one replaces. Returns whether it has confirmed them.
+    pub async fn update_predecessor(&self) -> bool {
+        let Some(predecessor) = self.predecessor.get() else { return false };
+        let (confirm, confirmed) = oneshot::channel();
+        predecessor.send(confirm).await.is_ok() && confirmed.await.is_ok()
+    }
+
+    /// Whether any reply waits for replicas.
+    #[must_use]
+    pub fn has_held_replies(&self) -> bool {
+        self.busy_gates.load(Ordering::Relaxed) > 0
+    }
+
+    fn replace(&self, form: &DurabilityForm, is_from_successor: bool) -> Result<(), RoutingError> {
         let mut groups = BTreeMap::new();
         for group in &form.groups {
             let run_ids =
@@ -90,12 +128,15 @@ impl InSyncSets {
             );
         }
         let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
-        *table = InSyncTable { form: form.clone(), groups, is_new: true };
+        if table.is_from_successor && !is_from_successor {
+            return Ok(());
+        }
+        *table = InSyncTable { form: form.clone(), groups, is_new: true, is_from_successor };
         self.is_closed.store(!form.access.is_open(), Ordering::SeqCst);
         self.is_on.store(!form.mode.is_off(), Ordering::SeqCst);
         drop(table);
         self.changed.notify_waiters();
-        Ok(true)
+        Ok(())
     }
 
     /// No process of this proxy uses earlier sets than these.

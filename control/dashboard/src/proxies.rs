@@ -186,15 +186,15 @@ impl Proxies {
         next_number: impl Fn() -> (u64, u64),
         Patience { limit, cut_off_after }: Patience,
     ) -> Result<(), String> {
-        let body = admin_api::durability::join(slots, &self.durability.borrow())
-            .map_err(|error| error.to_string())?;
         let client = self.client(proxy);
         let announcement = self.announcement.borrow().clone();
         let deadline = Instant::now() + limit;
         while Instant::now() < deadline {
+            // Each repetition has the current sets, because a hot restart may need them to finish this update.
+            let body = admin_api::durability::join(slots, &self.durability.borrow())
+                .map_err(|error| error.to_string())?;
             let patience = REPEAT_PERIOD.min(deadline - Instant::now());
-            let sent =
-                client.fill_in_order(body.clone(), next_number(), &announcement, cut_off_after);
+            let sent = client.fill_in_order(body, next_number(), &announcement, cut_off_after);
             if let Some(answer) = blocked::wait(self, proxy, patience, sent).await {
                 return answer.map(drop).map_err(|error| error.to_string());
             }

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream as StdUnixStream};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::Addr;
@@ -113,7 +114,7 @@ impl OldProcess {
         source: Source,
         probed: &[Probed],
         launch: &mut Launch,
-        shared: &Shared,
+        shared: &Arc<Shared>,
     ) -> anyhow::Result<Signals> {
         let asked = Instant::now();
         self.link.send(&Request::Take, b"", &[]).await?;
@@ -153,7 +154,7 @@ impl OldProcess {
         }
         launch.online = if self.offer.is_online { Online::Now } else { Online::Later };
         shared.set_next_client_id(next_client_id + CLIENT_ID_GAP);
-        let (predecessor, signals) = signals();
+        let (predecessor, signals) = signals(shared)?;
         // The nodes of a cluster decide about its slots, so both processes can follow them.
         launch.predecessor = (!is_cluster).then_some(predecessor);
         Ok(signals)
@@ -168,10 +169,11 @@ impl OldProcess {
         log: Logger,
     ) {
         let Self { mut link, offer, .. } = self;
-        let Signals { must_end, ended } = signals;
-        if let Err(error) = link.send(&Request::Serving, b"", &[]).await {
+        let Signals { must_end, ended, sets, end_timeout } = signals;
+        if let Err(error) = link.send(&Request::Serving, b"", &[sets.as_fd()]).await {
             warn!(log, "the old process does not answer"; "error" => format!("{error:#}"));
         }
+        drop(sets);
         let asking = link.duplicate();
         let clients = {
             // It must not be interrupted within a message.
@@ -180,7 +182,7 @@ impl OldProcess {
                 received = &mut receiving => received,
                 Ok(()) = must_end => {
                     ask_for_end(asking, &offer, &log).await;
-                    match timeout(END_TIMEOUT, &mut receiving).await {
+                    match timeout(end_timeout, &mut receiving).await {
                         Ok(received) => received,
                         Err(_) => {
                             kill(&offer, &log);
@@ -209,12 +211,19 @@ impl OldProcess {
 pub(crate) struct Signals {
     must_end: oneshot::Receiver<()>,
     ended: oneshot::Sender<()>,
+    /// The socket on which the old process gets in-sync sets.
+    sets: OwnedFd,
+    end_timeout: Duration,
 }
 
 /// Creates both ends.
-fn signals() -> (Predecessor, Signals) {
+fn signals(shared: &Arc<Shared>) -> std::io::Result<(Predecessor, Signals)> {
     let ((end, must_end), (ended, has_ended)) = (oneshot::channel(), oneshot::channel());
-    (Predecessor { end, ended: has_ended }, Signals { must_end, ended })
+    let sets = super::sets::start_sender(Arc::clone(shared))?;
+    let for_held_replies =
+        shared.in_sync.is_on().then_some(shared.settings.config.shutdown_timeout);
+    let end_timeout = END_TIMEOUT.saturating_add(for_held_replies.unwrap_or_default());
+    Ok((Predecessor { end, ended: has_ended }, Signals { must_end, ended, sets, end_timeout }))
 }
 
 async fn ask_for_end(link: std::io::Result<Link>, offer: &Offer, log: &Logger) {

@@ -244,7 +244,12 @@ impl Replaceable {
             }
         };
         match answer? {
-            Some(Received { message: Request::Serving, .. }) => Ok(true),
+            Some(Received { message: Request::Serving, mut descriptors, .. }) => {
+                if let Some(socket) = descriptors.pop() {
+                    actix_rt::spawn(super::sets::receive(socket, Arc::clone(&self.shared)));
+                }
+                Ok(true)
+            }
             Some(_) => bail!("unexpected message"),
             None => bail!("the new process has ended"),
         }

@@ -280,6 +280,8 @@ impl Proxy {
         let replaced = self.coordination.replaced();
         match successor.pass_on(clients, done).await {
             Ok(Passed::Done) => replaced.await,
+            // Their writes are executed, so the slot update waits for them.
+            Ok(Passed::MustEnd) if self.workers.shared().in_sync.has_held_replies() => {}
             Ok(Passed::MustEnd) => return LAST_REQUESTS_TIMEOUT.min(deadline),
             Err(error) => {
                 warn!(self.log, "clients have to connect again: they cannot be handed over to the new \
@@ -287,6 +289,11 @@ impl Proxy {
             }
         }
         deadline
+    }
+
+    /// No process replaces this one, so it follows its dashboard while it stops.
+    pub(crate) fn leave(&self) {
+        self.registration.leave();
     }
 
     /// Accepts no more clients, finishes the requests in flight within a deadline, and stops all actors.
@@ -310,7 +317,13 @@ impl Proxy {
         } else {
             warn!(self.log, "clients were disconnected: their requests did not finish within \
                 shutdown_timeout"; "shutdown_timeout" => config::duration_text(deadline));
-            if self.workers.has_blocked_clients() {
+            if self.workers.shared().in_sync.has_held_replies() {
+                slog::error!(
+                    self.log,
+                    "replies to executed writes were discarded, because no replica has confirmed them: \
+                    shutdown_timeout must be longer than the failover_after of the dashboard"
+                );
+            } else if self.workers.has_blocked_clients() {
                 slog::error!(
                     self.log,
                     "a server has not answered blocking commands: elements that it takes for them later \

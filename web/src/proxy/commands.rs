@@ -110,22 +110,30 @@ pub(crate) async fn fill_slots(
     {
         order.check(number.to_str().unwrap_or_default()).map_err(refused)?;
     }
-    // New sets need the actor, because no other process of a hot restart may continue with the old ones.
-    let has_new_sets =
-        announcement.is_some() && admin.shared.in_sync.set(&sets).map_err(refused)?;
-    if fill.changes.is_empty() && !has_new_sets {
+    let in_sync = &admin.shared.in_sync;
+    let has_new_sets = announcement.is_some() && in_sync.set(&sets).map_err(refused)?;
+    // INVARIANT I-7: the old process of a hot restart uses the new sets, too, or else the actor ends it.
+    let are_sets_shared = async || !has_new_sets || in_sync.update_predecessor().await;
+    if fill.changes.is_empty() && are_sets_shared().await {
+        if has_new_sets {
+            in_sync.settle(&sets);
+        }
         return after_fill(announcement, &admin).await;
     }
-    let filled = if forms.iter().any(|form| form.refuse_cycle) {
-        admin.topology.send(BeginMigration(fill)).timeout(FILL_TIMEOUT).await
-    } else {
-        admin.topology.send(fill).timeout(FILL_TIMEOUT).await
+    let filled = async {
+        if forms.iter().any(|form| form.refuse_cycle) {
+            admin.topology.send(BeginMigration(fill)).timeout(FILL_TIMEOUT).await
+        } else {
+            admin.topology.send(fill).timeout(FILL_TIMEOUT).await
+        }
     };
+    // It may need them before it can end.
+    let (filled, _) = tokio::join!(filled, are_sets_shared());
     let filled = filled.map_err(|_| {
         Refusal::new("timed out because of other slot updates; this one may still take effect")
     })?;
     filled.map_err(refused)?;
-    admin.shared.in_sync.settle(&sets);
+    in_sync.settle(&sets);
     after_fill(announcement, &admin).await
 }
 

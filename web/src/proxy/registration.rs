@@ -59,6 +59,8 @@ struct State {
     joined: Option<Joined>,
     /// The last query of a dashboard of Keyway; `None`: none is expected.
     contact: Option<Instant>,
+    /// The proxy stops, and no process replaces it.
+    is_leaving: bool,
     has_ended: bool,
 }
 
@@ -88,7 +90,7 @@ impl Registration {
     /// Continues with the registration of an earlier process.
     pub fn inherit(&self, joined: Option<Joined>) {
         if joined.is_some() {
-            *self.state() = State { joined, contact: Some(Instant::now()), has_ended: false };
+            *self.state() = State { joined, contact: Some(Instant::now()), ..State::default() };
         }
     }
 
@@ -116,6 +118,17 @@ impl Registration {
         if self.is_forgotten() {
             self.state().contact = None;
         }
+    }
+
+    /// The proxy begins to stop, and no process replaces it.
+    pub fn leave(&self) {
+        self.state().is_leaving = true;
+    }
+
+    /// Whether a stopping proxy still follows its dashboard: held replies need the next in-sync sets (INVARIANT I-7).
+    pub(crate) fn is_finishing(&self) -> bool {
+        let is_leaving = self.state().is_leaving;
+        is_leaving && !self.has_ended() && self.dashboard().is_some()
     }
 
     /// The proxy is stopping, and its last request has ended.

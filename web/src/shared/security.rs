@@ -45,11 +45,20 @@ pub(crate) fn check_xauth(request: &HttpRequest, admin: &Admin) -> Result<(), Re
     checked
 }
 
-/// Checks the xauth. A proxy that shuts down refuses every request, except for the queries of the dashboard while it
-/// signs off.
+/// Whether a proxy that shuts down accepts a request: the updates of its dashboard until its last reply has left, and the
+/// queries also while it signs off.
+fn is_needed_to_stop(request: &HttpRequest, admin: &Admin) -> bool {
+    let registration = &admin.registration;
+    if request.method().is_safe() {
+        return registration.is_finishing() || registration.has_ended();
+    }
+    let route = request.path().split('/').nth(3);
+    registration.is_finishing() && matches!(route, Some("fillslots" | "primaries" | "lease"))
+}
+
+/// Checks the xauth.
 pub(crate) fn verify_xauth(request: &HttpRequest, admin: &Admin) -> Result<(), Refusal> {
-    let is_signing_off = || request.method().is_safe() && admin.registration.has_ended();
-    if admin.shared.lifecycle.is_closed() && !is_signing_off() {
+    if admin.shared.lifecycle.is_closed() && !is_needed_to_stop(request, admin) {
         return Err(Refusal::new("use of closed proxy"));
     }
     let given = match request.match_info().get("xauth") {

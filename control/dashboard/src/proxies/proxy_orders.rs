@@ -100,8 +100,8 @@ impl ProxyCare {
             } else {
                 info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr);
             }
-        } else if stats.online {
-            // After an error the next round tries again.
+        } else if stats.online || stats.registration.is_some() {
+            // A stopping proxy needs the in-sync sets, too. After an error the next round tries again.
             let _ = refresh(control, proxy, stats, must_compare).await;
         }
     }

@@ -27,7 +27,7 @@ fn delivered(workers: &mut [RawClient]) -> usize {
 
 #[test]
 fn a_full_gate_delays_new_writes_to_its_group_and_discards_no_job() {
-    let mut scene = Scene::start("on", "10m", "workers = 1");
+    let mut scene = Scene::with("on", "10m", KeywayProxy::options().workers(1));
     let mut workers = take_jobs(&mut scene, 70, LARGE_JOB_BYTES);
     wait_until("the proxy holds the jobs", DEADLINE, || {
         let info = scene.ask("INFO");
@@ -50,9 +50,46 @@ fn a_full_gate_delays_new_writes_to_its_group_and_discards_no_job() {
 #[test]
 fn a_reply_above_the_memory_limit_of_the_proxy_is_logged() {
     let message = "the reply to an executed write was discarded: it exceeds a limit";
-    let options =
-        KeywayProxy::options().config("proxy_max_offheap_size = '4mb'").allow_log(message);
+    let options = KeywayProxy::options()
+        .config("proxy_max_offheap_size = '4mb'")
+        .config("session_request_bytes_max = '4mb'")
+        .allow_log(message);
     let mut scene = Scene::with("on", "10m", options);
     let _workers = take_jobs(&mut scene, 10, LARGE_JOB_BYTES);
     scene.proxy.wait_logged(message);
+}
+
+/// The limit is far above the time in which the replica leaves.
+fn scene_for_a_stop() -> Scene {
+    Scene::start("on", "5s", "shutdown_timeout = '1m'")
+}
+
+#[test]
+fn a_stopping_proxy_delivers_its_jobs_when_the_replica_has_left() {
+    let mut scene = scene_for_a_stop();
+    let mut workers = take_jobs(&mut scene, 6, 1);
+    scene.proxy.request_stop();
+    assert_eq!(delivered(&mut workers), 6);
+    drop(workers);
+    assert!(scene.proxy.wait_exit(DEADLINE).success());
+}
+
+#[test]
+fn a_replaced_proxy_delivers_its_jobs_and_hands_their_workers_over() {
+    let mut scene = scene_for_a_stop();
+    let mut workers = take_jobs(&mut scene, 6, 1);
+    let _new = scene.options.clone().argument("--replace").start();
+    assert_eq!(delivered(&mut workers), 6);
+    assert!(scene.proxy.wait_exit(DEADLINE).success());
+    workers.iter_mut().for_each(|worker| assert_eq!(worker.text(&["PING"]), "+PONG\r\n"));
+}
+
+#[test]
+fn a_slot_update_waits_for_the_jobs_of_a_replaced_proxy() {
+    let mut scene = scene_for_a_stop();
+    let mut workers = take_jobs(&mut scene, 6, 1);
+    let _new = scene.options.clone().argument("--replace").start();
+    scene.dashboard.expect(&serde_json::json!({"order": "resend", "group": 2}));
+    assert_eq!(delivered(&mut workers), 6);
+    assert!(scene.proxy.wait_exit(DEADLINE).success());
 }
