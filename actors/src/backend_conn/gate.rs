@@ -6,6 +6,7 @@
 //!
 //! Invariants:
 //! I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
+//! I-5 where the servers of a group differ, a replica only has a write if it has refused no command.
 //! I-7 above [`HELD_BYTES_MAX`], sessions hold new writes back. The replies to executed writes only have the limits of all replies.
 //!
 //! Bounds: one confirmation at a time per worker and server, on connections that no client uses. It covers all replies that were
@@ -22,6 +23,7 @@ use std::time::Duration;
 use net::client::{info_field, within};
 use net::{ClientError, RedisClient};
 use routing::BackendAddr;
+use routing::durability::REFUSALS_FIELD;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -182,6 +184,11 @@ impl Position {
     }
 }
 
+/// Whether the statistics of a server have this count of refused commands.
+fn has_refusals(stats: &str, count: u64) -> bool {
+    info_field(stats, REFUSALS_FIELD).and_then(|text| text.parse().ok()) == Some(count)
+}
+
 /// The task of a gate.
 struct Keeper {
     worker: Rc<Worker>,
@@ -269,7 +276,7 @@ impl Keeper {
             let (goal, begun) = (self.goal().await?, Instant::now());
             self.awaited.replace(Some(replica.clone()));
             for count in 0.. {
-                match self.info(replica, Some(id)).await {
+                match self.info(replica, Some(id), "replication").await {
                     Ok(info) if goal.is_in(&info) => break,
                     Ok(_) if count < EAGER_QUESTIONS => {}
                     Ok(_) => {
@@ -279,6 +286,15 @@ impl Keeper {
                     Err(_) => sleep(PAUSE_MAX).await,
                 }
             }
+            // INVARIANT I-5: after the offset. If the count has grown, the replica leaves the set.
+            while let Some(expected) = group.refusals.get(replica)
+                && !self
+                    .info(replica, Some(id), "stats")
+                    .await
+                    .is_ok_and(|stats| has_refusals(&stats, *expected))
+            {
+                sleep(PAUSE_MAX).await;
+            }
         }
         Some(())
     }
@@ -287,7 +303,7 @@ impl Keeper {
         let (server, run_id) = self.origin.clone();
         while self.goal.is_none() {
             let was_open = self.conns.contains_key(&server);
-            match self.info(&server, run_id.as_ref()).await {
+            match self.info(&server, run_id.as_ref(), "replication").await {
                 Ok(info) => self.goal = Some(Position::of_primary(&info)?),
                 Err(error) if connect::is_script_running(&error) => sleep(PAUSE_MAX).await,
                 // A server may be slow, or close idle connections.
@@ -298,11 +314,12 @@ impl Keeper {
         self.goal.clone()
     }
 
-    /// INFO replication of a server that must have this run id.
+    /// A section of INFO, from a server that must have this run id.
     async fn info(
         &mut self,
         addr: &BackendAddr,
         expected: Option<&Arc<str>>,
+        section: &str,
     ) -> Result<String, ClientError> {
         within(self.worker.settings.config.backend_connect_timeout, async {
             let (mut client, run_id) = match self.conns.remove(addr) {
@@ -321,7 +338,7 @@ impl Keeper {
             if expected.is_some_and(|id| **id != run_id) {
                 return Err(ClientError::Restarted);
             }
-            let info = client.info("replication").await?;
+            let info = client.info(section).await?;
             self.conns.insert(addr.clone(), (client, run_id));
             Ok(info)
         })

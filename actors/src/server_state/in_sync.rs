@@ -40,6 +40,8 @@ struct InSyncTable {
 pub(crate) struct Confirmers {
     pub(crate) primary: BackendAddr,
     pub(crate) run_ids: BTreeMap<BackendAddr, Arc<str>>,
+    /// The counts of refused commands that have to be checked.
+    pub(crate) refusals: BTreeMap<BackendAddr, u64>,
     /// The mode is `strict`, and no replica is in sync.
     pub(crate) refuses_writes: bool,
 }
@@ -114,9 +116,11 @@ impl InSyncSets {
         for group in &form.groups {
             let run_ids =
                 group.awaited.iter().map(|(addr, id)| Ok((addr.parse()?, id.as_str().into())));
+            let refusals = group.refusals.iter().map(|(addr, count)| Ok((addr.parse()?, *count)));
             let group = Arc::new(Confirmers {
                 primary: group.primary.parse()?,
                 run_ids: run_ids.collect::<Result<_, RoutingError>>()?,
+                refusals: refusals.collect::<Result<_, RoutingError>>()?,
                 refuses_writes: form.mode == DurabilityMode::Strict && !group.is_protected,
             });
             groups.extend(

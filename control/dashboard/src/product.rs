@@ -45,6 +45,7 @@ mod lineage;
 mod promotion;
 mod rebalance;
 mod recent;
+mod refusals;
 mod server_state;
 mod silence;
 mod slots;
@@ -65,6 +66,7 @@ pub use promotion::{Cause, abort_promotion, begin_promotion, continue_promotion,
 pub(crate) use promotion::{check_migrations, slots_at_risk, undo_promotion};
 pub use rebalance::{RebalancePlan, plan_rebalance};
 pub(crate) use recent::{Loss, Recents};
+pub(crate) use refusals::MODULES_FIELD;
 pub(crate) use server_state::{
     IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, PARKED, PORT_MISMATCH_FIELD, ROLE_REFUSAL_FIELD,
     SCHEME_FIELD, SYNC_DELAY_FIELD, ServerState, followed,

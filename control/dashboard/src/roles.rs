@@ -148,7 +148,7 @@ impl Roles {
     fn is_due(&self, failover: &Failover, id: u16, compared: &Comparison, step: &RoleStep) -> bool {
         let addr = match step {
             RoleStep::Park(_) => return false,
-            RoleStep::Follow(addr) => addr,
+            RoleStep::Follow(addr) | RoleStep::Refill(addr) => addr,
             RoleStep::Lead => &compared.lineage.primary,
             RoleStep::Mark(..) => return true,
             RoleStep::TakeOver(_) | RoleStep::Adopt(_) => return failover.is_due(id),
@@ -205,6 +205,16 @@ impl Roles {
             RoleStep::Park(_) => {}
             RoleStep::Follow(addr) => {
                 note(control, id, self.change(control, id, addr, NewRole::Replica(&primary)).await);
+            }
+            RoleStep::Refill(addr) => {
+                requests::refill(control, addr).await?;
+                note(
+                    control,
+                    id,
+                    Some(format!(
+                        "{addr} gets a full synchronization, because it may have refused commands before its restart"
+                    )),
+                );
             }
             RoleStep::Lead => {
                 note(control, id, self.change(control, id, &primary, NewRole::Primary).await);

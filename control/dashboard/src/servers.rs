@@ -28,7 +28,9 @@ pub(crate) use self::role::NewRole;
 pub(crate) use self::writes::{WriteRefusal, high_memory_use};
 use crate::events::now;
 pub use crate::product::ServerInfo;
-use crate::product::{ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed};
+use crate::product::{
+    MODULES_FIELD, ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed,
+};
 use crate::proxies::Unanswered;
 use crate::settings::Logins;
 
@@ -403,5 +405,7 @@ pub(crate) fn fields(info: &str) -> ServerInfo {
         let (name, value) = line.trim_end().split_once(':')?;
         Some((name.to_owned(), value.to_owned()))
     };
-    info.lines().filter_map(field).collect()
+    let modules = Vec::from_iter(info.lines().filter_map(|line| line.strip_prefix("module:")));
+    let modules = (!modules.is_empty()).then(|| (MODULES_FIELD.to_owned(), modules.join(";")));
+    info.lines().filter_map(field).chain(modules).collect()
 }

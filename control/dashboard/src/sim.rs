@@ -29,6 +29,8 @@ pub enum Defect {
     UnstoredLeave,
     /// A replica is a member at once (I-4).
     HastyJoin,
+    /// A replica that has refused a command counts as complete (I-5).
+    TrustedOffset,
     /// Observers that do not respond are not counted (F-1).
     MajorityOfResponses,
     /// A server counts as silent while the leader is suspended (F-1).

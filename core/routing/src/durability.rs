@@ -69,6 +69,9 @@ impl ClientAccess {
     }
 }
 
+/// The field of INFO that counts the commands of its primary that a replica has refused, since Redis 6.
+pub const REFUSALS_FIELD: &str = "unexpected_error_replies";
+
 /// Run ids by the address of their server.
 pub type RunIds = BTreeMap<String, String>;
 
@@ -101,4 +104,7 @@ pub struct AwaitedGroup {
     pub awaited: RunIds,
     /// Whether the set has a replica.
     pub is_protected: bool,
+    /// If their versions or modules differ: the [`REFUSALS_FIELD`] that each one has while it executes all commands.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub refusals: BTreeMap<String, u64>,
 }

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod held_replies;
+mod refusals;
 mod scene;
 
 use std::time::Duration;

@@ -10,7 +10,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::orders::order::OrderResult;
 use crate::problems::Problem;
-use crate::product::{Comparison, Mandate, PrimaryState, Refusal};
+use crate::product::{Candidate, Comparison, Mandate, PrimaryState, Refusal};
 use crate::proxies::codis_proxies;
 use crate::roles::histories;
 
@@ -60,7 +60,7 @@ impl Failover {
         let problems = problems();
         match &compared.candidate {
             Ok(candidate) => {
-                let loss = loss(control, &compared, candidate.offset);
+                let loss = loss(control, &compared, candidate);
                 lines.push(format!(
                     "- {} would be the new primary; writes that would be lost: {loss}",
                     candidate.addr
@@ -103,14 +103,16 @@ fn unchecked_settings(control: &Control, group: &Group) -> Vec<String> {
     unchecked.map(|addr| format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")).collect()
 }
 
-/// What a replica with this offset lacks.
-fn loss(control: &Control, compared: &Comparison, offset: u64) -> String {
+/// What the candidate lacks.
+fn loss(control: &Control, compared: &Comparison, candidate: &Candidate) -> String {
     if !control.read(|product| product.durability().mode.is_off()) {
         return "none that was acknowledged, because it is in sync".to_owned();
     }
     let (lineage, recents) = (&compared.lineage, control.servers.recents());
     // Another process has writes that the offsets do not show.
     let is_same = matches!(compared.primary, PrimaryState::Serving | PrimaryState::Silent);
-    let last = recents.of(&lineage.primary, &lineage.run_id).filter(|_| is_same);
-    last.map_or_else(|| "unknown".to_owned(), |last| last.loss(offset).to_string())
+    let last = recents
+        .of(&lineage.primary, &lineage.run_id)
+        .filter(|_| is_same && !lineage.has_refused(&candidate.addr));
+    last.map_or_else(|| "unknown".to_owned(), |last| last.loss(candidate.offset).to_string())
 }

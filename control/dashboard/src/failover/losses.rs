@@ -112,7 +112,8 @@ pub(crate) async fn begin(
 ) -> Result<(), DashboardError> {
     discard(control, group).await?;
     let lineage = control.histories.of(group);
-    let extent = lineage.extent(replica).map(|extent| extent.offset);
+    let extent =
+        lineage.extent(replica).filter(|_| !lineage.has_refused(addr)).map(|extent| extent.offset);
     // Otherwise, its offset says nothing about the group's data.
     let known = extent.or_else(|| replica.history.is_none().then_some(replica.offset));
     let loss = known.and_then(|offset| {

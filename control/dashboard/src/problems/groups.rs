@@ -264,7 +264,7 @@ impl GroupFacts<'_> {
                 .compared
                 .extents
                 .get(*addr)
-                .filter(|_| !self.compared.lineage.server(addr).lacks_keys);
+                .filter(|_| !self.compared.lineage.is_incomplete(addr));
             (extent.map(|extent| extent.offset), self.keys(addr))
         })
     }
@@ -385,7 +385,9 @@ impl GroupFacts<'_> {
             } else if state.is_linked()
                 && primary.is_some_and(|primary| !state.format.reads(primary.format))
             {
-                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr}, and cannot synchronize again after a long interruption")));
+                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr}, may refuse its commands, and cannot synchronize again after a long interruption")));
+            } else if primary.is_some_and(|primary| state.software.may_refuse(&primary.software)) {
+                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr} or lacks one of its modules, and may refuse its commands")));
             }
             if let Some(error) = self.roles.attempt(other).and_then(|attempt| attempt.unsaved) {
                 let text = format!(

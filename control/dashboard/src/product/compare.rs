@@ -89,6 +89,8 @@ pub(crate) enum RoleStep {
     Park(String),
     /// This server follows the primary.
     Follow(String),
+    /// This replica gets a snapshot of the primary, although it could continue.
+    Refill(String),
     /// The primary stops being a replica.
     Lead,
     /// The product notes whether this server has the primary's data.
@@ -152,7 +154,9 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
     let (first, others) = scene.group.servers.split_first()?;
     let mut it = Comparing { scene, addr: &first.addr, others, lineage: lineage.clone() };
     it.follow_product();
+    it.count_refusals();
     let primary = it.judge_primary();
+    it.follow_full_syncs(&primary);
     let replicas: Vec<_> =
         others.iter().map(|one| (one.addr.clone(), it.judge_replica(one, &primary))).collect();
     let candidate = it.choose(&primary);

@@ -27,6 +27,9 @@ pub(crate) struct InSyncSet {
     pub(crate) members: RunIds,
     /// Proxies wait for these, too.
     pub(crate) joining: RunIds,
+    /// See [`AwaitedGroup::refusals`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) refusals: BTreeMap<String, u64>,
     /// That of its last change: a replica may have left and joined again.
     version: u64,
 }
@@ -96,7 +99,8 @@ impl Product {
 
     pub(crate) fn awaited(&self, group: u16) -> Option<AwaitedGroup> {
         let group = self.group(group).filter(|_| !self.durability.mode.is_off())?;
-        let InSyncSet { members: mut awaited, joining, .. } = self.durability.set_of(group.id);
+        let InSyncSet { members: mut awaited, joining, refusals, .. } =
+            self.durability.set_of(group.id);
         awaited.extend(joining);
         #[cfg(feature = "sim")]
         if crate::sim::has_defect(crate::sim::Defect::UnawaitedMembers) {
@@ -104,7 +108,12 @@ impl Product {
         }
 
         let is_protected = self.durability.replicas(group).next().is_some();
-        Some(AwaitedGroup { primary: group.servers.first()?.addr.clone(), awaited, is_protected })
+        Some(AwaitedGroup {
+            primary: group.servers.first()?.addr.clone(),
+            awaited,
+            is_protected,
+            refusals,
+        })
     }
 
     /// Refuses changes after which a failover could lose acknowledged writes, and takes removed servers out of their sets.

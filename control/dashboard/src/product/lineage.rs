@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
+use super::refusals::RefusalRecord;
 use super::server_state::{Position, ServerState};
 
 const SPANS_MAX: usize = 8;
@@ -224,6 +225,8 @@ pub(crate) struct Lineage {
     spans: Vec<Span>,
     /// By address.
     pub(crate) servers: BTreeMap<String, KnownServer>,
+    /// By address, also of the primary: it may refuse commands as soon as it is a replica.
+    pub(crate) refusals: BTreeMap<String, RefusalRecord>,
     pub(crate) impostor: Option<Impostor>,
     pub(crate) heir: Option<Heir>,
     /// Until this time, an operator restarts the primary from an older file on purpose. In seconds since 1970.
@@ -243,6 +246,20 @@ impl Lineage {
         self.servers.get(addr).cloned().unwrap_or_default()
     }
 
+    /// Whether a server lacks writes that its offset includes (INVARIANT I-5).
+    pub(crate) fn has_refused(&self, addr: &str) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::TrustedOffset) {
+            return false;
+        }
+        self.refusals.get(addr).is_some_and(|record| record.has_refused)
+    }
+
+    /// Whether a server is known to have less data than its offset says.
+    pub(crate) fn is_incomplete(&self, addr: &str) -> bool {
+        self.has_refused(addr) || self.servers.get(addr).is_some_and(|known| known.lacks_keys)
+    }
+
     pub(crate) fn set_standing(&mut self, addr: &str, standing: Standing) {
         self.servers.entry(addr.to_owned()).or_default().standing = standing;
     }
@@ -260,6 +277,11 @@ impl Lineage {
             let branch = state.branch.as_ref()?;
             within(&branch.id, branch.offset)
         })
+    }
+
+    /// Whether the current replication id of a server is one of the group.
+    pub(crate) fn has_id_of(&self, state: &ServerState) -> bool {
+        self.spans.iter().any(|span| Some(&span.id) == state.history.as_ref())
     }
 
     /// Begins the chain again with this id.

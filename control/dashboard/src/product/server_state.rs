@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net::probe::ListedReplica;
+use routing::durability::REFUSALS_FIELD;
 use serde::{Deserialize, Serialize};
+
+use super::refusals::Software;
 
 /// The fields of INFO, and some settings.
 pub type ServerInfo = BTreeMap<String, String>;
@@ -68,16 +71,12 @@ const COMMON_FORMAT: u64 = 11;
 
 impl SnapshotFormat {
     fn of(info: &ServerInfo) -> Self {
-        let version = |name: &str| {
-            let mut parts = info.get(name)?.split('.').map(|part| part.parse::<u16>().ok());
-            Some((u64::from(parts.next()??), u64::from(parts.next()??)))
-        };
-        match version("valkey_version") {
+        match version(info, "valkey_version") {
             Some((major @ 9.., _)) => return Self::Valkey(major),
             Some(_) => return Self::Redis(COMMON_FORMAT),
             None => {}
         }
-        Self::Redis(match version("redis_version").unwrap_or_default() {
+        Self::Redis(match version(info, "redis_version").unwrap_or_default() {
             (..=2, _) | (3, ..2) => 6,
             (3, _) => 7,
             (4, _) => 8,
@@ -137,6 +136,9 @@ pub(crate) struct ServerState {
     /// The size of the files that it is loading.
     pub(crate) loading_bytes: Option<u64>,
     pub(crate) format: SnapshotFormat,
+    pub(crate) software: Software,
+    /// The commands of its primaries that have failed on it. `None` before Redis 6.
+    pub(crate) refused_commands: Option<u64>,
     /// The addresses of its replicas, and whether they have the data.
     pub(crate) replicas: Vec<(String, bool)>,
     /// See [`SYNC_DELAY_FIELD`]; `None`: it refuses CONFIG.
@@ -201,6 +203,8 @@ impl ServerState {
             aof_base: number("aof_base_size"),
             loading_bytes: number("loading_total_bytes").filter(|_| is("loading", "1")),
             format: SnapshotFormat::of(info),
+            software: Software::of(info),
+            refused_commands: number(REFUSALS_FIELD),
             replicas: replicas(info),
             sync_delay: seconds(SYNC_DELAY_FIELD),
             min_replicas: number(MIN_REPLICAS_FIELD).unwrap_or(0),
@@ -251,6 +255,12 @@ impl ServerState {
             .is_some_and(|(from, end)| (from..=end).contains(&self.offset));
         self.format.reads(primary.format) || continues
     }
+}
+
+/// The major and the minor number in a field.
+pub(super) fn version(info: &ServerInfo, name: &str) -> Option<(u64, u64)> {
+    let mut parts = info.get(name)?.split('.').map(|part| part.parse::<u16>().ok());
+    Some((u64::from(parts.next()??), u64::from(parts.next()??)))
 }
 
 /// The address that a replica follows.

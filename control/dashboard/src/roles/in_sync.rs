@@ -128,7 +128,7 @@ fn next_set(
         };
         if must_leave
             || (is_late && current.is_none())
-            || compared.lineage.server(addr).lacks_keys
+            || compared.lineage.is_incomplete(addr)
             || control.maintained.borrow().contains_key(addr)
         {
             set.members.remove(addr);
@@ -143,7 +143,21 @@ fn next_set(
     if crate::sim::has_defect(crate::sim::Defect::HastyJoin) {
         set.members.append(&mut set.joining);
     }
+    expect_refusals(control, compared, &mut set);
     Some(set)
+}
+
+/// Lets proxies read the counts of refused commands, unless all awaited servers have the same software (INVARIANT I-5).
+fn expect_refusals(control: &Control, compared: &Comparison, set: &mut InSyncSet) {
+    let last = control.servers.last();
+    let awaited = Vec::from_iter(set.members.keys().chain(set.joining.keys()));
+    let known = Vec::from_iter(
+        awaited.iter().filter_map(|addr| Some(&last.get(*addr)?.state.as_ref()?.software)),
+    );
+    let is_mixed = known.iter().any(|software| Some(software) != known.first())
+        || (known.len() < awaited.len() && !set.refusals.is_empty());
+    let count = |addr: &String| Some((addr.clone(), compared.lineage.refusals.get(addr)?.count));
+    set.refusals = awaited.into_iter().filter(|_| is_mixed).filter_map(count).collect();
 }
 
 /// A failover has already waited for such a server, and the writes of its group must not wait again.
@@ -215,7 +229,8 @@ pub(crate) async fn deliver(control: Rc<Control>) {
                 let primary =
                     control.read(|it| it.primary(*group).map(str::to_owned)).unwrap_or_default();
                 if old.members.contains_key(&primary)
-                    && have_all(&control, &primary, old.members.get(&primary), &old.joining).await
+                    && have_all(&control, *group, &primary, old.members.get(&primary), &old.joining)
+                        .await
                 {
                     let mut new = old.clone();
                     new.members.append(&mut new.joining);
@@ -233,6 +248,7 @@ pub(crate) async fn deliver(control: Rc<Control>) {
 /// Whether these processes soon have all that a primary has now.
 async fn have_all(
     control: &Control,
+    group: u16,
     primary: &str,
     run_id: Option<&String>,
     servers: &RunIds,
@@ -252,7 +268,10 @@ async fn have_all(
         }
         Some(())
     };
+    // ORDER: the comparison uses the answers that had the offset (INVARIANT I-5).
     timeout(OFFSET_TIMEOUT, compared).await == Ok(Some(()))
+        && histories::compare_group(control, group, &Mandate::default())
+            .is_some_and(|compared| !servers.keys().any(|addr| compared.lineage.has_refused(addr)))
 }
 
 /// Waits until the whole sets of these groups have what their primaries have now. A replica that stalls leaves meanwhile.
@@ -268,6 +287,7 @@ pub(crate) async fn confirm(
             if is_enough
                 && have_all(
                     control,
+                    id,
                     &group.primary,
                     group.awaited.get(&group.primary),
                     &group.awaited,
@@ -340,6 +360,14 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
             let text = format!("group {id} is not served until its in-sync replica {addr} answers, because only it may have all writes: start it, or remove it from the group");
             Some(Problem::new("silent_member", text).of_group(id))
         };
-        product.groups().filter(|group| used.contains(&group.id)).filter_map(problem).collect()
+        let uncounted = |group: &Group| {
+            let last = control.servers.last();
+            let has_no_count = |addr: &&String| last.get(*addr).and_then(|answer| answer.state.as_ref()).is_some_and(|state| state.refused_commands.is_none());
+            let addr = durability.replicas(group).find(has_no_count)?;
+            let text = format!("group {}: it is unknown whether the replica {addr} executes all writes, because it does not count refused commands: upgrade it to Redis 6 or later", group.id);
+            Some(Problem::new("unchecked_replica", text).of_group(group.id).warning())
+        };
+        let groups = product.groups().filter(|group| used.contains(&group.id));
+        groups.filter_map(|group| problem(group).or_else(|| uncounted(group))).collect()
     })
 }

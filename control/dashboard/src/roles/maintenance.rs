@@ -154,7 +154,10 @@ async fn wait_for_role(control: &Control, group: u16, addr: &str) -> Result<(), 
         one == addr
             && matches!(
                 verdict,
-                ReplicaState::Following | ReplicaState::Loading | ReplicaState::TooOld
+                ReplicaState::Following
+                    | ReplicaState::Refusing
+                    | ReplicaState::Loading
+                    | ReplicaState::TooOld
             )
     };
     let compared = || histories::compare_group(control, group, &Mandate::default());

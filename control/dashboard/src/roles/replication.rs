@@ -273,8 +273,9 @@ fn heir(
     let (lineage, own) =
         (&compared.lineage, compared.extents.get(addr).map(|extent| extent.offset));
     // INVARIANT I-2: it may have left since it was chosen. No set changes during a promotion.
-    let is_outside =
-        control.read(|it| it.durability().has_member(group, addr, &state.run_id)) == Some(false);
+    let has_refused = lineage.has_refused(addr);
+    let is_member = control.read(|it| it.durability().has_member(group, addr, &state.run_id));
+    let is_outside = is_member.is_some_and(|is_member| !is_member || has_refused);
     if is_outside && matches!(cause, Cause::Dead | Cause::Lost) {
         return Err(Refusal::new(format!("{addr} is not in sync any more")));
     }
@@ -313,6 +314,7 @@ fn heir(
             && lineage.restores_until.is_none()
             && !is_forced
             && compared.current.contains(addr));
+    let superseded = others.chain(replaces_primary.then_some(&lineage.primary));
     Ok(Heir {
         addr: addr.to_owned(),
         run_id: state.run_id.clone(),
@@ -320,7 +322,7 @@ fn heir(
         branch: state.branch.clone(),
         keys: state.keys,
         has_history: is_planned || own.is_some(),
-        superseded: others.chain(replaces_primary.then_some(&lineage.primary)).cloned().collect(),
+        superseded: superseded.filter(|_| !has_refused).cloned().collect(),
         is_forced,
     })
 }
@@ -396,9 +398,9 @@ async fn catch_up(
 fn check_keys(control: &Control, group: u16) -> Result<(), Refusal> {
     let addr = control.read(|product| promoted_replica(product, group)).unwrap_or_default();
     let compared = histories::compare_group(control, group, &Mandate::default());
-    match compared.is_some_and(|one| one.lineage.server(&addr).lacks_keys) {
+    match compared.is_some_and(|one| one.lineage.is_incomplete(&addr)) {
         true => Err(Refusal::new(format!(
-            "{addr} has the offset of its primary, but lacks keys: see `status`"
+            "{addr} has the offset of its primary, but lacks keys or has refused commands: see `status`"
         ))),
         false => Ok(()),
     }

@@ -58,6 +58,13 @@ fn keys_of(control: &Control, addr: &str) -> u64 {
     state_of(control, addr).map_or(0, |state| state.keys)
 }
 
+/// Whether a server cannot load the snapshots of another one.
+fn is_older(control: &Control, addr: &str, other: &str) -> bool {
+    state_of(control, addr)
+        .zip(state_of(control, other))
+        .is_some_and(|(own, other)| !own.format.reads(other.format))
+}
+
 /// Checks that the data of a new server may be replaced by that of a group.
 pub(crate) async fn check_replica(
     control: &Control,
@@ -113,6 +120,13 @@ pub(crate) async fn release(control: &Control, addr: &str) -> Result<(), Dashboa
     request(control, addr).await
 }
 
+/// Makes a connected replica load a snapshot. With a replication id of its own, it cannot continue without one.
+pub(super) async fn refill(control: &Control, addr: &str) -> Result<(), DashboardError> {
+    let detached = control.servers.set_role(addr, NewRole::Primary, ServerState::is_linked);
+    detached.await.map_err(DashboardError::Unfinished)?;
+    release(control, addr).await
+}
+
 /// Requests the synchronization of a replica.
 pub(crate) async fn request(control: &Control, addr: &str) -> Result<(), DashboardError> {
     let requested = |product: &Product| {
@@ -154,11 +168,11 @@ pub(crate) async fn synchronize(
                 keys_of(control, primary)
             )
         }
-        Some(ReplicaState::Incomplete) => {
-            // With a replication id of its own, it cannot continue, and gets a snapshot.
-            let detached = control.servers.set_role(addr, NewRole::Primary, ServerState::is_linked);
-            detached.await.map_err(DashboardError::Unfinished)?;
-            return release(control, addr).await;
+        Some(ReplicaState::Incomplete | ReplicaState::Refusing) => {
+            if is_older(control, addr, primary) {
+                guard::require(consent, too_old(addr, primary, keys))?;
+            }
+            return refill(control, addr).await;
         }
         // The loop applies the guard when it and its primary answer.
         _ => {
@@ -231,11 +245,12 @@ pub(crate) async fn promote(
     let checked = if is_serving { Cause::Planned } else { Cause::Forced };
     control.read(|product| begin_promotion(product, group, addr, checked))?;
     if is_serving
-        && !matches!(look.verdict(addr), Some(ReplicaState::OnlyCopy | ReplicaState::Incomplete))
+        && !matches!(
+            look.verdict(addr),
+            Some(ReplicaState::OnlyCopy | ReplicaState::Incomplete | ReplicaState::Refusing)
+        )
     {
-        let is_older = state_of(control, old)
-            .zip(state_of(control, addr))
-            .is_some_and(|(old, new)| !old.format.reads(new.format));
+        let is_older = is_older(control, old, addr);
         replication::promote(control, group, addr, Cause::Planned).await?;
         let is_late = timeout(FOLLOW_TIMEOUT, await_followers(control, group)).await.is_err()
             || !control.may_act();
@@ -343,7 +358,11 @@ fn risks(control: &Control, look: &Look, addr: &str, state: &ServerState) -> Vec
     let restored = compared.lineage.restores_until.map(|_| {
         format!("an operator restores {primary} from a file: clients would not get these keys")
     });
-    [own, hidden, moved, restored].into_iter().flatten().collect()
+    let refused = compared
+        .lineage
+        .has_refused(addr)
+        .then(|| format!("{addr} has refused commands of its primary, and lacks their writes"));
+    [own, refused, hidden, moved, restored].into_iter().flatten().collect()
 }
 
 /// What a replica is known to lack, by the last answers of its primary.

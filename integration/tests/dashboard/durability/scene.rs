@@ -115,6 +115,14 @@ impl Scene {
         self.wait(text, |product| product["problems"].to_string().contains(text));
     }
 
+    /// Waits until each group has an in-sync replica, and this server is one.
+    pub(super) fn wait_in_sync(&self, server: usize) {
+        let addr = json!(self.servers[server].addr());
+        self.wait("the server is in sync", |product| {
+            product["in_sync"].as_array().is_some_and(|all| all.len() == 2 && all.contains(&addr))
+        });
+    }
+
     /// Sends requests on a new connection, without reading their replies.
     pub(super) fn send(&self, lines: &str) -> RawClient {
         let mut client = self.proxy.client();

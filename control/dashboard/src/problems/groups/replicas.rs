@@ -57,6 +57,7 @@ impl GroupFacts<'_> {
                 ("wrong_role", text + &failure)
             }
             ReplicaState::Incomplete => return self.incomplete(addr),
+            ReplicaState::Refusing => return self.refusing(addr),
             ReplicaState::OnlyCopy => return Some(self.only_copy(addr)),
             ReplicaState::TooOld => (
                 "old_replica",
@@ -84,6 +85,24 @@ impl GroupFacts<'_> {
             ),
             false => Problem::new("incomplete_replica", text).with_remedy(synchronization(addr)),
         })
+    }
+
+    fn refusing(&self, addr: &str) -> Option<Problem> {
+        let text = format!(
+            "the replica {addr} has refused commands of its primary, and lacks their writes. Its log names them"
+        );
+        let is_older = self.state(addr)?.software.may_refuse(&self.state(self.addr())?.software);
+        let (advice, remedy) = match is_older {
+            true => (
+                "Restart it with the version and the modules of the primary, or remove it",
+                self.replica_remedy(addr, &ReplicaState::Refusing)?,
+            ),
+            false => (
+                "Correct the cause, such as a renamed command, and synchronize it",
+                synchronization(addr),
+            ),
+        };
+        Some(Problem::new("refusing_replica", format!("{text}. {advice}")).with_remedy(remedy))
     }
 
     /// The remedy keeps the side that has the keys.

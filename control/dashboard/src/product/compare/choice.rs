@@ -1,6 +1,7 @@
 //! Which replica takes over from a primary that is dead, or has lost its data.
 //!
 //! The one with the highest offset, then the lowest priority number (0: never), then one in the data center of the old primary.
+//! One that has refused commands ranks last.
 //!
 //! Invariants:
 //! F-2 a primary that still sends data to a replica is not replaced.
@@ -60,7 +61,14 @@ impl Comparing<'_> {
                     let is_distant = Some(&replica.datacenter) != datacenter;
                     let is_maintained = self.scene.maintained.contains(addr);
                     possible.push((
-                        (Reverse(offset), is_maintained, state.priority, is_distant, place),
+                        (
+                            self.lineage.has_refused(addr),
+                            Reverse(offset),
+                            is_maintained,
+                            state.priority,
+                            is_distant,
+                            place,
+                        ),
                         addr,
                     ));
                 }
@@ -69,7 +77,7 @@ impl Comparing<'_> {
         }
         let best = possible.into_iter().min_by_key(|(rank, _)| *rank);
         let best =
-            best.map(|((Reverse(offset), ..), addr)| Candidate { addr: addr.clone(), offset });
+            best.map(|((_, Reverse(offset), ..), addr)| Candidate { addr: addr.clone(), offset });
         best.ok_or_else(|| format!("no replica can take over by itself: {}", reasons.join(", ")))
     }
 
@@ -85,6 +93,7 @@ impl Comparing<'_> {
     /// Whether a replica has kept running, and has all writes that a dashboard has seen.
     pub(super) fn has_last_writes(&self, addr: &str) -> bool {
         self.state(addr).is_some_and(|state| state.run_id == self.lineage.server(addr).run_id)
+            && !self.lineage.has_refused(addr)
             && self
                 .extent(addr)
                 .is_some_and(|own| self.recent().is_none_or(|last| own.offset >= last.offset()))
@@ -93,6 +102,11 @@ impl Comparing<'_> {
     /// The offset of a replica that can take over.
     fn rank(&self, server: &GroupServer, state: &ServerState) -> Result<u64, String> {
         let offset = self.currency(&server.addr)?;
+        // INVARIANT I-5.
+        let has_refused = self.lineage.has_refused(&server.addr);
+        if has_refused && self.scene.members.is_some() {
+            return Err("has refused commands, so it may lack acknowledged writes".to_owned());
+        }
         // INVARIANT I-2.
         if self.scene.members.as_ref().is_some_and(|it| it.get(&server.addr) != Some(&state.run_id))
         {
@@ -101,7 +115,8 @@ impl Comparing<'_> {
         // Migrations have not waited for it.
         let is_heir = self.lineage.heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
         let has_all = self.recent().is_some_and(|last| offset >= last.offset());
-        if !(is_synced(server) || is_heir || (has_all && !self.scene.is_migrating)) {
+        if !(is_synced(server) || is_heir || ((has_all || has_refused) && !self.scene.is_migrating))
+        {
             return Err("has not finished its synchronization".to_owned());
         }
         if self.state(self.addr).is_some_and(|primary| primary.is_loading)

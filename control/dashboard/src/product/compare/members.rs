@@ -14,6 +14,7 @@ use super::files::file_sizes;
 use super::{Comparing, PrimaryState, RoleStep, Sight, is_synced};
 use crate::product::lineage::{KnownServer, Standing};
 use crate::product::recent::BEHIND_MAX;
+use crate::product::refusals::RefusalRecord;
 use crate::product::server_state::{PARKED, ServerState};
 
 /// A request needs so many bytes for each key that it creates or deletes.
@@ -32,6 +33,8 @@ pub(crate) enum ReplicaState {
     Behind,
     /// It receives the writes, but lacks keys of the primary.
     Incomplete,
+    /// It receives the writes, but has refused some.
+    Refusing,
     /// It receives the data of the primary, or loads its own.
     Loading,
     /// It follows the primary, but has no connection.
@@ -47,6 +50,41 @@ pub(crate) enum ReplicaState {
 }
 
 impl Comparing<'_> {
+    /// Notes which servers have refused commands.
+    pub(super) fn count_refusals(&mut self) {
+        let servers = &self.scene.group.servers;
+        self.lineage.refusals.retain(|addr, _| servers.iter().any(|server| server.addr == *addr));
+        for (addr, state) in Vec::from_iter(self.answering()) {
+            if let Some(first) = RefusalRecord::new(state) {
+                self.lineage.refusals.entry(addr.to_owned()).or_insert(first).note_count(state);
+            }
+        }
+    }
+
+    /// Forgets the refusals of the servers that have the data of a serving primary.
+    pub(super) fn follow_full_syncs(&mut self, verdict: &PrimaryState) {
+        let Some(primary) = self.state(self.addr).filter(|_| *verdict == PrimaryState::Serving)
+        else {
+            return;
+        };
+        if let Some(record) = RefusalRecord::new(primary) {
+            self.lineage.refusals.insert(self.addr.to_owned(), record);
+        }
+        for (addr, state) in Vec::from_iter(self.answering()) {
+            let can_resume = self.lineage.has_id_of(state);
+            if let Some(record) = self.lineage.refusals.get_mut(addr) {
+                record.note_link(state, primary, can_resume);
+            }
+        }
+    }
+
+    /// Whether a connected replica has restarted with doubtful data, and can load a snapshot instead.
+    fn needs_refill(&self, addr: &str, state: &ServerState) -> bool {
+        self.scene.mandate.repairs_roles
+            && self.lineage.refusals.get(addr).is_some_and(RefusalRecord::needs_full_sync)
+            && self.state(self.addr).is_some_and(|primary| state.format.reads(primary.format))
+    }
+
     /// Judges a server, and notes what is known of it.
     pub(super) fn judge_replica(
         &mut self,
@@ -128,6 +166,7 @@ impl Comparing<'_> {
         let known = KnownServer { is_behind, lacks_keys, file_sizes, ..KnownServer::copy(state) };
         self.lineage.servers.insert(addr.to_owned(), known);
         match (lacks_keys, is_behind) {
+            _ if self.lineage.has_refused(addr) => ReplicaState::Refusing,
             (true, _) => ReplicaState::Incomplete,
             (false, true) => ReplicaState::Behind,
             (false, false) => ReplicaState::Following,
@@ -184,6 +223,13 @@ impl Comparing<'_> {
         verdict: &ReplicaState,
     ) -> Vec<RoleStep> {
         let (addr, now) = (&server.addr, server.action.state);
+        if matches!(
+            verdict,
+            ReplicaState::Following | ReplicaState::Incomplete | ReplicaState::Refusing
+        ) && self.needs_refill(addr, state)
+        {
+            return vec![RoleStep::Refill(addr.clone())];
+        }
         let has_data = self.extent(addr).is_some_and(|extent| !extent.has_diverged);
         let is_requested = matches!(now, SyncState::Pending | SyncState::SyncedFailed);
         let follows = matches!(verdict, ReplicaState::Astray(_) | ReplicaState::Disconnected)
@@ -195,6 +241,7 @@ impl Comparing<'_> {
             // Nobody has requested its synchronization, and proxies do not read from a primary.
             _ if now == SyncState::Nothing && state.link.is_none() && !follows => now,
             ReplicaState::Incomplete
+            | ReplicaState::Refusing
             | ReplicaState::OnlyCopy
             | ReplicaState::TooOld
             | ReplicaState::Twin(_) => SyncState::SyncedFailed,

@@ -1,5 +1,6 @@
 //! Tests for `compare.rs`: a group whose servers are described by their INFO.
 
+mod refusals;
 mod restarts;
 
 use coordinator::codis3::GroupServer;
@@ -44,6 +45,7 @@ struct World {
     lineage: Lineage,
     recents: Recents,
     mandate: Mandate,
+    members: Option<routing::durability::RunIds>,
     time: Instant,
     now: u64,
 }
@@ -58,6 +60,7 @@ impl World {
             lineage: Lineage::unknown(1),
             recents: Recents::default(),
             mandate: Mandate { repairs_roles: true, ..Mandate::default() },
+            members: None,
             time: Instant::now(),
             now: 1000,
         }
@@ -98,6 +101,17 @@ impl World {
         self.kill()
     }
 
+    /// All running servers are in sync.
+    fn make_durable(&mut self) -> &mut Self {
+        self.members = Some(
+            self.states
+                .iter()
+                .map(|(addr, state)| (addr.to_string(), state.run_id.clone()))
+                .collect(),
+        );
+        self
+    }
+
     fn advise(&mut self) -> &mut Self {
         self.mandate.obstacle_if_dead = Some("advise".to_owned());
         self.mandate.obstacle_if_lost = Some("advise".to_owned());
@@ -122,7 +136,7 @@ impl World {
     /// Compares, and stores the lineage.
     fn look(&mut self) -> Comparison {
         let scene = Scene {
-            members: None,
+            members: self.members.clone(),
             group: &self.group,
             sight: &|addr| {
                 self.states.get(addr).map_or(Sight::Silent(Duration::ZERO), Sight::Answer)

@@ -1,0 +1,127 @@
+//! Whether a replica has refused commands of its primary. It then logs an error, and still advances its offset.
+//!
+//! Pure. The records are part of the stored lineage.
+//!
+//! Invariants: I-5 a server whose count of refused commands has grown lacks writes until its next full synchronization.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::server_state::{ServerInfo, ServerState, version};
+
+/// The field for all modules of a server, because INFO has the same name for each.
+pub(crate) const MODULES_FIELD: &str = "keyway_modules";
+
+/// What decides which commands a server knows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Software {
+    /// The major and the minor version. Valkey reports both versions.
+    redis: Option<(u64, u64)>,
+    valkey: Option<(u64, u64)>,
+    /// The version of each module.
+    modules: BTreeMap<String, u64>,
+}
+
+impl Software {
+    pub(crate) fn of(info: &ServerInfo) -> Self {
+        let module = |line: &str| {
+            let field = |name| line.split(',').find_map(|field| field.strip_prefix(name));
+            Some((field("name=")?.to_owned(), field("ver=")?.parse().unwrap_or(0)))
+        };
+        let lines = info.get(MODULES_FIELD).into_iter().flat_map(|all| all.split(';'));
+        Self {
+            redis: version(info, "redis_version"),
+            valkey: version(info, "valkey_version"),
+            modules: lines.filter_map(module).collect(),
+        }
+    }
+
+    /// Whether a primary may replicate commands that this software does not know.
+    pub(crate) fn may_refuse(&self, primary: &Self) -> bool {
+        self.redis < primary.redis
+            || self.valkey < primary.valkey
+            || primary.modules.iter().any(|(name, version)| self.modules.get(name) < Some(version))
+    }
+}
+
+/// What is known of the refusals of a server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RefusalRecord {
+    run_id: String,
+    /// The last count of that process.
+    pub(crate) count: u64,
+    /// Its data lacks writes.
+    pub(crate) has_refused: bool,
+    /// Its software is older than that of its primary.
+    may_refuse: bool,
+    full_sync: Option<FullSync>,
+}
+
+/// The state of the synchronization that replaces doubtful data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum FullSync {
+    /// The server has restarted, and may continue from a snapshot that lacks writes.
+    Due,
+    /// It cannot receive writes again without one.
+    Begun,
+}
+
+impl RefusalRecord {
+    /// Of a primary, or of a server that is seen for the first time. `None` before Redis 6, and while it loads.
+    pub(crate) fn new(state: &ServerState) -> Option<Self> {
+        let count = state.refused_commands.filter(|_| !state.is_loading)?;
+        Some(Self { run_id: state.run_id.clone(), count, ..Self::default() })
+    }
+
+    /// Compares the count of a server that should be a replica.
+    pub(crate) fn note_count(&mut self, state: &ServerState) {
+        let Some(Self { run_id, count, .. }) = Self::new(state) else { return };
+        if self.run_id != run_id {
+            // The last refusals of the old process may not have been seen.
+            let is_doubtful = self.has_refused || self.may_refuse || self.full_sync.is_some();
+            self.full_sync = is_doubtful.then_some(FullSync::Due);
+            // Errors in an append-only file count, too.
+            let has_followed = state.link.as_ref().is_some_and(|link| link.down_for.is_some());
+            self.count = if has_followed { 0 } else { count };
+            self.run_id = run_id;
+        }
+        // CONFIG RESETSTAT sets the count to 0.
+        if count != self.count && count > 0 {
+            self.has_refused = true;
+            self.full_sync = None;
+        }
+        self.count = count;
+    }
+
+    /// Follows its synchronization with a serving primary. `can_resume`: it has a replication id of the group.
+    pub(crate) fn note_link(
+        &mut self,
+        state: &ServerState,
+        primary: &ServerState,
+        can_resume: bool,
+    ) {
+        if state.run_id != self.run_id {
+            return;
+        }
+        self.may_refuse = state.software.may_refuse(&primary.software);
+        let is_syncing = state.link.as_ref().is_some_and(|link| link.is_syncing);
+        if is_syncing || !(can_resume || state.is_linked() || state.is_loading) {
+            let is_doubtful = self.has_refused || self.full_sync.is_some();
+            self.full_sync = is_doubtful.then_some(FullSync::Begun);
+        } else if state.is_linked()
+            && state.history == primary.history
+            && self.full_sync == Some(FullSync::Begun)
+        {
+            self.has_refused = false;
+            self.full_sync = None;
+        }
+    }
+
+    /// Whether it has restarted with doubtful data, and has not replaced it since.
+    pub(crate) fn needs_full_sync(&self) -> bool {
+        self.full_sync == Some(FullSync::Due)
+    }
+}
