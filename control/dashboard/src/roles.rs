@@ -9,6 +9,7 @@
 //!
 //! Bounds: one task for each group, and one for each replica that is parked; a server gets at most one role per [`RETRY_DELAY`].
 
+mod heirs;
 pub(crate) mod histories;
 pub(crate) mod in_sync;
 pub(crate) mod maintenance;

@@ -31,6 +31,8 @@ pub enum Defect {
     HastyJoin,
     /// A replica that has refused a command counts as complete (I-5).
     TrustedOffset,
+    /// After a restart of all members, the primary serves whatever its file has (I-8).
+    ShorterFile,
     /// Observers that do not respond are not counted (F-1).
     MajorityOfResponses,
     /// A server counts as silent while the leader is suspended (F-1).

@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod held_replies;
+mod power_failures;
 mod refusals;
 mod scene;
 
@@ -292,7 +293,7 @@ fn strict_refuses_planned_steps_that_would_stop_writes() {
 
 #[test]
 fn a_large_reply_waits_beside_small_ones() {
-    let mut scene = Scene::start("on", "10m", "workers = 1");
+    let mut scene = Scene::with("on", "10m", KeywayProxy::options().workers(1));
     assert_eq!(scene.ask("SETRANGE {x}large 69999999 x"), ":70000000");
     scene.servers[1].freeze();
     let mut clients =

@@ -184,6 +184,12 @@ impl GroupFacts<'_> {
     /// A primary that lacks data of the server `best`.
     fn lost_primary(&self, best: &str, why: &str) -> Problem {
         let addr = self.addr();
+        if self.compared.latest.is_some() {
+            let text = format!(
+                "all servers have restarted, and {best} has later writes than the primary {addr}{why}"
+            );
+            return Problem::new("lost_primary", text).with_remedy(self.promotion(best));
+        }
         if self.state(addr).is_some_and(|state| state.aof_bytes.is_some())
             && self.keys(addr) >= self.keys(best)
         {

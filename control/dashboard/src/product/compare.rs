@@ -12,6 +12,7 @@
 //! | `catch_up.rs` | what has changed since the lineage was stored?       |
 //! | `primary.rs`  | is the process at the primary's address the primary? |
 //! | `files.rs`    | is its append-only file complete?                    |
+//! | `latest.rs`   | who has the latest writes after a power failure?     |
 //! | `members.rs`  | does each other server follow it, and may it?        |
 //! | `choice.rs`   | which replica takes over?                            |
 //!
@@ -22,6 +23,7 @@
 mod catch_up;
 mod choice;
 mod files;
+mod latest;
 mod members;
 mod primary;
 
@@ -31,6 +33,7 @@ use std::time::Duration;
 use coordinator::codis3::{Group, GroupServer, PromotingState, SyncState};
 
 pub use self::choice::Candidate;
+use self::latest::Latest;
 pub(crate) use self::members::ReplicaState;
 pub(crate) use self::primary::PrimaryState;
 use super::lineage::{Extent, Lineage, Standing};
@@ -117,6 +120,8 @@ pub(crate) struct Comparison {
     pub(crate) rescuer: Option<String>,
     /// The replica that takes over, or why none does.
     pub(crate) candidate: Result<Candidate, String>,
+    /// Set if all members of the in-sync set have restarted, and the candidate has the latest writes.
+    pub(crate) latest: Option<Latest>,
     /// Why the candidate does not take over by itself.
     pub(crate) obstacle: Option<String>,
     pub(crate) steps: Vec<RoleStep>,
@@ -159,7 +164,9 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
     it.follow_full_syncs(&primary);
     let replicas: Vec<_> =
         others.iter().map(|one| (one.addr.clone(), it.judge_replica(one, &primary))).collect();
-    let candidate = it.choose(&primary);
+    let latest = it.latest_member().filter(|_| primary == PrimaryState::Lost);
+    let candidate =
+        latest.as_ref().map_or_else(|| it.choose(&primary), |latest| Ok(latest.candidate.clone()));
     let obstacle = it.obstacle(&primary);
     let steps =
         it.steps(&primary, &replicas, candidate.as_ref().ok().filter(|_| obstacle.is_none()));
@@ -174,6 +181,7 @@ pub(crate) fn compare<'a>(scene: &'a Scene<'a>, lineage: &Lineage) -> Option<Com
         extents,
         current,
         candidate,
+        latest,
         obstacle,
         steps,
     })

@@ -28,9 +28,10 @@ use crate::failover::losses;
 use crate::migrations::arrivals::{end_arrivals, end_departures};
 use crate::migrations::source_users;
 use crate::product::{
-    Cause, Heir, Mandate, PrimaryState, Product, ProductChange, Refusal, ServerState,
-    abort_promotion, begin_promotion, continue_promotion, undo_promotion,
+    Cause, Mandate, PrimaryState, Product, ProductChange, Refusal, ServerState, abort_promotion,
+    begin_promotion, continue_promotion, undo_promotion,
 };
+use crate::roles::heirs::heir;
 use crate::roles::histories;
 use crate::sentinels;
 use crate::servers::NewRole;
@@ -43,9 +44,6 @@ const OFFSET_PAUSE: Duration = Duration::from_millis(20);
 
 /// The time for a dead primary to answer after all.
 const LAST_LOOK: Duration = Duration::from_millis(300);
-
-/// If no dashboard has seen the primary lately, it is superseded by a replica that was connected so long ago.
-const UNSEEN_MAX: Duration = Duration::from_secs(80);
 
 /// The delay after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -259,72 +257,6 @@ async fn begin(
     })?;
     control.lock(&slots, &new, &before, cause.cut_off_after()).await?;
     catch_up(control, group, replica, is_alive).await
-}
-
-/// What the promotion of a replica means for the data of the other servers.
-fn heir(
-    control: &Control,
-    group: u16,
-    (addr, state): (&str, &ServerState),
-    cause: Cause,
-) -> Result<Heir, Refusal> {
-    let compared = histories::compare_group(control, group, &Mandate::default());
-    let compared = compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
-    let (lineage, own) =
-        (&compared.lineage, compared.extents.get(addr).map(|extent| extent.offset));
-    // INVARIANT I-2: it may have left since it was chosen. No set changes during a promotion.
-    let has_refused = lineage.has_refused(addr);
-    let is_member = control.read(|it| it.durability().has_member(group, addr, &state.run_id));
-    let is_outside = is_member.is_some_and(|is_member| !is_member || has_refused);
-    if is_outside && matches!(cause, Cause::Dead | Cause::Lost) {
-        return Err(Refusal::new(format!("{addr} is not in sync any more")));
-    }
-    if cause == Cause::Dead && own.is_none() {
-        return Err(Refusal::new(format!(
-            "{addr} has lost the data of its primary in the meantime"
-        )));
-    }
-    let is_planned = cause == Cause::Planned;
-    let is_covered = |other: &String| match compared.extents.get(other) {
-        Some(extent) => {
-            !extent.has_diverged && !extent.has_own_writes && Some(extent.offset) <= own
-        }
-        None => false,
-    };
-    let others = compared.replicas.iter().map(|(other, _)| other).filter(|other| *other != addr);
-    let others = others.filter(|other| {
-        is_covered(other) || (is_planned && lineage.server(other).standing.is_covered())
-    });
-    // If the primary may have run on for long without its replica, it keeps its data when it returns.
-    let recents = control.servers.recents();
-    let last = recents.of(&lineage.primary, &lineage.run_id);
-    let is_recent = last.is_some()
-        || state.link.as_ref().and_then(|link| link.down_for).is_some_and(|time| time < UNSEEN_MAX);
-    // The same if it may have writes that only another replica has received: in its memory, or in a file of unknown age.
-    let has_unknown_file = matches!(compared.primary, PrimaryState::Lost | PrimaryState::Undecided)
-        && !compared.extents.contains_key(&lineage.primary);
-    let may_have_more = last.map_or(has_unknown_file, |last| {
-        own < Some(last.replicated) || (has_unknown_file && own < Some(last.offset()))
-    });
-    let is_serving = compared.primary == PrimaryState::Serving;
-    let is_forced = cause == Cause::Forced && is_serving;
-    let replaces_primary = is_planned
-        || (is_recent
-            && !may_have_more
-            && lineage.restores_until.is_none()
-            && !is_forced
-            && compared.current.contains(addr));
-    let superseded = others.chain(replaces_primary.then_some(&lineage.primary));
-    Ok(Heir {
-        addr: addr.to_owned(),
-        run_id: state.run_id.clone(),
-        history: state.history.clone(),
-        branch: state.branch.clone(),
-        keys: state.keys,
-        has_history: is_planned || own.is_some(),
-        superseded: superseded.filter(|_| !has_refused).cloned().collect(),
-        is_forced,
-    })
 }
 
 /// Whether a dead primary has returned with its data. Then nothing needs to be lost.

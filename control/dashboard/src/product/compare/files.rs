@@ -83,11 +83,12 @@ impl Comparing<'_> {
         replica: &ServerState,
         primary: &ServerState,
     ) -> bool {
-        self.covered_file(addr, primary).is_some_and(|file| file.is_of(replica))
+        self.is_older_member(addr, primary)
+            || self.covered_file(addr, primary).is_some_and(|file| file.is_of(replica))
     }
 
     /// Whether the primary had a process that no leader has accepted. Its writes may hide what its file lacked.
-    fn has_run_between(&self, state: &ServerState) -> bool {
+    pub(super) fn has_run_between(&self, state: &ServerState) -> bool {
         let accepted = self.recent().and_then(Recent::last_seen);
         self.scene
             .recents

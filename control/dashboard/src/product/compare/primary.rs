@@ -107,6 +107,7 @@ impl Comparing<'_> {
     }
 
     /// No file proves that a new process has all acknowledged writes, so it is not accepted while a member may run (INVARIANT I-2).
+    /// If all have restarted, it yields to one with later writes (INVARIANT I-8).
     fn yield_to_member(&mut self, state: &ServerState) -> Option<PrimaryState> {
         let members = self.scene.members.as_ref()?;
         members.get(self.addr).filter(|id| **id != state.run_id)?;
@@ -121,10 +122,13 @@ impl Comparing<'_> {
                 {
                     return Some(self.reject(state));
                 }
+                Some(other) if other.is_loading && other.run_id != *id => {
+                    verdict = Some(PrimaryState::Undecided);
+                }
                 Some(_) => {}
             }
         }
-        verdict
+        verdict.or_else(|| self.latest_member().map(|_| self.reject(state)))
     }
 
     /// Whether this is the process that an operator has announced. An empty one has not found its file.
@@ -149,9 +153,13 @@ impl Comparing<'_> {
         is_whole: bool,
     ) -> PrimaryState {
         let (own, was_lost) = (self.lineage.extent(state), self.lineage.impostor.is_some());
-        let covered = Vec::from_iter(
-            self.others.iter().map(|one| (&one.addr, self.covered_file(&one.addr, state))),
-        );
+        let covered = Vec::from_iter(self.others.iter().map(|server| {
+            // INVARIANT I-8: an estimate must not replace acknowledged writes.
+            let file = self
+                .covered_file(&server.addr, state)
+                .filter(|file| !(file.is_rough && self.has_restarted_with_all(&server.addr)));
+            (&server.addr, file, self.is_older_member(&server.addr, state))
+        }));
         if !is_whole {
             let is_same = state.run_id == self.lineage.run_id;
             self.note_loss(state, own.is_some() || was_lost || is_same);
@@ -164,9 +172,12 @@ impl Comparing<'_> {
                 self.note_current_replicas();
             }
         }
-        for (addr, file) in covered {
+        for (addr, file, is_older) in covered {
             if let Some(known) = self.lineage.servers.get_mut(addr) {
                 (known.file_sizes, known.covered_file) = (None, file);
+                if is_older {
+                    known.standing = Standing::Superseded;
+                }
             }
         }
         self.serve(state)

@@ -1,0 +1,75 @@
+//! All members of an in-sync set have restarted.
+
+use super::*;
+
+/// The fields of a process with such a file that has executed no write.
+fn file(bytes: i64, more: &str) -> String {
+    format!(
+        "aof_enabled:1 aof_current_size:{bytes} aof_base_size:1000 total_commands_processed:1 {more}"
+    )
+}
+
+/// The files of `p:1` and `r:1` have grown by so much, and no dashboard has kept running.
+fn after_power_failure(of_primary: (i64, &str), of_replica: (i64, &str)) -> World {
+    let mut world = World::unknown();
+    world.group.servers.pop();
+    world.set(P, primary("p1", "a", 500, &file(9000, "")));
+    world.set(R, replica("r1", "a", 500, &file(4000, UP))).make_durable().look();
+    world.recents = Recents::default();
+    world.set(P, primary("p2", "b", 0, &file(9000 + of_primary.0, of_primary.1)));
+    world.set(R, primary("r2", "c", 0, &file(4000 + of_replica.0, of_replica.1)));
+    world
+}
+
+#[test]
+fn the_file_that_has_grown_most_serves_whatever_the_keys_are() {
+    for (less, more) in [(100, 130), (-50, 0), (-80, -20)] {
+        let compared = after_power_failure((less, "db0:keys=500"), (more, "")).look();
+        assert_eq!(compared.steps, [RoleStep::TakeOver(R.to_owned())]);
+        assert_eq!(compared.latest.unwrap().covered, [P]);
+        let steps = after_power_failure((more, ""), (less, "db0:keys=500")).steps();
+        assert_eq!(steps, [RoleStep::Follow(R.to_owned())]);
+    }
+}
+
+#[test]
+fn no_copy_is_replaced_if_rewrites_or_expired_keys_hide_the_order() {
+    for (of_primary, of_replica) in [
+        ((-7000, "aof_base_size:900"), (0, "")),
+        ((0, ""), (500, "aof_base_size:4400")),
+        ((200, "db0:keys=95 expired_keys:5"), (150, "")),
+        ((100, ""), (150, "db0:keys=95 expired_keys:5")),
+    ] {
+        let mut world = after_power_failure(of_primary, of_replica);
+        assert_eq!(world.steps(), [], "{of_primary:?} {of_replica:?}");
+        assert_eq!(world.verdict(R), ReplicaState::OnlyCopy);
+    }
+}
+
+#[test]
+fn files_with_the_same_deletions_are_compared() {
+    let expired = "expired_keys:5";
+    let steps = after_power_failure((200, expired), (200, expired)).steps();
+    assert_eq!(steps, [RoleStep::Follow(R.to_owned())]);
+    let latest = after_power_failure((200, expired), (300, expired)).look().latest.unwrap();
+    assert!(latest.covered.is_empty());
+}
+
+#[test]
+fn the_primary_waits_for_a_loading_member_unless_an_operator_restores_it() {
+    let mut world = after_power_failure((0, ""), (100, "loading:1"));
+    assert_eq!(world.look().primary, PrimaryState::Undecided);
+    world.set(R, primary("r2", "c", 0, &file(4100, ""))).lineage.restores_until = Some(u64::MAX);
+    assert_eq!(world.look().primary, PrimaryState::Serving);
+    assert_eq!(world.verdict(R), ReplicaState::OnlyCopy);
+}
+
+#[test]
+fn of_snapshots_the_one_with_the_highest_offset_serves() {
+    let mut world = World::new();
+    world.make_durable().set(P, primary("p2", "b", 300, &left_at(300)));
+    world.set(R, replica("r2", "a", 400, "")).set(S, primary("s2", "c", 450, &left_at(450)));
+    let latest = world.look().latest.unwrap();
+    assert_eq!(latest.candidate.addr, S);
+    assert_eq!(latest.covered, [R, P]);
+}
