@@ -24,6 +24,7 @@ pub use proxy::admin::{Admin, SetLogLevel};
 pub use proxy::history::HistoryActor;
 pub use proxy::identity::Identity;
 pub use proxy::meter::MeterActor;
+pub use proxy::peers::compare_with_peers;
 pub use proxy::push::Reports;
 pub use proxy::registration::{DiskProblem, FirstSlots, Registration, SaveJoined};
 pub use proxy::{primaries, serve};

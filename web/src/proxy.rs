@@ -18,6 +18,7 @@
 //! | `lease.rs`       | the lease of this proxy                                                  |
 //! | `primaries.rs`   | the processes that this proxy may use as primaries                       |
 //! | `liveness.rs`    | which servers answer this proxy                                          |
+//! | `peers.rs`       | whether only this proxy cannot confirm writes                            |
 //! | `registration.rs` | the generation of the slots, and the dashboard of this proxy            |
 //! | `find.rs`        | the slot and the server of a key                                         |
 //! | `coordinator.rs` | the state of the coordinator session                                     |
@@ -45,6 +46,7 @@ pub(crate) mod liveness;
 pub(crate) mod locks;
 pub(crate) mod meter;
 pub(crate) mod moves;
+pub(crate) mod peers;
 pub(crate) mod placement;
 pub mod primaries;
 pub(crate) mod push;

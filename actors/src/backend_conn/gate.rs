@@ -12,6 +12,8 @@
 //! Bounds: one confirmation at a time per worker and server, on connections that no client uses. It covers all replies that were
 //! waiting when it began. Each reply fails after its own `backend_recv_timeout`.
 
+pub(super) mod probes;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -29,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{BackendRole, ConnMode, Target, connect};
 use crate::server_state::in_sync::Confirmers;
-use crate::worker::{BufferGauge, Worker};
+use crate::worker::{BufferGauge, Shared, Worker};
 
 const HELD_BYTES_MAX: usize = 64 << 20;
 
@@ -189,6 +191,17 @@ fn has_refusals(stats: &str, count: u64) -> bool {
     info_field(stats, REFUSALS_FIELD).and_then(|text| text.parse().ok()) == Some(count)
 }
 
+/// Opens a connection, and returns it with the run id of its server. The caller sets the time limit.
+async fn identify(
+    addr: &BackendAddr,
+    shared: &Shared,
+) -> Result<(RedisClient, String), ClientError> {
+    let target = Target { addr: addr.clone(), role: BackendRole::Primary, mode: ConnMode::own(0) };
+    let (mut client, _) = connect::open(&target, shared).await?;
+    let info = client.info("server").await?;
+    Ok((client, info_field(&info, "run_id").unwrap_or_default().to_owned()))
+}
+
 /// The task of a gate.
 struct Keeper {
     worker: Rc<Worker>,
@@ -324,16 +337,7 @@ impl Keeper {
         within(self.worker.settings.config.backend_connect_timeout, async {
             let (mut client, run_id) = match self.conns.remove(addr) {
                 Some(conn) => conn,
-                None => {
-                    let target = Target {
-                        addr: addr.clone(),
-                        role: BackendRole::Primary,
-                        mode: ConnMode::own(0),
-                    };
-                    let (mut client, _) = connect::open(&target, &self.worker.shared).await?;
-                    let info = client.info("server").await?;
-                    (client, info_field(&info, "run_id").unwrap_or_default().to_owned())
-                }
+                None => identify(addr, &self.worker.shared).await?,
             };
             if expected.is_some_and(|id| **id != run_id) {
                 return Err(ClientError::Restarted);

@@ -10,6 +10,8 @@ use routing::durability::{ClientAccess, DurabilityForm, DurabilityMode};
 use routing::{BackendAddr, RoutingError};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use super::probes::Probes;
+
 /// See the module.
 #[derive(Debug, Default)]
 pub struct InSyncSets {
@@ -18,6 +20,8 @@ pub struct InSyncSets {
     table: RwLock<InSyncTable>,
     /// Notified after each change. A `watch` would wake in a random order, which the simulation cannot repeat.
     pub(crate) changed: Notify,
+    /// What the servers have last answered.
+    pub probes: Probes,
     /// The number of gates that hold replies.
     pub(crate) busy_gates: AtomicUsize,
     /// Passes the current sets to the process that this one replaces, and answers when it uses them.
@@ -52,6 +56,25 @@ impl InSyncSets {
     #[must_use]
     pub fn is_on(&self) -> bool {
         self.is_on.load(Ordering::SeqCst)
+    }
+
+    /// Returns when writes need a confirmation.
+    pub async fn until_on(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.is_on() {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// The number of groups whose writes this proxy is not known to be able to confirm. `None` with the mode `off`.
+    #[must_use]
+    pub fn unconfirmed_groups(&self) -> Option<usize> {
+        let table = self.table();
+        self.is_on()
+            .then(|| table.form.groups.iter().filter(|group| !self.probes.confirms(group)).count())
     }
 
     /// Whether an import refuses some requests.

@@ -13,7 +13,7 @@
 //!
 //! Bounds: the last [`EPOCHS_MAX`] leaders that have changed the product.
 
-use routing::durability::{ClientAccess, DurabilityMode};
+use routing::durability::{ClientAccess, DurabilityMode, Sightings};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
@@ -137,6 +137,11 @@ pub struct RegistrationStats {
     pub durability: Option<DurabilityMode>,
     /// What its clients may do. `None` from versions without imports.
     pub access: Option<ClientAccess>,
+    /// With durable writes: what the servers have last answered it.
+    #[serde(skip_serializing_if = "Sightings::is_empty")]
+    pub sightings: Sightings,
+    /// Whether it is not ready, because it cannot confirm writes that another proxy can.
+    pub is_cut_off: bool,
 }
 
 #[cfg(test)]

@@ -85,6 +85,9 @@ pub struct DurabilityForm {
     /// What clients may do.
     #[serde(default, skip_serializing_if = "ClientAccess::is_open")]
     pub access: ClientAccess,
+    /// The admin addresses of some proxies. One that cannot confirm writes asks whether these can.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub peers: Vec<String>,
 }
 
 impl DurabilityForm {
@@ -107,4 +110,27 @@ pub struct AwaitedGroup {
     /// If their versions or modules differ: the [`REFUSALS_FIELD`] that each one has while it executes all commands.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub refusals: BTreeMap<String, u64>,
+    /// Its other servers. They only join if a proxy reaches them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub others: Vec<String>,
+}
+
+/// The last answer that a proxy has from each server, by address. `None`: the server has not answered.
+pub type Sightings = BTreeMap<String, Option<Sighting>>;
+
+/// What a server has reported to a proxy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sighting {
+    /// Its process.
+    pub run_id: String,
+    /// Its replication id.
+    pub history: String,
+    /// Its replication offset.
+    pub offset: u64,
+    /// Whether it is a primary.
+    pub is_primary: bool,
+    /// Whether it is a connected replica that is not known to have refused a command.
+    pub is_following: bool,
+    /// The time since it was asked, in milliseconds.
+    pub age_ms: u64,
 }

@@ -43,6 +43,7 @@ use mover::{AwaitSlots, HaltMoves, MoverActor, MoverDependencies};
 use routing::{BackendAddr, SlotTable};
 use slog::{Logger, info, warn};
 use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::JoinSet;
 use web::{Admin, HistoryActor, Identity, MeterActor, Registration, Reports, ServerHandle};
 
 use crate::hot_restart::Progress;
@@ -134,6 +135,7 @@ pub(crate) struct Proxy {
     registration: Arc<Registration>,
     coordination: Coordination,
     _cluster: Option<ClusterWatch>,
+    _probes: JoinSet<()>,
     /// Locks the `state_dir`.
     _state: Option<State>,
     log: Logger,
@@ -180,6 +182,7 @@ impl Proxy {
             set_log_level: Arc::new(move |level| log_level.set(level)),
             log: log.clone(),
         };
+        let probes = start_probes(&admin);
         let reports = Reports::start(&admin);
         let history = HistoryActor::new(admin.clone()).start();
         let server = web::serve(admin_socket, admin, history, limits::admin_connections_max()?)
@@ -203,6 +206,7 @@ impl Proxy {
             registration: launch.registration,
             coordination,
             _cluster: cluster,
+            _probes: probes,
             _state: state,
             log: log.clone(),
         })
@@ -385,6 +389,14 @@ fn watch_servers(
     if table.assignments().all(|(_, assignment)| assignment.is_offline()) {
         actix_rt::spawn(learn_version(Arc::clone(shared), topology.clone()));
     }
+}
+
+/// Starts the tasks that check whether this proxy can confirm durable writes.
+fn start_probes(admin: &Admin) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn_local(actors::backend_conn::probe_groups(Arc::clone(&admin.shared)));
+    tasks.spawn_local(web::compare_with_peers(admin.clone()));
+    tasks
 }
 
 /// Starts the workers, each on its own thread, and adds them to the topology.

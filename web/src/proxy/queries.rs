@@ -56,6 +56,12 @@ struct Readiness {
     /// A dashboard has revoked the lease, or the coordinator is not reachable: requests wait.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lease_missing: bool,
+    /// With durable writes: the groups whose writes this proxy cannot confirm.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    groups_unconfirmed: Option<usize>,
+    /// Another proxy can confirm all writes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    cut_off: bool,
     slots_offline: usize,
     slots_locked: usize,
     #[serde(flatten)]
@@ -112,6 +118,8 @@ pub(crate) async fn readyz(request: HttpRequest, admin: AdminData) -> Response {
         online: lifecycle.is_online(),
         draining: lifecycle.is_draining(),
         lease_missing: matches!(admin.lease.state(), LeaseState::Missing(_)),
+        groups_unconfirmed: admin.shared.in_sync.unconfirmed_groups(),
+        cut_off: admin.registration.is_cut_off(),
         slots_offline: count(|assignment| assignment.is_offline()),
         slots_locked: count(|assignment| assignment.is_locked && !assignment.is_offline()),
         servers,
@@ -120,7 +128,7 @@ pub(crate) async fn readyz(request: HttpRequest, admin: AdminData) -> Response {
     let has_reason = readiness.member.as_ref().is_some_and(|member| member.reason.is_some());
     let is_served = readiness.slots_offline == 0 && readiness.slots_locked == 0;
     let can_serve = readiness.online && !readiness.draining && !readiness.lease_missing;
-    let is_ready = can_serve && is_served && !has_reason;
+    let is_ready = can_serve && is_served && !has_reason && !readiness.cut_off;
     let status = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     Ok(reply::json_with(status, &readiness))
 }

@@ -61,6 +61,8 @@ struct State {
     contact: Option<Instant>,
     /// The proxy stops, and no process replaces it.
     is_leaving: bool,
+    /// See `peers.rs`.
+    is_cut_off: bool,
     has_ended: bool,
 }
 
@@ -136,6 +138,16 @@ impl Registration {
         self.state().has_ended = true;
     }
 
+    /// Whether this proxy cannot confirm writes that another one can.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.state().is_cut_off
+    }
+
+    /// Returns whether that has changed.
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) -> bool {
+        std::mem::replace(&mut self.state().is_cut_off, is_cut_off) != is_cut_off
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         self.state().has_ended
     }
@@ -161,6 +173,8 @@ impl Registration {
             has_ended: state.has_ended,
             durability: Some(shared.in_sync.form().mode),
             access: Some(shared.in_sync.access()),
+            sightings: shared.in_sync.probes.sightings(),
+            is_cut_off: state.is_cut_off,
             placement: shared.placement.rules(),
             placement_problem: shared.placement.problem(),
             refusals: shared

@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Product, ProductChange, Refusal};
 
+/// See [`DurabilityForm::peers`].
+const PEERS_MAX: usize = 16;
+
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durability {
@@ -94,7 +97,14 @@ impl Product {
     /// What proxies wait for.
     pub(crate) fn durability_form(&self) -> DurabilityForm {
         let groups = self.groups().filter_map(|group| self.awaited(group.id));
-        DurabilityForm { mode: self.durability.mode, groups: groups.collect(), access: self.access }
+        let mode = self.durability.mode;
+        let peers = self.proxies().into_iter().take(if mode.is_off() { 0 } else { PEERS_MAX });
+        DurabilityForm {
+            mode,
+            groups: groups.collect(),
+            access: self.access,
+            peers: peers.map(|proxy| proxy.admin_addr.clone()).collect(),
+        }
     }
 
     pub(crate) fn awaited(&self, group: u16) -> Option<AwaitedGroup> {
@@ -108,11 +118,14 @@ impl Product {
         }
 
         let is_protected = self.durability.replicas(group).next().is_some();
+        let replicas = group.servers.iter().skip(1).map(|server| &server.addr);
+        let others = replicas.filter(|addr| !awaited.contains_key(*addr)).cloned().collect();
         Some(AwaitedGroup {
             primary: group.servers.first()?.addr.clone(),
             awaited,
             is_protected,
             refusals,
+            others,
         })
     }
 

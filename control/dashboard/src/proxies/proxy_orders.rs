@@ -153,24 +153,35 @@ pub(crate) fn problems(control: &Control, last: &Observations) -> Vec<Problem> {
     control.read(|product| problems.extend(product.proxies().into_iter().filter_map(problem)));
     control.read(|product| {
         for proxy in product.proxies() {
-            let stats = last.proxies.get(&proxy.token).and_then(|one| one.answer.as_ref().ok());
-            let text =
-                |text| Problem::new("file", format!("the proxy {}: {text}", proxy.admin_addr));
-            problems.extend(stats.into_iter().flat_map(|stats| &stats.problems).map(text));
-            let unsaved =
-                stats.and_then(|stats| stats.registration.as_ref()?.disk_problem.as_ref());
-            problems.extend(unsaved.map(|text| {
-                Problem::new("proxy_disk", format!("the proxy {}: {text}", proxy.admin_addr))
-            }));
-            let is_full = stats.and_then(|stats| stats.registration.as_ref()).is_some_and(|it| it.is_out_of_files);
-problems.extend(is_full.then(|| Problem::new("proxy_files", format!("the proxy {} has reached its limit of open files, and can neither connect to servers nor check them: raise the limit", proxy.admin_addr))));
-let misplaced =
-                stats.and_then(|stats| stats.registration.as_ref()?.placement_problem.as_ref());
-            problems.extend(misplaced.map(|text| {
-                Problem::new("placement", format!("the proxy {}: {text}", proxy.admin_addr))
-            }));
+            if let Some(Ok(stats)) = last.proxies.get(&proxy.token).map(|one| &one.answer) {
+                problems.extend(reported_problems(&proxy.admin_addr, stats));
+            }
         }
     });
+    problems
+}
+
+/// What a proxy reports about itself.
+fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
+    let quoted = |kind, text: &String| Problem::new(kind, format!("the proxy {addr}: {text}"));
+    let mut problems = Vec::from_iter(stats.problems.iter().map(|text| quoted("file", text)));
+    let Some(registration) = &stats.registration else { return problems };
+    problems.extend(registration.disk_problem.iter().map(|text| quoted("proxy_disk", text)));
+    if registration.is_out_of_files {
+        let text = format!(
+            "the proxy {addr} has reached its limit of open files, and can neither connect to servers nor check them: raise the limit"
+        );
+        problems.push(Problem::new("proxy_files", text));
+    }
+    problems.extend(registration.placement_problem.iter().map(|text| quoted("placement", text)));
+    if registration.is_cut_off {
+        let silent = registration.sightings.iter().find(|(_, sighting)| sighting.is_none());
+        let server = silent.map_or("all servers", |(server, _)| server);
+        let text = format!(
+            "the proxy {addr} cannot confirm writes that another proxy can, so it is not ready: check its connection to {server}"
+        );
+        problems.push(Problem::new("cut_off_proxy", text));
+    }
     problems
 }
 
