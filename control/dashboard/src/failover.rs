@@ -262,7 +262,7 @@ impl Failover {
     }
 
     /// This dashboard, the others and all proxies.
-    fn observers(&self, control: &Control) -> Observers {
+    pub(crate) fn observers(&self, control: &Control) -> Observers {
         let proxies = control.read(|product| product.proxies().into_iter().cloned().collect());
         Observers::of(&control.settings.model, &self.dashboards.borrow(), proxies)
     }

@@ -31,6 +31,10 @@ pub enum Defect {
     HastyJoin,
     /// A replica that has refused a command counts as complete (I-5).
     TrustedOffset,
+    /// A member leaves although most observers do not reach its primary (I-6).
+    LoneLeave,
+    /// The leader ignores what proxies have seen of the servers (I-6).
+    NoWitnesses,
     /// After a restart of all members, the primary serves whatever its file has (I-8).
     ShorterFile,
     /// Observers that do not respond are not counted (F-1).

@@ -23,6 +23,18 @@ pub(crate) struct Answers {
     pub(crate) silent: BTreeMap<String, Vec<String>>,
 }
 
+impl Answers {
+    /// The number of observers that an address does not answer.
+    pub(crate) fn silent_to(&self, addr: &str) -> usize {
+        self.silent.get(addr).map_or(0, Vec::len)
+    }
+
+    /// The number of observers that it answers.
+    pub(crate) fn reached_by(&self, addr: &str) -> usize {
+        self.responding.saturating_sub(self.silent_to(addr))
+    }
+}
+
 /// Who is asked.
 #[derive(Clone)]
 pub(crate) struct Observers {
@@ -60,7 +72,9 @@ pub(crate) async fn ask_observers(
     for part in addrs.chunks(SERVERS_MAX).map(<[String]>::to_vec) {
         let (servers, client, observers) =
             (Rc::clone(servers), Rc::clone(client), observers.clone());
-        parts.spawn_local(async move { ask_about(&servers, &client, observers, &part).await });
+        parts.spawn_local(async move {
+            ask_about(&servers, &client, observers, &part, |_| false).await
+        });
     }
     let joined = parts.join_all().await.into_iter().reduce(|mut all, part| {
         all.silent.extend(part.silent);
@@ -73,11 +87,36 @@ pub(crate) async fn ask_observers(
     joined.unwrap_or_default()
 }
 
+/// The servers that most responding observers report silent. It waits for no observer that cannot change the result.
+pub(crate) async fn silent_to_most(
+    servers: &Rc<Servers>,
+    client: &Rc<Proxies>,
+    observers: &Observers,
+    addrs: &[String],
+) -> Vec<String> {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::LoneLeave) {
+        return Vec::new();
+    }
+    let mut silent = Vec::new();
+    for part in addrs.chunks(SERVERS_MAX) {
+        let are_reached = |answers: &Answers| {
+            part.iter().all(|addr| answers.reached_by(addr) * 2 >= answers.known)
+        };
+        let answers = ask_about(servers, client, observers.clone(), part, are_reached).await;
+        silent.extend(
+            part.iter().filter(|addr| answers.silent_to(addr) > answers.reached_by(addr)).cloned(),
+        );
+    }
+    silent
+}
+
 async fn ask_about(
     servers: &Rc<Servers>,
     client: &Rc<Proxies>,
     observers: Observers,
     addrs: &[String],
+    is_decided: impl Fn(&Answers) -> bool,
 ) -> Answers {
     let mut questions = JoinSet::new();
     let (servers, about) = (Rc::clone(servers), addrs.to_vec());
@@ -100,7 +139,9 @@ async fn ask_about(
         });
     }
     let mut answers = Answers { known: questions.len(), ..Answers::default() };
-    while let Some(answer) = questions.join_next().await {
+    while !is_decided(&answers)
+        && let Some(answer) = questions.join_next().await
+    {
         if let Ok((_, Vote::Unsupported)) = answer {
             answers.known -= 1;
         }

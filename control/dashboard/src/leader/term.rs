@@ -123,7 +123,7 @@ impl Leader {
         control.spawn(min_replicas::run(shared()));
         control.spawn(crate::orders::placement::run(shared()));
         control.spawn(follow_dashboards(shared()));
-        control.spawn(in_sync::watch(shared()));
+        control.spawn(in_sync::watch(shared(), observer(), Rc::clone(&self.failover)));
         control.spawn(in_sync::deliver(shared()));
     }
 

@@ -6,30 +6,37 @@
 //! ```
 //!
 //! Invariants:
-//! I-3 a replica leaves in the store first, and on the proxies afterwards. None leaves while the primary does not answer.
+//! I-3 a replica leaves in the store first, and on the proxies afterwards. None leaves unless the primary still answers.
 //! I-4 a replica becomes a member only when all proxies wait for it, and it has all writes that were acknowledged before.
+//! I-6 that answer may be one to a proxy. But no member leaves while most responding observers report the primary silent.
 //!
-//! Bounds: one change per [`PERIOD`] and group. [`watch`] waits for no proxy, so a silent proxy delays only joins.
+//! Bounds: one change per [`PERIOD`] and group. [`watch`] waits for no update of a proxy, so a silent proxy delays only joins.
+
+mod membership;
+mod witnesses;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::codis3::{Group, SyncState};
+use coordinator::codis3::Group;
 use routing::BackendAddr;
 use routing::durability::{DurabilityMode, RunIds};
 use tokio::time::{Instant, sleep, timeout};
 use transfer::Confirmation;
 
+use self::membership::{GroupView, Marks};
+use self::witnesses::Witnesses;
 use super::histories;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, now};
+use crate::events::OWN_NAME;
+use crate::failover::Failover;
+use crate::failover::observers::silent_to_most;
+use crate::observer::Observer;
 use crate::problems::Problem;
 use crate::product::durability::InSyncSet;
-use crate::product::{
-    Comparison, Mandate, PrimaryState, ProductChange, ServerState, Sight, is_promoting,
-};
+use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, ServerState, is_promoting};
 
 const PERIOD: Duration = Duration::from_millis(200);
 
@@ -37,139 +44,97 @@ const PERIOD: Duration = Duration::from_millis(200);
 const OFFSET_PAUSE: Duration = Duration::from_millis(10);
 const OFFSET_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An offset of the primary that a replica has to reach next.
-#[derive(Clone, Copy)]
-struct Mark {
-    offset: u64,
-    seen: Instant,
-    /// It has reached the one before in time.
-    was_prompt: bool,
-}
-
 fn is_off(control: &Control) -> bool {
     control.read(|product| product.durability().mode.is_off())
 }
 
+/// A set that should be stored.
+struct SetChange {
+    compared: Comparison,
+    old: InSyncSet,
+    new: InSyncSet,
+}
+
+impl SetChange {
+    fn removes_member(&self) -> bool {
+        self.old.members.keys().any(|addr| !self.new.members.contains_key(addr))
+    }
+}
+
+/// What the leader remembers of a group between two rounds.
+#[derive(Default)]
+struct GroupWatch {
+    marks: Marks,
+    /// A set that waits for a later answer of the primary, and since when.
+    due: Option<(InSyncSet, Instant)>,
+}
+
 /// Lets replicas leave, and begin to join, until it is aborted.
-pub(crate) async fn watch(control: Rc<Control>) {
-    let mut marks = BTreeMap::new();
+pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover: Rc<Failover>) {
+    let mut groups = BTreeMap::new();
     loop {
         while is_off(&control) {
-            marks.clear();
+            groups.clear();
             control.changed.notified().await;
         }
-        let (mut earlier, mut changes) = (std::mem::take(&mut marks), Vec::new());
-        for (id, compared) in histories::compare_groups(&control, |_| Some(Mandate::default())) {
-            let group = control.read(|it| it.group(id).filter(|_| !is_promoting(it, id)).cloned());
-            let Some(group) = group.filter(|_| compared.primary == PrimaryState::Serving) else {
-                continue;
-            };
-            let own = marks.entry(id).or_insert(earlier.remove(&id).unwrap_or_default());
-            let old = control.read(|product| product.durability().set_of(id));
-            if let Some(new) =
-                next_set(&control, &group, &compared, &old, own).filter(|new| *new != old)
-            {
-                changes.push((id, compared.lineage, old, new));
-            }
-        }
-        for (id, lineage, old, new) in changes {
+        let changes =
+            observer.read(|last| due_changes(&control, &Witnesses::of(last), &mut groups));
+        // INVARIANT I-6: the replica may be the healthy side.
+        let shrinking = changes.iter().filter(|change| change.removes_member());
+        let primaries =
+            Vec::from_iter(shrinking.map(|change| change.compared.lineage.primary.clone()));
+        let silent = silent_to_most(
+            &control.servers,
+            &control.proxies,
+            &failover.observers(&control),
+            &primaries,
+        )
+        .await;
+        for SetChange { compared, old, new } in changes {
+            let lineage = &compared.lineage;
             // INVARIANT I-3: the last answer may be older than the end of the primary.
-            if control
-                .servers
-                .state(&lineage.primary)
-                .await
-                .is_ok_and(|it| it.run_id == lineage.run_id)
-            {
-                store(&control, id, &lineage.primary, &old, new).await;
+            let still_runs = async || {
+                control
+                    .servers
+                    .state(&lineage.primary)
+                    .await
+                    .is_ok_and(|state| state.run_id == lineage.run_id)
+            };
+            let is_witnessed = compared.primary == PrimaryState::Silent;
+            if !silent.contains(&lineage.primary) && (is_witnessed || still_runs().await) {
+                store(&control, lineage.group, &lineage.primary, &old, new).await;
             }
         }
         sleep(PERIOD).await;
     }
 }
 
-/// The set of a group whose primary serves.
-fn next_set(
+/// The sets that should change. If the leader does not reach the primary, a proxy has seen it since that was decided.
+fn due_changes(
     control: &Control,
-    group: &Group,
-    compared: &Comparison,
-    old: &InSyncSet,
-    marks: &mut BTreeMap<String, Mark>,
-) -> Option<InSyncSet> {
-    let (last, after) = (control.servers.last(), control.settings.failover.after);
-    let (first, replicas) = group.servers.split_first()?;
-    let (primary, seen) =
-        last.get(&first.addr).and_then(|it| Some((it.state.as_ref()?, it.observed.seen)))?;
-    let mut set = old.clone();
-    if set.members.get(&first.addr) != Some(&primary.run_id) {
-        (set.members, set.joining) =
-            ([(first.addr.clone(), primary.run_id.clone())].into(), RunIds::new());
-        marks.clear();
-    }
-    marks.retain(|addr, _| replicas.iter().any(|it| it.addr == *addr));
-    for (server, answer) in replicas.iter().filter_map(|it| Some((it, last.get(&it.addr)?))) {
-        let (addr, state) = (&server.addr, answer.state.as_ref());
-        let next = Mark { offset: primary.offset, seen, was_prompt: false };
-        let mark = marks.entry(addr.clone()).or_insert(next);
-        let compared_at = state.map_or(seen, |_| seen.min(answer.observed.seen));
-        let is_late = compared_at.saturating_duration_since(mark.seen) >= after;
-        let current =
-            state.filter(|it| it.replicates(&first.addr, primary) && it.offset >= mark.offset);
-        let keeps_up = mark.was_prompt && !is_late;
-        if current.is_some() {
-            *mark = Mark { was_prompt: !is_late, ..next };
+    witnesses: &Witnesses<'_>,
+    groups: &mut BTreeMap<u16, GroupWatch>,
+) -> Vec<SetChange> {
+    let mut earlier = std::mem::take(groups);
+    let change = |(id, compared): (u16, Comparison)| {
+        let group = control
+            .read(|product| product.group(id).filter(|_| !is_promoting(product, id)).cloned())?;
+        let view = GroupView::of(control, witnesses, &compared)?;
+        let watch = groups.entry(id).or_insert(earlier.remove(&id).unwrap_or_default());
+        let old = control.read(|product| product.durability().set_of(id));
+        let new = view.next_set(&group, &old, &mut watch.marks);
+        watch.due.take_if(|(due, _)| *due != new);
+        if new == old {
+            return None;
         }
-        let known = set.members.get(addr).or(set.joining.get(addr));
-        let must_leave = match answer.sight() {
-            Sight::Answer(state) => {
-                !can_take_over(state) || known.is_some_and(|id| *id != state.run_id)
-            }
-            Sight::Silent(time) => time >= after || was_just_replaced(control, addr),
-            Sight::Unasked => false,
-        };
-        if must_leave
-            || (is_late && current.is_none())
-            || compared.lineage.is_incomplete(addr)
-            || control.maintained.borrow().contains_key(addr)
-        {
-            set.members.remove(addr);
-            set.joining.remove(addr);
-        } else if let Some(state) = current.filter(|_| keeps_up && known.is_none())
-            && matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
-        {
-            set.joining.insert(addr.clone(), state.run_id.clone());
-        }
-    }
-    #[cfg(feature = "sim")]
-    if crate::sim::has_defect(crate::sim::Defect::HastyJoin) {
-        set.members.append(&mut set.joining);
-    }
-    expect_refusals(control, compared, &mut set);
-    Some(set)
-}
-
-/// Lets proxies read the counts of refused commands, unless all awaited servers have the same software (INVARIANT I-5).
-fn expect_refusals(control: &Control, compared: &Comparison, set: &mut InSyncSet) {
-    let last = control.servers.last();
-    let awaited = Vec::from_iter(set.members.keys().chain(set.joining.keys()));
-    let known = Vec::from_iter(
-        awaited.iter().filter_map(|addr| Some(&last.get(*addr)?.state.as_ref()?.software)),
-    );
-    let is_mixed = known.iter().any(|software| Some(software) != known.first())
-        || (known.len() < awaited.len() && !set.refusals.is_empty());
-    let count = |addr: &String| Some((addr.clone(), compared.lineage.refusals.get(addr)?.count));
-    set.refusals = awaited.into_iter().filter(|_| is_mixed).filter_map(count).collect();
-}
-
-/// A failover has already waited for such a server, and the writes of its group must not wait again.
-fn was_just_replaced(control: &Control, addr: &str) -> bool {
-    let since = now().saturating_sub(control.settings.failover.after.as_secs());
-    control.losses.records().iter().any(|it| it.old == addr && it.time >= since)
-}
-
-/// Servers before Redis 4.0 do not report their history.
-fn can_take_over(state: &ServerState) -> bool {
-    let is_syncing = state.is_loading || state.link.as_ref().is_some_and(|link| link.is_syncing);
-    state.priority != 0 && state.history.is_some() && state.role_refusal.is_none() && !is_syncing
+        let (_, since) = watch.due.get_or_insert_with(|| (new.clone(), Instant::now()));
+        let is_due = compared.primary == PrimaryState::Serving || view.primary.seen > *since;
+        is_due.then_some(SetChange { compared, old, new })
+    };
+    histories::compare_groups(control, |_| Some(Mandate::default()))
+        .into_iter()
+        .filter_map(change)
+        .collect()
 }
 
 /// Replaces a set, unless it or its primary has changed meanwhile. Proxies only get stored sets (INVARIANT I-3).
@@ -349,7 +314,7 @@ pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Ve
             let (id, mut replicas) = (group.id, durability.replicas(group).peekable());
             if replicas.peek().is_none() {
                 let remedy = match durability.set_of(id).joining.is_empty() {
-                    true => "repair or add a replica",
+                    true => "repair or add a replica that the proxies reach",
                     false => "a replica joins as soon as all proxies answer or are removed",
                 };
                 let text = format!("group {id} has no in-sync replica, so {effect}, and no replica takes over by itself: {remedy}");
