@@ -3,5 +3,6 @@
 pub(crate) mod election;
 pub(crate) mod health;
 pub(crate) mod isolation;
+mod reachability;
 pub(crate) mod standby;
 pub(crate) mod term;

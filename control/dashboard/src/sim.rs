@@ -35,6 +35,8 @@ pub enum Defect {
     LoneLeave,
     /// The leader ignores what proxies have seen of the servers (I-6).
     NoWitnesses,
+    /// A leader stays although most observers cannot connect to it (I-6).
+    UnreachableLeader,
     /// After a restart of all members, the primary serves whatever its file has (I-8).
     ShorterFile,
     /// Observers that do not respond are not counted (F-1).

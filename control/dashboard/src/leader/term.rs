@@ -13,8 +13,8 @@ use crate::failover::{Failover, SilentPrimary};
 use crate::guard::Consent;
 use crate::keys::imports::Imports;
 use crate::leader::health::Health;
-use crate::leader::isolation;
 use crate::leader::standby::Standby;
+use crate::leader::{isolation, reachability};
 use crate::migrations::Migrations;
 use crate::observer::Observer;
 use crate::orders;
@@ -117,6 +117,7 @@ impl Leader {
         control.spawn(Rc::clone(&self.failover).run(shared()));
         control.spawn(Rc::clone(&self.roles).run(shared(), Rc::clone(&self.failover)));
         control.spawn(isolation::run(shared(), observer()));
+        control.spawn(reachability::run(shared(), Rc::clone(&self.failover)));
         control.spawn(maintenance::run(shared()));
         control.spawn(sentinels::run(shared(), observer()));
         control.spawn(crate::proxies::expectations::run(shared()));
