@@ -20,6 +20,9 @@ use crate::http::{HttpClient, Method, send};
 /// The route of dashboards for grants.
 pub const GRANTS_PATH: &str = "/api/keyway/grants";
 
+/// The data of [`LeaseForm::directory`] while its proxy has to give up its lease.
+pub const DISMISSAL: &[u8] = b"dismissed";
+
 /// Where a proxy gets its lease. `null` as the body: it needs none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseForm {

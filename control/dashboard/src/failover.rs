@@ -11,6 +11,7 @@
 //! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`.
 
 pub(crate) mod detector;
+mod dismissals;
 mod drill;
 pub(crate) mod ha;
 pub(crate) mod losses;
@@ -106,6 +107,7 @@ impl Failover {
         if control.settings.failover.mode == FailoverMode::Off {
             return;
         }
+        control.spawn(Rc::clone(&self).dismiss_proxies(Rc::clone(&control)));
         let (failover, term) = (Rc::clone(&self), Rc::clone(&control));
         control.spawn(async move {
             loop {

@@ -37,6 +37,8 @@ pub enum Defect {
     NoWitnesses,
     /// A leader stays although most observers cannot connect to it (I-6).
     UnreachableLeader,
+    /// A proxy that blocks a failover is not asked to give up its lease (I-6).
+    KeptLease,
     /// After a restart of all members, the primary serves whatever its file has (I-8).
     ShorterFile,
     /// Observers that do not respond are not counted (F-1).

@@ -172,7 +172,23 @@ impl Store {
 
     /// Allows a proxy to have a lease.
     pub(crate) async fn allow_lease(&self, token: &str) -> Result<(), CoordinatorError> {
-        self.coordinator.create_directory(&self.lease(token)?).await
+        self.coordinator.create_directory(&self.lease(token)?).await?;
+        self.write_lease(token, b"").await.map(drop)
+    }
+
+    /// Sets the data of this permission, if it exists. Returns whether it had other data.
+    pub(crate) async fn write_lease(
+        &self,
+        token: &str,
+        data: &[u8],
+    ) -> Result<bool, CoordinatorError> {
+        let lease = self.lease(token)?;
+        if self.coordinator.read(&lease).await?.is_none_or(|node| node.data == data) {
+            return Ok(false);
+        }
+        let Epoch { path, version, .. } = self.epoch.clone();
+        let set = NodeChange::Set { path: lease, data: data.to_vec(), version: None };
+        self.coordinator.multi(&[NodeChange::Check { path, version }, set]).await.map(|_| true)
     }
 
     /// Ends this permission. Fails while the proxy has a lease.

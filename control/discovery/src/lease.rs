@@ -12,6 +12,8 @@
 //! To revoke the lease, the dashboard deletes the first node. A coordinator refuses that while the second one exists.
 //! Afterwards, the proxy gets no new lease. So no clocks are compared, and all dashboards may be lost in between.
 //!
+//! A proxy gives its lease up while the first node has the data [`DISMISSAL`]: nobody reaches it, and it blocks a failover.
+//!
 //! While the coordinator does not answer, a majority of the dashboards extends the lease (`lease/grants.rs`). Before it
 //! counts as revoked, the leader checks that they do not (docs/internals/decisions/0016).
 //!
@@ -24,7 +26,7 @@
 //!
 //! Supervision: one task, which runs as long as the proxy.
 //!
-//! Bounds: one session and one call at a time.
+//! Bounds: one session, one watch and one call at a time.
 
 mod grants;
 mod tenure;
@@ -33,8 +35,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::worker::Shared;
-use admin_api::lease::{Grantors, LeaseForm};
-use coordinator::{Coordinator, CoordinatorError, Kind, Lifetime, NodePath, Permissions, Timeouts};
+use admin_api::lease::{DISMISSAL, Grantors, LeaseForm};
+use coordinator::{
+    Coordinator, CoordinatorError, Kind, Lifetime, Node, NodePath, Permissions, Timeouts,
+};
 use slog::{Logger, info};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -53,6 +57,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A shorter session would end during normal delays.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+
+const DISMISSED: &str =
+    "the lease was given up for a failover, because the dashboards cannot connect to this proxy";
 
 /// The most dashboards that a proxy asks.
 const DASHBOARDS_MAX: usize = 64;
@@ -320,6 +327,11 @@ impl LeaseTask {
     async fn follow(&self, session: &dyn Coordinator, source: &LeaseSource) {
         let mut events = session.session();
         loop {
+            if session.read(&source.directory).await.is_ok_and(|node| is_dismissal(node.as_ref())) {
+                self.give_up();
+                sleep(RETRY_DELAY).await;
+                continue;
+            }
             let (lifetime, permissions) = (Lifetime::Session, Permissions::File);
             let created =
                 session.create_sequential(&source.directory, "", "", lifetime, permissions).await;
@@ -335,11 +347,40 @@ impl LeaseTask {
             sleep(RETRY_DELAY).await;
         }
         let _holding = Holding(&self.tenure);
-        while !events.state().is_over() {
-            self.tenure.note_session(&events);
-            let _ = timeout(EXTENSION_PERIOD, events.changed()).await;
+        let extended = async {
+            while !events.state().is_over() {
+                self.tenure.note_session(&events);
+                let _ = timeout(EXTENSION_PERIOD, events.changed()).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = extended => {}
+            () = dismissed(session, &source.directory) => return self.give_up(),
         }
         self.tenure.end_session();
         self.tenure.note_missing("the session with the coordinator has ended".to_owned());
+    }
+
+    /// Stops the workers, before the session ends (INVARIANT E-2). No dashboard extends such a lease (E-3).
+    fn give_up(&self) {
+        self.tenure.end_session();
+        self.tenure.end_grant();
+        self.tenure.note_missing(DISMISSED.to_owned());
+    }
+}
+
+fn is_dismissal(directory: Option<&Node>) -> bool {
+    directory.is_some_and(|node| node.data == DISMISSAL)
+}
+
+/// Returns when the leader asks the proxy to give up its lease.
+async fn dismissed(session: &dyn Coordinator, directory: &NodePath) {
+    loop {
+        match session.watch(directory).await {
+            Ok((node, _)) if is_dismissal(node.as_ref()) => return,
+            Ok((_, watch)) => _ = watch.changed().await,
+            Err(_) => sleep(RETRY_DELAY).await,
+        }
     }
 }

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::lease::LeaseForm;
+use admin_api::lease::{DISMISSAL, LeaseForm};
 use coordinator::CoordinatorError;
 use coordinator::codis3::Proxy;
 use serde::{Deserialize, Serialize};
@@ -300,6 +300,12 @@ impl Leases {
             self.bind(token, |_| None).await?;
         }
         Ok(())
+    }
+
+    /// Asks a proxy through the store to give up its lease, until it is allowed a new one. False: it was asked before.
+    pub(crate) async fn dismiss(&self, token: &str) -> Result<bool, CoordinatorError> {
+        self.targeted.borrow_mut().insert(token.to_owned());
+        self.store.write_lease(token, DISMISSAL).await
     }
 
     /// Revokes the lease of a proxy that does not answer, as soon as its session and its grants have ended. False if they have not in

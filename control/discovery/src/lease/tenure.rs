@@ -110,7 +110,7 @@ impl Tenure {
         self.apply(&parts);
     }
 
-    /// Drops the grant, because the order has changed.
+    /// Drops the grant, because the order has changed or the lease is given up.
     pub(super) fn end_grant(&self) {
         let mut parts = self.parts();
         if parts.granted_until.take().is_some() {
