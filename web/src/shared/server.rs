@@ -63,6 +63,9 @@ const PAGES_MAX: usize = 8;
 /// Health checks do not count for [`PAGES_MAX`].
 const HEALTH_CHECKS: [&str; 2] = ["/healthz", "/readyz"];
 
+/// Observers check with this request whether they can connect. Its refusal is their answer, and is not logged.
+const LIVENESS_PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
+
 /// The timeout for the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -179,10 +182,13 @@ impl Entrance {
         let _ = socket.set_nodelay(true);
         let error = match &self.tls {
             Some(tls) => {
+                let mut first = [0; LIVENESS_PING.len()];
+                timeout(HEAD_TIMEOUT, socket.peek(&mut first)).await.ok()?.ok()?;
                 match timeout(HEAD_TIMEOUT, tls.accept(socket, HTTPS_REQUIRED)).await.ok()? {
                     Ok((socket, _)) => return Some(socket),
                     // Health checks only connect.
                     Err(error) if error.kind() == io::ErrorKind::NotConnected => return None,
+                    Err(_) if first == LIVENESS_PING => return None,
                     Err(error) => error.to_string(),
                 }
             }
