@@ -269,9 +269,17 @@ pub fn write_keys(client: &mut RawClient, count: usize, bytes: usize) {
 /// # Panics
 /// When it does not.
 pub fn check_keys(client: &mut RawClient, count: usize, bytes: usize) {
-    for number in 0..count {
-        let length = client.text(&["STRLEN", &format!("key:{number}")]);
-        assert_eq!(length, format!(":{bytes}\r\n"), "key:{number}");
+    for part in Vec::from_iter(0..count).chunks(500) {
+        client.send(Vec::from_iter(
+            part.iter().flat_map(|number| encode(&["STRLEN", &format!("key:{number}")])),
+        ));
+        for number in part {
+            assert_eq!(
+                String::from_utf8_lossy(&client.read_reply()),
+                format!(":{bytes}\r\n"),
+                "key:{number}"
+            );
+        }
     }
 }
 
