@@ -145,7 +145,8 @@ impl Log {
     /// When there is none at the deadline.
     pub fn wait_for(&self, text: &str) {
         crate::wait_until(&format!("the log contains `{text}`"), crate::DEADLINE, || {
-            self.text().contains(text).then_some(()).ok_or("no such line")
+            let log = self.text();
+            log.contains(text).then_some(()).ok_or(log)
         });
     }
 
