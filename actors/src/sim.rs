@@ -4,6 +4,7 @@
 //! A simulation runs many proxies on one thread, with connections in memory (`net::memory`). It gives
 //! clients to a supervisor as the listener does.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -39,4 +40,18 @@ pub fn add_client(
         user: None,
         handed: None,
     });
+}
+
+/// Gates that one held reply fills.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SmallGates {
+    /// They behave like full gates of the usual size.
+    Correct,
+    /// A defect: they discard further replies (I-7).
+    Discarding,
+}
+
+thread_local! {
+    /// The gates of the proxies of this thread. `None`: they have the usual size.
+    pub static SMALL_GATES: Cell<Option<SmallGates>> = const { Cell::new(None) };
 }

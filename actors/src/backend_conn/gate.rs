@@ -6,7 +6,6 @@
 //!
 //! Invariants:
 //! I-1 the reply to a write leaves only when each awaited process has the write, by its offset in the same history.
-//! I-5 where the servers of a group differ, a replica only has a write if it has refused no command.
 //! I-7 above [`HELD_BYTES_MAX`], sessions hold new writes back. The replies to executed writes only have the limits of all replies.
 //!
 //! Bounds: one confirmation at a time per worker and server, on connections that no client uses. It covers all replies that were
@@ -96,6 +95,10 @@ struct Gate {
 
 impl Gate {
     fn is_full(&self) -> bool {
+        #[cfg(feature = "sim")]
+        if crate::sim::SMALL_GATES.get().is_some() {
+            return self.bytes.get() > 0;
+        }
         self.bytes.get() >= HELD_BYTES_MAX
     }
 }
@@ -150,6 +153,10 @@ pub(crate) fn hold(
         actix_rt::spawn(keeper.run(Rc::clone(&gate)));
         gate
     });
+    #[cfg(feature = "sim")]
+    if gate.is_full() && crate::sim::SMALL_GATES.get() == Some(crate::sim::SmallGates::Discarding) {
+        return finish(false);
+    }
     let waiter = Waiter { since: Instant::now(), bytes, finish };
     worker.servers.gates.set_bytes(gate, gate.bytes.get() + waiter.counted_bytes());
     gate.waiters.borrow_mut().push(waiter);

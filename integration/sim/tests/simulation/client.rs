@@ -198,19 +198,24 @@ impl Client {
         }
     }
 
-    /// Sends one request over a new connection, and waits for its reply.
+    /// Sends one request over a new connection, and returns whether its reply was no error.
     pub(crate) async fn send_one(
         mut self,
         proxy: &Proxy,
         name: &str,
         key: KeyIndex,
         action: Action,
-    ) {
+    ) -> bool {
         let mut io = proxy.connect(self.number).expect("the proxy is online");
         let bytes = self.request(name, vec![(key, action)]);
+        let place = self.stage.history.operations()[key].len() - 1;
         if io.write_all(&bytes).await.is_err() || self.hear_all(&mut io).await.is_err() {
             self.violate("answers", format_args!("{name} has no reply"));
         }
+        !matches!(
+            self.stage.history.operations()[key][place].outcome,
+            Outcome::Unknown | Outcome::NotExecuted
+        )
     }
 
     async fn talk(&mut self, io: &mut DuplexStream) -> Result<(), Lost> {

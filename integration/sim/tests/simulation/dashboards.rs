@@ -18,6 +18,7 @@ mod generations;
 mod link;
 mod operator;
 mod outages;
+mod partial;
 mod partition;
 mod process;
 mod restarts;
@@ -44,6 +45,7 @@ pub(crate) use course::{Course, Defect};
 pub(crate) use durable::run_durable;
 use link::Link;
 pub(crate) use outages::Outage;
+pub(crate) use partial::{PartialFault, run_partial};
 use partition::Partition;
 use process::{Dashboard, FIRST, Lost};
 pub(crate) use scenarios::Scenario;
@@ -95,6 +97,7 @@ pub(crate) fn run(seed: u64, course: Course, defect: Option<Defect>) -> Report {
 fn run_site(seed: u64, run: impl AsyncFnOnce(Rc<World>) -> String) -> Report {
     let report = report_of(seed, run);
     dashboard::sim::set_defect(None);
+    actors::sim::SMALL_GATES.set(None);
     dashboard::sim::set_environment(None);
     admin_api::sim::set_network(None);
     discovery::sim::set_coordinator(None);
@@ -128,6 +131,7 @@ struct Site {
     /// A server that only proxies reach.
     hidden: Cell<Option<usize>>,
     outage: outages::Cuts,
+    firewall: partial::Firewall,
     record: restarts::Record,
 }
 
@@ -189,6 +193,7 @@ impl Site {
             partition: Cell::default(),
             hidden: Cell::default(),
             outage: outages::Cuts::default(),
+            firewall: partial::Firewall::default(),
             record: restarts::Record::default(),
         });
         SITE.with(|current| current.replace(Rc::downgrade(&site)));

@@ -273,6 +273,10 @@ impl Proxy {
         }
     }
 
+    pub(crate) fn sightings(&self) -> routing::durability::Sightings {
+        self.doors().map(|doors| doors.shared.in_sync.probes.sightings()).unwrap_or_default()
+    }
+
     /// Whether its writes wait for this server.
     pub(crate) fn awaits(&self, addr: &str) -> bool {
         self.doors().is_none_or(|doors| {
@@ -360,6 +364,7 @@ async fn start_actors(config: Config, table: SlotTable, state: Option<StateParts
     });
     let cluster = is_cluster
         .then(|| Rc::new(ClusterWatch::start(Arc::clone(&shared), topology.clone(), log.clone())));
+    tokio::task::spawn_local(actors::backend_conn::probe_groups(Arc::clone(&shared)));
     let lease = ProxyLease::start(&shared, None, log);
     Doors { topology, supervisors, shared, mover, lease, _cluster: cluster, is_online: false }
 }

@@ -26,6 +26,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::partial::Port;
 use super::process::{Dashboard, FIRST, Lost};
 use super::{Course, Defect, LATE_MS_MAX, PASSWORD, PRODUCT, Scenario, Site};
 use crate::proxy::running;
@@ -173,7 +174,9 @@ impl Site {
         let is_cut = |index: usize| {
             self.dashboards[index].has_lost(Lost::All) || self.outage.is_separated(index)
         };
-        !is_cut(one) && !is_cut(other)
+        !is_cut(one)
+            && !is_cut(other)
+            && !self.firewall.drops(FIRST + one, Port::Process(FIRST + other))
     }
 
     async fn respond(&self, index: usize, request: &AdminRequest) -> Response {
@@ -281,18 +284,37 @@ impl Site {
         LivenessReport { silent }
     }
 
-    /// Whether a server, or the admin API of a proxy, answers a process.
+    /// Whether a server, a dashboard, or the admin API of a proxy answers a process.
     fn answers(&self, addr: &str, process: usize) -> bool {
         if let Some(server) = self.network.server(addr) {
             return server.answers() && self.reaches(process, server.index);
         }
+        let as_dashboard = process.checked_sub(FIRST);
+        if let Some(to) = self.dashboards.iter().find(|one| dashboard_addr(one.index) == addr) {
+            let is_connected = match as_dashboard {
+                Some(from) => self.are_connected(from, to.index),
+                None => self.reaches_proxy(to.index, process),
+            };
+            return to.responds()
+                && is_connected
+                && !self.firewall.drops(process, Port::Process(FIRST + to.index));
+        }
         let mut proxies = self.stage.proxies.iter();
         let proxy = proxies.find(|one| admin_addr(one.index) == addr).expect("a known address");
-        proxy.is_started() && self.reaches_proxy(process - FIRST, proxy.index)
+        proxy.is_started()
+            && match as_dashboard {
+                Some(from) => self.reaches_proxy(from, proxy.index),
+                None => {
+                    self.is_isolated(process) == self.is_isolated(proxy.index)
+                        && !self.firewall.drops(process, Port::Process(proxy.index))
+                }
+            }
     }
 
     fn reaches_proxy(&self, dashboard: usize, proxy: usize) -> bool {
-        !self.dashboards[dashboard].has_lost(Lost::Proxies) && !self.is_isolated(proxy)
+        !self.dashboards[dashboard].has_lost(Lost::Proxies)
+            && !self.is_isolated(proxy)
+            && !self.firewall.drops(FIRST + dashboard, Port::Process(proxy))
     }
 
     /// Updates slots like the real admin server.

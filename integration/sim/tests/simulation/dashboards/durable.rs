@@ -4,6 +4,7 @@
 
 use std::rc::Rc;
 
+use actors::sim::{SMALL_GATES, SmallGates};
 use dashboard::Order;
 use dashboard::sim::{Defect, set_defect};
 use routing::durability::DurabilityMode;
@@ -19,6 +20,7 @@ const ROUNDS: usize = 3;
 /// Runs a seed.
 pub(crate) fn run_durable(seed: u64, defect: Option<Defect>) -> Report {
     set_defect(defect);
+    SMALL_GATES.set(seed.is_multiple_of(3).then_some(SmallGates::Correct));
     run_site(seed, async |world| {
         let site = Site::start(Course::Failovers, None, Rc::clone(&world));
         site.dashboards

@@ -43,6 +43,7 @@ impl Site {
         let stats = RegistrationStats {
             durability: Some(routing::durability::DurabilityMode::Off),
             joined,
+            sightings: self.stage.proxies[proxy].sightings(),
             ..RegistrationStats::default()
         };
         self.has_generations().then_some(stats)

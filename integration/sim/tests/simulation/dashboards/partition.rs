@@ -13,6 +13,7 @@ use std::time::Duration;
 use coordinator::{Coordinator, Timeouts};
 use discovery::coordination::Connecting;
 
+use super::partial::Port;
 use super::process::{FIRST, Lost};
 use super::{Site, link};
 use crate::world::pause;
@@ -30,6 +31,9 @@ pub(super) struct Partition {
 impl Site {
     /// Whether a process can connect to a server.
     pub(super) fn reaches(&self, process: usize, server: usize) -> bool {
+        if self.firewall.drops(process, Port::Server(server)) {
+            return false;
+        }
         let dashboard = process.checked_sub(FIRST).and_then(|index| self.dashboards.get(index));
         let is_hidden = self.hidden.get() == Some(server);
         if dashboard.is_some_and(|dashboard| is_hidden || dashboard.has_lost(Lost::Servers)) {

@@ -23,14 +23,14 @@ use crate::server::Server;
 use crate::world::pause;
 
 /// The servers of the first group, those of the second one, and the server without a group.
-const PRIMARY: usize = 0;
-const REPLICA: usize = 2;
+pub(super) const PRIMARY: usize = 0;
+pub(super) const REPLICA: usize = 2;
 const TARGET: usize = 1;
 const TARGET_REPLICA: usize = 3;
 const SPARE: usize = 4;
 
 /// A string in the first slot.
-const KEY: KeyIndex = 0;
+pub(super) const KEY: KeyIndex = 0;
 
 /// Longer than a failover takes.
 const FAILOVER_MS: u64 = 8000;
@@ -332,7 +332,7 @@ impl Site {
         self.stage.world.spawn(operator::send(Rc::clone(self), actor, order));
     }
 
-    async fn leading_dashboard(&self) -> &Dashboard {
+    pub(super) async fn leading_dashboard(&self) -> &Dashboard {
         let (actor, _) = operator::leader(self).await.expect("a dashboard leads");
         self.dashboards.iter().find(|one| one.actor().as_ref() == Some(&actor)).unwrap()
     }
@@ -368,7 +368,7 @@ impl Site {
         client.send_one(&self.stage.proxies[proxy], name, KEY, action).await;
     }
 
-    fn server(&self, index: usize) -> &Server {
+    pub(super) fn server(&self, index: usize) -> &Server {
         &self.network.servers[index]
     }
 }

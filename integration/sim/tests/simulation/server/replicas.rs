@@ -389,12 +389,16 @@ impl Connection<'_> {
         let Self { replica, primary, .. } = self;
         let (now, offset) = (replica.world.position(), primary.offset());
         if offset > replica.offset() {
-            let store = primary.look(|store| store.clone());
+            let mut store = primary.look(|store| store.clone());
             self.travel().await;
             if !self.has_role() || replica.is_frozen.get() {
                 return;
             }
             let mut state = replica.state.borrow_mut();
+            if replica.machine.borrow().refuses_writes {
+                replica.machine.borrow_mut().refusals = store.changes() - state.store.changes();
+                store = state.store.clone();
+            }
             state.lineage.advance(offset, store.changes());
             state.store = store;
             drop(state);

@@ -68,6 +68,13 @@ pub(super) struct Machine {
     /// `replicaof` in the configuration file.
     primary: Option<(String, u16)>,
     executor: Option<JoinHandle<()>>,
+    /// The least time for loading a file.
+    load_ms: u64,
+    /// It has a module that the other servers lack.
+    has_module: bool,
+    /// As a replica, it advances its offset without executing the writes.
+    pub(super) refuses_writes: bool,
+    pub(super) refusals: u64,
 }
 
 /// The server that has generated an id.
@@ -162,7 +169,8 @@ impl Server {
         self.machine.borrow_mut().started_ms = Some(self.world.elapsed_ms());
         if let Some(file) = file {
             self.machine.borrow_mut().life = Life::Loading;
-            pause(self.world.random.below(LOAD_MS_MAX)).await;
+            let load_ms = self.machine.borrow().load_ms;
+            pause(load_ms + self.world.random.below(LOAD_MS_MAX)).await;
             self.load(file);
         }
         self.machine.borrow_mut().life = Life::Running;
@@ -184,6 +192,19 @@ impl Server {
             }
             state.lineage = lineage;
         }
+    }
+
+    /// Dashboards then see the size of its file while it loads.
+    pub(crate) fn load_slowly(&self) {
+        self.machine.borrow_mut().load_ms = 2 * LOAD_MS_MAX;
+    }
+
+    pub(crate) fn load_module(&self) {
+        self.machine.borrow_mut().has_module = true;
+    }
+
+    pub(crate) fn refuse_replicated_writes(&self, refuses: bool) {
+        self.machine.borrow_mut().refuses_writes = refuses;
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -219,10 +240,13 @@ impl Server {
             _ => format!("1\r\naof_current_size:{}", self.look(|store| bytes(store))),
         };
         format!(
-            "run_id:{:040x}\r\nuptime_in_seconds:{}\r\n# Persistence\r\nloading:{}\r\naof_enabled:{file}\r\n",
+            "run_id:{:040x}\r\nuptime_in_seconds:{}\r\n# Persistence\r\nloading:{}\r\naof_enabled:{file}\r\n\
+             unexpected_error_replies:{}\r\n{}",
             machine.run_id,
             uptime_ms / 1000,
             u8::from(machine.life == Life::Loading),
+            machine.refusals,
+            if machine.has_module { "module:name=search,ver=1\r\n" } else { "" },
         )
     }
 }
