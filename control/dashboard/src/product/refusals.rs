@@ -1,5 +1,8 @@
 //! Whether a replica has refused commands of its primary. It then logs an error, and still advances its offset.
 //!
+//! Some modules also replicate commands that have failed on the primary. So an error of a module is no refusal, unless the
+//! software of the replica is older.
+//!
 //! Pure. The records are part of the stored lineage.
 //!
 //! Invariants: I-5 a server whose count of refused commands has grown lacks writes until its next full synchronization.
@@ -45,6 +48,16 @@ impl Software {
     }
 }
 
+/// The commands of modules that have ended with an error, since Redis 6.2. Only their names have a dot.
+pub(super) fn module_errors(info: &ServerInfo) -> u64 {
+    let of_modules =
+        info.iter().filter(|(name, _)| name.starts_with("cmdstat_") && name.contains('.'));
+    let fields = of_modules.flat_map(|(_, line)| line.split(','));
+    fields
+        .filter_map(|field| field.strip_prefix("failed_calls=")?.parse().ok())
+        .fold(0, u64::saturating_add)
+}
+
 /// What is known of the refusals of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -52,6 +65,8 @@ pub(crate) struct RefusalRecord {
     run_id: String,
     /// The last count of that process.
     pub(crate) count: u64,
+    /// The errors of modules at that time. 0 for a primary, where they change too often to be stored.
+    module_errors: u64,
     /// Its data lacks writes.
     pub(crate) has_refused: bool,
     /// Its software is older than that of its primary.
@@ -77,7 +92,7 @@ impl RefusalRecord {
     }
 
     /// Compares the count of a server that should be a replica.
-    pub(crate) fn note_count(&mut self, state: &ServerState) {
+    pub(crate) fn note_count(&mut self, state: &ServerState, primary: Option<&ServerState>) {
         let Some(Self { run_id, count, .. }) = Self::new(state) else { return };
         if self.run_id != run_id {
             // The last refusals of the old process may not have been seen.
@@ -86,14 +101,22 @@ impl RefusalRecord {
             // Errors in an append-only file count, too.
             let has_followed = state.link.as_ref().is_some_and(|link| link.down_for.is_some());
             self.count = if has_followed { 0 } else { count };
+            self.module_errors = 0;
             self.run_id = run_id;
         }
-        // CONFIG RESETSTAT sets the count to 0.
-        if count != self.count && count > 0 {
+        if let Some(primary) = primary {
+            self.may_refuse = state.software.may_refuse(&primary.software);
+        }
+        // CONFIG RESETSTAT sets the counts to 0.
+        let growth = |now: u64, before| now.checked_sub(before).unwrap_or(now);
+        let excused =
+            if self.may_refuse { 0 } else { growth(state.module_errors, self.module_errors) };
+        if growth(count, self.count) > excused {
             self.has_refused = true;
             self.full_sync = None;
         }
         self.count = count;
+        self.module_errors = state.module_errors;
     }
 
     /// Follows its synchronization with a serving primary. `can_resume`: it has a replication id of the group.
@@ -106,7 +129,6 @@ impl RefusalRecord {
         if state.run_id != self.run_id {
             return;
         }
-        self.may_refuse = state.software.may_refuse(&primary.software);
         let is_syncing = state.link.as_ref().is_some_and(|link| link.is_syncing);
         if is_syncing || !(can_resume || state.is_linked() || state.is_loading) {
             let is_doubtful = self.has_refused || self.full_sync.is_some();

@@ -4,7 +4,7 @@ use integration::redis_server::RedisOptions;
 use integration::{KeywayProxy, RedisServer};
 use serde_json::json;
 
-use super::scene::{Scene, ask};
+use super::scene::{SEARCH, Scene, ask};
 
 const PROBLEM: &str = "has refused commands of its primary";
 
@@ -65,4 +65,18 @@ fn without_durability_such_a_replica_is_only_promoted_after_a_synchronization() 
     scene.dashboard.expect(&json!({"order": "synchronize", "addr": scene.servers[1].addr()}));
     scene.wait_reply(1, "GET {x}old", "$1\r\n2");
     scene.dashboard.expect(&promotion(&scene, 1));
+}
+
+#[test]
+fn an_error_that_a_module_repeats_on_the_replica_is_no_refusal() {
+    let server = || RedisServer::options().redis7().option("loadmodule", SEARCH);
+    let scene = Scene::of_servers("strict", "5s", KeywayProxy::options(), [server(), server()]);
+    for line in ["FT.CREATE index SCHEMA title TEXT", "FT.ADD index doc 1 FIELDS title text"] {
+        let replies = [(); 2].map(|()| ask(scene.servers[0].client(), line));
+        assert!(replies[1].starts_with('-'), "{replies:?}");
+    }
+    scene.servers[1].wait_for_writes_of(&scene.servers[0]);
+    assert_ne!(scene.servers[1].info("stats", "unexpected_error_replies").unwrap(), "0");
+    scene.dashboard.expect(&promotion(&scene, 1));
+    assert_eq!(scene.served("SET {x}old 2"), "+OK");
 }

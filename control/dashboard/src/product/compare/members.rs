@@ -52,11 +52,16 @@ pub(crate) enum ReplicaState {
 impl Comparing<'_> {
     /// Notes which servers have refused commands.
     pub(super) fn count_refusals(&mut self) {
+        let primary = self.state(self.addr);
         let servers = &self.scene.group.servers;
         self.lineage.refusals.retain(|addr, _| servers.iter().any(|server| server.addr == *addr));
         for (addr, state) in Vec::from_iter(self.answering()) {
             if let Some(first) = RefusalRecord::new(state) {
-                self.lineage.refusals.entry(addr.to_owned()).or_insert(first).note_count(state);
+                self.lineage
+                    .refusals
+                    .entry(addr.to_owned())
+                    .or_insert(first)
+                    .note_count(state, primary);
             }
         }
     }
