@@ -12,7 +12,7 @@ use crate::product::server_state::{Position, ServerState};
 const STREAM_SURPLUS_BYTES: [u64; 4] = [0, 14, 37, 14 + 37];
 
 /// Sizes are stored again when a file has grown by so much, and by an eighth. So a rewritten file is smaller than the stored size.
-const GROWTH_BYTES_MIN: u64 = 8 << 20;
+pub(super) const GROWTH_BYTES_MIN: u64 = 8 << 20;
 
 /// What the append-only file of a new process contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

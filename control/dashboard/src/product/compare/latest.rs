@@ -2,31 +2,69 @@
 //!
 //! Snapshots have an offset. Append-only files have none, but grow by the same bytes from their stored sizes (`files.rs`).
 //! Numbers of keys and total sizes show nothing: a later write can delete a key, and each server rewrites its own file.
+//! Expired keys and rewrites can make the order an estimate. That decides who serves, but not who is overwritten.
 //!
 //! Invariants: I-8 the member with the latest writes serves. The data of another one is only replaced if it is known to be older.
 
+use std::time::Duration;
+
+use super::files::GROWTH_BYTES_MIN;
 use super::{Candidate, Comparing};
-use crate::product::lineage::{FileSizes, Standing};
+use crate::product::lineage::Standing;
 use crate::product::server_state::ServerState;
 
-/// How much later than those of the primary the writes of a replica end.
-#[derive(Clone, Copy)]
-struct Lead {
+/// What a process appends for an expired key: at least, and with a name of usual length.
+const DELETION_BYTES_MIN: i128 = 20;
+const DELETION_BYTES_USUAL: i128 = 64;
+
+/// The SELECT before the first deletion.
+const SELECT_BYTES: i128 = 23;
+
+/// The time in which a new process deletes most of its expired keys.
+const EXPIRY_TIME: Duration = Duration::from_secs(2);
+
+/// Where the data of a server ends, counted from a place that it shares with another server.
+#[derive(Clone, Copy, Default)]
+struct DataEnd {
     bytes: i128,
-    /// The expired keys whose deletions are part of the compared files.
-    primary_deletions: u64,
-    replica_deletions: u64,
+    /// The expired keys whose deletions are among these bytes.
+    deletions: i128,
+    /// Its file may be another one than that of the stored size.
+    may_be_rewritten: bool,
 }
 
-impl Lead {
-    /// Equal numbers of deletions add about the same bytes to both files.
-    fn is_ahead(self) -> bool {
-        self.bytes > 0 && self.replica_deletions <= self.primary_deletions
+impl DataEnd {
+    /// The estimated bytes of the writes that another server lacks.
+    fn lead_over(self, other: Self) -> i128 {
+        let surplus = self.deletions - other.deletions;
+        let each = if surplus > 0 { DELETION_BYTES_USUAL } else { DELETION_BYTES_MIN };
+        let selects = self.deletions.signum() - other.deletions.signum();
+        self.bytes - other.bytes - surplus * each - selects * SELECT_BYTES
     }
 
-    fn is_covered(self) -> bool {
-        (self.bytes <= 0 && self.primary_deletions == 0)
-            || (self.bytes == 0 && self.primary_deletions == self.replica_deletions)
+    /// Whether it is known to have all writes of another server.
+    fn covers(self, other: Self) -> bool {
+        let is_equal = self.bytes == other.bytes && self.deletions == other.deletions;
+        let is_exact = self.deletions == 0 && !self.may_be_rewritten && !other.may_be_rewritten;
+        is_equal || (is_exact && self.lead_over(other) >= 0)
+    }
+}
+
+/// The ends of a replica and of its primary.
+#[derive(Clone, Copy)]
+struct Ends {
+    replica: DataEnd,
+    primary: DataEnd,
+}
+
+impl Ends {
+    fn lead(self) -> i128 {
+        self.replica.lead_over(self.primary)
+    }
+
+    /// The end of the replica, counted from that of the primary. So it can be compared with those of other replicas.
+    fn relative(self) -> DataEnd {
+        DataEnd { bytes: self.replica.bytes - self.primary.bytes, ..self.replica }
     }
 }
 
@@ -45,19 +83,17 @@ impl Comparing<'_> {
         if crate::sim::has_defect(crate::sim::Defect::ShorterFile) {
             return None;
         }
-        let leads =
-            Vec::from_iter(self.answering().filter_map(|(addr, _)| Some((addr, self.lead(addr)?))));
-        let ahead = leads
+        let all =
+            Vec::from_iter(self.answering().filter_map(|(addr, _)| Some((addr, self.ends(addr)?))));
+        let ahead =
+            all.iter().filter(|(addr, ends)| ends.lead() > 0 && !self.lineage.is_incomplete(addr));
+        let (addr, best) = *ahead.max_by_key(|(_, ends)| ends.lead())?;
+        let older = all
             .iter()
-            .filter(|(addr, lead)| lead.is_ahead() && !self.lineage.is_incomplete(addr));
-        let (addr, best) = *ahead.max_by_key(|(_, lead)| lead.bytes)?;
-        let older = leads.iter().filter(|(other, lead)| {
-            *other != addr && lead.replica_deletions == 0 && lead.bytes <= best.bytes
-        });
+            .filter(|(other, ends)| *other != addr && best.relative().covers(ends.relative()));
         let covered = older
             .map(|(other, _)| *other)
-            .chain([self.addr])
-            .filter(|_| best.replica_deletions == 0);
+            .chain(best.replica.covers(best.primary).then_some(self.addr));
         Some(Latest {
             candidate: Candidate {
                 addr: addr.to_owned(),
@@ -69,9 +105,18 @@ impl Comparing<'_> {
 
     /// Whether all members have restarted, and the primary has all writes of this one.
     pub(super) fn is_older_member(&self, addr: &str, primary: &ServerState) -> bool {
-        self.lead(addr).is_some_and(Lead::is_covered)
+        self.ends(addr).is_some_and(|ends| ends.primary.covers(ends.replica))
             && self.lineage.impostor.is_none()
             && !self.has_run_between(primary)
+    }
+
+    /// Whether a member and the primary may soon have deleted the same keys, which makes their files comparable.
+    pub(super) fn awaits_expiry(&self, addr: &str) -> bool {
+        let is_deleting = |addr| {
+            self.state(addr).is_some_and(|state| state.link.is_none() && state.uptime < EXPIRY_TIME)
+        };
+        self.ends(addr).is_some_and(|ends| ends.primary.deletions != ends.replica.deletions)
+            && (is_deleting(addr) || is_deleting(self.addr))
     }
 
     /// Whether this is a member, and all members have restarted and loaded since the group was last served.
@@ -87,43 +132,34 @@ impl Comparing<'_> {
     }
 
     /// `None`: it is unknown.
-    fn lead(&self, addr: &str) -> Option<Lead> {
+    fn ends(&self, addr: &str) -> Option<Ends> {
         let known = self.lineage.servers.get(addr).filter(|known| {
             known.standing == Standing::Copy && self.has_restarted_with_all(addr)
         })?;
         let primary = self.state(self.addr).filter(|state| !state.is_linked())?;
         let replica = self.state(addr).filter(|state| !state.is_linked())?;
         if primary.aof_bytes.is_some() || replica.aof_bytes.is_some() {
-            return self.lead_of_file(addr, known.file_sizes?);
+            let stored = known.file_sizes?;
+            return Some(Ends {
+                replica: self.end_of_file(addr, stored.replica, stored.bases.1)?,
+                primary: self.end_of_file(self.addr, stored.primary, stored.bases.0)?,
+            });
         }
-        let offset = |state| {
-            self.lineage
-                .extent(state)
-                .filter(|extent| !extent.has_diverged)
-                .map(|extent| i128::from(extent.offset))
+        let end = |state| {
+            let extent = self.lineage.extent(state).filter(|extent| !extent.has_diverged)?;
+            Some(DataEnd { bytes: extent.offset.into(), ..DataEnd::default() })
         };
-        Some(Lead {
-            bytes: offset(replica)? - offset(primary)?,
-            primary_deletions: 0,
-            replica_deletions: 0,
-        })
+        Some(Ends { replica: end(replica)?, primary: end(primary)? })
     }
 
-    fn lead_of_file(&self, addr: &str, stored: FileSizes) -> Option<Lead> {
-        let (of_primary, primary_deletions) =
-            self.growth(self.addr, stored.primary, stored.bases.0)?;
-        let (of_replica, replica_deletions) = self.growth(addr, stored.replica, stored.bases.1)?;
-        Some(Lead { bytes: of_replica - of_primary, primary_deletions, replica_deletions })
-    }
-
-    /// By how much the file of a new process is longer than a stored size, and the deletions that this includes.
-    fn growth(&self, addr: &str, stored: u64, stored_base: Option<u64>) -> Option<(i128, u64)> {
+    /// The end of the file of a new process, counted from a stored size.
+    fn end_of_file(&self, addr: &str, stored: u64, stored_base: Option<u64>) -> Option<DataEnd> {
         let state = self.state(addr)?;
         let current = state.aof_bytes?;
         let loaded = self.scene.recents.loaded_bytes(addr).filter(|bytes| *bytes > 0)?;
-        let (size, deletions) = match self.scene.recents.keys_before_deletions(addr) {
-            Some(_) => (current, state.expired_keys.max(1)),
-            None => (loaded, 0),
+        let (size, deletions) = match state.has_deleted && self.was_any_seen_late() {
+            true => (current, state.expired_keys.max(1)),
+            false => (loaded, 0),
         };
         let growth = i128::from(state.comparable_bytes(size, stored_base)) - i128::from(stored);
         // A rewrite also makes a file shorter. After a restart, the base lacks the writes during its rewrite.
@@ -132,6 +168,22 @@ impl Comparing<'_> {
             0.. => base <= stored_base,
             _ => base == stored_base && Some(size) > state.aof_base,
         };
-        is_same_file.then_some((growth, deletions))
+        // A file that was rewritten in the last moment has few writes after its base.
+        let may_be_rewritten = base != stored_base
+            && size.saturating_sub(state.aof_base.unwrap_or(0)) < GROWTH_BYTES_MIN;
+        is_same_file.then_some(DataEnd {
+            bytes: growth,
+            deletions: deletions.into(),
+            may_be_rewritten,
+        })
+    }
+
+    /// Whether a member had deleted keys before its size was first read. Then the current sizes of all are compared.
+    fn was_any_seen_late(&self) -> bool {
+        self.scene
+            .members
+            .iter()
+            .flatten()
+            .any(|(addr, _)| self.scene.recents.keys_before_deletions(addr).is_some())
     }
 }

@@ -125,6 +125,7 @@ impl Comparing<'_> {
                 Some(other) if other.is_loading && other.run_id != *id => {
                     verdict = Some(PrimaryState::Undecided);
                 }
+                Some(_) if self.awaits_expiry(addr) => verdict = Some(PrimaryState::Undecided),
                 Some(_) => {}
             }
         }
@@ -160,12 +161,14 @@ impl Comparing<'_> {
                 .filter(|file| !(file.is_rough && self.has_restarted_with_all(&server.addr)));
             (&server.addr, file, self.is_older_member(&server.addr, state))
         }));
+        // A replica still has the keys that have expired on the primary.
+        let is_same = state.run_id == self.lineage.run_id;
+        let loaded_keys = state.keys.saturating_add(if is_same { 0 } else { state.expired_keys });
         if !is_whole {
-            let is_same = state.run_id == self.lineage.run_id;
             self.note_loss(state, own.is_some() || was_lost || is_same);
-            self.lineage.keep_all(state.keys);
+            self.lineage.keep_all(loaded_keys);
         } else if file == FileContent::Unclear {
-            self.lineage.keep_all(state.keys);
+            self.lineage.keep_all(loaded_keys);
         } else if state.run_id != self.lineage.run_id {
             self.keep_uncompared();
             if own.is_none() {

@@ -5,7 +5,7 @@ use super::*;
 /// The fields of a process with such a file that has executed no write.
 fn file(bytes: i64, more: &str) -> String {
     format!(
-        "aof_enabled:1 aof_current_size:{bytes} aof_base_size:1000 total_commands_processed:1 {more}"
+        "aof_enabled:1 aof_current_size:{bytes} aof_base_size:1000 total_commands_processed:1 uptime_in_seconds:5 {more}"
     )
 }
 
@@ -37,8 +37,9 @@ fn no_copy_is_replaced_if_rewrites_or_expired_keys_hide_the_order() {
     for (of_primary, of_replica) in [
         ((-7000, "aof_base_size:900"), (0, "")),
         ((0, ""), (500, "aof_base_size:4400")),
-        ((200, "db0:keys=95 expired_keys:5"), (150, "")),
-        ((100, ""), (150, "db0:keys=95 expired_keys:5")),
+        ((300, "db0:keys=95 expired_keys:5"), (150, "")),
+        ((100, ""), (300, "db0:keys=95 expired_keys:5")),
+        ((500, ""), (100, "aof_base_size:900")),
     ] {
         let mut world = after_power_failure(of_primary, of_replica);
         assert_eq!(world.steps(), [], "{of_primary:?} {of_replica:?}");
@@ -51,8 +52,22 @@ fn files_with_the_same_deletions_are_compared() {
     let expired = "expired_keys:5";
     let steps = after_power_failure((200, expired), (200, expired)).steps();
     assert_eq!(steps, [RoleStep::Follow(R.to_owned())]);
-    let latest = after_power_failure((200, expired), (300, expired)).look().latest.unwrap();
-    assert!(latest.covered.is_empty());
+    let mut world = after_power_failure((200, expired), (0, "uptime_in_seconds:1"));
+    assert_eq!(world.look().primary, PrimaryState::Undecided);
+}
+
+#[test]
+fn an_estimate_chooses_who_serves_but_replaces_no_file() {
+    for (of_primary, of_replica, is_certain) in [
+        ((200, "expired_keys:5"), (300, "expired_keys:5"), false),
+        ((200, ""), (1200, "expired_keys:1"), false),
+        ((200, "aof_base_size:900"), (300, ""), false),
+        // Fifty deletions need more than the difference.
+        ((1000, "expired_keys:50"), (300, ""), true),
+    ] {
+        let latest = after_power_failure(of_primary, of_replica).look().latest.unwrap();
+        assert_eq!(latest.covered == [P], is_certain, "{of_primary:?} {of_replica:?}");
+    }
 }
 
 #[test]
