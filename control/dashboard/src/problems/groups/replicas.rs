@@ -98,7 +98,7 @@ impl GroupFacts<'_> {
                 self.replica_remedy(addr, &ReplicaState::Refusing)?,
             ),
             false => (
-                "Correct the cause, such as a renamed command, and synchronize it",
+                "Correct the cause, such as a renamed command or a limit of memory, and synchronize it",
                 synchronization(addr),
             ),
         };

@@ -171,6 +171,8 @@ impl Comparing<'_> {
         let known = KnownServer { is_behind, lacks_keys, file_sizes, ..KnownServer::copy(state) };
         self.lineage.servers.insert(addr.to_owned(), known);
         match (lacks_keys, is_behind) {
+            // It also refuses writes when it is full, and no synchronization ends that.
+            (true, _) if state.evicts_as_replica => ReplicaState::Incomplete,
             _ if self.lineage.has_refused(addr) => ReplicaState::Refusing,
             (true, _) => ReplicaState::Incomplete,
             (false, true) => ReplicaState::Behind,
