@@ -24,6 +24,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const REPLY_BYTES_MAX: usize = 64 << 20;
 
+/// For reading a product from both of its stores. The old process waits twice as long.
+const MOVING_PRODUCT_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The servers that the last start has named. They may all have left the product since.
 const SERVERS_FILE: &str = "given-servers.txt";
 
@@ -50,11 +53,12 @@ pub(super) async fn dashboard_port(served: &Served) -> Result<()> {
 
 /// The old process must continue if the new dashboard could not get the product.
 pub(super) async fn before_hot_restart(store: &Relocation) -> Result<Product> {
-    let read = timeout(ANSWER_TIMEOUT, store.read()).await;
-    match read {
+    let is_pending = store.is_pending().await;
+    let limit = if is_pending { MOVING_PRODUCT_TIMEOUT } else { ANSWER_TIMEOUT };
+    match timeout(limit, store.read()).await {
         Ok(Ok(product)) => Ok(product),
         Ok(Err(RelocationError::Refused(text))) => Err(refused(text)),
-        _ if store.is_pending().await => {
+        read if is_pending => {
             Ok(read.with_context(|| format!("{} does not answer", store.place))??)
         }
         _ => Ok(Product::default()),
