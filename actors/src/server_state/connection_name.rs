@@ -51,7 +51,14 @@ impl ConnectionName {
             return Ok(client);
         }
         let name = self.get().as_bytes();
-        let is_lasting = match client.execute(&[b"CLIENT", b"SETNAME", name]).await {
+        let request = [b"CLIENT", &b"SETNAME"[..], name];
+        let mut answer = client.execute(&request).await;
+        // A promotion closes all connections once.
+        if matches!(answer, Err(ClientError::Io(_) | ClientError::Closed)) {
+            client = connect().await?;
+            answer = client.execute(&request).await;
+        }
+        let is_lasting = match answer {
             Ok(_) => return Ok(client),
             // A server accepts HELLO while a script blocks it.
             Err(ClientError::Refused { reply, .. }) if reply.starts_with("BUSY ") => {
