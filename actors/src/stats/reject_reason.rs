@@ -63,9 +63,9 @@ impl RejectReason {
 impl From<&Rejection> for RejectReason {
     fn from(rejection: &Rejection) -> Self {
         match rejection {
-            Rejection::UnknownCommand { .. } | Rejection::UnknownSubcommand { .. } => {
-                Self::UnknownCommand
-            }
+            Rejection::Undescribed
+            | Rejection::UnknownCommand { .. }
+            | Rejection::UnknownSubcommand { .. } => Self::UnknownCommand,
             Rejection::WrongArity { .. }
             | Rejection::NamedSlot { .. }
             | Rejection::Syntax

@@ -58,6 +58,9 @@ const NAME_BYTES_MAX: usize = 64;
 /// How long a name is considered unknown. After that, the servers are asked again.
 const UNKNOWN_MS: u64 = 10_000;
 
+/// The same if no server has answered.
+const UNANSWERED_MS: u64 = 500;
+
 /// Commands with these flags or categories may change the connection, which clients share, or block it. A renamed
 /// command for scripts would bypass the rules for scripts.
 const UNFIT: [&str; 7] =
@@ -73,8 +76,10 @@ pub enum Description {
     Found(Reply),
     /// The servers do not have it.
     Missing,
-    /// No server has replied, or they refuse the request.
+    /// There are no servers, or they refuse the request.
     Unavailable,
+    /// No server has answered.
+    Unanswered,
 }
 
 impl CommandTable {
@@ -95,6 +100,14 @@ impl CommandTable {
             .then_some(name)
     }
 
+    /// Whether it is not known if the servers have the command of a request, because none has answered.
+    #[must_use]
+    pub fn is_unanswered(&self, args: &Args<'_>) -> bool {
+        let entries = self.learned.0.read().unwrap_or_else(PoisonError::into_inner);
+        let name = args.get(0).filter(|name| name.len() <= NAME_BYTES_MAX).unwrap_or_default();
+        matches!(entries.get(&*name.to_ascii_lowercase()), Some(Entry::Unanswered { .. }))
+    }
+
     /// The ACL categories, with their `@`, of a request whose command is not in the table. `None` if no server has named them.
     #[must_use]
     pub fn learned_categories(&self, args: &Args<'_>) -> Option<Vec<Box<str>>> {
@@ -109,12 +122,21 @@ impl CommandTable {
     /// assumed to exist: a server that lacks it returns the error itself.
     pub fn learn(&self, name: &[u8], description: &Description, now_ms: u64) {
         match (self.lookup_full(name), description) {
-            (Some(command), Description::Found(_) | Description::Unavailable) => {
+            (
+                Some(command),
+                Description::Found(_) | Description::Unavailable | Description::Unanswered,
+            ) => {
                 for command in self.sub_commands(command).iter().chain([command]) {
                     command.is_unconfirmed.store(false, Ordering::Relaxed);
                 }
             }
             (None, Description::Found(info)) => self.learned.learn(name, Some(info), now_ms),
+            (None, Description::Unanswered) => {
+                self.learned.insert(
+                    name,
+                    Entry::Unanswered { until_ms: now_ms.saturating_add(UNANSWERED_MS) },
+                );
+            }
             (_, Description::Missing | Description::Unavailable) => {
                 self.learned.learn(name, None, now_ms);
             }
@@ -146,6 +168,10 @@ enum Entry {
     Unknown {
         until_ms: u64,
     },
+    /// No server has answered.
+    Unanswered {
+        until_ms: u64,
+    },
 }
 
 /// See the module.
@@ -163,7 +189,7 @@ impl LearnedCommands {
         let name = args.get(0).filter(|name| name.len() <= NAME_BYTES_MAX)?.to_ascii_lowercase();
         match self.0.read().unwrap_or_else(PoisonError::into_inner).get(&*name)? {
             Entry::Known(learned) => Some(Arc::clone(learned)),
-            Entry::Unknown { .. } => None,
+            Entry::Unknown { .. } | Entry::Unanswered { .. } => None,
         }
     }
 
@@ -177,7 +203,9 @@ impl LearnedCommands {
         match entries.get(&*name.to_ascii_lowercase()) {
             None => true,
             Some(Entry::Known(_)) => false,
-            Some(Entry::Unknown { until_ms }) => *until_ms <= now_ms,
+            Some(Entry::Unknown { until_ms } | Entry::Unanswered { until_ms }) => {
+                *until_ms <= now_ms
+            }
         }
     }
 
@@ -187,6 +215,10 @@ impl LearnedCommands {
             Some(learned) => Entry::Known(Arc::new(learned)),
             None => Entry::Unknown { until_ms: now_ms.saturating_add(UNKNOWN_MS) },
         };
+        self.insert(name, entry);
+    }
+
+    fn insert(&self, name: &[u8], entry: Entry) {
         let mut entries = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if entries.len() >= NAMES_MAX {
             entries.retain(|_, entry| matches!(entry, Entry::Known(_)));

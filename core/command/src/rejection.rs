@@ -43,6 +43,8 @@ pub enum Rejection {
         /// The first arguments, quoted and truncated.
         args: Box<[u8]>,
     },
+    /// The command is not in the table, and no server has answered the question for it.
+    Undescribed,
     /// Unknown subcommand of a container.
     UnknownSubcommand {
         /// The name of the container in upper case.
@@ -160,6 +162,7 @@ impl Rejection {
             | Self::ClusterDisabled
             | Self::NamedSlot { .. }
             | Self::Syntax
+            | Self::Undescribed
             | Self::GetKeysUnknownCommand
             | Self::GetKeysNoKeys
             | Self::GetKeysWrongArity
@@ -199,6 +202,7 @@ impl Rejection {
                 one_line(&[b"ERR parse slotnum '", given, b"' failed, ", &fault.describe(given)])
             }
             Self::Syntax => b"ERR syntax error".to_vec(),
+Self::Undescribed => b"ERR backend is down, the request was not sent".to_vec(),
             Self::GetKeysUnknownCommand => b"ERR Invalid command specified".to_vec(),
             Self::GetKeysNoKeys => b"ERR The command has no key arguments".to_vec(),
             Self::GetKeysWrongArity => {

@@ -109,3 +109,15 @@ fn users_get_the_commands_of_modules_by_their_categories() {
         assert_eq!(String::from_iter(replies.iter().map(|it| &it[..1])), expected, "{replies:?}");
     }
 }
+
+#[test]
+fn a_command_is_not_unknown_because_servers_hang() {
+    let mut servers = [with_search(), with_search()];
+    let proxy = KeywayProxy::options().over(&servers).start();
+    let healthy = routing::slot_of(b"words").index() / 512;
+    servers[1 - healthy].freeze();
+    assert_eq!(proxy.client().text(&words("FT.SUGADD words hello 1")), ":1\r\n");
+    servers[healthy].freeze();
+    let reply = proxy.client().text(&words("FT.SUGLEN words"));
+    assert!(reply.contains("the request was not sent"), "{reply}");
+}

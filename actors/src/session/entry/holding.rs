@@ -20,6 +20,7 @@ use command::{
 use resp::value::Value;
 use routing::SlotId;
 use slog::{Logger, warn};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Outcome, Request, Stage, permissions, units};
@@ -190,8 +191,8 @@ pub(in crate::session) fn learn_before(
     let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
     let (commands, worker) = (Arc::clone(commands), Rc::clone(&session.worker));
     hold_until(session, async move {
-        let info = timeout(ANSWER_TIMEOUT, description(&servers, &name, &worker.log)).await;
-        commands.learn(&name, &info.unwrap_or(Description::Unavailable), worker.clock.now_ms());
+        let info = description(&servers, &name, &worker.log).await;
+        commands.learn(&name, &info, worker.clock.now_ms());
     });
     true
 }
@@ -215,12 +216,25 @@ pub(in crate::session) fn resume(session: &mut SessionActor) {
 
 /// What the first server that knows a command returns for it.
 async fn description(servers: &Servers, name: &[u8], log: &Logger) -> Description {
-    let Ok(list) = servers.list().await else { return Description::Unavailable };
     let mut request = Vec::new();
     resp::encode::request(&mut request, &[b"COMMAND", b"INFO", name]);
-    let replies = servers.ask_all(&list.primaries, &Bytes::from(request)).await;
+    let request = Bytes::from(request);
+    // Each has its own time limit, so that one that hangs does not hide the answers of the others.
+    let mut questions = JoinSet::new();
+    for server in servers.worker().servers.with_slots.borrow().iter().cloned() {
+        let (servers, request) = (servers.clone(), request.clone());
+        questions.spawn_local(async move {
+            (timeout(ANSWER_TIMEOUT, servers.ask(&server, &request)).await, server)
+        });
+    }
+    let replies = questions.join_all().await;
     let (mut found, mut without) = (None, None);
-    for (server, reply) in list.primaries.iter().zip(&replies) {
+    let mut is_unavailable = replies.is_empty();
+    for (reply, server) in &replies {
+        let Ok(reply) = reply else { continue };
+        is_unavailable |= !reply.starts_with(b"-")
+            || reply.starts_with(b"-NOPERM")
+            || reply.starts_with(b"-ERR un");
         let Ok(Some((Value::Array(mut entries), _))) = Value::decode(reply) else { continue };
         match entries.pop() {
             Some(entry @ Value::Array(_)) => found = found.or(Some(entry)),
@@ -235,6 +249,7 @@ async fn description(servers: &Servers, name: &[u8], log: &Logger) -> Descriptio
     match (found, without) {
         (Some(entry), _) => Description::Found(entry),
         (None, Some(_)) => Description::Missing,
-        (None, None) => Description::Unavailable,
+        (None, None) if is_unavailable => Description::Unavailable,
+        (None, None) => Description::Unanswered,
     }
 }

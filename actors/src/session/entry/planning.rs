@@ -4,7 +4,7 @@
 use std::mem::replace;
 use std::sync::Arc;
 
-use command::Rejection::{Refused, UnknownCommand, UnknownSubcommand};
+use command::Rejection::{Refused, Undescribed, UnknownCommand, UnknownSubcommand};
 use command::{Args, CommandTable, Plan, Planned, RefusalReason, compared_value};
 use config::CrossSlot;
 
@@ -59,10 +59,13 @@ fn plan_again<'t>(
     planned: Planned<'t>,
     args: &Args<'_>,
 ) -> Option<(Planned<'t>, Option<Reason>)> {
-    if matches!(planned.plan, Plan::Reject(UnknownCommand { .. } | UnknownSubcommand { .. }))
-        && learn_before(session, commands, args)
-    {
-        return None;
+    if matches!(planned.plan, Plan::Reject(UnknownCommand { .. } | UnknownSubcommand { .. })) {
+        if learn_before(session, commands, args) {
+            return None;
+        }
+        if commands.is_unanswered(args) {
+            return Some((Planned { plan: Plan::Reject(Undescribed), ..planned }, None));
+        }
     }
     let placement = session.worker.servers.placement.borrow();
     let slots = placement.of(session.client.next_database());
