@@ -121,7 +121,7 @@ impl Site {
                 self.server(REPLICA).is_isolated.set(true);
             }
             PartialFault::LinksToReplica => {
-                self.drop_connections(0..PROXIES, &[Port::Server(REPLICA)])
+                self.drop_connections(0..PROXIES, &[Port::Server(REPLICA)]);
             }
             PartialFault::Burst(gates) => self.write_in_burst(gates).await,
             PartialFault::PowerFailure => self.cut_power().await,
