@@ -12,6 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 use tempfile::TempDir;
 
+use crate::network::Host;
+
 /// Only `openssl ca` can set both dates of a certificate in all versions.
 const CONFIG: &str = "[ca]\ndefault_ca = own\n[own]\ndatabase = index\nnew_certs_dir = .\n\
     rand_serial = yes\nunique_subject = no\ndefault_md = sha256\ncopy_extensions = copy\n\
@@ -66,7 +68,15 @@ impl Authority {
     /// A valid certificate for the loopback address, with this common name.
     #[must_use]
     pub fn issue(&self, name: &str) -> PemFiles {
-        self.sign(name, "ca", LOOPBACK, VALID_UNTIL)
+        self.issue_for(name, &[])
+    }
+
+    /// The same, also for these hosts.
+    #[must_use]
+    pub fn issue_for(&self, name: &str, hosts: &[Host]) -> PemFiles {
+        let hosts =
+            hosts.iter().fold(LOOPBACK.to_owned(), |all, host| format!("{all},IP:{}", host.ip()));
+        self.sign(name, "ca", &hosts, VALID_UNTIL)
     }
 
     /// Certificates that a client must refuse, each with a part of the reason: expired, untrusted, and for another host.

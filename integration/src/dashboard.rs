@@ -185,7 +185,15 @@ impl KeywayDashboard {
     /// # Errors
     /// The cause of a refusal: there is no leader at the moment.
     pub fn product(&self) -> Result<Value, String> {
-        let reply = AdminClient::try_request(self.addr, "GET", "/api/keyway/product", b"");
+        Self::product_at(self.addr)
+    }
+
+    /// The same for any dashboard.
+    ///
+    /// # Errors
+    /// As [`Self::product`].
+    pub fn product_at(addr: SocketAddr) -> Result<Value, String> {
+        let reply = AdminClient::try_request(addr, "GET", "/api/keyway/product", b"");
         let reply = reply.map_err(|error| error.to_string())?;
         if reply.status == 200 { Ok(reply.json()) } else { Err(reply.text()) }
     }

@@ -8,9 +8,8 @@
 //! values are in base64 there.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -19,6 +18,7 @@ use tempfile::TempDir;
 
 use crate::admin::AdminClient;
 use crate::certificates::PemFiles;
+use crate::network::Host;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::wait::{DEADLINE, wait_until};
@@ -40,9 +40,10 @@ pub struct EtcdNode {
 /// A running, killed or frozen server.
 #[derive(Debug)]
 pub struct Etcd {
+    host: Host,
     ports: [u16; 2],
-    /// The ports on which all members talk to each other.
-    peers: Vec<u16>,
+    /// The addresses on which all members talk to each other.
+    peers: Vec<SocketAddr>,
     dir: TempDir,
     process: Process,
     /// The password of the user `root`, if it exists.
@@ -67,7 +68,7 @@ impl Etcd {
     #[must_use]
     pub fn start_with(tls: Option<&(u16, PemFiles)>) -> Self {
         let peer = free_port();
-        let mut server = Self::member(peer, &[peer], tls);
+        let mut server = Self::member(Host::default(), peer, &[Host::default().addr(peer)], tls);
         server.wait_ready();
         server
     }
@@ -78,24 +79,34 @@ impl Etcd {
     /// As [`Self::start`].
     #[must_use]
     pub fn cluster() -> [Self; 3] {
-        let peers = [(); 3].map(|()| free_port());
-        let mut members = peers.map(|peer| Self::member(peer, &peers, None));
+        Self::cluster_on([Host::default(); 3])
+    }
+
+    /// The same on these hosts.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn cluster_on(hosts: [Host; 3]) -> [Self; 3] {
+        let places = hosts.map(|host| (host, free_port()));
+        let peers = places.map(|(host, port)| host.addr(port));
+        let mut members = places.map(|(host, port)| Self::member(host, port, &peers, None));
         members.iter_mut().for_each(Self::wait_ready);
         members
     }
 
-    fn member(peer: u16, peers: &[u16], tls: Option<&(u16, PemFiles)>) -> Self {
+    fn member(host: Host, peer: u16, peers: &[SocketAddr], tls: Option<&(u16, PemFiles)>) -> Self {
         let ports = [free_port(), peer];
         let dir = TempDir::new().unwrap_or_else(|error| panic!("make a folder: {error}"));
-        let process = launch(dir.path(), ports, peers, tls);
-        Self { ports, peers: peers.to_vec(), process, dir, password: None, tls: tls.cloned() }
+        let process = launch(host, dir.path(), ports, peers, tls);
+        Self { host, ports, peers: peers.to_vec(), process, dir, password: None, tls: tls.cloned() }
     }
 
     /// Returns the address for clients.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         let [port, _] = self.ports;
-        (Ipv4Addr::LOCALHOST, port).into()
+        self.host.addr(port)
     }
 
     /// Returns a key, or `None` if it does not exist.
@@ -177,7 +188,8 @@ impl Etcd {
     /// When it does not start.
     pub fn restart(&mut self) {
         self.process.kill();
-        self.process = launch(self.dir.path(), self.ports, &self.peers, self.tls.as_ref());
+        self.process =
+            launch(self.host, self.dir.path(), self.ports, &self.peers, self.tls.as_ref());
         self.wait_ready();
     }
 
@@ -233,20 +245,24 @@ fn post(addr: SocketAddr, path: &str, headers: &[&str], body: &Value) -> Value {
 
 /// Starts the server process in a directory.
 fn launch(
+    host: Host,
     dir: &Path,
     [client, peer]: [u16; 2],
-    peers: &[u16],
+    peers: &[SocketAddr],
     tls: Option<&(u16, PemFiles)>,
 ) -> Process {
     let log = File::create(dir.join("server.log"));
     let log = log.unwrap_or_else(|error| panic!("make a log: {error}"));
     let log_too = log.try_clone().unwrap_or_else(|error| panic!("share a log: {error}"));
     let name = peer.to_string();
-    let members =
-        Vec::from_iter(peers.iter().map(|port| format!("{port}=http://127.0.0.1:{port}")));
-    let (mut client, peer) =
-        (format!("http://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
-    let mut command = Command::new("etcd");
+    let members = Vec::from_iter(peers.iter().map(|addr| format!("{}=http://{addr}", addr.port())));
+    let [mut client, peer] = [client, peer].map(|port| format!("http://{}", host.addr(port)));
+    let mut command = host.command("etcd");
+    // Machines have the defaults, as on the production page.
+    if host == Host::default() {
+        // The minimum duration of a lease is 1.5 times the election timeout.
+        command.args(["--heartbeat-interval", "50", "--election-timeout", "500"]);
+    }
     if let Some((port, PemFiles { ca, cert, key })) = tls {
         client = format!("{client},https://127.0.0.1:{port}");
         command.args(["--client-cert-auth", "--trusted-ca-file", ca]);
@@ -258,8 +274,6 @@ fn launch(
         .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
         .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
         .args(["--name", &name, "--initial-cluster", &members.join(",")])
-        // The minimum duration of a lease is 1.5 times the election timeout.
-        .args(["--heartbeat-interval", "50", "--election-timeout", "500"])
         .stdout(log)
         .stderr(log_too);
     Process::spawn("etcd", &mut command).unwrap_or_else(|error| {

@@ -26,6 +26,7 @@
 //! * [`product`]: such a product with two groups.
 //! * [`etcd`]: a real etcd.
 //! * [`management_server`]: a server with the service discovery of Samaritan.
+//! * [`network`]: three machines with a firewall between them.
 //! * [`gate`]: a TCP proxy that can delay data or close connections.
 //! * [`http_receiver`]: a scripted HTTP server for requests of the proxy.
 //! * [`log`], [`ports`], [`random`], [`reply`], [`value`]: helpers for these fixtures.
@@ -52,6 +53,7 @@ pub mod log;
 pub mod management_server;
 pub mod method;
 pub mod moves;
+pub mod network;
 pub mod old_dashboard;
 pub mod ports;
 pub mod process;

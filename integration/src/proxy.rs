@@ -7,6 +7,8 @@
 //!
 //! The program is `$KEYWAY_BIN`, or `target/<profile>/keyway`.
 
+mod serve;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
@@ -18,6 +20,7 @@ use tempfile::TempDir;
 use crate::admin::AdminClient;
 use crate::certificates::PemFiles;
 use crate::log::{ExpectedLines, Log};
+use crate::network::Host;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -32,6 +35,8 @@ const ADMIN_IS_LISTENING: &str = "admin api is listening";
 pub struct ProxyOptions {
     config: String,
     ini: Option<String>,
+    host: Host,
+    has_dashboard: bool,
     slots: Option<serde_json::Value>,
     arguments: Vec<String>,
     workers: Option<u32>,
@@ -103,7 +108,8 @@ impl ProxyOptions {
     /// Accepts clients with TLS on a further port.
     #[must_use]
     pub fn tls(self, port: u16, identity: &PemFiles) -> Self {
-        self.config(&format!("tls_listen = \"127.0.0.1:{port}\"")).config(&identity.settings("tls"))
+        let addr = self.host.addr(port);
+        self.config(&format!("tls_listen = \"{addr}\"")).config(&identity.settings("tls"))
     }
 
     /// Sets the `state_dir`.
@@ -152,11 +158,11 @@ impl ProxyOptions {
         let program = program();
         let mut command = match self.open_files_max {
             Some(files) => limited(&program, files),
-            None => Command::new(&program),
+            None => self.host.command(&program),
         };
         let (clients, admin) = self.ports.unwrap_or_else(|| (free_port(), free_port()));
         let workers = self.workers.unwrap_or(2);
-        command.args(["proxy", "--log-format", "json"]);
+        command.args([if self.has_dashboard { "serve" } else { "proxy" }, "--log-format", "json"]);
         match &self.ini {
             Some(text) => command
                 .args(["-c".into(), write(&dir, "config.ini", text)])
@@ -166,8 +172,8 @@ impl ProxyOptions {
             None => command
                 .args(["--config".into(), write(&dir, "proxy.toml", &self.config)])
                 .args(["--workers", &workers.to_string()])
-                .args(["--listen", &format!("127.0.0.1:{clients}")])
-                .args(["--admin", &format!("127.0.0.1:{admin}")]),
+                .args(["--listen", &self.host.addr(clients).to_string()])
+                .args(["--admin", &self.host.addr(admin).to_string()]),
         };
         if let Some(slots) = &self.slots {
             let file = write(&dir, "slots.json", &slots.to_string());

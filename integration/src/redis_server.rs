@@ -10,14 +10,14 @@
 //! 7.0, because Debian 12 has no Valkey package.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::certificates::PemFiles;
+use crate::network::Host;
 use crate::ports::free_port;
 use crate::process::Process;
 use crate::raw_client::RawClient;
@@ -36,6 +36,7 @@ pub struct RedisServer {
 #[derive(Clone, Debug, Default)]
 pub struct RedisOptions {
     program: Option<String>,
+    host: Host,
     arguments: Vec<String>,
     password: Option<String>,
     is_replica: bool,
@@ -78,6 +79,13 @@ impl RedisOptions {
         );
         self.program = Some(program);
         self
+    }
+
+    /// Starts the server on this host.
+    #[must_use]
+    pub fn on(mut self, host: Host) -> Self {
+        self.host = host;
+        self.option("protected-mode", "no")
     }
 
     /// Sets an option of `redis.conf`.
@@ -162,7 +170,7 @@ impl RedisServer {
     /// Returns the address of the server.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.port).into()
+        self.options.host.addr(self.port)
     }
 
     /// Returns its files, if its port has TLS.
@@ -316,11 +324,11 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Process {
     let program = options.program.clone().unwrap_or_else(program);
     let log_path = dir.path().join("redis.log");
     let log = File::create(&log_path).unwrap_or_else(|error| panic!("make a log: {error}"));
-    let mut command = Command::new(&program);
+    let mut command = options.host.command(&program);
     command
         .args(&options.file)
         .args(if options.tls.is_some() { &["--port", "0", "--tls-port"][..] } else { &["--port"] })
-        .args([&port.to_string(), "--bind", "127.0.0.1"])
+        .args([&port.to_string(), "--bind", &options.host.ip().to_string()])
         .args(["--save", "", "--appendonly", "no", "--daemonize", "no"])
         // By default, a slow disk delays the writes to an append-only file, and a kill loses them.
         .args(["--appendfsync", "no"])
@@ -343,7 +351,7 @@ fn launch(options: &RedisOptions, dir: &TempDir, port: u16) -> Process {
 }
 
 fn connect(port: u16, options: &RedisOptions) -> std::io::Result<RawClient> {
-    let mut client = RawClient::try_connect((Ipv4Addr::LOCALHOST, port).into())?;
+    let mut client = RawClient::try_connect(options.host.addr(port))?;
     if let Some(identity) = &options.tls {
         client = client.with_tls(identity);
     }

@@ -7,7 +7,7 @@ use integration::ports::free_port;
 use integration::random::Random;
 use integration::raw_client::encode;
 use integration::value::Value;
-use integration::{DEADLINE, Deadline, KeywayDashboard, RawClient, wait_until};
+use integration::{DEADLINE, Deadline, RawClient, wait_until};
 
 use crate::clients::ask;
 use crate::operator::QUARTER;
@@ -21,7 +21,7 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("promotion", 6, |it| it.promote()),
     ("placement", 10, |it| it.add_rules()),
     ("backup", 8, |it| it.save_keys()),
-    ("hot-restart", 4, |it| it.replace_proxy()),
+    ("hot-restart", 4, |it| it.site.replace_proxy(it.proxy)),
     ("primary:kill", 6, |it| it.kill(it.primary(), false)),
     ("primary:kill-twice", 2, |it| it.kill_twice()),
     ("primary:kill-ahead", 4, |it| it.kill_ahead()),
@@ -70,20 +70,6 @@ const NEW_RULES: &str = "old:1*=a own:*=xa";
 type Begin = fn(&mut Scene<'_>);
 type Repair = Box<dyn FnOnce(&mut Site)>;
 
-/// Calls a method that the fixtures of all processes have.
-macro_rules! on_process {
-    ($site:expr, $victim:expr, $method:ident) => {
-        match ($victim, &mut $site.coordinator) {
-            (Victim::Server(at), _) => $site.servers[at].$method(),
-            (Victim::Proxy(at), _) => $site.proxies[at].$method(),
-            (Victim::Dashboard(at), _) => $site.dashboards[at].$method(),
-            (Victim::Member(at), Coordinator::Etcd(all)) => all[at].$method(),
-            (Victim::Member(at), Coordinator::ZooKeeper(all)) => all.members()[at].$method(),
-            (Victim::Member(_), Coordinator::None) => panic!("the site has no coordinator"),
-        }
-    };
-}
-
 /// A site, and what the events of a round hit.
 pub(crate) struct Scene<'a> {
     pub(crate) site: &'a mut Site,
@@ -119,7 +105,7 @@ impl<'a> Scene<'a> {
         Self {
             replica: group * size + (primaries[group] + 1 + below(size - 1)) % size,
             proxy: below(site.proxies.len()),
-            leader: site.dashboards.iter().position(KeywayDashboard::is_leader).unwrap_or(0),
+            leader: site.leader().unwrap_or(0),
             member: below(3),
             moved: (slots, target),
             repairs: Vec::new(),
@@ -273,40 +259,18 @@ impl<'a> Scene<'a> {
         }
     }
 
-    fn replace_proxy(&mut self) {
-        let new = self.site.proxy(self.proxy).argument("--replace").start();
-        let status = std::mem::replace(&mut self.site.proxies[self.proxy], new).wait_exit(DEADLINE);
-        assert!(status.success(), "Y-3: the old process has ended with {status}");
-    }
-
     fn freeze(&mut self, victim: Victim) {
-        on_process!(self.site, victim, freeze);
-        self.site.down.insert(victim);
-        self.repairs.push(Box::new(move |site| on_process!(site, victim, thaw)));
+        self.site.freeze(victim);
+        self.repairs.push(Box::new(move |site| site.thaw(victim)));
     }
 
     fn kill(&mut self, victim: Victim, loses_files: bool) {
-        on_process!(self.site, victim, kill);
-        self.site.down.insert(victim);
+        self.site.kill(victim);
         self.repairs.push(Box::new(move |site| {
             if loses_files {
-                let dir = if let Victim::Server(at) = victim {
-                    site.servers[at].dir().to_owned()
-                } else {
-                    site.dir_of(victim)
-                };
-                std::fs::remove_dir_all(&dir).and_then(|()| std::fs::create_dir(&dir)).unwrap();
+                site.wipe(victim);
             }
-            match (victim, &mut site.coordinator) {
-                (Victim::Server(at), _) => site.servers[at].restart(),
-                (Victim::Proxy(at), _) => site.proxies[at] = site.proxy(at).start(),
-                (Victim::Dashboard(at), _) => {
-                    site.dashboards[at] = site.dashboard(at, site.dashboards[at].addr().port());
-                }
-                (Victim::Member(at), Coordinator::Etcd(all)) => all[at].restart(),
-                (Victim::Member(at), Coordinator::ZooKeeper(all)) => all.restart(at),
-                (Victim::Member(_), Coordinator::None) => {}
-            }
+            site.restart(victim);
         }));
     }
 
@@ -371,7 +335,7 @@ impl<'a> Scene<'a> {
 
     /// Makes the primary the replica of a server that does not exist. A dashboard has to repair that.
     fn demote(&mut self, serves_reads: &str) {
-        let repair = match self.site.dashboards.is_empty() {
+        let repair = match self.site.dashboard_addrs.is_empty() {
             true => "CONFIG SET replica-serve-stale-data yes;REPLICAOF NO ONE",
             false => "CONFIG SET replica-serve-stale-data yes",
         };

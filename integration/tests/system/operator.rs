@@ -1,6 +1,7 @@
 //! What an operator sees and does: `keyway admin`, the problems of `status`, and their remedies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
@@ -24,11 +25,29 @@ const REPORTS: [&str; 4] = ["evicting_replica", "lost_data", "kept_keys", "keys_
 /// Moves take whole quarters of the slots.
 pub(crate) const QUARTER: usize = routing::SLOTS / 4;
 
+/// The time for which a probe waits for a reply.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A hash tag for each group with slots: the first fitting number from `first` on.
+pub(crate) fn tags_of_groups(owners: &[usize], first: u64) -> Vec<String> {
+    let tag_of = |group: &usize| {
+        let mut tags = (first..u64::MAX).map(|number| number.to_string());
+        tags.find(|tag| owners[routing::slot_of(tag.as_bytes()).index()] == *group).unwrap()
+    };
+    BTreeSet::from_iter(owners).into_iter().map(tag_of).collect()
+}
+
 impl Site {
-    fn live_dashboard(&self) -> Option<&KeywayDashboard> {
-        (0..self.dashboards.len())
+    fn live_dashboard(&self) -> Option<SocketAddr> {
+        (0..self.dashboard_addrs.len())
             .find(|at| !self.down.contains(&Victim::Dashboard(*at)))
-            .map(|at| &self.dashboards[at])
+            .map(|at| self.dashboard_addrs[at])
+    }
+
+    /// The index of the leading dashboard.
+    pub(crate) fn leader(&self) -> Option<usize> {
+        let product = self.status().ok()?;
+        self.dashboard_addrs.iter().position(|addr| product["leader"] == addr.to_string())
     }
 
     /// Runs `keyway admin`. Returns all its output, as an error if it fails.
@@ -41,7 +60,7 @@ impl Site {
         command.env_clear().env("KEYWAY_PRODUCT_AUTH", self.password()).arg("admin");
         match self.live_dashboard() {
             Some(_) => command.arg(self.dashboard_argument()),
-            None if self.dashboards.is_empty() && !self.down.contains(&Victim::Proxy(0)) => {
+            None if self.dashboard_addrs.is_empty() && !self.down.contains(&Victim::Proxy(0)) => {
                 let count = if line.starts_with("slots move") || line.starts_with("placement") {
                     self.proxies.len()
                 } else {
@@ -72,7 +91,8 @@ impl Site {
 
     /// The current product.
     pub(crate) fn status(&self) -> Result<Value, String> {
-        let product = self.live_dashboard().ok_or("no dashboard runs")?.product()?;
+        let product =
+            KeywayDashboard::product_at(self.live_dashboard().ok_or("no dashboard runs")?)?;
         if product["outdated_for"].is_null() {
             Ok(product)
         } else {
@@ -100,8 +120,8 @@ impl Site {
         let requests = Vec::from_iter(keys.values().map(|key| encode(&["SET", key, "1"])));
         for at in (0..self.proxies.len()).filter(|at| !self.down.contains(&Victim::Proxy(*at))) {
             let replies = || {
-                let mut client = RawClient::try_connect(self.proxies[at].addr())?
-                    .with_deadline(Duration::from_secs(2));
+                let mut client =
+                    RawClient::try_connect(self.proxies[at].addr())?.with_deadline(PROBE_TIMEOUT);
                 client.try_send(requests.concat())?;
                 requests.iter().map(|_| client.try_read_reply()).collect::<Result<Vec<_>, _>>()
             };
@@ -113,12 +133,39 @@ impl Site {
         Ok(())
     }
 
+    /// Writes some keys through each proxy, all at the same time. Returns for each proxy which writes it has acknowledged.
+    pub(crate) fn write_everywhere(
+        &self,
+        keys: usize,
+        key: impl Fn(usize, usize) -> String,
+    ) -> Vec<Vec<bool>> {
+        let send = |proxy: usize, number| {
+            let mut client = RawClient::try_connect(self.proxies[proxy].addr()).ok()?;
+            client.try_send(encode(&["SET", &key(proxy, number), "1"])).ok().map(|()| client)
+        };
+        let clients = Vec::from_iter(
+            (0..self.proxies.len())
+                .map(|proxy| Vec::from_iter((0..keys).map(|number| send(proxy, number)))),
+        );
+        let end = Deadline::after(PROBE_TIMEOUT);
+        let is_acknowledged = |client: Option<RawClient>| {
+            let time = end.remaining().unwrap_or_default() + Duration::from_millis(20);
+            client
+                .and_then(|client| client.with_deadline(time).try_read_reply().ok())
+                .is_some_and(|reply| reply == b"+OK\r\n")
+        };
+        clients
+            .into_iter()
+            .map(|of_proxy| of_proxy.into_iter().map(is_acknowledged).collect())
+            .collect()
+    }
+
     /// Waits until clients are served and all moves have ended. Uses the first remedy if its problem stays.
     pub(crate) fn recover(&self) {
         let mut seen = BTreeMap::new();
         wait_until("Y-4: the site recovers, by itself or by its remedies", 2 * DEADLINE, || {
             let_pass(LOOK_PERIOD);
-            if self.dashboards.is_empty() {
+            if self.dashboard_addrs.is_empty() {
                 self.check_moves()
             } else {
                 self.check_product(&mut seen)

@@ -52,6 +52,8 @@ const MACHINES: [[&str; 4]; 3] = [
 
 /// Patterns that make no sense, or that the manual excludes.
 const IMPOSSIBLE: &[&str] = &[
+    "layout=machines groups=2|replicas=0|persistence=none|persistence=snapshot|memory=evicting|failover=advise",
+    "layout=machines store=own|store=directory|store=zookeeper|proxies=1|proxies=2|dashboards=1|dashboards=2",
     "store=own dashboards=1|dashboards=2|dashboards=3|failover=on|reads=replicas",
     "store=own promotion|dashboard:|proxy:wipe",
     "store=own move|placement hot-restart",
@@ -189,6 +191,17 @@ impl Plan {
         Self { seed, site, import: has_import.then(|| Round::draw(&rows, &mut random)), rounds }
     }
 
+    /// A site with these rows, and otherwise the first possible row of each line.
+    pub(crate) fn scripted(rows: &'static str) -> Self {
+        let mut site = Rows(rows.split(' ').collect());
+        for line in SITE {
+            if !site.has(&line.replace(' ', "|")) {
+                assert!(line.split(' ').any(|row| site.add(row)), "no row of `{line}` is possible");
+            }
+        }
+        Self { seed: 0, site, import: None, rounds: Vec::new() }
+    }
+
     /// Whether one of its rounds matches.
     pub(crate) fn has(&self, pattern: &str) -> bool {
         self.import.iter().chain(&self.rounds).any(|round| round.rows.has(pattern))
@@ -232,6 +245,7 @@ fn patterns_only_name_rows_that_exist() {
     let all = Rows(
         options
             .chain(IMPORTS)
+            .chain(["layout=machines"])
             .chain(EVENTS.iter().map(|row| row.0))
             .chain(CLIENTS.iter().map(|row| row.0))
             .collect(),

@@ -122,7 +122,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
 /// Null without a dashboard.
 fn product(site: &Site) -> serde_json::Value {
     let product = site
-        .dashboards
+        .dashboard_addrs
         .first()
         .map(|_| wait_until("a dashboard leads", DEADLINE, || site.status()));
     product.unwrap_or_default()
@@ -262,7 +262,7 @@ pub(crate) fn check_old_keys(rows: &Rows, client: RawClient) {
 
 /// Breaks if a source has kept keys, as it has reported: they would stop further moves.
 fn check_leftovers(site: &Site) -> ControlFlow<()> {
-    let report = if site.dashboards.is_empty() {
+    let report = if site.dashboard_addrs.is_empty() {
         site.admin("slots status").unwrap()
     } else {
         product(site).to_string()

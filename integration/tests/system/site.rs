@@ -1,10 +1,17 @@
-//! The processes of a site. The last group has no slots at first.
+//! The processes of a site.
+//!
+//! | layout     | processes                                                                                     |
+//! |------------|-----------------------------------------------------------------------------------------------|
+//! | `one-host` | separate proxies and dashboards. The last group has no slots at first                         |
+//! | `machines` | those of the production page: each machine has `serve`, etcd, and servers of different groups |
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use integration::network::{Host, MACHINES, Network};
 use integration::ports::free_port;
 use integration::proxy::{ProxyOptions, command};
 use integration::redis_server::RedisOptions;
@@ -42,7 +49,9 @@ pub(crate) enum Victim {
 pub(crate) struct Site {
     pub(crate) rows: Rows,
     pub(crate) proxies: Vec<KeywayProxy>,
+    /// Empty with `serve`.
     pub(crate) dashboards: Vec<KeywayDashboard>,
+    pub(crate) dashboard_addrs: Vec<SocketAddr>,
     pub(crate) coordinator: Coordinator,
     /// Group by group.
     pub(crate) servers: Vec<RedisServer>,
@@ -52,6 +61,10 @@ pub(crate) struct Site {
     pub(crate) source_port: u16,
     /// The processes that do not answer at the moment.
     pub(crate) down: BTreeSet<Victim>,
+    /// The logs of the processes that were replaced.
+    pub(crate) old_logs: Vec<String>,
+    pub(crate) network: Option<Network>,
+    hosts: [Host; MACHINES],
     /// For clients, the admin API and TLS.
     proxy_ports: Vec<[u16; 3]>,
     tls: Option<(PemFiles, Authority)>,
@@ -71,10 +84,13 @@ pub(crate) fn version(rows: &Rows, group: usize) -> RedisOptions {
 impl Site {
     pub(crate) fn start(plan: &Plan) -> Self {
         let rows = &plan.site;
-        let (tls, reference_tls) = (
-            rows.has("tls=on").then(Authority::make).map(|it| (it.issue("site"), it)),
-            free_port(),
-        );
+        let network = rows.has("layout=machines").then(Network::create);
+        let hosts = std::array::from_fn(|at| {
+            network.as_ref().map_or_else(Host::default, |all| all.host(at))
+        });
+        let tls =
+            rows.has("tls=on").then(Authority::make).map(|it| (it.issue_for("site", &hosts), it));
+        let reference_tls = free_port();
         let reference = version(rows, 0).option("user", USER);
         let reference =
             tls.iter().fold(reference, |it, (files, _)| it.tls_port(reference_tls, files)).start();
@@ -83,8 +99,14 @@ impl Site {
             rows: rows.clone(),
             proxies: Vec::new(),
             dashboards: Vec::new(),
+            dashboard_addrs: (0..rows.number("dashboards="))
+                .map(|at| hosts[at].addr(free_port()))
+                .collect(),
+            old_logs: Vec::new(),
+            network,
+            hosts,
             coordinator: match () {
-                () if rows.has("store=etcd") => Coordinator::Etcd(Etcd::cluster().into()),
+                () if rows.has("store=etcd") => Coordinator::Etcd(Etcd::cluster_on(hosts).into()),
                 () if rows.has("store=zookeeper") => Coordinator::ZooKeeper(Ensemble::start()),
                 () => Coordinator::None,
             },
@@ -99,13 +121,16 @@ impl Site {
             dir: TempDir::new().unwrap(),
         };
         site.start_servers(usize::try_from(plan.seed % 3).unwrap());
-        site.dashboards =
-            (0..rows.number("dashboards=")).map(|at| site.dashboard(at, free_port())).collect();
-        if !site.dashboards.is_empty() {
+        if site.network.is_none() && !rows.has("store=own") {
+            site.dashboards =
+                (0..site.dashboard_addrs.len()).map(|at| site.dashboard(at)).collect();
             site.create_product();
         }
         site.proxies = (0..site.proxy_ports.len()).map(|at| site.proxy(at).start()).collect();
         site.recover();
+        if rows.has("reads=replicas") {
+            site.admin("group replica-reads on").unwrap();
+        }
         for mode in ["on", "strict"].iter().filter(|mode| rows.has(&format!("durability={mode}"))) {
             site.admin(&format!("durability {mode}")).unwrap();
         }
@@ -118,11 +143,22 @@ impl Site {
     }
 
     pub(crate) fn note(&self, text: &str) {
-        eprintln!("{:6.1} s  {text}", self.clock.elapsed().as_secs_f64());
+        // The logs have the time of day.
+        let seconds = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+        eprintln!(
+            "{:02}:{:02} {:6.1} s  {text}",
+            seconds / 60 % 60,
+            seconds % 60,
+            self.clock.elapsed().as_secs_f64()
+        );
     }
 
     pub(crate) fn group_size(&self) -> usize {
         1 + self.rows.number("replicas=")
+    }
+
+    pub(crate) fn machine_of(&self, server: usize) -> usize {
+        (server / self.group_size() + server % self.group_size()) % MACHINES
     }
 
     pub(crate) fn password(&self) -> &'static str {
@@ -144,10 +180,12 @@ impl Site {
             let role = self
                 .servers
                 .get(index - index % size)
-                .map(|it| format!("replicaof 127.0.0.1 {}\n", it.addr().port()));
+                .map(|it| format!("replicaof {} {}\n", it.addr().ip(), it.addr().port()));
             let user = self.rows.has("users=on-servers").then(|| format!("user {USER}\n"));
             fs::write(&file, String::from_iter(role.into_iter().chain(user))).unwrap();
-            let mut options = version(&self.rows, first_version + index / size).file(&file);
+            let mut options = version(&self.rows, first_version + index / size)
+                .file(&file)
+                .on(self.hosts[self.machine_of(index)]);
             for (row, name, value) in [
                 ("", "enable-debug-command", "local"),
                 ("persistence=aof", "appendonly", "yes"),
@@ -201,9 +239,6 @@ impl Site {
         for addrs in self.first_primaries() {
             self.dashboards[0].expect(&json!({"order": "add_servers", "addrs": addrs}));
         }
-        if self.rows.has("reads=replicas") {
-            self.admin("group replica-reads on").unwrap();
-        }
     }
 
     /// The settings that proxies and dashboards share.
@@ -219,17 +254,28 @@ impl Site {
         if self.rows.has("rules=on") { format!("placement = ['{RULES}']\n") } else { String::new() }
     }
 
-    pub(crate) fn dashboard(&self, index: usize, port: u16) -> KeywayDashboard {
-        let store = match &self.coordinator {
+    fn store_argument(&self) -> Option<String> {
+        match &self.coordinator {
             Coordinator::None => None,
             Coordinator::Etcd(all) => {
                 Some(format!("--etcd={}", all.each_ref().map(|it| it.addr().to_string()).join(",")))
             }
             Coordinator::ZooKeeper(all) => Some(format!("--zookeeper={}", all.addrs())),
-        };
-        let (dir, addr) = (self.dir_of(Victim::Dashboard(index)), format!("127.0.0.1:{port}"));
-        let failover = if self.rows.has("failover=on") { "failover = 'on'" } else { "" };
-        fs::write(dir.join("dashboard.toml"), self.settings() + &self.rules() + failover).unwrap();
+        }
+    }
+
+    /// The settings that only dashboards have.
+    fn dashboard_settings(&self) -> String {
+        let failover = if self.rows.has("failover=on") { "failover = 'on'\n" } else { "" };
+        self.rules() + failover
+    }
+
+    pub(crate) fn dashboard(&self, index: usize) -> KeywayDashboard {
+        let dir = self.dir_of(Victim::Dashboard(index));
+        let addr = self.dashboard_addrs[index].to_string();
+        let store = self.store_argument();
+        fs::write(dir.join("dashboard.toml"), self.settings() + &self.dashboard_settings())
+            .unwrap();
         let arguments =
             ["--config", "dashboard.toml", "--listen", &addr].into_iter().chain(store.as_deref());
         KeywayDashboard::launch(command(&dir), &Vec::from_iter(arguments))
@@ -244,6 +290,9 @@ impl Site {
             .ports(clients, admin)
             .state_dir(&dir.join("state"))
             .config(&self.settings());
+        if self.network.is_some() {
+            options = self.with_dashboard(options, index);
+        }
         if let Some((files, _)) = &self.tls {
             options = options.tls(tls, files);
         }
@@ -268,27 +317,38 @@ impl Site {
         options = options.config("operator_commands = true").expect_error("slots cannot be saved");
         match self.dashboards.first() {
             Some(_) => options.argument(&self.dashboard_argument()),
+            None if self.network.is_some() => options,
             None => self.first_primaries()[0]
                 .iter()
                 .fold(options.config(&self.rules()), |all, addr| all.argument(addr)),
         }
     }
 
+    fn with_dashboard(&self, options: ProxyOptions, machine: usize) -> ProxyOptions {
+        options
+            .serve(self.hosts[machine], self.dashboard_addrs[machine].port())
+            .argument(&self.store_argument().unwrap())
+            .config(&self.dashboard_settings())
+            .config(&format!("servers = {:?}", self.first_primaries().concat()))
+            .expect_error("this dashboard resigns as the leader")
+            .expect_error("a promotion is incomplete")
+            .expect_error("SIGKILL")
+    }
+
     pub(crate) fn dashboard_argument(&self) -> String {
         format!(
             "--dashboard={}",
-            Vec::from_iter(self.dashboards.iter().map(|it| it.addr().to_string())).join(",")
+            Vec::from_iter(self.dashboard_addrs.iter().map(ToString::to_string)).join(",")
         )
     }
 
     /// How applications reach each proxy.
     pub(crate) fn entrances(&self) -> Vec<Entrance> {
-        let addr = |port| ([127, 0, 0, 1], port).into();
-        let entrance = |&[clients, _, tls]: &[u16; 3]| Entrance {
-            plain: addr(clients),
-            tls: self.tls.as_ref().map(|(files, _)| (addr(tls), files.clone())),
+        let entrance = |(&[clients, _, tls], host): (&[u16; 3], Host)| Entrance {
+            plain: host.addr(clients),
+            tls: self.tls.as_ref().map(|(files, _)| (host.addr(tls), files.clone())),
         };
-        self.proxy_ports.iter().map(entrance).collect()
+        self.proxy_ports.iter().zip(self.hosts).map(entrance).collect()
     }
 
     /// The index of the server with this address.
