@@ -177,6 +177,13 @@ impl Etcd {
         );
     }
 
+    /// Sends SIGTERM, and waits for the end of the server.
+    pub fn terminate(&mut self) {
+        crate::log::note_fault();
+        self.process.signal(Signal::TERM);
+        self.process.wait_exit(DEADLINE);
+    }
+
     /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();

@@ -81,6 +81,12 @@ impl RedisOptions {
         self
     }
 
+    /// Starts a server of Redis 7.0 with Debian's module RediSearch.
+    #[must_use]
+    pub fn with_search(self) -> Self {
+        self.redis7().option("loadmodule", "/usr/lib/redis/modules/redisearch.so")
+    }
+
     /// Starts the server on this host.
     #[must_use]
     pub fn on(mut self, host: Host) -> Self {
@@ -215,6 +221,17 @@ impl RedisServer {
                 calls.split(',').next()?.parse().ok()
             })
             .unwrap_or(0)
+    }
+
+    /// Sends SIGTERM without waiting.
+    pub fn request_stop(&mut self) {
+        crate::log::note_fault();
+        self.process.signal(Signal::TERM);
+    }
+
+    /// Waits for the end of the server.
+    pub fn wait_exit(&mut self) {
+        self.process.wait_exit(DEADLINE);
     }
 
     /// Kills the server with SIGKILL.

@@ -1,6 +1,7 @@
 //! Parses replies, for fixtures that need their content.
 //!
-//! Only supports RESP2. Independent of the decoder of the proxy, so that both do not have the same
+//! Nulls, doubles, maps, sets and pushes of RESP3 become the nearest type of RESP2.
+//! Independent of the decoder of the proxy, so that both do not have the same
 //! bugs. Tests of single replies compare bytes instead.
 
 use crate::reply::reply_len;
@@ -25,7 +26,7 @@ impl Value {
     #[must_use]
     pub fn read(bytes: &[u8]) -> Self {
         decode(bytes).map_or_else(
-            || Self::Error(format!("no RESP2 value: {}", bytes.escape_ascii())),
+            || Self::Error(format!("no known value: {}", bytes.escape_ascii())),
             |(value, _)| value,
         )
     }
@@ -49,14 +50,15 @@ fn decode(bytes: &[u8]) -> Option<(Value, usize)> {
     let text = String::from_utf8_lossy(line).into_owned();
     let mut at = line_len + 2;
     let value = match kind {
-        b'+' => Value::Text(text),
+        b'_' => Value::Bulk(None),
+        b'+' | b',' => Value::Text(text),
         b'-' => Value::Error(text),
         b':' => Value::Number(text.parse().ok()?),
         b'$' if text == "-1" => Value::Bulk(None),
         b'$' => Value::Bulk(Some(bytes.get(at..at + text.parse::<usize>().ok()?)?.to_vec())),
-        b'*' => {
+        b'*' | b'~' | b'>' | b'%' => {
             let mut values = Vec::new();
-            for _ in 0..text.parse::<i64>().ok()?.max(0) {
+            while at < whole {
                 let (value, len) = decode(bytes.get(at..)?)?;
                 values.push(value);
                 at += len;

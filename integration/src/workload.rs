@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError, RwLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::history::{Event, History, Outcome};
 use crate::random::Random;
@@ -89,12 +89,28 @@ pub struct Report {
     pub history: History,
     /// The number of errors by text.
     pub errors: BTreeMap<String, u64>,
+    /// Each request with an error or without a reply.
+    pub failures: Vec<FailedRequest>,
+}
+
+/// A request with an error or without a reply.
+#[derive(Debug)]
+pub struct FailedRequest {
+    /// The index of its proxy.
+    pub endpoint: usize,
+    /// The slots of its keys.
+    pub slots: Vec<usize>,
+    /// When it was sent, and when it failed.
+    pub times: [SystemTime; 2],
+    /// The error.
+    pub text: String,
 }
 
 impl Report {
     /// Adds the data of another client.
     pub fn merge(&mut self, other: Self) {
         self.history.merge(other.history);
+        self.failures.extend(other.failures);
         for (text, count) in other.errors {
             *self.errors.entry(text).or_default() += count;
         }
@@ -247,7 +263,7 @@ impl Workload {
         let endpoint = self.endpoints.iter().cycle().nth(index)?;
         let database = u16::try_from(index / self.endpoints.len()).ok()? % self.databases;
         let what = format!("client {index} connects");
-        let client = wait_until(&what, DEADLINE, || {
+        let client = wait_until(&what, 3 * DEADLINE, || {
             let try_connect = || {
                 let mut client = RawClient::try_connect(endpoint.addr())?.with_deadline(DEADLINE);
                 match client.try_command(&["SELECT", &database.to_string()])? {
@@ -258,7 +274,13 @@ impl Workload {
             try_connect().map_err(|error| error.to_string())
         });
         let number = self.connections.fetch_add(1, Ordering::Relaxed);
-        Some(Connection { client, database, number, sequence: 0 })
+        Some(Connection {
+            client,
+            endpoint: index % self.endpoints.len(),
+            database,
+            number,
+            sequence: 0,
+        })
     }
 
     fn send_pipeline(
@@ -294,6 +316,7 @@ impl Workload {
         let bytes: Vec<u8> =
             requests.iter().flat_map(|request| encode(&request.arguments)).collect();
         let sent_ns = self.now_ns();
+        let sent = SystemTime::now();
         let mut lost = connection.client.try_send(bytes).err();
         for request in requests {
             let reply = match &lost {
@@ -304,6 +327,22 @@ impl Workload {
             if let Some(Value::Error(text)) = &reply {
                 *report.errors.entry(text.clone()).or_default() += 1;
             }
+            let error = match &reply {
+                Some(Value::Error(text)) => Some(text.clone()),
+                _ => lost.as_ref().map(ToString::to_string),
+            };
+            report.failures.extend(error.map(|text| {
+                FailedRequest {
+                    endpoint: connection.endpoint,
+                    slots: request
+                        .parts
+                        .iter()
+                        .map(|(key, _)| routing::slot_of(&key.name).index())
+                        .collect(),
+                    times: [sent, SystemTime::now()],
+                    text,
+                }
+            }));
             let sequence = connection.sequence;
             connection.sequence += 1;
             let ended_ns = self.now_ns();
@@ -340,6 +379,7 @@ impl Workload {
 /// A client's connection.
 struct Connection {
     client: RawClient,
+    endpoint: usize,
     database: u16,
     number: u32,
     sequence: u64,

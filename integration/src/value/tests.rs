@@ -7,6 +7,7 @@ fn replies_are_parsed() {
         (b"+OK\r\n".as_slice(), Value::Text("OK".into())),
         (b"-ERR no\r\n", Value::Error("ERR no".into())),
         (b":-7\r\n", number(-7)),
+        (b"%1\r\n,1.5\r\n_\r\n", Value::Array(vec![Value::Text("1.5".into()), Value::Bulk(None)])),
         (b"$-1\r\n", Value::Bulk(None)),
         (b"$4\r\na\r\nb\r\n", Value::Bulk(Some(b"a\r\nb".to_vec()))),
         (b"*-1\r\n", Value::Array(Vec::new())),

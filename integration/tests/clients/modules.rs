@@ -5,10 +5,8 @@ use integration::groups::Group;
 use integration::raw_client::encode;
 use integration::{KeywayProxy, RedisServer};
 
-const SEARCH: &str = "/usr/lib/redis/modules/redisearch.so";
-
 fn with_search() -> RedisServer {
-    RedisServer::options().redis7().option("loadmodule", SEARCH).start()
+    RedisServer::options().with_search().start()
 }
 
 fn words(line: &str) -> Vec<&str> {

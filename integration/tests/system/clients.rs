@@ -2,14 +2,17 @@
 
 mod applications;
 pub(crate) mod contents;
+pub(crate) mod ledger;
 mod mirror;
+mod observers;
+mod queues;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard};
+use std::time::{Duration, SystemTime};
 
 use integration::random::Random;
 use integration::raw_client::encode;
@@ -19,21 +22,40 @@ use integration::workload::is_not_executed;
 use integration::{DEADLINE, Deadline, PemFiles, RawClient, wait_until};
 
 use crate::commands::Request;
+use crate::findings::{ClientError, Difference, Failure, Findings, Span, Write};
+use crate::operator::tags_of_groups;
 use crate::plan::Round;
+use crate::site::Site;
 
 /// The name of each client, the percentage of the rounds that have it, and its work.
 pub(crate) const CLIENTS: &[(&str, u64, Work)] = &[
-    ("client:commands", 80, |client| mirror::run(client, false)),
+    ("client:ledger", 100, |client| ledger::run(client, ledger::PLAIN)),
+    ("client:commands", 70, |client| mirror::run(client, false)),
     ("client:large-values", 30, |client| mirror::run(client, true)),
     ("client:shared-keys", 50, applications::share_keys),
-    ("client:queue", 50, |client| applications::use_queue(client, false)),
-    ("client:half-closing", 15, |client| applications::use_queue(client, true)),
+    ("client:queue", 30, |client| queues::use_queue(client, false)),
+    ("client:half-closing", 15, |client| queues::use_queue(client, true)),
     ("client:deadlines", 30, applications::extend_deadline),
-    ("client:functions", 50, applications::change_functions),
+    ("client:functions", 30, applications::change_functions),
     ("client:pipeline", 20, |client| applications::send_pipelines(client, 1000)),
     ("client:long-pipeline", 5, |client| applications::send_pipelines(client, 100_000)),
     ("client:replica", 10, applications::follow_proxy),
-    ("client:hot-key", 40, applications::read_hot_key),
+    ("client:hot-key", 25, applications::read_hot_key),
+    ("client:resp3", 25, |client| {
+        client.protocol = 3;
+        mirror::run(client, false);
+    }),
+    ("client:workers", 70, queues::work_everywhere),
+    ("client:large-jobs", 25, queues::take_large_jobs),
+    ("client:fractions", 100, |client| ledger::run(client, ledger::FRACTIONS)),
+    ("client:module-writes", 50, |client| ledger::run(client, ledger::MODULE)),
+    ("client:module-transactions", 100, |client| ledger::run(client, ledger::WATCHED_MODULE)),
+    ("client:transactions", 25, |client| ledger::run(client, ledger::WATCHED)),
+    ("client:watch", 25, |client| observers::repeat(client, observers::watch)),
+    ("client:subscriber", 25, |client| observers::repeat(client, observers::subscribe)),
+    ("client:tracking", 25, |client| observers::repeat(client, observers::track)),
+    ("client:scan", 25, observers::scan),
+    ("client:order", 30, observers::read_in_order),
 ];
 
 type Work = fn(&mut Client<'_>);
@@ -59,52 +81,53 @@ pub(crate) struct Entrance {
     pub(crate) tls: Option<(SocketAddr, PemFiles)>,
 }
 
-/// What the clients have seen.
-#[derive(Default)]
-pub(crate) struct Findings {
-    pub(crate) requests: usize,
-    /// Errors that only a fault explains, with their numbers.
-    pub(crate) errors: BTreeMap<String, u64>,
-    /// What a plain server would not have done, with the slot. Only a loss of writes explains it.
-    pub(crate) differences: Vec<(usize, String)>,
-}
-
-/// Why requests have no result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Failure {
-    NotExecuted,
-    /// An error says that they may have been executed.
-    Unknown,
-    Disconnected,
-}
-
-#[derive(Default)]
-struct Shared {
+/// What all clients of a round share.
+pub(crate) struct Shared {
+    entrances: Vec<Entrance>,
+    reference: SocketAddr,
+    /// The group of each slot before the round.
+    owners: Vec<usize>,
     findings: Mutex<Findings>,
     ready: AtomicUsize,
     has_ended: AtomicBool,
 }
 
+impl Shared {
+    pub(crate) fn new(site: &Site) -> Self {
+        Self {
+            entrances: site.entrances(),
+            reference: site.reference.addr(),
+            owners: site.owners(),
+            findings: Mutex::default(),
+            ready: AtomicUsize::new(0),
+            has_ended: AtomicBool::new(false),
+        }
+    }
+}
+
 pub(crate) struct Client<'a> {
     round: &'a Round,
-    entrances: &'a [Entrance],
-    reference: SocketAddr,
     shared: &'a Shared,
     random: Random,
     database: u8,
+    protocol: u8,
     conn: Option<RawClient>,
+    /// The proxy of its last connection.
+    proxy: usize,
+    /// Otherwise each connection chooses one.
+    only_proxy: Option<usize>,
+    /// Whether its requests also go to the groups that do not have their keys.
+    needs_all_groups: bool,
+    /// Whether its connection survives a hot restart.
+    is_handed_over: bool,
+    /// When each prefix was first used.
+    prefixes: BTreeMap<String, SystemTime>,
     /// Since its preparations have ended.
     clock: Option<Deadline>,
 }
 
 /// Runs the clients of a round while something happens.
-pub(crate) fn run_while(
-    round: &Round,
-    entrances: &[Entrance],
-    reference: SocketAddr,
-    happening: impl FnOnce(),
-) -> Findings {
-    let shared = &Shared::default();
+pub(crate) fn run_while(round: &Round, shared: &Shared, happening: impl FnOnce()) -> Findings {
     std::thread::scope(|scope| {
         let start = |(index, (.., work)): (u8, &'static (&str, u64, Work))| {
             let database = if round.rows.has("databases=both") {
@@ -113,18 +136,7 @@ pub(crate) fn run_while(
                 round.rows.has("databases=1").into()
             };
             let random = Random::new(round.seed ^ (u64::from(index + 1) << 32));
-            scope.spawn(move || {
-                work(&mut Client {
-                    round,
-                    entrances,
-                    reference,
-                    shared,
-                    random,
-                    database,
-                    conn: None,
-                    clock: None,
-                });
-            })
+            scope.spawn(move || work(&mut Client::new(round, shared, random, database)))
         };
         let threads =
             Vec::from_iter((0..).zip(CLIENTS).filter(|(_, row)| round.rows.has(row.0)).map(start));
@@ -191,7 +203,55 @@ fn failure_of(reply: &Value) -> Option<(Failure, &str)> {
     is_refused.then_some((Failure::NotExecuted, text))
 }
 
-impl Client<'_> {
+/// The slot of a key by the rules of the site.
+fn slot_of(key: &str) -> usize {
+    let tag = key.strip_prefix("own:").and_then(|rest| rest.split(':').next()).unwrap_or(key);
+    routing::slot_of(tag.as_bytes()).index()
+}
+
+/// A write whose reply has just arrived.
+fn write_of(key: &str, number: usize, sent: SystemTime) -> Write {
+    Write {
+        key: key.to_owned(),
+        number,
+        slot: slot_of(key),
+        span: Span::since(sent),
+        is_lost: false,
+    }
+}
+
+impl<'a> Client<'a> {
+    fn new(round: &'a Round, shared: &'a Shared, random: Random, database: u8) -> Self {
+        Self {
+            round,
+            shared,
+            random,
+            database,
+            protocol: 2,
+            conn: None,
+            proxy: 0,
+            only_proxy: None,
+            needs_all_groups: false,
+            is_handed_over: round.rows.has("tls=off"),
+            prefixes: BTreeMap::new(),
+            clock: None,
+        }
+    }
+
+    /// A further client in the same database, for whose preparations the round does not wait.
+    fn companion(&mut self, only_proxy: Option<usize>) -> Self {
+        let random = Random::new(self.random.below(u64::MAX));
+        Self {
+            only_proxy,
+            clock: Some(Deadline::after(Duration::MAX)),
+            ..Self::new(self.round, self.shared, random, self.database)
+        }
+    }
+
+    fn findings(&self) -> MutexGuard<'a, Findings> {
+        self.shared.findings.lock().unwrap()
+    }
+
     /// Pauses, the longer the older the round is. The first call ends the preparations.
     fn continues(&mut self) -> bool {
         let clock = self.clock.get_or_insert_with(|| {
@@ -205,33 +265,73 @@ impl Client<'_> {
     /// The beginning of the names of new keys, which gives them one slot.
     fn new_prefix(&mut self) -> String {
         let tag = self.random.below(1 << 40);
-        if self.round.rows.has("rules=on") {
+        self.prefix_with(&tag.to_string())
+    }
+
+    /// The same for each group with slots.
+    fn prefixes_of_groups(&mut self) -> Vec<String> {
+        let tags = tags_of_groups(&self.shared.owners, self.random.below(1 << 40));
+        tags.iter().map(|tag| self.prefix_with(tag)).collect()
+    }
+
+    fn prefix_with(&mut self, tag: &str) -> String {
+        let prefix = if self.round.rows.has("rules=on") {
             format!("own:{tag}:")
         } else {
             format!("own:{{{tag}}}:")
+        };
+        self.prefixes.insert(prefix.clone(), SystemTime::now());
+        prefix
+    }
+
+    /// Notes a result that depends on all writes to the keys with a prefix.
+    fn note_difference(&self, prefix: &str, text: &str) {
+        self.note_difference_since(self.prefixes[prefix], prefix, text);
+    }
+
+    fn note_difference_since(&self, first_write: SystemTime, key: &str, text: &str) {
+        self.findings().differences.push(Difference {
+            slot: slot_of(key),
+            span: Span::since(first_write),
+            text: format!("{key}: {text}"),
+        });
+    }
+
+    /// An error for these requests on its last connection.
+    fn error(&self, requests: &[Request], sent: SystemTime, text: &str) -> ClientError {
+        let words = requests.iter().flatten().filter_map(|word| std::str::from_utf8(word).ok());
+        let keys =
+            words.filter(|word| word.strip_prefix("own:").is_some_and(|rest| rest.contains(':')));
+        let mut slots = Vec::from_iter(keys.map(slot_of).filter(|_| !self.needs_all_groups));
+        slots.dedup();
+        ClientError {
+            proxy: self.proxy,
+            slots,
+            span: Span::since(sent),
+            text: format!("{text:.150}"),
         }
     }
 
-    fn note_difference(&self, key: &str, text: &str) {
-        let tag = key.strip_prefix("own:").and_then(|rest| rest.split(':').next()).unwrap_or(key);
-        let slot = routing::slot_of(tag.as_bytes()).index();
-        self.shared.findings.lock().unwrap().differences.push((slot, format!("{key}: {text}")));
-    }
-
-    fn note_error(&self, text: &str, count: u64) {
-        *self.shared.findings.lock().unwrap().errors.entry(format!("{text:.150}")).or_default() +=
-            count;
+    fn note_error(&self, requests: &[Request], sent: SystemTime, text: &str) {
+        let error = self.error(requests, sent, text);
+        self.findings().errors.push(error);
     }
 
     fn connect(&mut self, may_use_tls: bool) -> std::io::Result<RawClient> {
-        let entrance = self.random.pick(self.entrances);
+        let entrances = &self.shared.entrances;
+        self.proxy = self
+            .only_proxy
+            .unwrap_or_else(|| *self.random.pick(&Vec::from_iter(0..entrances.len())));
+        let entrance = &entrances[self.proxy];
         let mut conn = match entrance.tls.as_ref().filter(|_| may_use_tls) {
             Some((addr, files)) => RawClient::try_connect(*addr)?.with_tls(files),
             None => RawClient::try_connect(entrance.plain)?,
         };
         let login = self.round.rows.has("users=on").then(|| words("AUTH app app"));
-        let requests =
-            Vec::from_iter(login.into_iter().chain([words(&format!("SELECT {}", self.database))]));
+        let hello = (self.protocol == 3).then(|| words("HELLO 3"));
+        let requests = Vec::from_iter(
+            login.into_iter().chain(hello).chain([words(&format!("SELECT {}", self.database))]),
+        );
         match exchange(&mut conn, &requests)?
             .into_iter()
             .find(|reply| matches!(reply, Value::Error(_)))
@@ -243,23 +343,49 @@ impl Client<'_> {
 
     /// Sends requests to a proxy. Fails if one of them has no result.
     fn send(&mut self, requests: &[Request]) -> Result<Vec<Value>, Failure> {
-        self.shared.findings.lock().unwrap().requests += requests.len();
-        let conn = self.conn.take().map_or_else(|| self.connect(true), Ok);
-        let lost = |error: std::io::Error, failure| {
-            // A hot restart closes the clients with TLS.
-            if !self.round.rows.has("tls=on hot-restart") {
-                self.note_error(&format!("no connection: {error}"), 1);
-            }
-            failure
-        };
-        let mut conn = conn.map_err(|error| lost(error, Failure::NotExecuted))?;
+        self.findings().requests += requests.len();
+        let sent = SystemTime::now();
+        if self.conn.is_none() {
+            // A login can need any server.
+            let conn =
+                self.connect(true).inspect_err(|error| self.note_lost_connection(&[], sent, error));
+            self.conn = Some(conn.map_err(|_| Failure::NotExecuted)?);
+        }
+        let replies = exchange(self.conn.as_mut().unwrap(), requests);
+        self.outcome(requests, sent, replies)
+    }
+
+    /// Reads a further reply or message about a key.
+    fn receive(&mut self, key: &str, since: SystemTime) -> Result<Vec<String>, Failure> {
         let replies =
-            exchange(&mut conn, requests).map_err(|error| lost(error, Failure::Disconnected))?;
-        self.conn = Some(conn);
+            self.conn.as_mut().unwrap().try_read_reply().map(|reply| vec![Value::read(&reply)]);
+        Ok(texts(&self.outcome(&[words(key)], since, replies)?[0]))
+    }
+
+    fn note_lost_connection(
+        &mut self,
+        requests: &[Request],
+        sent: SystemTime,
+        error: &std::io::Error,
+    ) {
+        self.conn = None;
+        if self.is_handed_over || !self.round.rows.has("hot-restart") {
+            self.note_error(requests, sent, &format!("no reply: {error}"));
+        }
+    }
+
+    fn outcome(
+        &mut self,
+        requests: &[Request],
+        sent: SystemTime,
+        replies: std::io::Result<Vec<Value>>,
+    ) -> Result<Vec<Value>, Failure> {
+        let replies = replies.inspect_err(|error| self.note_lost_connection(requests, sent, error));
+        let replies = replies.map_err(|_| Failure::Disconnected)?;
         let Some((failure, text)) = replies.iter().rev().find_map(failure_of) else {
             return Ok(replies);
         };
-        self.note_error(text, 1);
+        self.note_error(requests, sent, text);
         let_pass(Duration::from_millis(20));
         Err(failure)
     }

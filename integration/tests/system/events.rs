@@ -1,36 +1,55 @@
-//! Planned operations and faults. The name of a fault has a colon.
+//! The table of the events, and the faults of single processes. The name of a fault has a colon.
+
+mod machines;
+mod operations;
 
 use std::ops::Range;
-use std::time::Duration;
+use std::process::Child;
+use std::time::{Duration, SystemTime};
 
 use integration::ports::free_port;
 use integration::random::Random;
 use integration::raw_client::encode;
 use integration::value::Value;
-use integration::{DEADLINE, Deadline, RawClient, wait_until};
+use integration::{DEADLINE, RawClient, wait_until};
 
 use crate::clients::ask;
+use crate::judge::Harm;
 use crate::operator::QUARTER;
 use crate::plan::Round;
 use crate::round::OLD_DATABASE;
 use crate::site::{Coordinator, Site, Victim};
+pub(crate) use operations::TAG_OF_NEW_RULES;
 
 /// The name of each event, its weight, and what begins it.
 pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
-    ("move", 30, |it| it.move_slots()),
-    ("promotion", 6, |it| it.promote()),
-    ("placement", 10, |it| it.add_rules()),
+    ("move", 18, |it| it.move_slots()),
+    ("move-cancelled", 4, |it| it.cancel_move()),
+    ("apply", 4, |it| it.remove_group()),
+    ("promotion", 12, |it| it.promote()),
+    ("placement", 8, |it| it.add_rules()),
     ("backup", 8, |it| it.save_keys()),
-    ("hot-restart", 4, |it| it.site.replace_proxy(it.proxy)),
+    ("hot-restart", 4, |it| it.replace_proxy()),
+    ("link:one-way", 8, |it| it.cut_link(false)),
+    ("link:both-ways", 12, |it| it.cut_link(true)),
+    ("machine:deaf", 8, |it| it.deafen()),
+    ("machine:deaf-replaced", 12, |it| it.replace_deaf_machine()),
+    ("machine:isolated", 4, |it| it.isolate()),
+    ("machine:reboot", 10, |it| it.reboot()),
+    ("machine:power", 6, |it| it.cut_power()),
+    ("machine:power-of-all", 10, |it| it.cut_all_power()),
+    ("primary:disconnect", 2, |it| it.disconnect()),
+    ("primary:kill-with-another", 2, |it| it.kill_two()),
     ("primary:kill", 6, |it| it.kill(it.primary(), false)),
     ("primary:kill-twice", 2, |it| it.kill_twice()),
-    ("primary:kill-ahead", 4, |it| it.kill_ahead()),
+    ("primary:kill-ahead", 10, |it| it.kill_ahead()),
     ("primary:wipe", 8, |it| it.kill(it.primary(), true)),
     ("primary:freeze", 5, |it| it.freeze(it.primary())),
-    ("replica:kill", 1, |it| it.kill(Victim::Server(it.replica), false)),
+    ("replica:kill", 3, |it| it.kill(Victim::Server(it.replica), false)),
     ("replica:wipe", 1, |it| it.kill(Victim::Server(it.replica), true)),
     ("replica:flush", 2, |it| it.flush_replica()),
-    ("replica:freeze", 1, |it| it.freeze(Victim::Server(it.replica))),
+    ("replica:freeze", 2, |it| it.freeze(Victim::Server(it.replica))),
+    ("proxy:stop", 2, |it| it.stop_proxy()),
     ("proxy:kill", 2, |it| it.kill(Victim::Proxy(it.proxy), false)),
     ("proxy:wipe", 1, |it| it.kill(Victim::Proxy(it.proxy), true)),
     ("proxy:freeze", 2, |it| it.freeze(Victim::Proxy(it.proxy))),
@@ -38,7 +57,10 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("dashboard:kill", 4, |it| it.kill(Victim::Dashboard(it.leader), false)),
     ("dashboard:wipe", 1, |it| it.kill(Victim::Dashboard(it.leader), true)),
     ("dashboard:freeze", 2, |it| it.freeze(Victim::Dashboard(it.leader))),
-    ("dashboard:disk", 3, |it| it.fill_disk(it.site.dashboards[it.leader].process_id())),
+    ("dashboard:disk", 3, |it| {
+        it.harms.push((Victim::Dashboard(it.leader), Harm::Refusing));
+        it.fill_disk(it.site.dashboards[it.leader].process_id());
+    }),
     ("member:kill", 4, |it| it.kill(Victim::Member(it.member), false)),
     ("member:full", 1, |it| it.fill_etcd()),
     ("member:freeze", 3, |it| it.freeze(Victim::Member(it.member))),
@@ -64,8 +86,8 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("refusal:masterdown", 1, |it| it.demote("no")),
 ];
 
-/// They move about half of the old keys and of those of the clients, in both directions.
-const NEW_RULES: &str = "old:1*=a own:*=xa";
+/// In this time, each busy client sends a request.
+const REQUEST_TIME: Duration = Duration::from_millis(300);
 
 type Begin = fn(&mut Scene<'_>);
 type Repair = Box<dyn FnOnce(&mut Site)>;
@@ -80,16 +102,24 @@ pub(crate) struct Scene<'a> {
     pub(crate) moved: (Range<usize>, usize),
     /// The group of the primary and the replica.
     pub(crate) group: usize,
-    primaries: Vec<usize>,
+    pub(crate) primaries: Vec<usize>,
+    /// A further server that a promotion beside a fault can have left as the primary.
+    pub(crate) other_primary: Option<usize>,
+    pub(crate) harms: Vec<(Victim, Harm)>,
+    pub(crate) faults_since: Option<SystemTime>,
+    random: Random,
+    machine: usize,
     replica: usize,
     proxy: usize,
     leader: usize,
     member: usize,
     repairs: Vec<Repair>,
-    /// The command that adds [`NEW_RULES`].
-    placing: Option<std::process::Child>,
-    /// The command that saves the keys, and its directory.
-    saving: Option<(std::process::Child, tempfile::TempDir)>,
+    /// The commands that run in the background.
+    placing: Option<Child>,
+    applying: Option<Child>,
+    promoting: Option<Child>,
+    /// With its directory and its start.
+    saving: Option<(Child, tempfile::TempDir, SystemTime)>,
 }
 
 impl<'a> Scene<'a> {
@@ -101,15 +131,26 @@ impl<'a> Scene<'a> {
         let slots = first * QUARTER..(first + 2 + below(3 - first)) * QUARTER;
         let source = owners[slots.start];
         let target = (source + 1 + below(primaries.len() - 1)) % primaries.len();
-        let group = if round.rows.has("move hits=target") { target } else { source };
+        let group = if round.rows.has("move|apply hits=target") { target } else { source };
+        let leader = site.leader().unwrap_or(0);
+        site.note(&format!(
+            "dashboard {leader} leads; primaries: {primaries:?}; the events hit group {group}"
+        ));
         Self {
             replica: group * size + (primaries[group] + 1 + below(size - 1)) % size,
             proxy: below(site.proxies.len()),
-            leader: site.leader().unwrap_or(0),
+            leader,
+            machine: [leader, site.machine_of(primaries[group])][below(2)],
             member: below(3),
             moved: (slots, target),
             repairs: Vec::new(),
             placing: None,
+            applying: None,
+            promoting: None,
+            other_primary: None,
+            harms: Vec::new(),
+            faults_since: None,
+            random,
             saving: None,
             site,
             round,
@@ -120,6 +161,9 @@ impl<'a> Scene<'a> {
     }
 
     pub(crate) fn begin(&mut self, event: &str) {
+        if event.contains(':') {
+            self.faults_since.get_or_insert_with(SystemTime::now);
+        }
         EVENTS.iter().find(|row| row.0 == event).unwrap().2(self);
         self.site.note(&format!("{event} has begun; down: {:?}", self.site.down));
     }
@@ -156,116 +200,15 @@ impl<'a> Scene<'a> {
         set_password(self.site, self.site.password());
     }
 
-    /// Runs a command. False if a fault explains its refusal.
-    fn order(&self, line: &str) -> bool {
-        let mut result = self.site.admin(line);
-        let end = Deadline::after(DEADLINE);
-        while result.as_ref().is_err_and(|it| it.contains("keys are being saved"))
-            && self.repairs.is_empty()
-            && end.remaining().is_some()
-        {
-            integration::wait::let_pass(crate::operator::LOOK_PERIOD);
-            result = self.site.admin(line);
-        }
-        let is_clean = result.as_ref().is_ok_and(|text| !text.contains("its writes are lost"));
-        let lacks_keys =
-            line.starts_with("promote") && self.round.rows.has("memory=evicting|replica:flush");
-        assert!(is_clean || lacks_keys || !self.repairs.is_empty(), "Y-3: `{line}`: {result:?}");
-        result.is_ok()
-    }
-
-    /// Returns at the moment of the move at which the next event begins.
-    fn move_slots(&mut self) {
-        let (Range { start, end }, target) = self.moved;
-        let watched = if self.round.rows.has("at=copy") { target } else { self.owners[start] };
-        let watch = self.round.rows.has("events=2 at=copy|at=clean-up").then(|| {
-            let mut client = self.site.servers[self.primaries[watched]].client();
-            ask(&mut client, &format!("SELECT {OLD_DATABASE}"));
-            (ask(&mut client, "DBSIZE"), client)
-        });
-        let to = self.site.servers[self.primaries[target]].addr();
-        if self.order(&format!("slots move --slots {start}-{} --to {to} --yes", end - 1))
-            && let Some((before, mut client)) = watch
-        {
-            let end = Deadline::after(DEADLINE);
-            while ask(&mut client, "DBSIZE") == before {
-                assert!(end.remaining().is_some(), "Y-3: the move makes no progress");
-                integration::wait::let_pass(Duration::from_millis(1));
-            }
-        }
-    }
-
-    /// Returns when keys move, or the command has ended.
-    fn add_rules(&mut self) {
-        let place = if self.round.rows.has("rules=on") {
-            format!(" --before {}", crate::site::RULES)
-        } else {
-            String::new()
-        };
-        self.placing =
-            self.site.start_admin(&format!("placement add {NEW_RULES} --yes{place}")).ok();
-        let Some(child) = self.placing.as_mut().filter(|_| self.repairs.is_empty()) else { return };
-        let reads = || {
-            self.primaries.iter().map(|at| self.site.servers[*at].calls("pexpiretime")).sum::<u64>()
-        };
-        let before = reads();
-        wait_until("keys move", DEADLINE, || {
-            (reads() > before || child.try_wait().unwrap().is_some()).then_some(()).ok_or(())
-        });
-    }
-
-    /// Returns to the rules of the site, after it has recovered.
-    pub(crate) fn remove_rules(&mut self) {
-        let Some(child) = self.placing.take() else { return };
-        let added = self.site.finish_admin("placement add", child);
-        assert!(added.is_ok() || self.round.events.len() > 1, "Y-3: {added:?}");
-        self.site.recover();
-        if self.site.admin("placement list").unwrap().contains("old:1*") {
-            wait_until("the rules are removed", DEADLINE, || {
-                self.site.admin(&format!("placement remove {NEW_RULES} --yes"))
-            });
-            self.site.recover();
-        }
-    }
-
-    fn save_keys(&mut self) {
-        let (dir, settings) = (
-            tempfile::tempdir().unwrap(),
-            self.site.dir_of(Victim::Dashboard(0)).join("dashboard.toml"),
-        );
-        let line = format!("keys save {} --config {}", dir.path().display(), settings.display());
-        self.saving = self.site.start_admin(&line).ok().map(|child| (child, dir));
-    }
-
-    /// Only a fault explains a missing backup, and none a wrong one.
-    pub(crate) fn check_backup(&mut self) {
-        let Some((child, dir)) = self.saving.take() else { return };
-        match self.site.finish_admin("keys save", child) {
-            Ok(_) => crate::keys::check_backup(&self.round.rows, dir.path()),
-            Err(text) => {
-                assert!(self.round.has_fault(), "Y-3: {text}");
-                assert_eq!(
-                    dir.path().read_dir().unwrap().count(),
-                    0,
-                    "Y-5: a failed backup has left files"
-                );
-            }
-        }
-    }
-
-    fn promote(&mut self) {
-        if self.order(&format!("promote {}", self.site.servers[self.replica].addr())) {
-            std::mem::swap(&mut self.primaries[self.group], &mut self.replica);
-        }
-    }
-
     fn freeze(&mut self, victim: Victim) {
         self.site.freeze(victim);
+        self.harms.push((victim, Harm::Frozen));
         self.repairs.push(Box::new(move |site| site.thaw(victim)));
     }
 
     fn kill(&mut self, victim: Victim, loses_files: bool) {
         self.site.kill(victim);
+        self.note_kill(victim, loses_files);
         self.repairs.push(Box::new(move |site| {
             if loses_files {
                 site.wipe(victim);
@@ -274,9 +217,44 @@ impl<'a> Scene<'a> {
         }));
     }
 
+    fn note_kill(&mut self, victim: Victim, loses_files: bool) {
+        let is_volatile =
+            matches!(victim, Victim::Server(_)) && !self.round.rows.has("persistence=aof");
+        self.harms
+            .push((victim, if loses_files || is_volatile { Harm::LostData } else { Harm::Killed }));
+    }
+
+    fn stop_proxy(&mut self) {
+        let proxy = Victim::Proxy(self.proxy);
+        integration::wait::let_pass(REQUEST_TIME);
+        self.site.proxies[self.proxy].terminate();
+        self.site.down.insert(proxy);
+        self.site.down.extend(self.site.network.as_ref().map(|_| Victim::Dashboard(self.proxy)));
+        self.harms.push((proxy, Harm::Stopped));
+        self.repairs.push(Box::new(move |site| site.restart(proxy)));
+    }
+
+    /// The primary closes the connections of its clients, several times.
+    fn disconnect(&mut self) {
+        self.harms.push((self.primary(), Harm::CutOff));
+        for _ in 0..5 {
+            ask(
+                &mut self.site.servers[self.primaries[self.group]].client(),
+                "CLIENT KILL TYPE normal",
+            );
+            integration::wait::let_pass(REQUEST_TIME / 5);
+        }
+    }
+
+    fn kill_two(&mut self) {
+        self.kill(self.primary(), false);
+        self.kill(Victim::Server(self.primaries[(self.group + 1) % self.primaries.len()]), false);
+    }
+
     /// The primary crashes again before its replicas have a new snapshot.
     fn kill_twice(&mut self) {
-        self.site.servers[self.primaries[self.group]].restart();
+        self.site.restart(self.primary());
+        self.note_kill(self.primary(), false);
         integration::wait::let_pass(Duration::from_secs(2));
         self.kill(self.primary(), false);
     }
@@ -301,6 +279,7 @@ impl<'a> Scene<'a> {
             }
         };
         set_full(self.site, true);
+        self.harms.push((Victim::Member(0), Harm::Refusing));
         self.repairs.push(Box::new(move |site| set_full(site, false)));
     }
 
@@ -312,6 +291,7 @@ impl<'a> Scene<'a> {
     /// Sends requests to the primary, and others for the repair. `_` is a space within a word.
     fn refuse(&mut self, requests: &str, repair: &'static str) {
         let at = self.primaries[self.group];
+        self.harms.push((self.primary(), Harm::Refusing));
         let mut client = self.site.servers[at].client();
         ask(&mut client, "CLIENT SETNAME keyway-test");
         let requests = Vec::from_iter(requests.split(';').map(|line| {

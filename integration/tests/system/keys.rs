@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use integration::proxy::program;
 use integration::random::Random;
@@ -22,9 +22,11 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::clients::contents::{Contents, large_values};
+use crate::clients::ledger::Ledger;
 use crate::clients::{ask, exchange, words};
 use crate::commands::{Family, generators};
 use crate::events::Scene;
+use crate::judge::check_moment;
 use crate::plan::{Round, Rows};
 use crate::round::{check_old_keys, may_lose_old_keys, write_old_keys};
 use crate::site::Site;
@@ -221,6 +223,7 @@ pub(crate) fn import(site: &mut Site, round: &Round) {
         round.events.iter().for_each(|event| scene.begin(event));
         let_pass(Duration::from_secs(if rows.has("length=1s") { 1 } else { 8 }));
         scene.repair();
+        scene.finish_promotion();
         wait_following(site);
         gate.cut();
         let_pass(Duration::from_millis(300));
@@ -248,10 +251,10 @@ pub(crate) fn import(site: &mut Site, round: &Round) {
     check_old_keys(rows, site.proxies[0].client());
 }
 
-/// Loads the backup of a site into another product.
-pub(crate) fn check_backup(rows: &Rows, dir: &Path) {
+/// Loads the backup of a site into another product, and checks that it shows one moment.
+pub(crate) fn check_backup(rows: &Rows, dir: &Path, start: SystemTime, ledgers: &[Ledger]) {
     // Redis 8 has the types and the commands of all others, except for one of Valkey that is replicated as DEL.
-    let options = if rows.has("servers=mixed") {
+    let options = if rows.has("servers=mixed|servers=upgrading") {
         RedisServer::options().redis8()
     } else {
         crate::site::version(rows, 0)
@@ -260,5 +263,15 @@ pub(crate) fn check_backup(rows: &Rows, dir: &Path) {
     product.expect(&format!("keys load {}", dir.display()), "keys were loaded");
     if !may_lose_old_keys(rows) {
         check_old_keys(rows, product.proxy.client());
+    }
+    let mut client = product.proxy.client();
+    for Ledger { form, database, writes } in ledgers {
+        ask(&mut client, &format!("SELECT {database}"));
+        let is_saved = form.find(writes, |looks| exchange(&mut client, looks).unwrap());
+        assert_eq!(
+            check_moment(writes, &is_saved, start),
+            Ok(()),
+            "Y-1: a backup shows one moment"
+        );
     }
 }

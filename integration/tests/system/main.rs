@@ -8,7 +8,9 @@
 //! |---------------|-------------------------------------------------------------|----------------------|
 //! | `plan.rs`     | what a seed draws                                           | an option of sites   |
 //! | `site.rs`     | the processes                                               | its settings         |
-//! | `clients.rs`  | the clients, which judge their own replies                  | a client             |
+//! | `processes.rs` | how they fail and restart                                  |                      |
+//! | `clients.rs`  | the clients, whose results are in `findings.rs`             | a client             |
+//! | `judge.rs`    | which of these results a fault explains                     |                      |
 //! | `commands.rs` | the generators of write commands                            | a command            |
 //! | `events.rs`   | planned operations and faults                               | an event             |
 //! | `operator.rs` | `status`, and its remedies                                  |                      |
@@ -16,6 +18,7 @@
 //! | `keys.rs`     | the import with which a site may begin, and backups         |                      |
 //! | `forms.rs`    | a copy replays each of these commands, between all versions |                      |
 //!
+//! `partial_failures.rs` and `production.rs` are scripted tests of three machines.
 //! docs/internals/testing.md has the rules and the variables.
 
 #![cfg(test)]
@@ -23,7 +26,9 @@
 mod clients;
 mod commands;
 mod events;
+mod findings;
 mod forms;
+mod judge;
 mod keys;
 mod operator;
 mod partial_failures;
@@ -39,6 +44,7 @@ use std::time::Duration;
 
 use integration::Deadline;
 use integration::log::note_fault;
+use integration::network::isolated;
 use integration::random::chaos_seed;
 
 use plan::Plan;
@@ -51,6 +57,14 @@ const CANDIDATES: u64 = 3000;
 const SITES_AT_ONCE: usize = 3;
 
 fn run(plan: &Plan) {
+    if plan.site.has("layout=machines") {
+        isolated(|| run_rounds(plan));
+    } else {
+        run_rounds(plan);
+    }
+}
+
+fn run_rounds(plan: &Plan) {
     eprintln!("{plan}");
     note_fault();
     let mut site = Site::start(plan);
@@ -61,73 +75,73 @@ fn run(plan: &Plan) {
     }
 }
 
-/// Runs the first round of the first seed that has these rows. So a test keeps its subject when the tables grow.
-fn run_first_with(rows: &str) {
-    run(&first_with(rows));
-}
-
-fn first_with(rows: &str) -> Plan {
-    let shortened = |mut plan: Plan| {
-        plan.rounds.truncate(usize::from(!rows.contains("import=")));
-        plan.import.take_if(|_| !rows.contains("import="));
-        plan
-    };
-    let mut plans = (0..100_000).map(Plan::draw).map(shortened);
-    plans.find(|plan| plan.has(rows)).expect("these rows can be drawn together")
+fn run_script(script: &'static str) {
+    run(&Plan::scripted(script));
 }
 
 #[test]
 fn proxies_move_their_own_slots() {
-    run_first_with("store=own servers=mixed events=1 move client:commands");
+    run_script(
+        "store=own servers=mixed proxies=2 move client:commands client:scan client:subscriber",
+    );
 }
 
 #[test]
 fn a_dashboard_moves_slots_and_promotes_a_replica() {
-    run_first_with("store=directory replicas=1 move promotion client:hot-key");
+    run_script(
+        "store=directory replicas=1 move promotion client:hot-key client:resp3 client:tracking client:watch",
+    );
 }
 
 #[test]
 fn a_primary_restarts_without_its_data() {
-    run_first_with("store=etcd replicas=1 failover=on events=1 primary:wipe");
+    run_script("store=etcd replicas=1 failover=on primary:wipe client:ledger client:shared-keys");
 }
 
 #[test]
 fn new_rules_move_keys() {
-    run_first_with("store=directory groups=3 events=1 placement client:commands client:queue");
+    run_script("store=directory groups=3 placement client:commands client:queue");
 }
 
 #[test]
 fn an_import_by_psync_survives_cuts_and_kills() {
-    run_first_with("import=psync store=directory tls=on length=1s dashboard:kill");
+    run_script("import=psync store=directory tls=on length=1s dashboard:kill");
 }
 
 #[test]
 fn an_import_by_scan_survives_cuts_and_kills() {
-    run_first_with("import=scan store=directory length=1s primary:wipe");
+    run_script("import=scan store=directory length=1s primary:wipe");
 }
 
 #[test]
 fn a_backup_has_the_keys_of_a_site() {
-    run_first_with("store=directory users=on tls=on events=1 backup");
+    run_script("store=directory users=on tls=on groups=3 backup client:ledger");
 }
 
-const CUT_OFF_REPLICAS: &str =
-    "store=directory durability=on events=1 primary:kill-ahead length=15s client:commands";
+#[test]
+fn the_target_dies_while_keys_move_one_by_one() {
+    run_script(
+        "method=migrate proxies=2 keys=many move at=copy hits=target primary:kill client:shared-keys",
+    );
+}
+
+const CUT_OFF_REPLICAS: &str = "store=directory durability=on servers=module primary:kill-ahead length=15s \
+    client:commands client:ledger client:module-transactions";
 
 #[test]
 fn a_durable_product_loses_no_write() {
-    run_first_with(CUT_OFF_REPLICAS);
+    run_script(CUT_OFF_REPLICAS);
 }
 
 #[test]
 fn without_durability_the_same_round_loses_writes() {
-    let plan = first_with(CUT_OFF_REPLICAS);
+    let plan = Plan::scripted(CUT_OFF_REPLICAS);
     note_fault();
     let mut site = Site::start(&plan);
     site.admin("durability off").unwrap();
     let round = std::panic::AssertUnwindSafe(|| round::run(&mut site, &plan.rounds[0], 0));
     let failure = std::panic::catch_unwind(round).unwrap_err().downcast::<String>().unwrap();
-    assert!(failure.starts_with("Y-1, Y-2"), "{failure}");
+    assert!(failure.starts_with("Y-2: the ledger"), "{failure}");
 }
 
 fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
@@ -140,6 +154,9 @@ fn variable<T: std::str::FromStr>(name: &str) -> Option<T> {
 fn drawn_seeds_pass() {
     if let Some(seed) = variable("KEYWAY_SYSTEM_SEED") {
         return run(&Plan::draw(seed));
+    }
+    if let Some(script) = variable::<String>("KEYWAY_SYSTEM_SCRIPT") {
+        return run_script(script.leak());
     }
     let end = Deadline::after(Duration::from_mins(variable("KEYWAY_SYSTEM_MINUTES").unwrap_or(10)));
     let (first, rows) =
@@ -184,6 +201,11 @@ fn run_apart(seed: u64) -> bool {
         .args(["--exact", "drawn_seeds_pass", "--nocapture"])
         .env("KEYWAY_SYSTEM_SEED", seed.to_string());
     let output = command.output().unwrap();
+    if let Some(dir) = variable::<std::path::PathBuf>("KEYWAY_SYSTEM_LOGS") {
+        std::fs::create_dir_all(&dir)
+            .and_then(|()| std::fs::write(dir.join(format!("{seed}.log")), &output.stderr))
+            .unwrap();
+    }
     match output.status.success() {
         true => eprintln!(
             "seed {seed} has passed, with {} failovers",

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use integration::proxy::program;
 use integration::raw_client::encode;
+use integration::redis_server::RedisOptions;
 use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, KeywayDashboard, RawClient, wait_until};
 use serde_json::Value;
@@ -113,9 +114,9 @@ impl Site {
 
     /// Writes to all groups through each proxy that runs.
     pub(crate) fn probe(&self) -> Result<(), String> {
-        let names = (0..100).map(|number| format!("probe:{number}"));
+        let names = (0..200).map(|number| format!("probe:{number}"));
         let keys = BTreeMap::from_iter(
-            names.map(|key| (routing::slot_of(key.as_bytes()).index() / QUARTER, key)),
+            names.map(|key| (routing::slot_of(key.as_bytes()).index() / (QUARTER / 4), key)),
         );
         let requests = Vec::from_iter(keys.values().map(|key| encode(&["SET", key, "1"])));
         for at in (0..self.proxies.len()).filter(|at| !self.down.contains(&Victim::Proxy(*at))) {
@@ -160,11 +161,20 @@ impl Site {
             .collect()
     }
 
+    /// Settles the site, and waits until the replicas of all its groups have all writes.
+    pub(crate) fn recover(&mut self) {
+        self.settle();
+        self.wait_for_replicas();
+    }
+
     /// Waits until clients are served and all moves have ended. Uses the first remedy if its problem stays.
-    pub(crate) fn recover(&self) {
+    pub(crate) fn settle(&mut self) {
         let mut seen = BTreeMap::new();
         wait_until("Y-4: the site recovers, by itself or by its remedies", 2 * DEADLINE, || {
             let_pass(LOOK_PERIOD);
+            if self.rows.has("servers=upgrading") {
+                self.upgrade_replicas()?;
+            }
             if self.dashboard_addrs.is_empty() {
                 self.check_moves()
             } else {
@@ -173,7 +183,26 @@ impl Site {
             self.probe()?;
             self.proxies.iter().try_for_each(check_connections)
         });
-        self.wait_for_replicas();
+    }
+
+    /// Restarts the old servers whose primary has the new version, with that version.
+    fn upgrade_replicas(&mut self) -> Result<(), String> {
+        let has_version =
+            |server: &Value, major: &str| server["version"].as_str().unwrap().contains(major);
+        for group in self.status()?["groups"].as_array().unwrap() {
+            let servers = group["servers"].as_array().unwrap();
+            for replica in servers[1..]
+                .iter()
+                .filter(|_| has_version(&servers[0], "8.") && group["is_promoting"] == false)
+            {
+                let at = self.server_at(replica["addr"].as_str().unwrap());
+                if self.servers[at].info("server", "redis_version").unwrap().starts_with("7.") {
+                    self.note(&format!("server {at} is upgraded"));
+                    self.servers[at].restart_with(RedisOptions::redis8);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Runs a printed command, and adds the flag that its refusal offers.
@@ -254,9 +283,19 @@ impl Site {
             }
             () if online < self.proxies.len() => Err(product["proxies"].to_string()),
             () if servers.any(|it| it["lag"].is_null()) => Err(product["groups"].to_string()),
+            () if lacks_member(&product) => Err(format!("in sync: {}", product["in_sync"])),
             () => Ok(()),
         }
     }
+}
+
+/// Whether writes are durable, and a replica of a group with slots is not in sync.
+fn lacks_member(product: &Value) -> bool {
+    let groups = product["groups"].as_array().unwrap().iter().filter(|group| group["slots"] != "");
+    let mut replicas = groups.flat_map(|group| &group["servers"].as_array().unwrap()[1..]);
+    product["durability"] != "off"
+        && replicas
+            .any(|replica| !product["in_sync"].as_array().unwrap().contains(&replica["addr"]))
 }
 
 /// Each connection of a proxy has its own delay before it connects again.

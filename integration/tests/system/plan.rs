@@ -13,9 +13,10 @@ use crate::events::EVENTS;
 
 /// A site has one row of each line. A repeated row is more likely.
 const SITE: &[&str] = &[
-    "servers=redis7 servers=redis8 servers=valkey servers=mixed",
+    "layout=one-host layout=machines",
+    "servers=redis7 servers=redis8 servers=valkey servers=mixed servers=upgrading servers=module",
     "groups=2 groups=3",
-    "replicas=0 replicas=1 replicas=2",
+    "replicas=0 replicas=1 replicas=1 replicas=1 replicas=2",
     "persistence=none persistence=snapshot persistence=aof",
     "memory=unlimited memory=limited memory=cache memory=evicting-replicas",
     "keys=few keys=many",
@@ -23,22 +24,30 @@ const SITE: &[&str] = &[
     "proxies=1 proxies=2 proxies=3",
     "dashboards=0 dashboards=1 dashboards=2 dashboards=3",
     "failover=advise failover=on failover=on",
-    "durability=off durability=off durability=on durability=strict",
+    "durability=off durability=off durability=on durability=on durability=on durability=strict",
     "reads=primary reads=primary reads=replicas",
     "tls=off tls=off tls=on",
     "users=off users=off users=on-proxies users=on-servers",
     "rules=off rules=off rules=on",
     "compression=off compression=off compression=off compression=on",
+    "method=copy method=copy method=copy method=migrate",
 ];
 
 /// The same for a round. `at` is the moment of a move at which the next event begins, and `hits` the side that it hits.
+/// `events=interrupted` is one of the [`OPERATIONS`] with one of the [`INTERRUPTIONS`].
 const ROUND: &[&str] = &[
-    "events=1 events=2 events=2 events=4",
+    "events=1 events=1 events=2 events=2 events=4 events=interrupted events=interrupted events=interrupted",
     "length=1s length=1s length=15s length=35s",
     "at=start at=copy at=clean-up",
     "hits=source hits=target",
     "databases=0 databases=1 databases=both",
 ];
+
+/// The operations that move keys or roles.
+const OPERATIONS: &str = "move|apply|placement|promotion";
+
+/// The faults of processes that take part in them: their primaries, the leader, and any proxy.
+const INTERRUPTIONS: &str = "primary:|refusal:|dashboard:|proxy:|machine:|link:";
 
 /// A site with a dashboard may begin with an import, during which the events of a round happen.
 const IMPORTS: [&str; 2] = ["import=psync", "import=scan"];
@@ -55,14 +64,31 @@ const IMPOSSIBLE: &[&str] = &[
     "layout=machines groups=2|replicas=0|persistence=none|persistence=snapshot|memory=evicting|failover=advise",
     "layout=machines store=own|store=directory|store=zookeeper|proxies=1|proxies=2|dashboards=1|dashboards=2",
     "store=own dashboards=1|dashboards=2|dashboards=3|failover=on|reads=replicas",
-    "store=own promotion|dashboard:|proxy:wipe",
+    "store=own apply|durability=on|durability=strict|promotion|dashboard:|proxy:wipe",
     "store=own move|placement hot-restart",
     "placement move",
+    "apply move|placement|promotion|backup|dashboard:wipe|replica:flush|memory=evicting|servers=upgrading",
+    "layout=one-host link:|machine:",
+    "layout=machines events=4",
+    // They are faults of several processes already.
+    "link:|machine: primary:|replica:|refusal:|proxy:|dashboard:|member:",
+    "link: machine:",
+    "link:|machine:deaf length=1s",
+    "layout=machines dashboard: proxy:|hot-restart",
+    "machine:power-of-all durability=off",
+    "primary:kill-with-another persistence=none|persistence=snapshot",
+    // After a promotion, only the primary has all writes, so it must keep its file.
+    "servers=upgrading durability=off|persistence=none|persistence=snapshot|reads=replicas|compression=on",
+    "servers=upgrading store=own|replicas=0|failover=advise|memory=evicting|import=|dashboard:wipe",
+    "servers=upgrading primary:wipe|machine:power|machine:deaf-replaced|events=4",
+    // MIGRATE needs equal versions, and leaves the only copy of a key on its target.
+    "method=migrate servers=mixed|servers=upgrading|persistence=none|persistence=snapshot|memory=evicting",
+    "method=migrate move|apply primary:wipe|dashboard:wipe|replica:flush",
     "store=own backup",
     // An import refuses the first three, and its sources are lost with the store.
-    "import= move|placement|backup|dashboard:wipe|refusal:|replica:flush|events=4|memory=evicting",
+    "import= events=interrupted|link:|machine:|apply|move|placement|backup|dashboard:wipe|refusal:|replica:flush|events=4|memory=evicting",
     "durability=on|durability=strict failover=advise|replicas=0|memory=evicting|replica:flush",
-    "durability=strict replicas=1",
+    "durability=strict replicas=1 layout=one-host|import=",
     "store=directory|store=etcd|store=zookeeper dashboards=0",
     "store=directory dashboards=2|dashboards=3",
     // No copy of the slots is left.
@@ -76,7 +102,12 @@ const IMPOSSIBLE: &[&str] = &[
     "member:full store=zookeeper",
     "events=4 store=own|store=directory|dashboards=1|dashboards=2|proxies=1",
     "compression=on client:functions",
-    "client:replica servers=mixed|users=on",
+    "client:replica servers=mixed|servers=upgrading|users=on",
+    "client:module servers=redis|servers=valkey|servers=mixed|servers=upgrading",
+    "client:fractions servers=redis|servers=valkey|servers=mixed|servers=module",
+    "client:large-jobs durability=off|memory=limited|memory=cache|compression=on",
+    // Only the requests for one server keep their order.
+    "client:order move|apply|placement|reads=replicas",
 ];
 
 /// Patterns with faults of the product that are not fixed yet. Only `KEYWAY_SYSTEM_ROWS=all` draws them. A fix removes its line.
@@ -90,6 +121,10 @@ impl Rows {
     pub(crate) fn has(&self, pattern: &str) -> bool {
         let has_row = |start: &str| self.0.iter().any(|row| row.starts_with(start));
         pattern.split(' ').all(|word| word.split('|').any(has_row))
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        !self.has("durability=off")
     }
 
     /// The number in the row that begins with this name.
@@ -140,29 +175,36 @@ impl Round {
         let (mut rows, mut events) = (site.with(ROUND, random), Vec::<&str>::new());
         // A process has one fault at a time.
         let subject =
-            |name: &str| name.split(':').next().map(|it| it.replace("refusal", "primary"));
+            |name: &str| name.split([':', '-']).next().map(|it| it.replace("refusal", "primary"));
         if rows.has("events=4") {
             events.extend(random.pick(&MACHINES).iter().filter(|name| rows.add(name)));
         }
-        for _ in events.len()..rows.number("events=") {
+        let patterns = match () {
+            () if rows.has("events=interrupted") => vec![OPERATIONS, INTERRUPTIONS],
+            () => vec![""; rows.number("events=") - events.len()],
+        };
+        for pattern in patterns {
             let others = EVENTS.iter().filter(|(name, ..)| {
-                events.first().is_none_or(|first| subject(first) != subject(name))
+                Rows(vec![name]).has(pattern)
+                    && events.first().is_none_or(|first| subject(first) != subject(name))
             });
             let names = Vec::from_iter(others.flat_map(|(name, weight, _)| vec![*name; *weight]));
             events.extend(rows.add_one_of(&names, random));
         }
-        // A hot restart needs working processes. The move comes first unless it begins at the same time.
-        events.sort_by_key(|name| {
-            (!["move", "placement"].contains(name) || rows.has("at=start"), *name != "hot-restart")
+        events.sort_by_key(|name| match *name {
+            // The proxy has to deliver the replies that wait for this replica.
+            "hot-restart" | "proxy:stop" if rows.has("replica:") => 3,
+            _ if Rows(vec![name]).has(OPERATIONS) && !rows.has("at=start") => 0,
+            // It needs working processes.
+            "hot-restart" => 1,
+            _ => 2,
         });
         for (name, percent, _) in CLIENTS {
             if random.below(100) < *percent {
                 rows.add(name);
             }
         }
-        if !rows.has("client:") {
-            rows.add(CLIENTS[0].0);
-        }
+
         Self { rows, events, seed: random.below(u64::MAX) }
     }
 
@@ -191,15 +233,32 @@ impl Plan {
         Self { seed, site, import: has_import.then(|| Round::draw(&rows, &mut random)), rounds }
     }
 
-    /// A site with these rows, and otherwise the first possible row of each line.
-    pub(crate) fn scripted(rows: &'static str) -> Self {
-        let mut site = Rows(rows.split(' ').collect());
-        for line in SITE {
-            if !site.has(&line.replace(' ', "|")) {
-                assert!(line.split(' ').any(|row| site.add(row)), "no row of `{line}` is possible");
+    /// One round with these rows, and otherwise the first possible row of each line. The events keep their order.
+    pub(crate) fn scripted(script: &'static str) -> Self {
+        let mut rows = Rows::default();
+        script.split_whitespace().for_each(|row| {
+            assert!(all_rows().0.contains(&row) && rows.add(row), "`{row}` is not possible")
+        });
+        for line in SITE.iter().chain(ROUND) {
+            if !rows.has(&line.replace(' ', "|")) {
+                assert!(line.split(' ').any(|row| rows.add(row)), "no row of `{line}` is possible");
             }
         }
-        Self { seed: 0, site, import: None, rounds: Vec::new() }
+        rows.0.sort_by_key(|row| {
+            !SITE.iter().any(|line| line.split(' ').any(|option| option == *row))
+        });
+        let site = Rows(rows.0[..SITE.len()].to_vec());
+        let events = script
+            .split_whitespace()
+            .filter(|row| EVENTS.iter().any(|event| event.0 == *row))
+            .collect();
+        let mut round = Some(Round { rows, events, seed: 0 });
+        Self {
+            seed: 0,
+            site,
+            import: round.take_if(|round| round.rows.has("import=")),
+            rounds: Vec::from_iter(round),
+        }
     }
 
     /// Whether one of its rounds matches.
@@ -239,18 +298,37 @@ impl fmt::Display for Plan {
     }
 }
 
-#[test]
-fn patterns_only_name_rows_that_exist() {
+fn all_rows() -> Rows {
     let options = SITE.iter().chain(ROUND).flat_map(|line| line.split(' '));
-    let all = Rows(
+    Rows(
         options
             .chain(IMPORTS)
-            .chain(["layout=machines"])
             .chain(EVENTS.iter().map(|row| row.0))
             .chain(CLIENTS.iter().map(|row| row.0))
             .collect(),
-    );
-    for start in IMPOSSIBLE.iter().chain(OPEN_FAULTS).flat_map(|pattern| pattern.split([' ', '|']))
+    )
+}
+
+#[test]
+fn the_dangerous_combinations_are_frequent() {
+    let rounds = Vec::from_iter((0..100).flat_map(|seed| Plan::draw(seed).rounds));
+    let count = |pattern: &str| rounds.iter().filter(|round| round.rows.has(pattern)).count();
+    assert!(3 * count(&format!("{OPERATIONS} {INTERRUPTIONS}")) >= rounds.len());
+    for store in ["own", "directory", "etcd", "zookeeper"] {
+        assert!(
+            count("layout=machines replicas=1") > count(&format!("layout=one-host store={store}"))
+        );
+    }
+}
+
+#[test]
+fn patterns_only_name_rows_that_exist() {
+    let all = all_rows();
+    for start in IMPOSSIBLE
+        .iter()
+        .chain(&[OPERATIONS, INTERRUPTIONS])
+        .chain(OPEN_FAULTS)
+        .flat_map(|pattern| pattern.split([' ', '|']))
     {
         assert!(all.has(start), "{start}");
     }

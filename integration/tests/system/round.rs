@@ -2,18 +2,20 @@
 //!
 //! The *old keys* are written once, and have reached all replicas. So no failover explains their loss.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use integration::raw_client::encode;
 use integration::value::Value;
 use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, RawClient, wait_until};
 
-use crate::clients::{self, Findings, ask, texts};
+use crate::clients::{self, Shared, ask, texts};
 use crate::events::Scene;
-use crate::operator::LOOK_PERIOD;
+use crate::findings::{Findings, Span};
+use crate::judge::Facts;
+use crate::operator::{LOOK_PERIOD, tags_of_groups};
 use crate::plan::{Round, Rows};
 use crate::site::{Site, Victim};
 
@@ -62,8 +64,10 @@ fn has_no_guard(rows: &Rows) -> bool {
 
 /// Whether the faults can take all copies of a group.
 pub(crate) fn may_lose_old_keys(rows: &Rows) -> bool {
-    restarts_with_less(rows)
-        && (rows.has("replicas=0|memory=evicting|replica:kill|replica:wipe") || has_no_guard(rows))
+    let loses_replicas = rows.has("replicas=0|memory=evicting")
+        || rows.has("replicas=1 replica:wipe")
+        || rows.has("replicas=1 replica:kill persistence=none|persistence=snapshot");
+    restarts_with_less(rows) && (loses_replicas || has_no_guard(rows))
 }
 
 /// Breaks if the site may have lost old keys.
@@ -75,9 +79,12 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         });
     }
     let before = product(site);
-    let (entrances, reference) = (site.entrances(), site.reference.addr());
-    let (mut scene, mut survivors) = (Scene::new(site, round), BTreeSet::new());
-    let findings = clients::run_while(round, &entrances, reference, || {
+    let shared = Shared::new(site);
+    let mut scene = Scene::new(site, round);
+    let (mut survivors, mut facts, mut backup) = (BTreeSet::new(), None, None);
+    let findings = clients::run_while(round, &shared, || {
+        let replicated_at = SystemTime::now();
+        scene.site.wait_for_replicas();
         let doomed = Some(scene.group).filter(|_| has_no_guard(&round.rows));
         round.events.iter().for_each(|event| scene.begin(event));
         if round.rows.has("primary:kill|primary:wipe") {
@@ -85,36 +92,62 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         }
         if round.has_fault() {
             watch(&scene, before["failovers"][0].is_null());
+            check_availability(&scene, before["failovers"][0].is_null());
         }
         scene.repair();
+        let faults = scene.faults_since.map(Span::since);
+        scene.finish_promotion();
+        scene.site.settle();
+        let recovered_at = SystemTime::now();
+        scene.site.note("the site has recovered");
+        scene.restore_group();
         scene.site.recover();
         scene.remove_rules();
-        scene.check_backup();
+        backup = scene.finish_backup();
+        facts = Some(Facts {
+            rows: round.rows.clone(),
+            owners: [scene.owners.clone(), scene.site.owners()],
+            group: scene.group,
+            moved: scene.moved.clone(),
+            primaries: scene.primaries.iter().copied().chain(scene.other_primary).collect(),
+            harms: scene.harms.clone(),
+            replicated_at,
+            faults,
+            recovered_at,
+            failovers: new_failovers(scene.site, &before),
+        });
     });
     let destroyed = survivors.difference(&sample_of_old_keys(scene.site, None)).count();
-    let allowed = if round.rows.has("move") { BATCH_SAMPLE_MAX } else { 0 };
+    let allowed = if round.rows.has("move|apply") { BATCH_SAMPLE_MAX } else { 0 };
     assert!(
         destroyed <= allowed,
         "Y-2: {destroyed} of {} sampled keys have survived the faults, but not what followed",
         survivors.len()
     );
-    judge_clients(&scene, findings, &before);
-    check_resources(scene.site, number + 1);
+    judge_clients(&scene, &facts.unwrap(), &findings);
+    if let Some((dir, start)) = backup {
+        crate::keys::check_backup(&round.rows, dir.path(), start, &findings.ledgers);
+    }
+    check_resources(site, number + 1);
+    check_keys(site, round)
+}
+
+/// Checks the old keys, and prepares the next round. Breaks if the site cannot have one.
+fn check_keys(site: &mut Site, round: &Round) -> ControlFlow<()> {
     if may_lose_old_keys(&round.rows) {
         return ControlFlow::Break(());
     }
-    check_old_keys(&scene.site.rows, scene.site.proxies[0].client());
+    check_old_keys(&site.rows, site.proxies[0].client());
     // Only the lost store knew of the copy.
     if round.rows.has("move dashboard:wipe") {
         return ControlFlow::Break(());
     }
-    check_leftovers(scene.site)?;
+    check_leftovers(site)?;
     if round.rows.has("dashboard:wipe") {
         // Proxies do not know the groups without slots, so `recover` cannot bring them back.
-        let primaries =
-            scene.site.primaries().into_iter().map(|at| scene.site.servers[at].addr().to_string());
-        scene.site.admin(&format!("group ensure {}", Vec::from_iter(primaries).join(" "))).unwrap();
-        scene.site.recover();
+        let primaries = site.primaries().into_iter().map(|at| site.servers[at].addr().to_string());
+        site.admin(&format!("group ensure {}", Vec::from_iter(primaries).join(" "))).unwrap();
+        site.recover();
     }
     ControlFlow::Continue(())
 }
@@ -161,11 +194,12 @@ fn sample_of_old_keys(site: &Site, without: Option<usize>) -> BTreeSet<String> {
 /// Lets the faults last. Meanwhile `status` has to show failures, and a replica has to take over if it can.
 fn watch(Scene { site, round, group, .. }: &Scene<'_>, is_first_failover: bool) {
     let rows = &round.rows;
-    let lacks_proxy = rows.has("proxy:kill|proxy:wipe|proxy:freeze store=directory|proxies=1");
+    let lacks_proxy =
+        rows.has("proxy:stop|proxy:kill|proxy:wipe|proxy:freeze store=directory|proxies=1");
     let must_fail_over = is_first_failover
-        && rows.has("failover=on primary: replicas=1|replicas=2 length=15s|length=35s")
+        && rows.has("failover=on primary:kill|primary:wipe|primary:freeze replicas=1|replicas=2 length=15s|length=35s")
         && !(lacks_proxy
-            || rows.has("replica:|promotion|memory=evicting|member:full")
+            || rows.has("replica:|promotion|memory=evicting|member:full") || rows.has("method=migrate move-cancelled")
             || rows.has("dashboard: dashboards=1"));
     // Only the time limit for a reply needs more than 15 seconds.
     let seconds =
@@ -177,13 +211,23 @@ fn watch(Scene { site, round, group, .. }: &Scene<'_>, is_first_failover: bool) 
     });
     // A move may have taken the last slots of the group. Then there is nothing to take over.
     let is_settled = |product: serde_json::Value| {
-        product["failovers"][0].is_object()
-            || (product["groups"][group]["slots"] == "" && product["moving"] == "")
+        let addr = site.servers[group * site.group_size()].addr().to_string();
+        let has_slots = product["groups"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|group| group["slots"] != "" && group["servers"].to_string().contains(&addr));
+        product["failovers"][0].is_object() || (!has_slots && product["moving"] == "")
     };
+    let may_refuse = rows.has("durability=strict replicas=1");
     let mut unnoticed = Deadline::after(UNNOTICED_MAX);
     while end.remaining().is_some() {
         match site.probe() {
-            Ok(()) if must_fail_over && site.status().is_ok_and(is_settled) => {
+            result
+                if (result.is_ok() || may_refuse)
+                    && must_fail_over
+                    && site.status().is_ok_and(is_settled) =>
+            {
                 return;
             }
             Err(error) if site.status().is_ok_and(|it| it["problems"][0].is_null()) => {
@@ -204,45 +248,65 @@ fn watch(Scene { site, round, group, .. }: &Scene<'_>, is_first_failover: bool) 
     );
 }
 
-fn judge_clients(scene: &Scene<'_>, mut findings: Findings, before: &serde_json::Value) {
-    let Scene { site, round, owners, moved: (slots, target), .. } = scene;
-    let (after, now) = (product(site), site.owners());
+/// While one link or one machine fails, some proxy has to write to each group.
+fn check_availability(Scene { site, round, owners, .. }: &Scene<'_>, is_first_failover: bool) {
+    let rows = &round.rows;
+    // `failover_pause` can delay a later failover.
+    let is_promised = rows.has("link:") || (rows.has("machine:") && is_first_failover);
+    if !is_promised
+        || round.events.len() > 1
+        || rows.has("length=1s|durability=strict|machine:power-of-all")
+    {
+        return;
+    }
+    let tags = tags_of_groups(owners, 0);
+    wait_until("Y-4: each group takes writes through some proxy", DEADLINE, || {
+        let_pass(LOOK_PERIOD);
+        let writes =
+            site.write_everywhere(tags.len(), |_, group| format!("probe:{{{}}}", tags[group]));
+        let is_served = |group: usize| writes.iter().any(|of_proxy| of_proxy[group]);
+        if (0..tags.len()).all(is_served) {
+            Ok(())
+        } else {
+            Err((writes, site.status().map(|it| it["problems"].clone())))
+        }
+    });
+}
+
+/// Prints the events since an earlier state, and returns the group and the time of each failover.
+fn new_failovers(site: &Site, before: &serde_json::Value) -> Vec<(usize, SystemTime)> {
+    let after = product(site);
     let new = |list: &str| {
-        let is_new = |entry: &&serde_json::Value| !before[list].as_array().unwrap().contains(entry);
+        let is_new = |entry: &&serde_json::Value| {
+            let is_same = |old: &serde_json::Value| {
+                ["time", "action", "new"].iter().all(|field| old[field] == entry[field])
+            };
+            !before[list].as_array().unwrap().iter().any(is_same)
+        };
         Vec::from_iter(after[list].as_array().into_iter().flatten().filter(is_new))
     };
     new("events").iter().for_each(|event| site.note(&format!("event: {}", event["action"])));
-    let group_of = |failover: &&serde_json::Value| {
-        site.server_at(failover["new"].as_str().unwrap()) / site.group_size()
+    let facts_of = |failover: &serde_json::Value| {
+        let group = site.server_at(failover["new"].as_str().unwrap()) / site.group_size();
+        // The report has whole seconds.
+        (group, UNIX_EPOCH + Duration::from_secs(failover["time"].as_u64().unwrap() + 1))
     };
-    let mut losers = Vec::from_iter(new("failovers").iter().map(group_of));
-    losers.extend(restarts_with_less(&round.rows).then_some(scene.group));
-    // With durable writes, only a forced promotion or the loss of all members explains a loss.
-    let is_forced =
-        new("failovers").iter().any(|it| it["is_manual"] == true && it["is_loss_unknown"] == true);
-    losers.retain(|_| {
-        round.rows.has("durability=off") || is_forced || may_lose_old_keys(&round.rows)
-    });
-    // The keys of all clients were in this slot for a while.
-    if round.rows.has("placement") && losers.contains(&now[routing::slot_of(b"xa").index()]) {
-        findings.differences.clear();
-    }
-    findings
-        .differences
-        .retain(|(slot, _)| !losers.contains(&owners[*slot]) && !losers.contains(&now[*slot]));
-    let differences = Vec::from_iter(
-        findings.differences.iter().take(5).map(|(slot, text)| format!("slot {slot}: {text:.700}")),
-    );
-    site.note(&format!("{} requests; errors: {:?}", findings.requests, findings.errors));
-    assert!(
-        differences.is_empty(),
-        "Y-1, Y-2: no failover and no restart explains this:\n{}",
-        differences.join("\n")
-    );
-    if !round.has_fault() {
-        assert!(findings.errors.is_empty(), "Y-3: clients have got errors: {:?}", findings.errors);
+    new("failovers").into_iter().map(facts_of).collect()
+}
+
+fn judge_clients(
+    Scene { site, round, moved: (slots, target), .. }: &Scene<'_>,
+    facts: &Facts,
+    findings: &Findings,
+) {
+    let mut errors = BTreeMap::<_, usize>::new();
+    findings.errors.iter().for_each(|error| *errors.entry(&error.text).or_default() += 1);
+    site.note(&format!("{} requests; errors: {errors:?}", findings.requests));
+    let violations = facts.violations(findings);
+    assert!(violations.is_empty(), "{}\nthe faults: {:?}", violations.join("\n"), facts.harms);
+    if round.events.contains(&"move") && !round.has_fault() {
         assert!(
-            !round.rows.has("move") || now[slots.clone()].iter().all(|owner| owner == target),
+            facts.owners[1][slots.clone()].iter().all(|owner| owner == target),
             "Y-3: slots have not moved"
         );
     }
@@ -301,7 +365,15 @@ fn check_resources(site: &Site, rounds: usize) {
         assert_eq!(replies.iter().flatten().find(is_own), None, "Y-5: on {}", server.addr());
     }
     let proxies = site.proxies.iter().map(integration::KeywayProxy::process_id);
-    for id in proxies.chain(site.dashboards.iter().map(integration::KeywayDashboard::process_id)) {
+    let children = site
+        .proxies
+        .iter()
+        .filter(|_| site.network.is_some())
+        .map(integration::KeywayProxy::dashboard_id);
+    for id in proxies
+        .chain(children)
+        .chain(site.dashboards.iter().map(integration::KeywayDashboard::process_id))
+    {
         let sizes = std::fs::read_to_string(format!("/proc/{id}/statm")).unwrap();
         let pages: usize = sizes.split(' ').nth(1).unwrap().parse().unwrap();
         let descriptors = std::fs::read_dir(format!("/proc/{id}/fd")).unwrap().count();

@@ -9,20 +9,21 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::SystemTime;
 
 use integration::network::{Host, MACHINES, Network};
 use integration::ports::free_port;
 use integration::proxy::{ProxyOptions, command};
 use integration::redis_server::RedisOptions;
 use integration::{
-    Authority, DEADLINE, Deadline, Ensemble, Etcd, KeywayDashboard, KeywayProxy, PemFiles,
-    RedisServer, wait_until,
+    Authority, DEADLINE, Ensemble, Etcd, KeywayDashboard, KeywayProxy, PemFiles, RedisServer,
+    wait_until,
 };
 use serde_json::json;
 use tempfile::TempDir;
 
 use crate::clients::{Entrance, ask};
+use crate::findings::time_of_hour;
 use crate::plan::{Plan, Rows};
 
 /// The user of the clients. The reference server has it, too.
@@ -68,14 +69,18 @@ pub(crate) struct Site {
     /// For clients, the admin API and TLS.
     proxy_ports: Vec<[u16; 3]>,
     tls: Option<(PemFiles, Authority)>,
-    clock: Deadline,
+
     dir: TempDir,
 }
 
 /// The program of a group.
 pub(crate) fn version(rows: &Rows, group: usize) -> RedisOptions {
-    let named =
-        ["servers=redis7", "servers=redis8", "servers=valkey"].iter().position(|row| rows.has(row));
+    if rows.has("servers=module") {
+        return RedisServer::options().with_search();
+    }
+    let named = ["servers=redis7|servers=upgrading", "servers=redis8", "servers=valkey"]
+        .iter()
+        .position(|row| rows.has(row));
     [RedisOptions::redis7, RedisOptions::redis8, RedisOptions::valkey][named.unwrap_or(group % 3)](
         RedisServer::options(),
     )
@@ -117,7 +122,7 @@ impl Site {
                 .map(|_| [(); 3].map(|()| free_port()))
                 .collect(),
             tls,
-            clock: Deadline::after(Duration::MAX),
+
             dir: TempDir::new().unwrap(),
         };
         site.start_servers(usize::try_from(plan.seed % 3).unwrap());
@@ -138,19 +143,12 @@ impl Site {
             Some(round) => crate::keys::import(&mut site, round),
             None => crate::round::write_old_keys(&site.rows, site.proxies[0].client()),
         }
-        site.wait_for_replicas();
+        site.recover();
         site
     }
 
     pub(crate) fn note(&self, text: &str) {
-        // The logs have the time of day.
-        let seconds = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
-        eprintln!(
-            "{:02}:{:02} {:6.1} s  {text}",
-            seconds / 60 % 60,
-            seconds % 60,
-            self.clock.elapsed().as_secs_f64()
-        );
+        eprintln!("{}  {text}", time_of_hour(SystemTime::now()));
     }
 
     pub(crate) fn group_size(&self) -> usize {
@@ -172,6 +170,13 @@ impl Site {
         dir
     }
 
+    /// Writes a file of the operator, and returns its path.
+    pub(crate) fn write_file(&self, name: &str, text: &str) -> String {
+        let path = self.dir.path().join(name);
+        fs::write(&path, text).unwrap();
+        path.display().to_string()
+    }
+
     fn start_servers(&mut self, first_version: usize) {
         let size = self.group_size();
         for index in 0..self.rows.number("groups=") * size {
@@ -186,6 +191,9 @@ impl Site {
             let mut options = version(&self.rows, first_version + index / size)
                 .file(&file)
                 .on(self.hosts[self.machine_of(index)]);
+            if self.rows.has("servers=upgrading") && index % size > 0 {
+                options = options.redis8();
+            }
             for (row, name, value) in [
                 ("", "enable-debug-command", "local"),
                 ("persistence=aof", "appendonly", "yes"),
@@ -242,7 +250,7 @@ impl Site {
     }
 
     /// The settings that proxies and dashboards share.
-    fn settings(&self) -> String {
+    pub(crate) fn settings(&self) -> String {
         let tls = self
             .tls
             .as_ref()
@@ -267,7 +275,9 @@ impl Site {
     /// The settings that only dashboards have.
     fn dashboard_settings(&self) -> String {
         let failover = if self.rows.has("failover=on") { "failover = 'on'\n" } else { "" };
-        self.rules() + failover
+        let method =
+            if self.rows.has("method=migrate") { "migration_method = 'migrate'\n" } else { "" };
+        self.rules() + failover + method
     }
 
     pub(crate) fn dashboard(&self, index: usize) -> KeywayDashboard {
@@ -315,6 +325,8 @@ impl Site {
             options = options.config("compression = 'zstd'");
         }
         options = options.config("operator_commands = true").expect_error("slots cannot be saved");
+        // On a busy machine, a held reply can need more than the default to get a new leader and a new in-sync set.
+        options = options.config("shutdown_timeout = '25s'");
         match self.dashboards.first() {
             Some(_) => options.argument(&self.dashboard_argument()),
             None if self.network.is_some() => options,

@@ -1,28 +1,36 @@
 //! Clients whose results are judged by their properties.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use integration::history::{History, Operation};
 use integration::raw_client::encode;
 use integration::value::Value;
 use integration::wait::{let_pass, poll};
-use integration::workload::{ProxyEndpoint, Workload};
+use integration::workload::{FailedRequest, ProxyEndpoint, Workload};
 use integration::{DEADLINE, Deadline, RawClient, wait_until};
 
 use super::{Client, Failure, failure_of, texts, words};
+use crate::findings::{ClientError, Span};
 use crate::round::{OLD_DATABASE, may_lose_old_keys, old_keys};
 
 /// Several clients of all proxies use the same keys. Their history must be possible on one server.
 pub(super) fn share_keys(client: &mut Client<'_>) {
     let rows = &client.round.rows;
+    let begun = SystemTime::now();
     let tags = [(); 4].map(|()| client.random.below(1 << 40).to_string());
-    let endpoints = client.entrances.iter().map(|it| ProxyEndpoint::new(it.plain)).collect();
+    let endpoints = client.shared.entrances.iter().map(|it| ProxyEndpoint::new(it.plain)).collect();
     let workload =
         Workload::new(endpoints, &tags.each_ref().map(String::as_str), client.round.seed);
     let workload = workload.paced().with_scripts(rows.has("compression=off"));
     let (report, ()) = workload.run_while(4, || while client.continues() {});
-    report.errors.iter().for_each(|(text, count)| client.note_error(text, *count));
+    for FailedRequest { endpoint, slots, times: [start, end], text } in report.failures {
+        client.findings().errors.push(ClientError {
+            proxy: endpoint,
+            slots,
+            span: Span { start, end },
+            text,
+        });
+    }
     // Replicas answer with old values, until they have caught up.
     let has_old_values = rows.has("reads=replicas");
     let checked = poll(if has_old_values { DEADLINE / 10 } else { Duration::ZERO }, || {
@@ -40,7 +48,7 @@ pub(super) fn share_keys(client: &mut Client<'_>) {
         if wrong.is_empty() { Ok(()) } else { Err(wrong) }
     });
     for (key, text) in checked.err().unwrap_or_default() {
-        client.note_difference(&key.name.escape_ascii().to_string(), &text);
+        client.note_difference_since(begun, &key.name.escape_ascii().to_string(), &text);
     }
 }
 
@@ -49,31 +57,36 @@ pub(super) fn read_hot_key(client: &mut Client<'_>) {
     const READS: usize = 8;
     let (key, has_old_values) = (client.new_prefix(), client.round.rows.has("reads=replicas"));
     let (read, mut acknowledged) = (words(&format!("GET {key}")), 0);
-    let mut readers = [None, None, None];
+    let mut readers = [(); 3].map(|()| client.companion(None));
     while client.continues() {
+        let sent = SystemTime::now();
         // The reads of one connection are in flight during the next write.
         let mut needed = [None; 3];
         for (reader, needed) in readers.iter_mut().zip(&mut needed) {
-            *reader = reader.take().or_else(|| client.connect(false).ok());
-            reader.take_if(|conn| conn.try_send(encode(&read).repeat(READS)).is_err());
+            reader.conn = reader.conn.take().or_else(|| reader.connect(false).ok());
+            reader.conn.take_if(|conn| conn.try_send(encode(&read).repeat(READS)).is_err());
             *needed = Some(acknowledged).filter(|_| !has_old_values);
             let own = [read.clone(), words(&format!("INCR {key}")), read.clone()];
             let Ok(replies) = client.send(&own) else { continue };
             let [before, written, after] = [0, 1, 2].map(|at| count_in(&replies[at]));
             if !has_old_values && (before >= written || after < written) {
-                client.note_difference(&key, &format!("its own pipeline has read {replies:?}"));
+                client.note_difference_since(
+                    sent,
+                    &key,
+                    &format!("its own pipeline has read {replies:?}"),
+                );
             }
             acknowledged = written;
         }
         for (reader, mut needed) in readers.iter_mut().zip(needed) {
             for _ in 0..READS {
-                let Some(Ok(reply)) = reader.as_mut().map(RawClient::try_read_reply) else {
-                    *reader = None;
+                let Some(Ok(reply)) = reader.conn.as_mut().map(RawClient::try_read_reply) else {
+                    reader.conn = None;
                     break;
                 };
                 let reply = Value::read(&reply);
                 if let Some((_, text)) = failure_of(&reply) {
-                    client.note_error(text, 1);
+                    reader.note_error(std::slice::from_ref(&read), sent, text);
                 } else if let Some(least) = needed {
                     let count = count_in(&reply);
                     if count < least {
@@ -86,66 +99,9 @@ pub(super) fn read_hot_key(client: &mut Client<'_>) {
     }
 }
 
-fn count_in(reply: &Value) -> u64 {
+pub(super) fn count_in(reply: &Value) -> u64 {
     let text = texts(reply).concat();
     if text == "(nil)" { 0 } else { text.parse().unwrap() }
-}
-
-/// Each job of a queue arrives once and in order. Only a lost connection or a dead server takes one with it.
-pub(super) fn use_queue(client: &mut Client<'_>, is_half_closing: bool) {
-    let queue = client.new_prefix();
-    let (mut pushed, mut received, mut losses_max) = (BTreeSet::new(), Vec::new(), 0);
-    let pop = format!("BLPOP {queue} 0.05");
-    // With durable writes, a pop that was executed also fails if the servers of its group do not confirm it.
-    let may_lose_pops =
-        ["primary:kill|primary:wipe", "durability=on|durability=strict primary:freeze"]
-            .iter()
-            .any(|it| client.round.rows.has(it));
-    let mut job = 0_u32;
-    while client.continues() {
-        job += 1;
-        if job % 40 < 19 {
-            pushed.extend(client.send_lines(&format!("RPUSH {queue} {job}")).map(|_| job));
-            continue;
-        }
-        match if is_half_closing { send_and_close(client, &pop) } else { client.send_lines(&pop) } {
-            Ok(reply) => received.extend(reply.get(1).cloned()),
-            Err(Failure::Disconnected) => losses_max += 1,
-            Err(Failure::Unknown) if may_lose_pops => {
-                losses_max += 1;
-            }
-            Err(_) => {}
-        }
-    }
-    received.extend(texts(&client.read(&[words(&format!("LRANGE {queue} 0 -1"))])[0]));
-    // A push with an unknown outcome may have been executed at any time.
-    let received = Vec::from_iter(
-        received.iter().map(|job| job.parse().unwrap()).filter(|job| pushed.contains(job)),
-    );
-    if let Some(pair) = received.windows(2).find(|pair| pair[0] >= pair[1]) {
-        client.note_difference(&queue, &format!("jobs have arrived in the order {pair:?}"));
-    } else if received.len() + losses_max < pushed.len() {
-        client.note_difference(
-            &queue,
-            &format!("jobs are lost: {:?}", &pushed - &BTreeSet::from_iter(received)),
-        );
-    }
-}
-
-/// Closes the sending side after a request, like a pipe into netcat. A blocking command may be withdrawn without a reply.
-fn send_and_close(client: &mut Client<'_>, line: &str) -> Result<Vec<String>, Failure> {
-    let mut conn = client.connect(false).map_err(|_| Failure::NotExecuted)?;
-    conn.try_send(encode(&words(line))).map_err(|_| Failure::NotExecuted)?;
-    let_pass(Duration::from_micros(client.random.below(1000)));
-    match conn
-        .try_close_write()
-        .and_then(|()| conn.try_read_reply())
-        .map(|reply| Value::read(&reply))
-    {
-        Ok(reply) => failure_of(&reply).map_or(Ok(texts(&reply)), |(failure, _)| Err(failure)),
-        Err(_) if client.round.has_fault() => Err(Failure::Disconnected),
-        Err(_) => Err(Failure::NotExecuted),
-    }
 }
 
 /// A counter lives as long as its short deadline is extended, and no longer.
@@ -184,6 +140,7 @@ pub(super) fn change_functions(client: &mut Client<'_>) {
         );
         [words("FUNCTION LOAD REPLACE"), vec![code.into()]].concat()
     };
+    let begun = SystemTime::now();
     let version = client.random.below(1 << 30);
     client.send(&[load("kept", version), load("deleted", version)]).unwrap();
     let mut expected = [version.to_string(), version.to_string()];
@@ -207,7 +164,8 @@ pub(super) fn change_functions(client: &mut Client<'_>) {
             if let Ok(reply) = client.send_lines(&format!("FCALL {name} 1 {key}"))
                 && reply[0] != *expected
             {
-                client.note_difference(
+                client.note_difference_since(
+                    begun,
                     &key,
                     &format!("the function `{name}` returns {reply:?} instead of {expected}"),
                 );
@@ -247,9 +205,9 @@ pub(super) fn send_pipelines(client: &mut Client<'_>, length: usize) {
 
 /// A replica of a proxy gets each old key once.
 pub(super) fn follow_proxy(client: &mut Client<'_>) {
-    let (rows, proxy) = (&client.round.rows, client.entrances[0].plain);
+    let (rows, proxy) = (&client.round.rows, client.shared.entrances[0].plain);
     let options = crate::site::version(rows, 0).option("replica-priority", "0");
-    let replica = options.option("replicaof", &format!("127.0.0.1 {}", proxy.port())).start();
+    let replica = options.option("replicaof", &format!("{} {}", proxy.ip(), proxy.port())).start();
     while client.continues() {}
     if !may_lose_old_keys(rows) {
         let expected = format!("keys={},", old_keys(rows).len());

@@ -20,7 +20,8 @@ const RESTRICTED: &str =
     "(GET other/GET read:1/SET read:1 %m/STRLEN $s/PUBLISH other %m/PUBLISH own:1 %m)";
 
 pub(super) fn run(client: &mut Client<'_>, has_large_values: bool) {
-    let mut reference = RawClient::connect(client.reference);
+    let mut reference = RawClient::connect(client.shared.reference);
+    ask(&mut reference, &format!("HELLO {}", client.protocol));
     ask(&mut reference, &format!("SELECT {}", client.database));
     let rows = &client.round.rows;
     if rows.has("users=on") {
@@ -110,9 +111,11 @@ fn draw(client: &mut Client<'_>, family: &mut Family, generators: &[&str]) -> Ve
     }
 }
 
+/// Declares its keys, so that they are moved first while keys move one by one.
 fn as_script(family: &Family, request: Request) -> Request {
-    [vec![b"EVAL".to_vec(), SCRIPT.into()], words(&format!("1 {}", family.prefix)), request]
-        .concat()
+    let mut keys = words(&family.prefix);
+    keys.extend(request.iter().filter(|word| word.starts_with(family.prefix.as_bytes())).cloned());
+    [vec![b"EVAL".to_vec(), SCRIPT.into(), keys.len().to_string().into()], keys, request].concat()
 }
 
 /// Lets the reference do the same. It gets the choices that the other server has made.
@@ -137,7 +140,10 @@ fn compare(
         *id = found[0].clone().into_bytes();
     }
     let expected = exchange(reference, &same).unwrap();
-    if expected.iter().flat_map(texts).eq(found) {
+    let types = |replies: &[Value]| Vec::from_iter(replies.iter().map(std::mem::discriminant));
+    if expected.iter().flat_map(texts).eq(found)
+        && (is_random(&requests[0]) || types(replies) == types(&expected))
+    {
         return Ok(());
     }
     let lines = Vec::from_iter(

@@ -1,0 +1,217 @@
+//! The planned operations. Most of them continue while the next event begins.
+
+use std::ops::Range;
+use std::time::{Duration, SystemTime};
+
+use integration::wait::let_pass;
+use integration::{DEADLINE, Deadline, wait_until};
+use tempfile::TempDir;
+
+use super::{REQUEST_TIME, Scene};
+use crate::clients::ask;
+use crate::judge::Harm;
+use crate::round::OLD_DATABASE;
+
+/// They move about half of the old keys and of those of the clients, in both directions.
+const NEW_RULES: &str = "old:1*=a own:*=xa";
+
+/// The keys of all clients have the slot of this tag by these rules.
+pub(crate) const TAG_OF_NEW_RULES: &str = "xa";
+
+/// The faults that need not know which server is the primary.
+const DURING_PROMOTIONS: &str = "primary:freeze|proxy:|dashboard:|link:|machine:";
+
+impl Scene<'_> {
+    /// Whether a fault has begun.
+    fn has_faults(&self) -> bool {
+        self.round.events[0].contains(':')
+    }
+
+    /// Runs a command. False if a fault explains its refusal.
+    fn order(&self, line: &str) -> bool {
+        let mut result = self.site.admin(line);
+        let end = Deadline::after(DEADLINE);
+        while result.as_ref().is_err_and(|it| it.contains("keys are being saved"))
+            && !self.has_faults()
+            && end.remaining().is_some()
+        {
+            let_pass(crate::operator::LOOK_PERIOD);
+            result = self.site.admin(line);
+        }
+        let is_clean = result.as_ref().is_ok_and(|text| !text.contains("its writes are lost"));
+        let lacks_keys =
+            line.starts_with("promote") && self.round.rows.has("memory=evicting|replica:flush");
+        assert!(is_clean || lacks_keys || self.has_faults(), "Y-3: `{line}`: {result:?}");
+        result.is_ok()
+    }
+
+    /// Returns at the moment of the move at which the next event begins.
+    pub(super) fn move_slots(&mut self) {
+        let (Range { start, end }, target) = self.moved;
+        let to = self.site.servers[self.primaries[target]].addr();
+        let method =
+            if self.round.rows.has("store=own method=migrate") { " --method migrate" } else { "" };
+        let line = format!("slots move --slots {start}-{} --to {to} --yes{method}", end - 1);
+        let watched = if self.round.rows.has("at=copy") { target } else { self.owners[start] };
+        self.begin_moving(watched, |scene| scene.order(&line));
+    }
+
+    pub(super) fn cancel_move(&mut self) {
+        self.move_slots();
+        // It may have ended.
+        let _ = self.site.admin("slots cancel");
+    }
+
+    /// Starts an operation, and waits until it changes the old keys of a group, unless the round has `at=start`.
+    fn begin_moving(&mut self, watched: usize, start: impl FnOnce(&mut Self) -> bool) {
+        let watch = self.round.rows.has("at=copy|at=clean-up").then(|| {
+            let mut client = self.site.servers[self.primaries[watched]].client();
+            ask(&mut client, &format!("SELECT {OLD_DATABASE}"));
+            (ask(&mut client, "DBSIZE"), client)
+        });
+        if start(self)
+            && let Some((before, mut client)) = watch
+        {
+            let end = Deadline::after(DEADLINE);
+            while ask(&mut client, "DBSIZE") == before {
+                assert!(end.remaining().is_some(), "Y-3: the move makes no progress");
+                let_pass(Duration::from_millis(1));
+            }
+        }
+    }
+
+    /// Removes a group with `apply`.
+    pub(super) fn remove_group(&mut self) {
+        let line = self.apply_command(Some(self.owners[self.moved.0.start]));
+        self.begin_moving(self.owners[self.moved.0.start], |scene| {
+            scene.applying = scene.site.start_admin(&line).ok();
+            scene.applying.is_some()
+        });
+    }
+
+    /// Writes a file with the groups of the site, and returns the command that applies it.
+    fn apply_command(&self, without: Option<usize>) -> String {
+        let addrs =
+            Vec::from_iter(self.site.servers.iter().map(|server| server.addr().to_string()));
+        let groups = addrs
+            .chunks(self.site.group_size())
+            .enumerate()
+            .filter(|(group, _)| Some(*group) != without);
+        let groups = Vec::from_iter(groups.map(|(_, addrs)| addrs));
+        format!(
+            "apply {} --yes",
+            self.site.write_file("groups.toml", &format!("groups = {groups:?}"))
+        )
+    }
+
+    /// Repeats an interrupted `apply`, and then adds the servers again, as new ones.
+    pub(crate) fn restore_group(&mut self) {
+        let Some(child) = self.applying.take() else { return };
+        let removed = self.owners[self.moved.0.start];
+        if let Err(text) = self.site.finish_admin("apply", child) {
+            assert!(self.round.events.len() > 1, "Y-3: {text}");
+            wait_until("Y-4: `apply` can be repeated", DEADLINE, || {
+                self.site.settle();
+                self.site.admin(&self.apply_command(Some(removed)))
+            });
+        }
+        assert!(!self.site.owners().contains(&removed), "Y-3: the removed group has slots");
+        for server in self.site.servers.chunks(self.site.group_size()).nth(removed).unwrap() {
+            for line in ["REPLICAOF NO ONE", "FLUSHALL"] {
+                ask(&mut server.client(), line);
+            }
+        }
+        self.site.admin(&self.apply_command(None)).expect("Y-3: `apply` adds a group");
+    }
+
+    /// Returns when keys move, or the command has ended.
+    pub(super) fn add_rules(&mut self) {
+        let place = if self.round.rows.has("rules=on") {
+            format!(" --before {}", crate::site::RULES)
+        } else {
+            String::new()
+        };
+        self.placing =
+            self.site.start_admin(&format!("placement add {NEW_RULES} --yes{place}")).ok();
+        let waits = !self.has_faults();
+        let Some(child) = self.placing.as_mut().filter(|_| waits) else { return };
+        let reads = || {
+            self.primaries.iter().map(|at| self.site.servers[*at].calls("pexpiretime")).sum::<u64>()
+        };
+        let before = reads();
+        wait_until("keys move", DEADLINE, || {
+            (reads() > before || child.try_wait().unwrap().is_some()).then_some(()).ok_or(())
+        });
+    }
+
+    /// Returns to the rules of the site, after it has recovered.
+    pub(crate) fn remove_rules(&mut self) {
+        let Some(child) = self.placing.take() else { return };
+        let added = self.site.finish_admin("placement add", child);
+        assert!(added.is_ok() || self.round.events.len() > 1, "Y-3: {added:?}");
+        self.site.recover();
+        if self.site.admin("placement list").unwrap().contains("old:1*") {
+            wait_until("the rules are removed", DEADLINE, || {
+                self.site.admin(&format!("placement remove {NEW_RULES} --yes"))
+            });
+            self.site.recover();
+        }
+    }
+
+    pub(super) fn save_keys(&mut self) {
+        let dir = TempDir::new().unwrap();
+        let settings = self.site.write_file("dashboard.toml", &self.site.settings());
+        let line = format!("keys save {} --config {settings}", dir.path().display());
+        let start = SystemTime::now();
+        self.saving = self.site.start_admin(&line).ok().map(|child| (child, dir, start));
+    }
+
+    /// Returns the directory of the backup, and its start. Only a fault explains a missing one.
+    pub(crate) fn finish_backup(&mut self) -> Option<(TempDir, SystemTime)> {
+        let (child, dir, start) = self.saving.take()?;
+        match self.site.finish_admin("keys save", child) {
+            Ok(_) => Some((dir, start)),
+            Err(text) => {
+                assert!(self.round.has_fault(), "Y-3: {text}");
+                assert_eq!(
+                    dir.path().read_dir().unwrap().count(),
+                    0,
+                    "Y-5: a failed backup has left files"
+                );
+                None
+            }
+        }
+    }
+
+    pub(super) fn promote(&mut self) {
+        let line = format!("promote {}", self.site.servers[self.replica].addr());
+        if self.round.rows.has("servers=upgrading") {
+            // The old primary refuses commands of the new one, until it is upgraded, too.
+            self.faults_since.get_or_insert_with(SystemTime::now);
+            self.harms.push((self.primary(), Harm::Refusing));
+        }
+        if self.round.rows.has(&format!("at=copy {DURING_PROMOTIONS}")) {
+            self.other_primary = Some(self.replica);
+            self.promoting = self.site.start_admin(&line).ok();
+            let_pass(Duration::from_millis(self.random.below(300)));
+        } else if self.order(&line) {
+            self.other_primary = Some(self.primaries[self.group]).filter(|_| self.has_faults());
+            std::mem::swap(&mut self.primaries[self.group], &mut self.replica);
+            if self.round.rows.has("at=clean-up") {
+                let_pass(10 * REQUEST_TIME);
+            }
+        }
+    }
+
+    /// A fault has interrupted it, so it may have failed.
+    pub(crate) fn finish_promotion(&mut self) {
+        if let Some(child) = self.promoting.take() {
+            let _ = self.site.finish_admin("promote", child);
+        }
+    }
+
+    pub(super) fn replace_proxy(&mut self) {
+        let_pass(REQUEST_TIME);
+        self.site.replace_proxy(self.proxy);
+    }
+}
