@@ -3,23 +3,32 @@
 //! The values on the servers show which server the proxy has used, and until when. The client
 //! continues after errors, and connects again when its connection is closed.
 //!
+//! For a test of lost writes, it sets new keys instead, and records those that were acknowledged.
+//!
 //! Bounds: one thread, one request in flight.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use crate::proxy::KeywayProxy;
 use crate::raw_client::RawClient;
 use crate::redis_server::RedisServer;
-use crate::wait::{DEADLINE, Deadline, wait_until};
+use crate::wait::{DEADLINE, Deadline, let_pass, wait_until};
 
-/// See the module.
+/// The pause between new keys: much shorter than the second between two observations of a dashboard.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// A client that writes in its own thread.
 #[derive(Debug)]
 pub struct CountingClient {
     proxy: SocketAddr,
     key: String,
+    has_new_keys: bool,
+    /// The acknowledged ones. Locked while a request is in flight.
+    new_keys: Mutex<Vec<String>>,
     has_ended: AtomicBool,
     successes: AtomicU64,
     errors: AtomicU64,
@@ -29,16 +38,24 @@ impl CountingClient {
     /// Creates a client for a proxy and a key.
     #[must_use]
     pub fn new(proxy: &KeywayProxy, key: &str) -> Self {
+        Self { has_new_keys: false, ..Self::with_new_keys(proxy.addr(), key) }
+    }
+
+    /// Creates a client that sets new keys with this prefix, each to its own name.
+    #[must_use]
+    pub fn with_new_keys(proxy: SocketAddr, prefix: &str) -> Self {
         Self {
-            proxy: proxy.addr(),
-            key: key.to_owned(),
+            proxy,
+            key: prefix.to_owned(),
+            has_new_keys: true,
+            new_keys: Mutex::default(),
             has_ended: AtomicBool::new(false),
             successes: AtomicU64::new(0),
             errors: AtomicU64::new(0),
         }
     }
 
-    /// Increments the key while a function runs.
+    /// Writes while a function runs.
     ///
     /// # Panics
     /// When that panics.
@@ -53,26 +70,46 @@ impl CountingClient {
         });
     }
 
+    /// The new keys that were acknowledged.
+    #[must_use]
+    pub fn new_keys(&self) -> Vec<String> {
+        self.new_keys.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Runs a function while no request is in flight.
+    pub fn while_idle(&self, happening: impl FnOnce()) {
+        let _idle = self.new_keys.lock();
+        happening();
+    }
+
     fn count(&self) {
         let mut connection: Option<RawClient> = None;
         while !self.has_ended.load(Ordering::SeqCst) {
             let open = connection.take().map_or_else(|| RawClient::try_connect(self.proxy), Ok);
-            let counted = open.and_then(|mut client| {
-                let reply = client.try_command(&["INCR", &self.key])?;
-                Ok((client, reply))
+            let written = open.and_then(|mut client| {
+                let is_acknowledged = self.write(&mut client)?;
+                connection = Some(client);
+                Ok(is_acknowledged)
             });
-            match counted {
-                Ok((client, reply)) => {
-                    let number =
-                        if reply.starts_with(b":") { &self.successes } else { &self.errors };
-                    number.fetch_add(1, Ordering::SeqCst);
-                    connection = Some(client);
-                }
-                Err(_) => {
-                    self.errors.fetch_add(1, Ordering::SeqCst);
-                }
+            let number = if written.unwrap_or(false) { &self.successes } else { &self.errors };
+            number.fetch_add(1, Ordering::SeqCst);
+            if self.has_new_keys {
+                let_pass(PAUSE);
             }
         }
+    }
+
+    /// True if the write is acknowledged.
+    fn write(&self, client: &mut RawClient) -> std::io::Result<bool> {
+        let mut new_keys = self.new_keys.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.has_new_keys {
+            return Ok(client.try_command(&["INCR", &self.key])?.starts_with(b":"));
+        }
+        let key = format!("{}{}", self.key, self.successes() + self.errors());
+        let reply = client.command(&["SET", &key, &key]);
+        let is_acknowledged = reply == b"+OK\r\n";
+        new_keys.extend(is_acknowledged.then_some(key));
+        Ok(is_acknowledged)
     }
 
     /// The number of successful requests.

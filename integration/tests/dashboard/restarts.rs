@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use integration::counter::CountingClient;
 use integration::wait::let_pass;
 use integration::{KeywayDashboard, RedisServer};
 use serde_json::json;
@@ -14,7 +15,6 @@ use serde_json::json;
 use crate::joining::has_problem;
 use crate::scene::cases::{self, ADVISE, Case, OFF, SYNC_DELAY};
 use crate::scene::group::{Group, OLD_KEYS, expect_keys};
-use crate::scene::writer::Writer;
 
 /// Times until the restart in milliseconds: before, during and after a failover, which begins after five seconds.
 const DELAYS_MS: [u64; 7] = [0, 2000, 4700, 5200, 5700, 7000, 20_000];
@@ -34,12 +34,18 @@ enum Disk {
 }
 
 /// Kills a primary while a client writes, and restarts it after a delay.
-fn restart(group: &mut Group<'_>, writer: &Writer, primary: usize, disk: Disk, delay_ms: u64) {
+fn restart(
+    group: &mut Group<'_>,
+    writer: &CountingClient,
+    primary: usize,
+    disk: Disk,
+    delay_ms: u64,
+) {
     match disk {
         Disk::OldSnapshot => group.save(primary),
         Disk::Empty | Disk::AppendOnlyFile => group.servers[primary].delete_snapshot(),
     }
-    writer.wait_writes();
+    writer.wait_more(10);
     writer.while_idle(|| {
         group.wait_replicated(primary);
         group.servers[primary].kill();
@@ -50,15 +56,16 @@ fn restart(group: &mut Group<'_>, writer: &Writer, primary: usize, disk: Disk, d
 
 fn loses_no_key(group: &mut Group<'_>, primary: usize, disk: Disk, delay_ms: u64) {
     assert!(!group.report().has("fast_sync"), "the default settings are safe");
-    let written = Writer::run(group, |group, writer| {
-        restart(group, writer, primary, disk, delay_ms);
+    let writer = group.writer();
+    writer.run(|| {
+        restart(group, &writer, primary, disk, delay_ms);
         if disk != Disk::AppendOnlyFile {
             group.wait_primary(1 - primary);
         }
-        writer.wait_writes();
+        writer.wait_more(10);
     });
     group.expect_recovery();
-    expect_keys(group.client(), &written);
+    expect_keys(group.client(), &writer.new_keys());
     assert_eq!(group.metric("keyway_product_restart_lost_keys").unwrap_or(0), 0);
 }
 
@@ -96,13 +103,14 @@ fn replica_keeps_its_keys(group: &mut Group<'_>, disk: Disk, delay_ms: u64) -> V
     if disk == Disk::OldSnapshot {
         group.save(0);
     }
-    let written = Writer::run(group, |_, writer| writer.wait_writes());
+    let writer = group.writer();
+    writer.run(|| writer.wait_more(10));
     group.wait_replicated(0);
     group.servers[0].kill();
     let_pass(Duration::from_millis(delay_ms));
     group.servers[0].restart();
     let_pass(WIPE_TIME);
-    let keys = [group.old_keys(), written].concat();
+    let keys = [group.old_keys(), writer.new_keys()].concat();
     expect_keys(group.servers[1].client(), &keys);
     let report =
         group.wait("a problem names the replica", |report| report.mentions(&group.addr(1)));

@@ -3,7 +3,6 @@
 pub(crate) mod cases;
 pub(crate) mod group;
 mod watch;
-pub(crate) mod writer;
 
 use integration::proxy::ProxyOptions;
 use integration::{KeywayDashboard, KeywayProxy, RedisServer};

@@ -10,7 +10,6 @@ use tempfile::TempDir;
 use crate::scene::cases::{self, Case, HASTY, wait_connected};
 use crate::scene::group::Group;
 use crate::scene::proxy_of;
-use crate::scene::writer::Writer;
 
 /// Longer than the time limit of the dashboard for a reply.
 const STALL: Duration = Duration::from_secs(3);
@@ -78,7 +77,7 @@ fn primary_returns_with_the_only_copy(group: &mut Group<'_>) {
 /// The replica receives nothing, but reports that it is connected.
 fn replica_is_far_behind(group: &mut Group<'_>) {
     group.gates[0].hold_replies("REPLCONF");
-    Writer::run(group, |_, _| let_pass(TOO_FAR_BEHIND));
+    group.writer().run(|| let_pass(TOO_FAR_BEHIND));
     wait_connected(&group.servers[1]);
     group.wait("a problem names the replica", |report| report.mentions(&group.addr(1)));
     group.gates[0].cut();

@@ -7,6 +7,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use integration::counter::CountingClient;
 use integration::value::Value as Reply;
 use integration::{DEADLINE, Gate, KeywayDashboard, RawClient, RedisServer, wait_until};
 use serde_json::{Value, json};
@@ -110,6 +111,10 @@ impl<'a> Group<'a> {
     /// A client of the proxy.
     pub(crate) fn client(&self) -> RawClient {
         RawClient::connect(self.proxy)
+    }
+
+    pub(crate) fn writer(&self) -> CountingClient {
+        CountingClient::with_new_keys(self.proxy, &self.key("new:"))
     }
 
     pub(crate) fn addr(&self, server: usize) -> String {
