@@ -22,7 +22,11 @@ it *args:
 
 # Run one seed of the system test.
 system seed:
-    KEYWAY_SYSTEM_SEED={{seed}} ./test system -- --no-capture
+    KEYWAY_SYSTEM_SEED={{seed}} ./test system -- --no-capture drawn_seeds
+
+# Run seeds of the system test from the first one on, for this many minutes and on several sites at once.
+system-seeds first minutes="60" sites="3":
+    KEYWAY_SYSTEM_MINUTES={{minutes}} KEYWAY_SYSTEM_SITES={{sites}} ./test system --seed {{first}} -- --no-capture drawn_seeds
 
 # Let each framework work while the product grows from one server to three.
 frameworks:
@@ -40,13 +44,9 @@ sim seeds="100":
 sim-day:
     KEYWAY_SEEDS=1 KEYWAY_DISTURBANCE=1440 cargo test --profile sim --package keyway-sim --test simulation -- --nocapture primaries_are_disturbed
 
-# Let this many primaries fail, alone and together with others, with four promotions each, and print the time until clients are served, also with Redis Sentinels.
+# Let this many primaries fail, and print the time until clients are served, also with Redis Sentinels.
 failovers count="50":
-    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package keyway-integration --test dashboard -- --nocapture --test-threads 1 endurance::no_write failover::a_dead failover::the_dashboard_follows
-
-# Suspend processes, and hold and cut connections, for this many minutes: no primary may be replaced.
-disturbances minutes="60":
-    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_DISTURBANCE={{minutes}} cargo test --package keyway-integration --test dashboard -- --nocapture endurance::disturbances
+    cargo build --profile fast --package keyway && KEYWAY_BIN=$PWD/target/fast/keyway KEYWAY_FAILOVERS={{count}} cargo test --package keyway-integration --test dashboard -- --nocapture --test-threads 1 failover::a_dead failover::the_dashboard_follows
 
 # Run each fuzz target for this many seconds.
 fuzz-smoke seconds="10":

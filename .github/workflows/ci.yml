@@ -17,7 +17,7 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
-    # The tests of the packages need mount namespaces.
+    # The tests of the packages need mount namespaces, and the system test network namespaces.
     container: { image: "rust:1.95-bookworm", options: --privileged --init }
     steps:
       - uses: actions/checkout@v4

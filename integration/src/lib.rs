@@ -19,8 +19,7 @@
 //! * [`method`]: how slots move in a test.
 //! * [`history`]: records the replies of clients and checks that they are consistent.
 //! * [`workload`]: clients that create such histories.
-//! * [`counter`]: a client that shows which server a proxy uses.
-//! * [`slot_mover`]: migrates slots of two proxies back and forth, like a dashboard.
+//! * [`counter`]: a client that writes all the time, and records what was acknowledged.
 //! * [`zookeeper`]: a real ZooKeeper, an ensemble of three, and a client.
 //! * [`old_dashboard`]: a dashboard of Codis 1.9, Codis 2.0 or RebornDB.
 //! * [`product`]: such a product with two groups.
@@ -65,7 +64,6 @@ pub mod redis_cluster;
 pub mod redis_server;
 pub mod reply;
 pub mod sentinel;
-pub mod slot_mover;
 pub mod time_limits;
 pub mod value;
 pub mod wait;
@@ -88,6 +86,5 @@ pub use proxy::KeywayProxy;
 pub use raw_client::RawClient;
 pub use redis_server::RedisServer;
 pub use sentinel::Sentinel;
-pub use slot_mover::SlotMover;
 pub use wait::{DEADLINE, Deadline, wait_until};
 pub use zookeeper::{Ensemble, ZooKeeper, ZooKeeperClient};

@@ -29,6 +29,7 @@ pub mod groups;
 pub mod migration;
 pub mod proxies;
 pub mod rest;
+mod sweep;
 
 use std::fmt;
 use std::time::Duration;

@@ -14,8 +14,8 @@ use std::net::SocketAddr;
 use routing::{SlotId, slot_of};
 
 use super::forms::SlotForm;
+use super::sweep::sweep;
 use super::{Failure, Flavour, OldDashboard};
-use crate::slot_mover::sweep;
 
 impl OldDashboard {
     /// Migrates a slot to another group.

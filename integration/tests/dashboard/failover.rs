@@ -24,7 +24,7 @@ const DOWN_AFTER: &str = "5s";
 const NO_PAUSE: (&str, &str) = ("KEYWAY_DASHBOARD_FAILOVER_PAUSE", "0s");
 
 /// The history of so many failovers is checked at once: requests without a reply make the search for an order longer.
-pub(crate) const ROUNDS_PER_HISTORY: usize = 5;
+const ROUNDS_PER_HISTORY: usize = 5;
 
 /// The dashboard remembers so many.
 const FAILOVERS_KEPT: usize = 100;
@@ -180,14 +180,14 @@ fn clock() -> Deadline {
 }
 
 /// The number of rounds: `KEYWAY_FAILOVERS` in long runs, see `just failovers`.
-pub(crate) fn rounds(default: usize) -> usize {
+fn rounds(default: usize) -> usize {
     let given = std::env::var("KEYWAY_FAILOVERS").ok().and_then(|text| text.parse().ok());
     given.unwrap_or(default)
 }
 
 /// Prints the times until clients were served.
 #[expect(clippy::print_stderr, reason = "the result of a long run")]
-pub(crate) fn print(what: &str, mut times: Vec<Duration>) {
+fn print(what: &str, mut times: Vec<Duration>) {
     times.sort_unstable();
     let at = |percent: usize| times.get((times.len() * percent).div_ceil(100).max(1) - 1);
     eprintln!("{what}: {} times, p50 {:?}, p99 {:?}", times.len(), at(50), at(99));

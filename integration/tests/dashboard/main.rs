@@ -10,7 +10,6 @@ mod copies;
 mod dialogs;
 mod drain;
 mod durability;
-mod endurance;
 mod failover;
 mod first_steps;
 mod generations;

@@ -5,7 +5,6 @@
 mod fill_slots;
 mod key_space;
 mod migration;
-mod migration_chaos;
 mod migration_codis;
 mod migration_target;
 mod opposite_moves;

@@ -237,7 +237,7 @@ impl Plan {
     pub(crate) fn scripted(script: &'static str) -> Self {
         let mut rows = Rows::default();
         script.split_whitespace().for_each(|row| {
-            assert!(all_rows().0.contains(&row) && rows.add(row), "`{row}` is not possible")
+            assert!(all_rows().0.contains(&row) && rows.add(row), "`{row}` is not possible");
         });
         for line in SITE.iter().chain(ROUND) {
             if !rows.has(&line.replace(' ', "|")) {

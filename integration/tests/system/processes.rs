@@ -63,7 +63,7 @@ impl Site {
             (Victim::Server(at), _) => self.servers[at].restart(),
             (Victim::Proxy(at), _) => self.proxies[at] = self.proxy(at).start(),
             (Victim::Dashboard(at), _) if self.network.is_none() => {
-                self.dashboards[at] = self.dashboard(at)
+                self.dashboards[at] = self.dashboard(at);
             }
             (Victim::Member(at), Coordinator::Etcd(all)) => all[at].restart(),
             (Victim::Member(at), Coordinator::ZooKeeper(all)) => all.restart(at),

@@ -46,7 +46,7 @@ impl Queue {
             Ok(reply) => self.received.push(reply[1].clone()),
             Err(Failure::NotExecuted) => {}
             Err(failure) => {
-                self.failed_pops.push(client.error(&[words(&line)], sent, &format!("{failure:?}")))
+                self.failed_pops.push(client.error(&[words(&line)], sent, &format!("{failure:?}")));
             }
         }
         true
@@ -128,7 +128,7 @@ pub(super) fn take_large_jobs(client: &mut Client<'_>) {
         match worker.try_read_reply().map(|reply| Value::read(&reply)) {
             Ok(Value::Bulk(Some(bytes))) => assert!(bytes == job, "Y-1: a large job has changed"),
             other => {
-                open.push((client.error(&[words(&push.key)], sent, &format!("{other:?}")), push))
+                open.push((client.error(&[words(&push.key)], sent, &format!("{other:?}")), push));
             }
         }
     }
