@@ -90,6 +90,7 @@ pub(crate) struct Shared {
     findings: Mutex<Findings>,
     ready: AtomicUsize,
     has_ended: AtomicBool,
+    has_failed: AtomicBool,
 }
 
 impl Shared {
@@ -101,6 +102,7 @@ impl Shared {
             findings: Mutex::default(),
             ready: AtomicUsize::new(0),
             has_ended: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
         }
     }
 }
@@ -148,6 +150,7 @@ pub(crate) fn run_while(round: &Round, shared: &Shared, happening: impl FnOnce()
             let_pass(WARM_UP);
             happening();
         }));
+        shared.has_failed.store(happened.is_err(), Ordering::SeqCst);
         shared.has_ended.store(true, Ordering::SeqCst);
         happened.unwrap_or_else(|panic| resume_unwind(panic));
     });
@@ -397,6 +400,10 @@ impl<'a> Client<'a> {
 
     /// Repeats reads until they have a result. A transaction keeps them from replicas.
     fn read(&mut self, requests: &[Request]) -> Vec<Value> {
+        if self.shared.has_failed.load(Ordering::SeqCst) {
+            // The site may not answer, and a second message would only hide the first one.
+            resume_unwind(Box::new(()));
+        }
         let requests = [&[words("MULTI")], requests, &[words("EXEC")]].concat();
         match wait_until("Y-4: a client can read", DEADLINE, || self.send(&requests)).as_slice() {
             [.., Value::Array(replies)] => replies.clone(),

@@ -223,7 +223,7 @@ pub(crate) fn import(site: &mut Site, round: &Round) {
         round.events.iter().for_each(|event| scene.begin(event));
         let_pass(Duration::from_secs(if rows.has("length=1s") { 1 } else { 8 }));
         scene.repair();
-        scene.finish_promotion();
+        scene.finish_commands();
         wait_following(site);
         gate.cut();
         let_pass(Duration::from_millis(300));

@@ -89,7 +89,7 @@ fn proxies_move_their_own_slots() {
 #[test]
 fn a_dashboard_moves_slots_and_promotes_a_replica() {
     run_script(
-        "store=directory replicas=1 move promotion client:hot-key client:resp3 client:tracking client:watch",
+        "store=directory replicas=1 move promotion-planned client:hot-key client:resp3 client:tracking client:watch",
     );
 }
 

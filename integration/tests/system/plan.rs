@@ -30,14 +30,14 @@ const SITE: &[&str] = &[
     "users=off users=off users=on-proxies users=on-servers",
     "rules=off rules=off rules=on",
     "compression=off compression=off compression=off compression=on",
-    "method=copy method=copy method=copy method=migrate",
+    "method=copy method=copy method=migrate",
 ];
 
 /// The same for a round. `at` is the moment of a move at which the next event begins, and `hits` the side that it hits.
 /// `events=interrupted` is one of the [`OPERATIONS`] with one of the [`INTERRUPTIONS`].
 const ROUND: &[&str] = &[
-    "events=1 events=1 events=2 events=2 events=4 events=interrupted events=interrupted events=interrupted",
-    "length=1s length=1s length=15s length=35s",
+    "events=1 events=1 events=1 events=interrupted events=2 events=2 events=4 events=interrupted events=interrupted events=interrupted",
+    "length=1s length=1s length=15s length=15s length=35s",
     "at=start at=copy at=clean-up",
     "hits=source hits=target",
     "databases=0 databases=1 databases=both",
@@ -73,10 +73,11 @@ const IMPOSSIBLE: &[&str] = &[
     // They are faults of several processes already.
     "link:|machine: primary:|replica:|refusal:|proxy:|dashboard:|member:",
     "link: machine:",
-    "link:|machine:deaf length=1s",
     "layout=machines dashboard: proxy:|hot-restart",
     "machine:power-of-all durability=off",
     "primary:kill-with-another persistence=none|persistence=snapshot",
+    "servers=upgrading promotion-planned",
+    "promotion-to-new servers=redis|servers=valkey|servers=mixed|servers=module",
     // After a promotion, only the primary has all writes, so it must keep its file.
     "servers=upgrading durability=off|persistence=none|persistence=snapshot|reads=replicas|compression=on",
     "servers=upgrading store=own|replicas=0|failover=advise|memory=evicting|import=|dashboard:wipe",

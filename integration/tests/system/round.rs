@@ -96,7 +96,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         }
         scene.repair();
         let faults = scene.faults_since.map(Span::since);
-        scene.finish_promotion();
+        scene.finish_commands();
         scene.site.settle();
         let recovered_at = SystemTime::now();
         scene.site.note("the site has recovered");
@@ -253,9 +253,7 @@ fn check_availability(Scene { site, round, owners, .. }: &Scene<'_>, is_first_fa
     let rows = &round.rows;
     // `failover_pause` can delay a later failover.
     let is_promised = rows.has("link:") || (rows.has("machine:") && is_first_failover);
-    if !is_promised
-        || round.events.len() > 1
-        || rows.has("length=1s|durability=strict|machine:power-of-all")
+    if !is_promised || round.events.len() > 1 || rows.has("durability=strict|machine:power-of-all")
     {
         return;
     }

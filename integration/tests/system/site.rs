@@ -327,6 +327,8 @@ impl Site {
         options = options.config("operator_commands = true").expect_error("slots cannot be saved");
         // On a busy machine, a held reply can need more than the default to get a new leader and a new in-sync set.
         options = options.config("shutdown_timeout = '25s'");
+        // The judge decides whether these jobs may be lost.
+        options = options.expect_error("a server has not answered blocking commands");
         match self.dashboards.first() {
             Some(_) => options.argument(&self.dashboard_argument()),
             None if self.network.is_some() => options,

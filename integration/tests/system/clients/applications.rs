@@ -99,7 +99,7 @@ pub(super) fn read_hot_key(client: &mut Client<'_>) {
     }
 }
 
-pub(super) fn count_in(reply: &Value) -> u64 {
+fn count_in(reply: &Value) -> u64 {
     let text = texts(reply).concat();
     if text == "(nil)" { 0 } else { text.parse().unwrap() }
 }

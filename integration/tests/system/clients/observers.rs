@@ -8,7 +8,7 @@ use integration::value::Value;
 use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, RawClient};
 
-use super::{Client, failure_of, slot_of, words};
+use super::{Client, failure_of, slot_of, texts, words};
 use crate::findings::Failure;
 
 const PAUSE: Duration = Duration::from_millis(20);
@@ -126,10 +126,12 @@ pub(super) fn scan(client: &mut Client<'_>) {
     }
 }
 
-/// A writer changes many items, and then their version. No pipeline reads a version, and then an older item of the same server.
+/// Writers increment an item, and then its version. No pipeline reads a version, and then an older item of the same server.
 pub(super) fn read_in_order(client: &mut Client<'_>) {
     // The version becomes a hot key after a second.
     const BURST: Duration = Duration::from_millis(2500);
+    // Reads only wait to be merged while their server is busy.
+    const BUSY_SCRIPT: &str = "for i = 1, 300000 do end";
     let owners = &client.shared.owners;
     let mut pause = Deadline::after(Duration::ZERO);
     while client.continues() {
@@ -139,27 +141,31 @@ pub(super) fn read_in_order(client: &mut Client<'_>) {
         let version = client.new_prefix();
         let is_beside = |key: &String| owners[slot_of(key)] == owners[slot_of(&version)];
         let item = std::iter::repeat_with(|| client.new_prefix()).find(is_beside).unwrap();
-        let items = Vec::from_iter((0..100).map(|number| format!("{item}{number}")));
-        let mut writer = client.companion(None);
         let end = Deadline::after(BURST);
-        let write = || {
-            (1..u64::MAX).take_while(|_| end.remaining().is_some()).try_for_each(|number| {
-                let line = items
-                    .iter()
-                    .fold("MSET".to_owned(), |line, key| line + &format!(" {key} {number}"));
-                writer.send_lines(&format!("{line};SET {version} {number}")).map(drop)
-            })
+        let requests = [
+            [words("EVAL"), vec![BUSY_SCRIPT.into()], words(&format!("1 {item}"))].concat(),
+            words(&format!("ZINCRBY {item} 1 count")),
+            words(&format!("INCR {version}")),
+        ];
+        let write = |mut writer: Client<'_>| {
+            while end.remaining().is_some() {
+                writer.send(&requests)?;
+            }
+            Ok::<_, Failure>(())
         };
+        let other_proxy = (client.proxy + 1) % client.shared.entrances.len();
         std::thread::scope(|scope| {
-            let writer = scope.spawn(write);
-            // After a failed write, the items may be older.
-            if let (Some(text), Ok(())) =
-                (find_older_item(client, &version, &items, end), writer.join().unwrap())
+            let writers = [(); 2].map(|()| client.companion(Some(other_proxy)));
+            let writers = writers.map(|writer| scope.spawn(|| write(writer)));
+            let older = find_older_item(client, &version, &item, end);
+            // After a failed write, the item may be older.
+            if let (Some(text), [Ok(()), Ok(())]) =
+                (older, writers.map(|writer| writer.join().unwrap()))
             {
                 client.note_difference(&version, &text);
             }
         });
-        pause = Deadline::after(4 * BURST);
+        pause = Deadline::after(8 * BURST);
     }
 }
 
@@ -167,22 +173,23 @@ pub(super) fn read_in_order(client: &mut Client<'_>) {
 fn find_older_item(
     client: &mut Client<'_>,
     version: &str,
-    items: &[String],
+    item: &str,
     end: Deadline,
 ) -> Option<String> {
     client.only_proxy = Some(client.proxy);
     let mut readers: Vec<RawClient> =
         (0..20).map(|_| client.connect(false).ok()).collect::<Option<_>>()?;
-    let mut pipelines = items
-        .iter()
-        .map(|item| [encode(&["GET", version]), encode(&["GET", item])].concat())
-        .cycle();
-    readers.iter_mut().try_for_each(|reader| reader.try_send(pipelines.next()?).ok())?;
+    // The second read is never merged.
+    let pipeline =
+        [encode(&["GET", version]), encode(&["ZRANDMEMBER", item, "1", "WITHSCORES"])].concat();
+    readers.iter_mut().try_for_each(|reader| reader.try_send(&pipeline).ok())?;
     while end.remaining().is_some() {
         for reader in &mut readers {
             let mut read = || {
                 let reply = Value::read(&reader.try_read_reply().ok()?);
-                failure_of(&reply).is_none().then(|| super::applications::count_in(&reply))
+                failure_of(&reply).is_none().then(|| {
+                    texts(&reply).pop().and_then(|count| count.parse().ok()).unwrap_or(0_u64)
+                })
             };
             let (version, item) = (read()?, read()?);
             if item < version {
@@ -190,7 +197,7 @@ fn find_older_item(
                     "a pipeline has read the version {version}, and then the item {item}"
                 ));
             }
-            reader.try_send(pipelines.next()?).ok()?;
+            reader.try_send(&pipeline).ok()?;
         }
     }
     None

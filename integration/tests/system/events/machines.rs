@@ -94,12 +94,13 @@ impl Scene<'_> {
         });
     }
 
-    /// In each group, only one server keeps its whole file.
+    /// In each group, only one server keeps its whole file: in that of the round, a replica.
     pub(super) fn cut_all_power(&mut self) {
         let servers = Vec::from_iter(0..self.site.servers.len());
-        let whole = Vec::from_iter(
+        let mut whole = Vec::from_iter(
             servers.chunks(self.site.group_size()).map(|group| *self.random.pick(group)),
         );
+        whole[self.group] = self.replica;
         let others = Vec::from_iter(servers.into_iter().filter(|server| !whole.contains(server)));
         self.shorten_files(&others, |scene| scene.switch_off(&Vec::from_iter(0..MACHINES)));
     }
@@ -156,6 +157,6 @@ fn boot(site: &mut Site, machines: &[usize]) {
     }
     for machine in machines {
         site.servers_on(*machine).into_iter().for_each(|at| site.restart(Victim::Server(at)));
-        site.restart(Victim::Proxy(*machine));
     }
+    machines.iter().for_each(|machine| site.restart(Victim::Proxy(*machine)));
 }

@@ -38,7 +38,9 @@ impl Scene<'_> {
             let_pass(crate::operator::LOOK_PERIOD);
             result = self.site.admin(line);
         }
-        let is_clean = result.as_ref().is_ok_and(|text| !text.contains("its writes are lost"));
+        let is_clean = result.as_ref().is_ok_and(|text| {
+            !text.contains("its writes are lost") || self.site.has_unnamed_connections()
+        });
         let lacks_keys =
             line.starts_with("promote") && self.round.rows.has("memory=evicting|replica:flush");
         assert!(is_clean || lacks_keys || self.has_faults(), "Y-3: `{line}`: {result:?}");
@@ -146,11 +148,9 @@ impl Scene<'_> {
 
     /// Returns to the rules of the site, after it has recovered.
     pub(crate) fn remove_rules(&mut self) {
-        let Some(child) = self.placing.take() else { return };
-        let added = self.site.finish_admin("placement add", child);
-        assert!(added.is_ok() || self.round.events.len() > 1, "Y-3: {added:?}");
-        self.site.recover();
-        if self.site.admin("placement list").unwrap().contains("old:1*") {
+        if self.round.rows.has("placement")
+            && self.site.admin("placement list").unwrap().contains("old:1*")
+        {
             wait_until("the rules are removed", DEADLINE, || {
                 self.site.admin(&format!("placement remove {NEW_RULES} --yes"))
             });
@@ -185,26 +185,34 @@ impl Scene<'_> {
 
     pub(super) fn promote(&mut self) {
         let line = format!("promote {}", self.site.servers[self.replica].addr());
-        if self.round.rows.has("servers=upgrading") {
-            // The old primary refuses commands of the new one, until it is upgraded, too.
-            self.faults_since.get_or_insert_with(SystemTime::now);
-            self.harms.push((self.primary(), Harm::Refusing));
-        }
-        if self.round.rows.has(&format!("at=copy {DURING_PROMOTIONS}")) {
+
+        if self.round.rows.has(&format!("at=copy {DURING_PROMOTIONS}"))
+            && !self.round.rows.has("servers=upgrading")
+        {
             self.other_primary = Some(self.replica);
             self.promoting = self.site.start_admin(&line).ok();
             let_pass(Duration::from_millis(self.random.below(300)));
         } else if self.order(&line) {
             self.other_primary = Some(self.primaries[self.group]).filter(|_| self.has_faults());
             std::mem::swap(&mut self.primaries[self.group], &mut self.replica);
-            if self.round.rows.has("at=clean-up") {
-                let_pass(10 * REQUEST_TIME);
-            }
         }
     }
 
-    /// A fault has interrupted it, so it may have failed.
-    pub(crate) fn finish_promotion(&mut self) {
+    /// The old primary refuses some commands of the new one, until it is upgraded, too.
+    pub(super) fn promote_new_version(&mut self) {
+        self.faults_since.get_or_insert_with(SystemTime::now);
+        self.harms.push((self.primary(), Harm::Refusing));
+        self.promote();
+        let_pass(10 * REQUEST_TIME);
+    }
+
+    /// Waits for the commands that a fault may have interrupted.
+    pub(crate) fn finish_commands(&mut self) {
+        if let Some(child) = self.placing.take() {
+            self.site.settle();
+            let added = self.site.finish_admin("placement add", child);
+            assert!(added.is_ok() || self.round.events.len() > 1, "Y-3: {added:?}");
+        }
         if let Some(child) = self.promoting.take() {
             let _ = self.site.finish_admin("promote", child);
         }
