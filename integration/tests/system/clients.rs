@@ -144,7 +144,11 @@ pub(crate) fn run_while(round: &Round, shared: &Shared, happening: impl FnOnce()
             Vec::from_iter((0..).zip(CLIENTS).filter(|(_, row)| round.rows.has(row.0)).map(start));
         let happened = catch_unwind(AssertUnwindSafe(|| {
             wait_until("the clients are prepared", DEADLINE, || {
-                assert!(!threads.iter().any(|thread| thread.is_finished()), "a client has failed");
+                assert!(
+                    !threads.iter().any(|thread| thread.is_finished()),
+                    "a client has failed: {:?}",
+                    shared.findings.lock().unwrap().errors.last()
+                );
                 (shared.ready.load(Ordering::SeqCst) == threads.len()).then_some(()).ok_or(())
             });
             let_pass(WARM_UP);
@@ -262,6 +266,10 @@ impl<'a> Client<'a> {
             Deadline::after(Duration::MAX)
         });
         let_pass(Duration::from_millis(2) + clock.elapsed() / 1000);
+        if self.shared.has_failed.load(Ordering::SeqCst) {
+            // The site may not answer, and a second message would only hide the first one.
+            resume_unwind(Box::new(()));
+        }
         !self.shared.has_ended.load(Ordering::SeqCst)
     }
 
@@ -400,10 +408,6 @@ impl<'a> Client<'a> {
 
     /// Repeats reads until they have a result. A transaction keeps them from replicas.
     fn read(&mut self, requests: &[Request]) -> Vec<Value> {
-        if self.shared.has_failed.load(Ordering::SeqCst) {
-            // The site may not answer, and a second message would only hide the first one.
-            resume_unwind(Box::new(()));
-        }
         let requests = [&[words("MULTI")], requests, &[words("EXEC")]].concat();
         match wait_until("Y-4: a client can read", DEADLINE, || self.send(&requests)).as_slice() {
             [.., Value::Array(replies)] => replies.clone(),

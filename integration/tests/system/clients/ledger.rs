@@ -75,13 +75,18 @@ pub(super) fn run(client: &mut Client<'_>, form: Form) {
         keys.rotate_left(1);
         number += 1;
         let sent = SystemTime::now();
-        let result = client.send_lines(&filled(form.write, &keys[0], number));
+        let result = client
+            .send(&Vec::from_iter(filled(form.write, &keys[0], number).split(';').map(words)));
         let write = super::write_of(&keys[0], number, sent);
-        match result {
+        match result.as_ref().map(|replies| texts(replies.last().unwrap())) {
             // A watched key has got another server.
             Ok(reply) if reply.is_empty() => refused.push(write),
             Ok(reply) => {
-                assert!(reply[0].parse::<u64>().is_ok(), "Y-1: `{}` returns {reply:?}", form.write);
+                assert!(
+                    reply[0].parse::<u64>().is_ok(),
+                    "Y-1: `{}` returns {result:?}",
+                    form.write
+                );
                 writes.push(write);
             }
             // The transaction behind a refused WATCH may have run.

@@ -11,7 +11,10 @@ use integration::{DEADLINE, Deadline, RawClient};
 use super::{Client, failure_of, slot_of, texts, words};
 use crate::findings::Failure;
 
-const PAUSE: Duration = Duration::from_millis(20);
+/// The writes that one connection observes.
+const STEPS: usize = 30;
+
+const PAUSE: Duration = Duration::from_millis(40);
 
 /// Repeats a check with an observer and a writer. Each gets a new key and a new connection of the observer.
 pub(super) fn repeat(
@@ -34,12 +37,14 @@ pub(super) fn watch(
     writer: &mut Client<'_>,
     key: &str,
 ) -> Result<(), Failure> {
-    client.send_lines(&format!("WATCH {key}"))?;
-    let_pass(PAUSE);
-    writer.send_lines(&format!("INCR {key}"))?;
-    let reply = client.send_lines(&format!("MULTI;INCR {key};EXEC"))?;
-    if !reply.is_empty() {
-        client.note_difference(key, &format!("EXEC returns {reply:?} after a change"));
+    for _ in 0..STEPS {
+        client.send_lines(&format!("WATCH {key}"))?;
+        let_pass(PAUSE);
+        writer.send_lines(&format!("INCR {key}"))?;
+        let reply = client.send_lines(&format!("MULTI;INCR {key};EXEC"))?;
+        if !reply.is_empty() {
+            client.note_difference(key, &format!("EXEC returns {reply:?} after a change"));
+        }
     }
     Ok(())
 }
@@ -55,7 +60,7 @@ pub(super) fn subscribe(
     client.needs_all_groups = false;
     client.conn = client.conn.take().map(|conn| conn.with_deadline(DEADLINE / 6));
     let subscribed = SystemTime::now();
-    for number in 0..30 {
+    for number in 0..STEPS {
         let_pass(PAUSE);
         writer.send_lines(&format!("PUBLISH {channel} {number}"))?;
         let message = client.receive(channel, subscribed)?;
@@ -87,9 +92,9 @@ pub(super) fn track(
         Ok(is_invalidated)
     };
     is_invalidated_by(client, "CLIENT TRACKING on")?;
-    for _ in 0..10 {
+    for _ in 0..STEPS {
         let is_uncached = is_invalidated_by(client, &format!("GET {key}"))?;
-        let_pass(2 * PAUSE);
+        let_pass(PAUSE);
         writer.send_lines(&format!("INCR {key}"))?;
         if !is_invalidated_by(client, "PING")? && !is_uncached {
             client.note_difference(key, "a change has caused no invalidation");
