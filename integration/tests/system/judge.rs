@@ -19,6 +19,9 @@ use crate::site::Victim;
 /// A suspension of this length is clearly shorter than `failover_after`.
 const DISTURBANCE_MAX: Duration = Duration::from_secs(4);
 
+/// Requests wait at least this long for keys that move to the slots of new rules.
+const RULE_CHANGE_WAIT: Duration = Duration::from_secs(15);
+
 /// What a fault does to a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
@@ -68,7 +71,9 @@ impl Facts {
         let differences = differences.map(|found| {
             format!("Y-1: slot {}, {:?}: {:.700}", found.slot, found.span, found.text)
         });
-        let errors = findings.errors.iter().filter(|error| !self.explains_error(error));
+        let errors = findings.errors.iter().filter(|error| {
+            !self.explains_error(error) && !self.waits_for_rules(error, &findings.errors)
+        });
         let errors = BTreeMap::from_iter(errors.map(|error| (&error.text, error)));
         let errors = errors.values().map(|error| format!("Y-3: no fault explains {error:?}"));
         let failovers = self.failovers.iter().filter(|(group, _)| !self.explains_failover(*group));
@@ -144,6 +149,20 @@ impl Facts {
                 || error.slots.iter().any(|slot| self.is_disturbed(*slot))
                 || (error.slots.is_empty()
                     && (0..routing::SLOTS).any(|slot| self.is_disturbed(slot))))
+    }
+
+    /// On a busy machine, new rules can need more time for many keys than requests wait. One of them must have waited that long.
+    fn waits_for_rules(&self, error: &ClientError, all: &[ClientError]) -> bool {
+        let is_refused = |error: &ClientError| {
+            ["TRYAGAIN slot is being changed", "TRYAGAIN placement rules"]
+                .iter()
+                .any(|text| error.text.contains(text))
+        };
+        self.rows.has("placement keys=many")
+            && is_refused(error)
+            && all.iter().any(|other| {
+                is_refused(other) && other.span.end >= other.span.start + RULE_CHANGE_WAIT
+            })
     }
 
     fn is_disturbed(&self, slot: usize) -> bool {

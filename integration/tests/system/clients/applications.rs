@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use integration::history::{History, Operation};
+use integration::history::{Event, History, Operation, Outcome};
 use integration::raw_client::encode;
 use integration::value::Value;
 use integration::wait::{let_pass, poll};
@@ -33,12 +33,14 @@ pub(super) fn share_keys(client: &mut Client<'_>) {
     }
     // Replicas answer with old values, until they have caught up.
     let has_old_values = rows.has("reads=replicas");
+    let may_fail_over = rows.is_durable() && rows.has("primary:|machine:|link:");
     let checked = poll(if has_old_values { DEADLINE / 10 } else { Duration::ZERO }, || {
         let (last, mut wrong) = (workload.read_all(), Vec::new());
         for (key, events) in report.history.keys() {
             let mut history = History::default();
-            let events = events.iter().filter(|it| {
-                !has_old_values || !matches!(it.operation, Operation::Get | Operation::List)
+            let events = events.iter().filter(|event| {
+                is_write(event)
+                    || !(has_old_values || (may_fail_over && may_see_unconfirmed(event, events)))
             });
             let last =
                 last.keys().filter(|(other, _)| *other == key).flat_map(|(_, events)| events);
@@ -50,6 +52,23 @@ pub(super) fn share_keys(client: &mut Client<'_>) {
     for (key, text) in checked.err().unwrap_or_default() {
         client.note_difference_since(begun, &key.name.escape_ascii().to_string(), &text);
     }
+}
+
+fn is_write(event: &Event) -> bool {
+    !matches!(event.operation, Operation::Get | Operation::List)
+}
+
+/// Whether a read can have seen a write that was never confirmed, which a failover may remove. A later confirmed write ends that.
+fn may_see_unconfirmed(read: &Event, events: &[Event]) -> bool {
+    let writes = || events.iter().filter(|event| is_write(event));
+    let confirmed =
+        writes().filter(|write| write.answer().is_some() && write.ended_ns < read.sent_ns);
+    let settled_ns = confirmed.map(|write| write.sent_ns).max().unwrap_or(0);
+    writes().any(|write| {
+        write.outcome == Outcome::Unknown
+            && write.sent_ns <= read.ended_ns
+            && write.ended_ns >= settled_ns
+    })
 }
 
 /// Clients of any proxies read one counter so often that their reads are merged. None sees less than was acknowledged before.
@@ -221,4 +240,23 @@ pub(super) fn follow_proxy(client: &mut Client<'_>) {
             if is_complete { Ok(()) } else { Err((link, keys)) }
         });
     }
+}
+
+#[test]
+fn only_reads_between_an_unconfirmed_and_a_confirmed_write_may_see_the_first() {
+    let event = |sent_ns, operation, outcome| Event {
+        client: 0,
+        sequence: 0,
+        sent_ns,
+        ended_ns: sent_ns + 1,
+        operation,
+        outcome,
+    };
+    let done = Outcome::Answered(integration::history::Answer::Done);
+    let writes = [
+        event(10, Operation::Set(1), Outcome::Unknown),
+        event(20, Operation::Set(2), done.clone()),
+    ];
+    let reads = [5, 15, 25].map(|time| event(time, Operation::Get, done.clone()));
+    assert_eq!(reads.map(|read| may_see_unconfirmed(&read, &writes)), [false, true, false]);
 }

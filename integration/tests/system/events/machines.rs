@@ -56,8 +56,9 @@ impl Scene<'_> {
         other_machines(self.machine).into_iter().for_each(|other| self.cut(self.machine, other));
     }
 
-    /// A deaf machine is switched off, and returns with empty servers.
+    /// The machine of the leader is deaf, is then switched off, and returns with empty servers.
     pub(super) fn replace_deaf_machine(&mut self) {
+        self.machine = self.leader;
         self.deafen();
         let_pass(DEAF_TIME);
         self.switch_off(&[self.machine]);

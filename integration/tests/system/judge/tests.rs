@@ -149,3 +149,25 @@ fn a_backup_has_all_writes_up_to_a_moment_after_its_start() {
         );
     }
 }
+
+#[test]
+fn new_rules_only_refuse_requests_that_have_waited_for_many_keys() {
+    for (script, seconds, violations) in [
+        ("placement keys=many", 15, 0),
+        ("placement keys=many", 14, 1),
+        ("placement keys=few", 15, 1),
+    ] {
+        let span = Span { start: time(20), end: time(20 + seconds) };
+        let errors = vec![ClientError {
+            span,
+            text: "TRYAGAIN slot is being changed".to_owned(),
+            ..error(0, 0, 0)
+        }];
+        let findings = Findings { errors, ..Findings::default() };
+        assert_eq!(
+            facts(script, &[]).violations(&findings).len(),
+            violations,
+            "{script} {seconds}"
+        );
+    }
+}
