@@ -201,7 +201,9 @@ impl Round {
             _ => 2,
         });
         for (name, percent, _) in CLIENTS {
-            if random.below(100) < *percent {
+            // Only these use each link all the time.
+            let is_needed = *name == "client:workers" && rows.has("link:|machine:");
+            if random.below(100) < *percent || is_needed {
                 rows.add(name);
             }
         }

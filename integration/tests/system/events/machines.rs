@@ -13,7 +13,7 @@ use crate::processes::other_machines;
 use crate::site::{Coordinator, Site, Victim};
 
 /// Enough for a leader to change the in-sync sets.
-const DEAF_TIME: Duration = Duration::from_secs(15);
+const DEAF_TIME: Duration = Duration::from_secs(25);
 
 impl Scene<'_> {
     pub(super) fn cut_link(&mut self, is_both_ways: bool) {
