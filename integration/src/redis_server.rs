@@ -23,6 +23,9 @@ use crate::process::Process;
 use crate::raw_client::RawClient;
 use crate::wait::{DEADLINE, wait_until};
 
+/// Debian's module RediSearch.
+pub const SEARCH_MODULE: &str = "/usr/lib/redis/modules/redisearch.so";
+
 /// A running, killed or frozen server.
 #[derive(Debug)]
 pub struct RedisServer {
@@ -84,7 +87,7 @@ impl RedisOptions {
     /// Starts a server of Redis 7.0 with Debian's module RediSearch.
     #[must_use]
     pub fn with_search(self) -> Self {
-        self.redis7().option("loadmodule", "/usr/lib/redis/modules/redisearch.so")
+        self.redis7().option("loadmodule", SEARCH_MODULE)
     }
 
     /// Starts the server on this host.

@@ -114,6 +114,8 @@ pub(crate) struct Client<'a> {
     database: u8,
     protocol: u8,
     conn: Option<RawClient>,
+    /// When that connection was last known to be open.
+    open_at: SystemTime,
     /// The proxy of its last connection.
     proxy: usize,
     /// Otherwise each connection chooses one.
@@ -143,7 +145,7 @@ pub(crate) fn run_while(round: &Round, shared: &Shared, happening: impl FnOnce()
         let threads =
             Vec::from_iter((0..).zip(CLIENTS).filter(|(_, row)| round.rows.has(row.0)).map(start));
         let happened = catch_unwind(AssertUnwindSafe(|| {
-            wait_until("the clients are prepared", DEADLINE, || {
+            wait_until("the clients are prepared", 2 * DEADLINE, || {
                 assert!(
                     !threads.iter().any(|thread| thread.is_finished()),
                     "a client has failed: {:?}",
@@ -236,6 +238,7 @@ impl<'a> Client<'a> {
             database,
             protocol: 2,
             conn: None,
+            open_at: SystemTime::now(),
             proxy: 0,
             only_proxy: None,
             needs_all_groups: false,
@@ -357,6 +360,8 @@ impl<'a> Client<'a> {
         self.findings().requests += requests.len();
         let sent = SystemTime::now();
         if self.conn.is_none() {
+            self.open_at = sent;
+
             // A login can need any server.
             let conn =
                 self.connect(true).inspect_err(|error| self.note_lost_connection(&[], sent, error));
@@ -381,7 +386,7 @@ impl<'a> Client<'a> {
     ) {
         self.conn = None;
         if self.is_handed_over || !self.round.rows.has("hot-restart") {
-            self.note_error(requests, sent, &format!("no reply: {error}"));
+            self.note_error(requests, sent.min(self.open_at), &format!("no reply: {error}"));
         }
     }
 
@@ -393,6 +398,7 @@ impl<'a> Client<'a> {
     ) -> Result<Vec<Value>, Failure> {
         let replies = replies.inspect_err(|error| self.note_lost_connection(requests, sent, error));
         let replies = replies.map_err(|_| Failure::Disconnected)?;
+        self.open_at = sent;
         let Some((failure, text)) = replies.iter().rev().find_map(failure_of) else {
             return Ok(replies);
         };

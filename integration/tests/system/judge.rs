@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::findings::{ClientError, Findings, LostJobs, Span, Write};
 use crate::plan::Rows;
 use crate::round::may_lose_old_keys;
-use crate::site::Victim;
+use crate::site::{SHUTDOWN_TIMEOUT, Victim};
 
 /// A suspension of this length is clearly shorter than `failover_after`.
 const DISTURBANCE_MAX: Duration = Duration::from_secs(4);
@@ -258,10 +258,12 @@ impl Facts {
     /// Whether the reply to an executed pop could not be delivered. A proxy that stops in order has to deliver it.
     fn may_take_job(&self, pop: &ClientError) -> bool {
         let is_sudden = |harm: &Harm| matches!(harm, Harm::Killed | Harm::LostData | Harm::CutOff);
+        let has_waited = pop.span.end >= pop.span.start + SHUTDOWN_TIMEOUT / 2;
         let may_keep_set = self.rows.has("durability=strict replicas=1|servers=upgrading")
-            || self.harms.iter().any(|(victim, harm)| {
-                !matches!(victim, Victim::Server(_)) && *harm != Harm::Stopped
-            });
+            || (has_waited
+                && self.harms.iter().any(|(victim, harm)| {
+                    !matches!(victim, Victim::Server(_)) && *harm != Harm::Stopped
+                }));
         let loses_replies = |group: usize| {
             let [primary, replicas] = self.harms_of(group);
             let is_unconfirmed =

@@ -348,6 +348,9 @@ fn check_leftovers(site: &Site) -> ControlFlow<()> {
 }
 
 fn check_resources(site: &Site, rounds: usize) {
+    // The user of a source stays, without permissions, if the source or the target is replaced.
+    let keeps_source_users = site.rows.has("method=migrate")
+        && product(site)["events"].to_string().contains("has the new primary");
     for server in &site.servers {
         let mut client = server.client();
         let replies = ["ACL USERS", "KEYS keyway*", "SELECT 15", "KEYS keyway*"]
@@ -358,8 +361,11 @@ fn check_resources(site: &Site, rounds: usize) {
             let count = users.iter().filter(|name| name.starts_with("keyway-scripts-")).count();
             if count <= site.proxies.len() + rounds { Ok(()) } else { Err(users) }
         });
-        let is_own =
-            |name: &&String| name.starts_with("keyway") && !name.starts_with("keyway-scripts-");
+        let is_own = |name: &&String| {
+            name.starts_with("keyway")
+                && !name.starts_with("keyway-scripts-")
+                && !(keeps_source_users && name.starts_with("keyway-source-"))
+        };
         assert_eq!(replies.iter().flatten().find(is_own), None, "Y-5: on {}", server.addr());
     }
     let proxies = site.proxies.iter().map(integration::KeywayProxy::process_id);

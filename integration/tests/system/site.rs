@@ -9,12 +9,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use integration::network::{Host, MACHINES, Network};
 use integration::ports::free_port;
 use integration::proxy::{ProxyOptions, command};
-use integration::redis_server::RedisOptions;
+use integration::redis_server::{RedisOptions, SEARCH_MODULE};
 use integration::{
     Authority, DEADLINE, Ensemble, Etcd, KeywayDashboard, KeywayProxy, PemFiles, RedisServer,
     wait_until,
@@ -31,6 +31,9 @@ const USER: &str = "app on >app ~own:* %R~read:* &own:* +@all -@admin -strlen";
 
 /// Gives the keys of a client one slot.
 pub(crate) const RULES: &str = "own:{*}:*";
+
+/// On a busy machine, a held reply can need more than the default to get a new leader and a new in-sync set.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(crate) enum Coordinator {
     None,
@@ -187,10 +190,16 @@ impl Site {
                 .get(index - index % size)
                 .map(|it| format!("replicaof {} {}\n", it.addr().ip(), it.addr().port()));
             let user = self.rows.has("users=on-servers").then(|| format!("user {USER}\n"));
-            fs::write(&file, String::from_iter(role.into_iter().chain(user))).unwrap();
-            let mut options = version(&self.rows, first_version + index / size)
-                .file(&file)
-                .on(self.hosts[self.machine_of(index)]);
+            // As an argument, the module would be loaded twice after a rewrite of the file.
+            let module =
+                self.rows.has("servers=module").then(|| format!("loadmodule {SEARCH_MODULE}\n"));
+            let program = match module {
+                Some(_) => RedisServer::options().redis7(),
+                None => version(&self.rows, first_version + index / size),
+            };
+            fs::write(&file, String::from_iter([role, user, module].into_iter().flatten()))
+                .unwrap();
+            let mut options = program.file(&file).on(self.hosts[self.machine_of(index)]);
             if self.rows.has("servers=upgrading") && index % size > 0 {
                 options = options.redis8();
             }
@@ -325,8 +334,7 @@ impl Site {
             options = options.config("compression = 'zstd'");
         }
         options = options.config("operator_commands = true").expect_error("slots cannot be saved");
-        // On a busy machine, a held reply can need more than the default to get a new leader and a new in-sync set.
-        options = options.config("shutdown_timeout = '25s'");
+        options = options.config(&format!("shutdown_timeout = '{SHUTDOWN_TIMEOUT:?}'"));
         // The judge decides whether these jobs may be lost.
         options = options.expect_error("a server has not answered blocking commands");
         match self.dashboards.first() {

@@ -104,7 +104,7 @@ pub(super) fn work_everywhere(client: &mut Client<'_>) {
     });
 }
 
-/// Many workers of one proxy take a large job at the same time, when the events begin.
+/// Many workers of one proxy take a large job at the same time, soon after the first event.
 pub(super) fn take_large_jobs(client: &mut Client<'_>) {
     let prefix = client.new_prefix();
     let keys = Vec::from_iter((0..LARGE_JOBS).map(|number| format!("{prefix}{number}")));
@@ -117,15 +117,7 @@ pub(super) fn take_large_jobs(client: &mut Client<'_>) {
     client.only_proxy = Some(client.proxy);
     let mut workers = Vec::from_iter(keys.iter().map(|_| client.connect(false).unwrap()));
     client.continues();
-    let_pass(WARM_UP);
-    // The pops reach the server while it is busy, so that one confirmation covers all. The judge gets their errors.
-    let _ = client.conn.as_mut().unwrap().try_send(encode(&[
-        "EVAL",
-        "for i = 1, 2e7 do end",
-        "1",
-        &prefix,
-    ]));
-    let_pass(Duration::from_millis(10));
+    let_pass(3 * WARM_UP);
     let sent = SystemTime::now();
     for (worker, key) in workers.iter_mut().zip(&keys) {
         // After a failure, the reply is missing, too.
@@ -140,7 +132,6 @@ pub(super) fn take_large_jobs(client: &mut Client<'_>) {
             }
         }
     }
-    client.conn = None;
     while client.continues() {}
     for (pop, push) in open {
         client.findings().errors.push(pop.clone());

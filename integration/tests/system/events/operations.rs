@@ -77,7 +77,7 @@ impl Scene<'_> {
             let end = Deadline::after(DEADLINE);
             while ask(&mut client, "DBSIZE") == before {
                 assert!(end.remaining().is_some(), "Y-3: the move makes no progress");
-                let_pass(Duration::from_millis(1));
+                let_pass(Duration::from_millis(5));
             }
         }
     }
