@@ -123,7 +123,16 @@ impl Scene<'_> {
                 ask(&mut server.client(), line);
             }
         }
-        self.site.admin(&self.apply_command(None)).expect("Y-3: `apply` adds a group");
+        if let Err(text) = self.site.admin(&self.apply_command(None)) {
+            // The step from one group to several needs a confirmation, with its own command.
+            assert!(
+                text.contains("request refused") && self.round.rows.has("groups=2"),
+                "Y-3: {text}"
+            );
+            self.site.admin("rebalance --yes --force").unwrap();
+            self.site.settle();
+            self.site.admin(&self.apply_command(None)).expect("Y-3: `apply` adds a group");
+        }
     }
 
     /// Returns when keys move, or the command has ended.
