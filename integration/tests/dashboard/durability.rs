@@ -15,7 +15,7 @@ use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, KeywayProxy, RedisServer, wait_until};
 use serde_json::{Value, json};
 
-use self::scene::{SEARCH, Scene, ask, tagged};
+use self::scene::{Scene, ask, tagged};
 
 #[test]
 fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart() {
@@ -37,7 +37,7 @@ fn no_kind_of_write_is_acknowledged_without_the_replica_even_after_a_hot_restart
 
 #[test]
 fn a_transaction_with_only_the_writes_of_a_module_waits_for_the_replica() {
-    let server = || RedisServer::options().redis7().option("loadmodule", SEARCH);
+    let server = || RedisServer::options().with_search();
     let options = KeywayProxy::options().reply_timeout(Duration::from_secs(3));
     let scene = Scene::of_servers("on", "10m", options, [server(), server()]);
     scene.cut_replica();

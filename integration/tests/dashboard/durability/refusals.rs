@@ -4,7 +4,7 @@ use integration::redis_server::RedisOptions;
 use integration::{KeywayProxy, RedisServer};
 use serde_json::json;
 
-use super::scene::{SEARCH, Scene, ask};
+use super::scene::{Scene, ask};
 
 const PROBLEM: &str = "has refused commands of its primary";
 
@@ -69,7 +69,7 @@ fn without_durability_such_a_replica_is_only_promoted_after_a_synchronization() 
 
 #[test]
 fn an_error_that_a_module_repeats_on_the_replica_is_no_refusal() {
-    let server = || RedisServer::options().redis7().option("loadmodule", SEARCH);
+    let server = || RedisServer::options().with_search();
     let scene = Scene::of_servers("strict", "5s", KeywayProxy::options(), [server(), server()]);
     for line in ["FT.CREATE index SCHEMA title TEXT", "FT.ADD index doc 1 FIELDS title text"] {
         let replies = [(); 2].map(|()| ask(scene.servers[0].client(), line));

@@ -8,8 +8,6 @@ use integration::{DEADLINE, KeywayDashboard, KeywayProxy, RawClient, RedisServer
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-pub(super) const SEARCH: &str = "/usr/lib/redis/modules/redisearch.so";
-
 /// Group 1 has the first two servers, and group 2 the others.
 pub(super) struct Scene {
     pub(super) proxy: KeywayProxy,
