@@ -88,6 +88,10 @@ fn site() -> Option<Rc<Site>> {
 
 /// Runs a seed.
 pub(crate) fn run(seed: u64, course: Course, defect: Option<Defect>) -> Report {
+    if course == Course::Fixed(Scenario::LeasedProxy) {
+        // Like a proxy before 0.4.0, it keeps its lease however long it blocks the failover.
+        dashboard::sim::set_defect(Some(dashboard::sim::Defect::KeptLease));
+    }
     if let Some(Defect::Skipped(rule)) = defect {
         dashboard::sim::set_defect(Some(rule));
     }
