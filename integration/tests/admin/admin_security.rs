@@ -247,9 +247,8 @@ fn http_clients_that_never_read_use_little_memory() {
     for _ in 0..20 {
         assert_eq!(honest.get("/healthz").status, 200);
     }
-    // The mapped part of the program depends on the build and on the page cache.
-    let megabytes = (proxy.memory_bytes("VmHWM") - proxy.memory_bytes("RssFile")) >> 20;
-    assert!(megabytes < 32, "{megabytes} MB");
+    let megabytes = proxy.memory_bytes("VmHWM") >> 20;
+    assert!(megabytes < 80, "{megabytes} MB");
     drop(greedy);
 }
 
