@@ -192,12 +192,6 @@ fn is_synced(server: &GroupServer) -> bool {
     matches!(server.action.state, SyncState::Nothing | SyncState::Synced)
 }
 
-/// Whether a server would replace its keys with whatever the server that it follows has next.
-fn is_exposed(state: &ServerState) -> bool {
-    let waits = state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
-    waits && state.keys > 0 && !state.is_loading
-}
-
 impl<'a> Comparing<'a> {
     fn state(&self, addr: &str) -> Option<&'a ServerState> {
         match (self.scene.sight)(addr) {
@@ -233,6 +227,16 @@ impl<'a> Comparing<'a> {
             has_diverged: false,
             has_own_writes: false,
         })
+    }
+
+    /// Whether a server would replace its data with whatever the server that it follows has next.
+    fn is_exposed(&self, addr: &str) -> bool {
+        let Some(state) = self.state(addr) else { return false };
+        let waits = state.link.as_ref().is_some_and(|link| !link.is_up && link.primary != PARKED);
+        // INVARIANT I-8: the latest writes may have deleted all keys.
+        let is_member =
+            self.scene.members.as_ref().is_some_and(|members| members.contains_key(addr));
+        waits && (state.keys > 0 || is_member) && !state.is_loading
     }
 
     fn is_promoting(&self) -> bool {
@@ -287,7 +291,7 @@ impl<'a> Comparing<'a> {
                 }
             };
             let is_released = self.lineage.server(addr).standing == Standing::Released;
-            if is_at_risk && is_exposed(state) && !is_released {
+            if is_at_risk && self.is_exposed(addr) && !is_released {
                 steps.push(RoleStep::Park(addr.clone()));
             }
             if !self.is_promoting() {
@@ -306,7 +310,7 @@ impl<'a> Comparing<'a> {
             return steps;
         }
         // It follows another server, and may have writes of that one.
-        if *primary == PrimaryState::Lost && self.state(self.addr).is_some_and(is_exposed) {
+        if *primary == PrimaryState::Lost && self.is_exposed(self.addr) {
             steps.push(RoleStep::Park(self.addr.to_owned()));
         }
         match (successor, primary) {

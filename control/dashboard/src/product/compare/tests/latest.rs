@@ -88,3 +88,10 @@ fn of_snapshots_the_one_with_the_highest_offset_serves() {
     assert_eq!(latest.candidate.addr, S);
     assert_eq!(latest.covered, [R, P]);
 }
+
+#[test]
+fn a_member_whose_last_writes_have_deleted_all_keys_is_parked() {
+    let waiting = format!("role:slave master_host:p master_port:1 master_link_status:down {EMPTY}");
+    let steps = after_power_failure((100, ""), (900, &waiting)).steps();
+    assert_eq!(steps, [RoleStep::Park(R.to_owned()), RoleStep::TakeOver(R.to_owned())]);
+}
