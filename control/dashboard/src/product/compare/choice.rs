@@ -115,8 +115,8 @@ impl Comparing<'_> {
         // Migrations have not waited for it.
         let is_heir = self.lineage.heir.as_ref().is_some_and(|heir| heir.addr == server.addr);
         let has_all = self.recent().is_some_and(|last| offset >= last.offset());
-        if !(is_synced(server) || is_heir || ((has_all || has_refused) && !self.scene.is_migrating))
-        {
+        let has_enough = has_all || has_refused || self.scene.members.is_some();
+        if !(is_synced(server) || is_heir || (has_enough && !self.scene.is_migrating)) {
             return Err("has not finished its synchronization".to_owned());
         }
         if self.state(self.addr).is_some_and(|primary| primary.is_loading)

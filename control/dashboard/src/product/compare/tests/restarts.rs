@@ -390,3 +390,13 @@ fn an_older_replica_does_not_replace_a_primary_that_loads() {
         );
     }
 }
+
+#[test]
+fn a_member_takes_over_before_its_synchronization_is_noted() {
+    let mut world = World::new();
+    world.group.servers.pop();
+    world.group.servers[1].action.state = SyncState::Pending;
+    world.set(P, primary("p1", "a", 600, "")).die();
+    assert!(world.look().candidate.is_err());
+    assert_eq!(world.make_durable().look().candidate.unwrap().addr, R);
+}
