@@ -198,11 +198,12 @@ async fn keep_primary(
             .replicas
             .iter()
             .map(|(other, _)| other)
-            .filter(|other| keys_of(control, other) > 0)
+            .filter(|other| state_of(control, other).is_some())
             .collect();
-        let copies = others
-            .iter()
-            .map(|other| format!("{other} would delete its {} keys", keys_of(control, other)));
+        let copies = others.iter().map(|other| match keys_of(control, other) {
+            0 => format!("{other} would get these"),
+            keys => format!("{other} would delete its {keys} keys"),
+        });
         let copies = copies.collect::<Vec<_>>().join(", ");
         guard::require(
             consent,

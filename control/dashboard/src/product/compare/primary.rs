@@ -114,6 +114,7 @@ impl Comparing<'_> {
         let mut verdict = None;
         for (addr, id) in members.iter().filter(|(addr, _)| *addr != self.addr) {
             match self.state(addr) {
+                _ if self.lineage.server(addr).standing == Standing::Released => {}
                 None => verdict = Some(PrimaryState::Undecided),
                 Some(other)
                     if other.run_id == *id

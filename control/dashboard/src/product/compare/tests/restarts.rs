@@ -400,3 +400,14 @@ fn a_member_takes_over_before_its_synchronization_is_noted() {
     assert!(world.look().candidate.is_err());
     assert_eq!(world.make_durable().look().candidate.unwrap().addr, R);
 }
+
+#[test]
+fn an_operator_can_prefer_a_restarted_primary_to_its_members() {
+    let mut world = World::new();
+    world.make_durable().kill().set(P, primary("p2", "b", 0, ""));
+    for member in [R, S] {
+        assert_eq!(world.look().primary, PrimaryState::Lost);
+        world.lineage.set_standing(member, Standing::Released);
+    }
+    assert_eq!(world.look().primary, PrimaryState::Serving);
+}
