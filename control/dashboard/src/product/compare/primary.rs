@@ -156,10 +156,10 @@ impl Comparing<'_> {
     ) -> PrimaryState {
         let (own, was_lost) = (self.lineage.extent(state), self.lineage.impostor.is_some());
         let covered = Vec::from_iter(self.others.iter().map(|server| {
-            // INVARIANT I-8: an estimate must not replace acknowledged writes.
+            // INVARIANT I-8: after a restart of all members, only `latest.rs` decides whose data is replaced.
             let file = self
                 .covered_file(&server.addr, state)
-                .filter(|file| !(file.is_rough && self.has_restarted_with_all(&server.addr)));
+                .filter(|_| !self.has_restarted_with_all(&server.addr));
             (&server.addr, file, self.is_older_member(&server.addr, state))
         }));
         // A replica still has the keys that have expired on the primary.
