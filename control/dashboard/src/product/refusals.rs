@@ -1,7 +1,7 @@
 //! Whether a replica has refused commands of its primary. It then logs an error, and still advances its offset.
 //!
-//! Some modules also replicate commands that have failed on the primary. So an error of a module is no refusal, unless the
-//! software of the replica is older.
+//! Some modules also replicate commands that have failed on the primary. So an error of a module is no refusal if the
+//! same module has failed as often there, unless the software of the replica is older.
 //!
 //! Pure. The records are part of the stored lineage.
 //!
@@ -48,14 +48,28 @@ impl Software {
     }
 }
 
-/// The commands of modules that have ended with an error, since Redis 6.2. Only their names have a dot.
-pub(super) fn module_errors(info: &ServerInfo) -> u64 {
-    let of_modules =
-        info.iter().filter(|(name, _)| name.starts_with("cmdstat_") && name.contains('.'));
-    let fields = of_modules.flat_map(|(_, line)| line.split(','));
-    fields
-        .filter_map(|field| field.strip_prefix("failed_calls=")?.parse().ok())
-        .fold(0, u64::saturating_add)
+/// The errors of each module, by the prefix of its commands: it may replicate one under another name.
+pub(crate) type ModuleErrors = BTreeMap<String, u64>;
+
+/// Since Redis 6.2. Only the commands of modules have a dot in their names.
+pub(super) fn module_errors(info: &ServerInfo) -> ModuleErrors {
+    let errors = |(name, line): (&String, &String)| {
+        let (module, _) = name.strip_prefix("cmdstat_")?.split_once('.')?;
+        let count =
+            line.split(',').find_map(|field| field.strip_prefix("failed_calls=")?.parse().ok())?;
+        (count > 0).then(|| (module.trim_start_matches('_').to_lowercase(), count))
+    };
+    let mut sums = ModuleErrors::new();
+    for (module, count) in info.iter().filter_map(errors) {
+        let sum = sums.entry(module).or_default();
+        *sum = sum.saturating_add(count);
+    }
+    sums
+}
+
+/// CONFIG RESETSTAT sets the counts to 0.
+fn growth(now: u64, before: u64) -> u64 {
+    now.checked_sub(before).unwrap_or(now)
 }
 
 /// What is known of the refusals of a server.
@@ -65,8 +79,8 @@ pub(crate) struct RefusalRecord {
     run_id: String,
     /// The last count of that process.
     pub(crate) count: u64,
-    /// The errors of modules at that time. 0 for a primary, where they change too often to be stored.
-    module_errors: u64,
+    /// The errors of modules at that time. None for a primary, where they change too often to be stored.
+    failed_commands: ModuleErrors,
     /// Its data lacks writes.
     pub(crate) has_refused: bool,
     /// Its software is older than that of its primary.
@@ -101,22 +115,46 @@ impl RefusalRecord {
             // Errors in an append-only file count, too.
             let has_followed = state.link.as_ref().is_some_and(|link| link.down_for.is_some());
             self.count = if has_followed { 0 } else { count };
-            self.module_errors = 0;
+            self.failed_commands.clear();
             self.run_id = run_id;
         }
         if let Some(primary) = primary {
             self.may_refuse = state.software.may_refuse(&primary.software);
         }
-        // CONFIG RESETSTAT sets the counts to 0.
-        let growth = |now: u64, before| now.checked_sub(before).unwrap_or(now);
-        let excused =
-            if self.may_refuse { 0 } else { growth(state.module_errors, self.module_errors) };
-        if growth(count, self.count) > excused {
+        let Some(is_refusal) = self.is_refusal(growth(count, self.count), state, primary) else {
+            return;
+        };
+        if is_refusal {
             self.has_refused = true;
             self.full_sync = None;
         }
         self.count = count;
-        self.module_errors = state.module_errors;
+        self.failed_commands.clone_from(&state.module_errors);
+    }
+
+    /// Whether some of these new errors are refusals. `None`: only a later answer of the primary shows it.
+    fn is_refusal(
+        &self,
+        errors: u64,
+        state: &ServerState,
+        primary: Option<&ServerState>,
+    ) -> Option<bool> {
+        let mut of_modules = 0_u64;
+        let mut also_on_primary = 0_u64;
+        for (module, count) in state.module_errors.iter().filter(|_| !self.may_refuse) {
+            let new = growth(*count, self.failed_commands.get(module).copied().unwrap_or(0));
+            let of_primary = primary.and_then(|primary| primary.module_errors.get(module));
+            of_modules = of_modules.saturating_add(new);
+            also_on_primary =
+                also_on_primary.saturating_add(new.min(of_primary.copied().unwrap_or(0)));
+        }
+        let is_comparable = primary.is_some_and(|primary| {
+            primary.history == state.history && primary.offset >= state.offset
+        });
+        if errors <= also_on_primary {
+            return Some(false);
+        }
+        (errors > of_modules || is_comparable).then_some(true)
     }
 
     /// Follows its synchronization with a serving primary. `can_resume`: it has a replication id of the group.

@@ -7,7 +7,7 @@ use net::probe::ListedReplica;
 use routing::durability::REFUSALS_FIELD;
 use serde::{Deserialize, Serialize};
 
-use super::refusals::{Software, module_errors};
+use super::refusals::{ModuleErrors, Software, module_errors};
 
 /// The fields of INFO, and some settings.
 pub type ServerInfo = BTreeMap<String, String>;
@@ -139,7 +139,7 @@ pub(crate) struct ServerState {
     pub(crate) software: Software,
     /// The commands of its primaries that have failed on it. `None` before Redis 6.
     pub(crate) refused_commands: Option<u64>,
-    pub(crate) module_errors: u64,
+    pub(crate) module_errors: ModuleErrors,
     /// The addresses of its replicas, and whether they have the data.
     pub(crate) replicas: Vec<(String, bool)>,
     /// See [`SYNC_DELAY_FIELD`]; `None`: it refuses CONFIG.

@@ -70,3 +70,20 @@ fn a_replica_that_lacked_a_module_does_not_continue_from_its_snapshot() {
         assert_eq!(world.steps() == [RoleStep::Refill(R.to_owned())], is_refilled);
     }
 }
+
+#[test]
+fn the_error_of_a_module_is_a_refusal_unless_the_primary_had_it() {
+    for (command, verdict) in
+        [("m.put", ReplicaState::Following), ("other.add", ReplicaState::Refusing)]
+    {
+        let mut world = World::new();
+        world.set(R, replica("r1", "a", 500, &refused(0))).look();
+        let failed = format!("{} cmdstat_m.add:calls=9,failed_calls=2", refused(2));
+        assert_eq!(
+            world.set(R, replica("r1", "a", 600, &failed)).verdict(R),
+            ReplicaState::Following
+        );
+        let failed = format!("cmdstat_{command}:calls=9,failed_calls=2");
+        assert_eq!(world.set(P, primary("p1", "a", 600, &failed)).verdict(R), verdict);
+    }
+}
