@@ -66,7 +66,7 @@ pub use crate::message::conn_mode::ConnMode;
 pub(crate) use crate::message::request::Before;
 pub use crate::message::request::{ForwardBatch, ForwardRequest};
 pub(crate) use failing::RetryBatch;
-pub use gate::probes::probe_groups;
+pub use gate::probes::{probe_groups, stalled_replica};
 pub use redirection::Redirection;
 pub(crate) use redirection::{ASKING, Elsewhere, Refusal, ScriptError, exists_request};
 pub(crate) use refused::Overtaken;

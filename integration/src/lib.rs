@@ -47,6 +47,7 @@ pub mod etcd;
 pub mod fake_server;
 pub mod gate;
 pub mod groups;
+pub mod hand_over;
 pub mod http_receiver;
 pub mod log;
 pub mod management_server;

@@ -78,6 +78,9 @@ struct Begin {
     /// Whether it also takes the sockets of `tls_listen` and `unix_socket`.
     #[serde(default)]
     takes_other_sockets: bool,
+    /// Whether it sends new in-sync sets.
+    #[serde(default)]
+    shares_sets: bool,
 }
 
 impl Begin {
@@ -88,6 +91,7 @@ impl Begin {
             format: Format::default(),
             format_max: Format::NEWEST,
             takes_other_sockets: true,
+            shares_sets: true,
         }
     }
 }
@@ -124,6 +128,9 @@ struct Offer {
     /// The number of further sockets for clients, which follow all other descriptors.
     #[serde(default)]
     other_sockets: usize,
+    /// Whether it accepts new in-sync sets.
+    #[serde(default)]
+    shares_sets: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

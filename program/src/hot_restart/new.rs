@@ -131,6 +131,9 @@ impl OldProcess {
         let sets = taken.durability.unwrap_or_default();
         shared.in_sync.set(&sets).context("read the in-sync replicas")?;
         shared.in_sync.settle(&sets);
+        if !self.offer.shares_sets {
+            super::sets::check_settled(shared).await.map_err(anyhow::Error::msg)?;
+        }
         shared.scripts.inherit(&data);
         shared.users.inherit(password.as_ref());
         if let Some(form) = taken.primaries {

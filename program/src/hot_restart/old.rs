@@ -141,14 +141,14 @@ impl Replaceable {
     async fn offer(&self, link: &mut Link) -> anyhow::Result<Option<(i32, Format)>> {
         link.check_peer()?;
         let pid = link.peer_pid()?;
-        let Request::Begin(Begin { version, format_max, takes_other_sockets, .. }) =
+        let Request::Begin(Begin { version, format_max, takes_other_sockets, shares_sets, .. }) =
             first(link).await?
         else {
             bail!("unexpected message");
         };
         let format = format_max.common();
         info!(self.log, "a new process prepares to replace this one"; "pid" => pid, "version" => version);
-        if let Err(reason) = self.check().await {
+        if let Err(reason) = self.check(shares_sets).await {
             link.send(&Answer::Refused(reason), b"", &[]).await?;
             return Ok(None);
         }
@@ -161,6 +161,7 @@ impl Replaceable {
             is_online: self.shared.lifecycle.has_started(),
             clients: self.shared.clients(),
             other_sockets: others.len(),
+            shares_sets: true,
         };
         let clients = self.handed.clients.as_ref().context("the port for clients is closed")?;
         let mut descriptors = vec![clients.as_fd(), self.handed.admin.as_fd()];
@@ -182,13 +183,16 @@ impl Replaceable {
     }
 
     /// Returns the reason why the proxy cannot be replaced now.
-    async fn check(&self) -> Result<(), String> {
+    async fn check(&self, shares_sets: bool) -> Result<(), String> {
         if self.shared.settings.config.topology.is_in_coordinator() {
             return Err(
                 "a coordinator assigns the slots, and the proxy has to leave its product first: \
                         restart it instead"
                     .to_owned(),
             );
+        }
+        if !shares_sets {
+            super::sets::check_settled(&self.shared).await?;
         }
         check_process(&self.progress).await
     }

@@ -1,6 +1,7 @@
 //! Passes new in-sync sets to the old process, whose held replies may wait for a replica that has left (INVARIANT I-7).
 //!
-//! The sets have their own socket, which is sent with `Serving`. Earlier versions close it, and have to end instead.
+//! The sets have their own socket, which is sent with `Serving`. Earlier versions close it, and have to end instead. So a hot
+//! restart with such a version is refused while a replica stalls.
 //!
 //! Bounds: one message at a time, for [`CONFIRM_TIMEOUT`].
 
@@ -17,6 +18,15 @@ use tokio::time::timeout;
 use super::link::Link;
 
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Fails if held replies would need a new set.
+pub(super) async fn check_settled(shared: &Arc<Shared>) -> Result<(), String> {
+    let Some(addr) = actors::backend_conn::stalled_replica(shared).await else { return Ok(()) };
+    Err(format!(
+        "replies wait for the replica {addr}, and a hot restart with version 0.3.0 would discard them: try again when that \
+         replica has caught up or is not in sync any more"
+    ))
+}
 
 /// Starts the side of the new process, and returns the socket for the old one.
 pub(super) fn start_sender(shared: Arc<Shared>) -> io::Result<OwnedFd> {

@@ -13,13 +13,16 @@ use net::client::{info_field, within};
 use net::{ClientError, RedisClient};
 use routing::durability::Sighting;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{has_refusals, identify};
 use crate::worker::Shared;
 
 const PERIOD: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The pause between two questions to a replica that is behind.
+const OFFSET_PAUSE: Duration = Duration::from_millis(20);
 
 /// Gates need new connections, which a firewall may drop while old ones still work.
 const CONN_AGE_MAX: Duration = Duration::from_secs(10);
@@ -61,6 +64,36 @@ pub async fn probe_groups(shared: Arc<Shared>) {
             shared.in_sync.until_on().await;
         }
     }
+}
+
+/// An awaited replica that does not get the current writes of its primary in time, so that replies wait until it has left its set.
+pub async fn stalled_replica(shared: &Arc<Shared>) -> Option<String> {
+    let mut questions = JoinSet::new();
+    for group in shared.in_sync.form().groups {
+        for (addr, run_id) in group.awaited.into_iter().filter(|(addr, _)| *addr != group.primary) {
+            let refusals = group.refusals.get(&addr).copied();
+            let primary = group.primary.clone();
+            let shared = Arc::clone(shared);
+            questions.spawn_local(async move {
+                let (goal, _) =
+                    within(ANSWER_TIMEOUT, probe(&shared, &primary, None, None)).await.ok()?;
+                let caught_up = async {
+                    let mut kept = None;
+                    loop {
+                        let (seen, conn) = probe(&shared, &addr, kept, refusals).await?;
+                        if seen.run_id == run_id && seen.is_following && seen.offset >= goal.offset
+                        {
+                            return Ok(());
+                        }
+                        kept = Some(conn);
+                        sleep(OFFSET_PAUSE).await;
+                    }
+                };
+                within(ANSWER_TIMEOUT, caught_up).await.is_err().then_some(addr)
+            });
+        }
+    }
+    questions.join_all().await.into_iter().flatten().min()
 }
 
 async fn probe(

@@ -1,12 +1,11 @@
 //! The proxy replaces, and is replaced by, processes with other formats of the hand-over. The tests play their part.
 
-use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr as UnixAddr, UnixListener, UnixStream};
+use std::os::unix::net::UnixListener;
 use std::thread;
 
 use integration::RedisServer;
+use integration::hand_over::{Link, socket_addr};
 use integration::ports::free_port;
 use integration::proxy::command;
 use integration::raw_client::encode;
@@ -20,38 +19,6 @@ use crate::blocking::wait_blocked;
 /// The messages between two processes of this release.
 const RECORDED: &str =
     include_str!("../../../../program/src/hot_restart/format/08a45204-proxy.txt");
-
-/// The connection to the other process. Descriptors that arrive are closed.
-struct Link(UnixStream);
-
-fn socket_addr(listen: SocketAddr) -> UnixAddr {
-    UnixAddr::from_abstract_name(format!("keyway-replace:{listen}")).expect("a short name")
-}
-
-impl Link {
-    fn connect(listen: SocketAddr) -> Self {
-        let stream = UnixStream::connect_addr(&socket_addr(listen)).expect("the proxy listens");
-        stream.set_read_timeout(Some(DEADLINE)).expect("a timeout");
-        Self(stream)
-    }
-
-    fn send(&mut self, json: &str) {
-        let len = u32::try_from(json.len()).expect("a short message").to_le_bytes();
-        self.0.write_all(&[&len[..], &[0; 8], json.as_bytes()].concat()).expect("send");
-    }
-
-    /// A message with its data; `None` at the end.
-    fn receive(&mut self) -> Option<(Value, Vec<u8>)> {
-        let mut header = [[0; 4]; 3];
-        self.0.read_exact(header.as_flattened_mut()).ok()?;
-        let [json, data] = [header[0], header[1]].map(|len| {
-            let mut bytes = vec![0; u32::from_le_bytes(len) as usize];
-            self.0.read_exact(&mut bytes).expect("a whole message");
-            bytes
-        });
-        Some((serde_json::from_slice(&json).expect("JSON"), data))
-    }
-}
 
 #[test]
 fn release_08a45204_gets_blocked_clients_and_no_message_that_it_cannot_read() {

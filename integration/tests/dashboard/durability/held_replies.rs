@@ -93,3 +93,20 @@ fn a_slot_update_waits_for_the_jobs_of_a_replaced_proxy() {
     assert_eq!(delivered(&mut workers), 6);
     assert!(scene.proxy.wait_exit(DEADLINE).success());
 }
+
+#[test]
+fn release_e8050745_only_takes_over_while_no_replica_stalls() {
+    let options = KeywayProxy::options().allow_log("the proxy was not replaced");
+    let mut scene = Scene::with("on", "10m", options);
+    let mut workers = take_jobs(&mut scene, 2, 1);
+    let addr = scene.proxy.addr();
+    let begin = || {
+        let mut link = integration::hand_over::Link::connect(addr);
+        link.send(r#"{"Begin":{"version":"0.3.0","format":1,"format_max":4}}"#);
+        link.receive().unwrap().0
+    };
+    assert!(begin()["Refused"].to_string().contains("replies wait for the replica"));
+    scene.servers[1].thaw();
+    assert_eq!(delivered(&mut workers), 2);
+    wait_until("the sockets are offered", DEADLINE, || begin().get("Offer").map(drop).ok_or(()));
+}
