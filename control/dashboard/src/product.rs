@@ -80,7 +80,8 @@ pub use weighted::{Share, plan_by_weight, spread_weights};
 pub(crate) const KEY_SPACE: KeySpace = KeySpace::Codis;
 
 /// The slots with these numbers.
-pub(crate) fn slot_set(slots: &[u16]) -> SlotSet {
+#[must_use]
+pub fn slot_set(slots: &[u16]) -> SlotSet {
     SlotSet::of(slots.iter().filter_map(|slot| KEY_SPACE.slot(*slot)).collect())
 }
 

@@ -61,3 +61,28 @@ fn the_product_follows_the_file_and_keeps_its_keys() {
     assert_eq!(product["groups"][0]["servers"].as_array().unwrap().len(), 2);
     count(&mut client, 3);
 }
+
+#[test]
+fn a_refusal_has_the_commands_that_confirm_its_step() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let [first, second, third] = servers.each_ref().map(RedisServer::addr);
+    let machine = Machine::new("migration_method = 'migrate'");
+    let _running = machine.serve(&first.to_string());
+    let mut client = machine.client();
+    count(&mut client, 1);
+    client.command(&["EVAL", "return 1", "1", "key"]);
+    std::fs::write(
+        machine.dir.path().join("groups.toml"),
+        format!("groups = [['{second}'], ['{third}']]"),
+    )
+    .unwrap();
+    let refusal = machine.admin("apply groups.toml --yes").unwrap_err();
+    let commands =
+        Vec::from_iter(refusal.split('`').filter_map(|part| part.strip_prefix("keyway admin ")));
+    assert_eq!(commands.len(), 2, "{refusal}");
+    for command in commands {
+        machine.admin(command).unwrap();
+    }
+    machine.admin("apply groups.toml --yes").unwrap();
+    assert_eq!(keys_of(&servers[1]) + keys_of(&servers[2]), 100);
+}

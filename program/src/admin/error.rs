@@ -10,6 +10,9 @@ pub(crate) enum RequestError {
     /// The server has answered, and has changed nothing.
     #[error("{0}")]
     Refused(String),
+    /// The same, but it would accept the request with a confirmation.
+    #[error("{0}")]
+    Unconfirmed(String),
     /// The request was not sent, or only reads.
     #[error("{0}")]
     Failed(String),
@@ -30,7 +33,8 @@ impl RequestError {
 
     /// The text of an error, if it is a refusal.
     pub(crate) fn refusal_of(error: &anyhow::Error) -> Option<String> {
-        matches!(error.downcast_ref(), Some(Self::Refused(_))).then(|| format!("{error:#}"))
+        matches!(error.downcast_ref(), Some(Self::Refused(_) | Self::Unconfirmed(_)))
+            .then(|| format!("{error:#}"))
     }
 }
 

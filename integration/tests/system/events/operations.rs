@@ -86,6 +86,13 @@ impl Scene<'_> {
     pub(super) fn remove_group(&mut self) {
         let line = self.apply_command(Some(self.owners[self.moved.0.start]));
         self.begin_moving(self.owners[self.moved.0.start], |scene| {
+            if scene.round.rows.has("method=migrate") && !scene.has_faults() {
+                // So it is certain that the moves need a confirmation.
+                ask(&mut scene.site.proxies[0].client(), "EVAL return(1) 1 probe");
+                let refusal =
+                    scene.site.admin(&line).expect_err("Y-3: scripts need a confirmation");
+                scene.confirm_moves(&refusal).unwrap();
+            }
             scene.applying = scene.site.start_admin(&line).ok();
             scene.applying.is_some()
         });
@@ -106,6 +113,26 @@ impl Scene<'_> {
         )
     }
 
+    /// Runs the moves that a refusal of `apply` names. Only scripts and the step from one group to several need that.
+    fn confirm_moves(&self, refusal: &str) -> Result<(), String> {
+        if !self.round.rows.has("method=migrate|groups=2") || !refusal.contains("admin slots move")
+        {
+            return Err(refusal.to_owned());
+        }
+        let mut commands = refusal
+            .split('`')
+            .filter_map(|part| part.strip_prefix("keyway admin "))
+            .filter(|line| line.starts_with("slots move"));
+        commands.try_for_each(|line| self.site.admin(line).map(drop))
+    }
+
+    fn apply(&self, without: Option<usize>) -> Result<String, String> {
+        let line = self.apply_command(without);
+        self.site
+            .admin(&line)
+            .or_else(|refusal| self.confirm_moves(&refusal).and_then(|()| self.site.admin(&line)))
+    }
+
     /// Repeats an interrupted `apply`, and then adds the servers again, as new ones.
     pub(crate) fn restore_group(&mut self) {
         let Some(child) = self.applying.take() else { return };
@@ -114,7 +141,7 @@ impl Scene<'_> {
             assert!(self.round.events.len() > 1, "Y-3: {text}");
             wait_until("Y-4: `apply` can be repeated", DEADLINE, || {
                 self.site.settle();
-                self.site.admin(&self.apply_command(Some(removed)))
+                self.apply(Some(removed))
             });
         }
         assert!(!self.site.owners().contains(&removed), "Y-3: the removed group has slots");
@@ -123,16 +150,7 @@ impl Scene<'_> {
                 ask(&mut server.client(), line);
             }
         }
-        if let Err(text) = self.site.admin(&self.apply_command(None)) {
-            // The step from one group to several needs a confirmation, with its own command.
-            assert!(
-                text.contains("request refused") && self.round.rows.has("groups=2"),
-                "Y-3: {text}"
-            );
-            self.site.admin("rebalance --yes --force").unwrap();
-            self.site.settle();
-            self.site.admin(&self.apply_command(None)).expect("Y-3: `apply` adds a group");
-        }
+        self.apply(None).expect("Y-3: `apply` adds a group");
     }
 
     /// Returns when keys move, or the command has ended.

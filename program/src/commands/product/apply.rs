@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use admin_api::moves::SCRIPTS_ADVICE;
 use admin_api::product::ProductReport;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use dashboard::{Allowed, Order};
@@ -19,6 +20,7 @@ use serde::Deserialize;
 use self::plan::{Change, Plan, Wanted};
 use super::progress::{self, Step};
 use super::{Client, ensure};
+use crate::admin::error::RequestError;
 use crate::cli::{settings, values};
 use crate::commands::slots::show;
 use crate::process::output::Failure;
@@ -76,6 +78,7 @@ pub(super) async fn run(
         show(&format!("{change}\n"));
         execute(dashboard, &report, &plan, change, &wanted.groups)
             .await
+            .map_err(|error| with_way_on(error, &plan.confirmations(&report, change)))
             .with_context(|| change.to_string())?;
         done.push(change.clone());
     }
@@ -89,6 +92,23 @@ pub(super) async fn run(
         }
         () => lines.join("\n") + "\n\nto make these changes, repeat the command with --yes",
     })
+}
+
+/// If a step only lacks a confirmation, adds the commands that take it with one.
+fn with_way_on(error: anyhow::Error, commands: &[String]) -> anyhow::Error {
+    let risk = match error.downcast_ref() {
+        _ if commands.is_empty() => return error,
+        Some(RequestError::Unconfirmed(text)) => text,
+        Some(RequestError::Refused(text)) if text.ends_with(SCRIPTS_ADVICE) => {
+            text.rsplit_once(". ").map_or(text.as_str(), |(risk, _)| risk)
+        }
+        _ => return error,
+    };
+    let lines = commands.join("` and `keyway admin ");
+    RequestError::Refused(format!(
+        "{risk}. To accept this, run `keyway admin {lines}`, and then repeat `apply`"
+    ))
+    .into()
 }
 
 fn read(path: &Path) -> Result<Vec<Vec<BackendAddr>>> {

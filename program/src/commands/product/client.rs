@@ -126,12 +126,15 @@ impl<'a> Client<'a> {
                     format!("{addr}: 401, sign in with KEYWAY_LOGIN=USER:PASSWORD")
                 }
                 (ApiError::Http(HttpError::Connect(_)), _) => format!("{addr}: {error}; this command needs a dashboard, see --dashboard and docs/setups.md"),
-(_, Some(flag)) => {
+                (_, Some(flag)) => {
                     format!("{addr}: {error}. To accept this, repeat the command with {flag}")
                 }
                 (_, None) => format!("{addr}: {error}"),
             };
-            RequestError::new(&error, text, is_change)
+            match is_unconfirmed {
+                true => RequestError::Unconfirmed(text),
+                false => RequestError::new(&error, text, is_change),
+            }
         })?;
         Ok(String::from_utf8_lossy(&body).into_owned())
     }

@@ -8,6 +8,7 @@ use std::fmt;
 
 use admin_api::product::{GroupReport, ProductReport};
 use anyhow::{Result, ensure};
+use dashboard::product::slot_set;
 use routing::BackendAddr;
 
 use crate::commands::product::ensure::group_of;
@@ -124,6 +125,30 @@ impl<'w> Plan<'w> {
 
     pub(super) fn lists(&self, group: u16, addr: &str) -> bool {
         self.kept.get(&group).is_some_and(|listed| listed.iter().any(|it| it.as_str() == addr))
+    }
+
+    /// The commands that make a change with a confirmation.
+    pub(super) fn confirmations(&self, report: &ProductReport, change: &Change) -> Vec<String> {
+        let command = match change {
+            Change::KeepGroup(_)
+            | Change::AddGroup(_)
+            | Change::AddReplica(..)
+            | Change::AwaitMigrations => return Vec::new(),
+            Change::Promote(_, addr) => format!("promote {addr} --force"),
+            Change::RemoveServer(_, addr) => format!("group remove-server {addr} --yes"),
+            Change::RemoveGroup(id) => format!("group drain {id} --yes"),
+            Change::Spread(_) => {
+                let moves = self.moves(report);
+                let command = |group: &GroupReport| {
+                    let arriving = moves.iter().filter(|(_, target)| **target == group.id);
+                    let slots = slot_set(&Vec::from_iter(arriving.map(|(slot, _)| *slot)));
+                    let primary = group.servers.first().filter(|_| !slots.is_empty())?;
+                    Some(format!("slots move --slots {slots} --to {} --yes", primary.addr))
+                };
+                return report.groups.iter().filter_map(command).collect();
+            }
+        };
+        vec![command]
     }
 
     /// The new groups of slots. One request fills and empties all groups, so no key moves twice.
