@@ -14,10 +14,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::findings::{ClientError, Findings, LostJobs, Span, Write};
 use crate::plan::Rows;
 use crate::round::may_lose_old_keys;
-use crate::site::{SHUTDOWN_TIMEOUT, Victim};
+use crate::site::Victim;
 
 /// A suspension of this length is clearly shorter than `failover_after`.
 const DISTURBANCE_MAX: Duration = Duration::from_secs(4);
+
+/// The default of `shutdown_timeout`.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Requests wait at least this long for keys that move to the slots of new rules.
 const RULE_CHANGE_WAIT: Duration = Duration::from_secs(15);
@@ -258,7 +261,7 @@ impl Facts {
     /// Whether the reply to an executed pop could not be delivered. A proxy that stops in order has to deliver it.
     fn may_take_job(&self, pop: &ClientError) -> bool {
         let is_sudden = |harm: &Harm| matches!(harm, Harm::Killed | Harm::LostData | Harm::CutOff);
-        let has_waited = pop.span.end >= pop.span.start + SHUTDOWN_TIMEOUT / 2;
+        let has_waited = pop.span.end >= pop.span.start + SHUTDOWN_TIMEOUT;
         let may_keep_set = self.rows.has("durability=strict replicas=1|servers=upgrading")
             || (has_waited
                 && self.harms.iter().any(|(victim, harm)| {

@@ -101,18 +101,6 @@ impl Site {
         }
     }
 
-    /// Whether a server has closed a connection while a proxy named it. A move then warns about the next one, which has no name.
-    pub(crate) fn has_unnamed_connections(&self) -> bool {
-        let mut live =
-            (0..self.proxies.len()).filter(|at| !self.down.contains(&Victim::Proxy(*at)));
-        live.any(|at| {
-            integration::AdminClient::anonymous(self.proxies[at].admin_addr())
-                .get("/keyway/readiness")
-                .json()["unnamed_on"]
-                .is_array()
-        })
-    }
-
     /// The group of each slot, counted from 0.
     pub(crate) fn owners(&self) -> Vec<usize> {
         let slots =

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use integration::network::{Host, MACHINES, Network};
 use integration::ports::free_port;
@@ -31,9 +31,6 @@ const USER: &str = "app on >app ~own:* %R~read:* &own:* +@all -@admin -strlen";
 
 /// Gives the keys of a client one slot.
 pub(crate) const RULES: &str = "own:{*}:*";
-
-/// On a busy machine, a held reply can need more than the default to get a new leader and a new in-sync set.
-pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(crate) enum Coordinator {
     None,
@@ -334,7 +331,6 @@ impl Site {
             options = options.config("compression = 'zstd'");
         }
         options = options.config("operator_commands = true").expect_error("slots cannot be saved");
-        options = options.config(&format!("shutdown_timeout = '{SHUTDOWN_TIMEOUT:?}'"));
         // The judge decides whether these jobs may be lost.
         options = options.expect_error("a server has not answered blocking commands");
         match self.dashboards.first() {

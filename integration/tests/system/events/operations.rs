@@ -38,9 +38,7 @@ impl Scene<'_> {
             let_pass(crate::operator::LOOK_PERIOD);
             result = self.site.admin(line);
         }
-        let is_clean = result.as_ref().is_ok_and(|text| {
-            !text.contains("its writes are lost") || self.site.has_unnamed_connections()
-        });
+        let is_clean = result.as_ref().is_ok_and(|text| !text.contains("its writes are lost"));
         let lacks_keys =
             line.starts_with("promote") && self.round.rows.has("memory=evicting|replica:flush");
         assert!(is_clean || lacks_keys || self.has_faults(), "Y-3: `{line}`: {result:?}");
