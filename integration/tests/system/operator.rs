@@ -9,7 +9,7 @@ use integration::proxy::program;
 use integration::raw_client::encode;
 use integration::redis_server::RedisOptions;
 use integration::wait::let_pass;
-use integration::{DEADLINE, Deadline, KeywayDashboard, RawClient, wait_until};
+use integration::{DEADLINE, Deadline, KeywayDashboard, RawClient, RedisServer, wait_until};
 use serde_json::Value;
 
 use crate::site::{Site, Victim};
@@ -216,6 +216,18 @@ impl Site {
         }
     }
 
+    /// Follows the advice for a primary that is too small.
+    fn give_memory(&self, problem: &str) {
+        let is_full = |server: &&RedisServer| {
+            problem.contains(&format!("{} refuses writes", server.addr()))
+                && problem.contains("Raise its maxmemory")
+        };
+        for server in self.servers.iter().filter(is_full) {
+            self.note(problem);
+            server.client().command(&["CONFIG", "SET", "maxmemory", "128mb"]);
+        }
+    }
+
     fn check_moves(&self) -> Result<(), String> {
         let mut admin =
             integration::AdminClient::connect(self.proxies[0].admin_addr(), self.password());
@@ -246,6 +258,9 @@ impl Site {
         };
         let problems =
             Vec::from_iter(product["details"].as_array().unwrap().iter().filter(is_open));
+        if self.rows.has("memory=evicting") {
+            problems.iter().for_each(|problem| self.give_memory(problem["text"].as_str().unwrap()));
+        }
         seen.retain(|command, _| problems.iter().any(|it| it["remedy"]["command"] == **command));
         if let Some((problem, command)) =
             problems.iter().find_map(|it| Some((it, it["remedy"]["command"].as_str()?)))
