@@ -10,7 +10,7 @@
 //! been idle for the longest time. Connections with a running request are replaced last.
 //!
 //! While a request runs, further requests of the client stay in the socket, except for
-//! [`READ_AHEAD_MAX`] bytes: decoded requests need much more memory than their bytes. At most
+//! [`READ_AHEAD_MAX`] bytes. Only one of these is decoded, because that needs a hundred times the memory. At most
 //! [`PAGES_MAX`] responses are computed at the same time, so health checks are not delayed by others.
 //!
 //! Bounds: one thread; [`HEAD_TIMEOUT`] for the handshake and to send the head of a request, [`WRITE_TIMEOUT`] to read a
@@ -56,6 +56,8 @@ const CLOSING_MAX: usize = 64;
 
 /// The maximum size of a read at the start of a request: the heads of a few requests.
 const READ_AHEAD_MAX: usize = 2048;
+
+const HEAD_END: &[u8] = b"\r\n\r\n";
 
 /// The maximum number of GET requests that run at the same time; others wait.
 const PAGES_MAX: usize = 8;
@@ -322,11 +324,30 @@ struct Connection {
     write_deadline: Option<Pin<Box<Sleep>>>,
     /// The last bytes were not parsed yet.
     has_read_ahead: bool,
+    /// Pipelined requests that the caller has not got yet.
+    pipelined: Vec<u8>,
 }
 
 impl Connection {
     fn new(socket: Socket, state: &Rc<ConnectionState>) -> Self {
-        Self { socket, state: Rc::clone(state), write_deadline: None, has_read_ahead: false }
+        Self {
+            socket,
+            state: Rc::clone(state),
+            write_deadline: None,
+            has_read_ahead: false,
+            pipelined: Vec::new(),
+        }
+    }
+
+    /// Passes on the bytes up to the end of the second head. So they include a short body of the first request.
+    fn pass_on(&mut self, buffer: &mut ReadBuf<'_>) {
+        let mut ends = self
+            .pipelined
+            .windows(HEAD_END.len())
+            .zip(HEAD_END.len()..)
+            .filter(|(bytes, _)| *bytes == HEAD_END);
+        let len = ends.nth(1).map_or(self.pipelined.len(), |(_, end)| end);
+        buffer.put_slice(self.pipelined.drain(..len.min(buffer.remaining())).as_slice());
     }
 }
 
@@ -337,6 +358,10 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.state.is_reading_body.get() {
+            if !self.pipelined.is_empty() {
+                self.pass_on(buffer);
+                return Poll::Ready(Ok(()));
+            }
             let read = Pin::new(&mut self.socket).poll_read(context, buffer);
             if read.is_ready() {
                 self.state.active_at.set(Instant::now());
@@ -352,12 +377,14 @@ impl AsyncRead for Connection {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let mut bytes = [0; READ_AHEAD_MAX];
-        let room = buffer.remaining().min(READ_AHEAD_MAX);
-        let mut ahead = ReadBuf::new(bytes.get_mut(..room).unwrap_or_default());
-        ready!(Pin::new(&mut self.socket).poll_read(context, &mut ahead))?;
-        buffer.put_slice(ahead.filled());
-        self.has_read_ahead = !ahead.filled().is_empty();
+        if self.pipelined.is_empty() {
+            let mut bytes = [0; READ_AHEAD_MAX];
+            let mut ahead = ReadBuf::new(&mut bytes);
+            ready!(Pin::new(&mut self.socket).poll_read(context, &mut ahead))?;
+            self.pipelined.extend_from_slice(ahead.filled());
+        }
+        self.has_read_ahead = !self.pipelined.is_empty();
+        self.pass_on(buffer);
         self.state.active_at.set(Instant::now());
         Poll::Ready(Ok(()))
     }
@@ -396,7 +423,7 @@ impl AsyncWrite for Connection {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
 
@@ -406,6 +433,19 @@ mod tests {
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (socket, _) = listener.accept().await.unwrap();
         (Connection::new(socket.into(), &connections.open()), client)
+    }
+
+    #[tokio::test]
+    async fn pipelined_requests_are_passed_on_in_pairs() {
+        let (mut connection, mut client) = connect(&Connections::new(CONNECTIONS_MAX)).await;
+        let request = b"GET / HTTP/1.1\r\n\r\n";
+        client.write_all(&request.repeat(5)).await.unwrap();
+        drop(client);
+        for count in [2, 2, 1, 0] {
+            let mut bytes = [0; READ_AHEAD_MAX];
+            let len = connection.read(&mut bytes).await.unwrap();
+            assert_eq!(bytes[..len], request.repeat(count));
+        }
     }
 
     #[tokio::test]
