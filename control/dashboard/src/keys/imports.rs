@@ -16,6 +16,7 @@
 mod attempt;
 
 use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use admin_api::keys::{ImportFeed, ImportPhase, ImportReport, KeyLayout};
@@ -84,6 +85,8 @@ struct Wishes {
 pub(crate) struct Imports {
     record: RefCell<ImportRecord>,
     report: RefCell<ImportReport>,
+    /// The last report, while proxies get more access than it has.
+    frozen_report: RefCell<Weak<Option<ImportReport>>>,
     /// When the keys of the current phase began to count.
     counting_since: Cell<Option<Instant>>,
     /// For each source.
@@ -156,8 +159,23 @@ impl Imports {
         self.record.borrow().is_finished
     }
 
+    /// What operators see. It never has more access than the proxies.
+    pub(crate) fn shown(&self, control: &Control) -> Option<ImportReport> {
+        self.frozen_report
+            .borrow()
+            .upgrade()
+            .map_or_else(|| self.report(control), Rc::unwrap_or_clone)
+    }
+
+    /// Operators see the current report until the result is dropped.
+    fn freeze_report(&self, control: &Control) -> Rc<Option<ImportReport>> {
+        let report = Rc::new(self.report(control));
+        self.frozen_report.replace(Rc::downgrade(&report));
+        report
+    }
+
     /// `None`: no import runs.
-    pub(crate) fn report(&self, control: &Control) -> Option<ImportReport> {
+    fn report(&self, control: &Control) -> Option<ImportReport> {
         let access = Some(control.read(Product::access)).filter(|it| !it.is_open())?;
         let mut report = self.report.borrow().clone();
         (report.given, report.serves_reads) =
@@ -390,6 +408,7 @@ impl Imports {
 
     /// Also removes the passwords of the sources from the store.
     async fn open(&self, control: &Control, is_finished: bool) -> Result<(), DashboardError> {
+        let _frozen = self.freeze_report(control);
         control.change(|_| Ok(vec![ProductChange::Access(ClientAccess::Open)])).await?;
         let record = ImportRecord { is_finished, ..ImportRecord::default() };
         self.record.replace(record.clone());

@@ -206,7 +206,7 @@ impl Leader {
             epoch: self.control.epoch(),
             silent_primaries,
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
-            import: self.imports.report(&self.control),
+            import: self.imports.shown(&self.control),
             is_import_finished: self.imports.is_finished(),
             last_backup_ms: self.control.reservations.last_backup.get(),
             failovers: self.control.losses.records(),

@@ -264,3 +264,20 @@ fn the_product_has_only_the_libraries_of_the_source() {
     product.expect("import cancel --yes", "is cancelled");
     assert_eq!(libraries(), "*0\r\n");
 }
+
+#[test]
+fn the_end_is_only_reported_when_the_proxies_accept_writes() {
+    note_fault();
+    let (source, mut product) = (source().start(), product());
+    product.expect(&format!("import start {} --wait", source.addr()), "all keys are copied");
+    product.proxy.freeze();
+    product.dashboard.expect(&serde_json::json!({"order": "finish_import", "is_forced": false}));
+    product.dashboard.wait_product("the end is stored, and not reported", DEADLINE, |report| {
+        report["is_import_finished"] == true && report["import"]["phase"] == "finishing"
+    });
+    product.proxy.thaw();
+    product
+        .dashboard
+        .wait_product("the end is reported", DEADLINE, |report| report["import"].is_null());
+    assert_eq!(product.reply("SET a 1"), "+OK\r\n");
+}

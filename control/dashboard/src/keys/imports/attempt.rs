@@ -291,10 +291,12 @@ impl Attempt<'_> {
             ..old.clone()
         });
         self.step(layout, import.copy()).await?;
+        let frozen = imports.freeze_report(control);
         if let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
             // The observer updates a proxy that has missed it.
             let DashboardError::Unfinished(_) = error else { return Err(error.into()) };
         }
+        drop(frozen);
         info!(control.log, "an import has copied all keys"; "keys" => imports.report.borrow().keys);
         imports.enter(ImportPhase::Following);
         self.following_since = Some(Instant::now());
