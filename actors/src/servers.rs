@@ -279,6 +279,13 @@ impl Servers {
         false
     }
 
+    /// Empties the cache of a client that has enabled tracking.
+    pub(crate) fn invalidate_all(&self) {
+        if let Some(client) = self.mode.tracking.and_then(|id| self.worker.tracking.get(id)) {
+            client.invalidate_all();
+        }
+    }
+
     /// Whether the client has a connection of its own, because it has enabled tracking.
     pub(crate) fn is_tracking(&self) -> bool {
         self.mode.tracking.is_some()

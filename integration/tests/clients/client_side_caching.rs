@@ -224,3 +224,18 @@ fn monitor_shows_the_requests_of_all_clients() {
     clients[0].text(&["GET", "a"]);
     assert_eq!(monitor.text(&["PING"]), "+PONG\r\n");
 }
+
+#[test]
+fn a_ping_that_cannot_ask_the_servers_invalidates_everything() {
+    let server = RedisServer::start();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let mut client = tracking(&proxy, &[]);
+    proxy
+        .admin()
+        .fill(&json!([{"id": 5, "locked": true, "backend_addr": server.addr()}]))
+        .expect_ok();
+    let mut late = proxy.client();
+    late.send(encode(&["CLIENT", "TRACKING", "ON"]));
+    assert_eq!(messages(&mut client), [ALL]);
+    assert!(late.read_reply().ends_with(b"the request was not executed\r\n"));
+}

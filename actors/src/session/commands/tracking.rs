@@ -3,8 +3,6 @@
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
-
 use super::{Call, OnDisconnect};
 use crate::message::client_error::text;
 use crate::router::tracking::TrackingChanged;
@@ -12,6 +10,8 @@ use crate::servers::Servers;
 use crate::session::reply_writer::ReplyWriter;
 use crate::session::tracking::end;
 use crate::tracking::{NO_SUCH_CLIENT, Selection, TrackingClient, TrackingOptions};
+
+const PING: &str = "*1\r\n$4\r\nPING\r\n";
 
 const NOT_TRACKING: &str = "ERR CLIENT CACHING can be called only when the client is in tracking mode \
                             with OPTIN or OPTOUT mode enabled";
@@ -107,9 +107,8 @@ fn enable(
 async fn connect(servers: &Servers) -> Result<(), String> {
     let failed =
         |error: &str| format!("ERR cannot enable client-side caching on all servers: {error}");
-    let list = servers.list().await.map_err(|_| failed("some slots are changing; try again"))?;
-    let ping = Bytes::from_static(b"*1\r\n$4\r\nPING\r\n");
-    let replies = servers.ask_all_for_client(&list.all(), &ping).await;
+    let list = servers.list().await.map_err(|failure| failed(&failure.to_string()))?;
+    let replies = servers.ask_all_for_client(&list.all(), &PING.into()).await;
     match replies.iter().find_map(|reply| reply.strip_prefix(b"-")) {
         Some(error) => Err(failed(String::from_utf8_lossy(error).trim_end())),
         None => Ok(()),
@@ -118,8 +117,9 @@ async fn connect(servers: &Servers) -> Result<(), String> {
 
 /// Waits until the client has received all messages about earlier changes.
 pub(in crate::session) async fn after_invalidations(servers: &Servers) {
+    let Ok(list) = servers.list().await else { return servers.invalidate_all() };
     // A server that does not answer has lost its connections, so all keys are invalidated.
-    let _ = connect(servers).await;
+    servers.ask_all_for_client(&list.all(), &PING.into()).await;
 }
 
 /// Replies to PING after all servers, so that the client has received all messages about earlier changes.

@@ -89,6 +89,7 @@ pub(super) fn track(
             is_invalidated |= reply[1] == key || reply[1] == "(nil)";
             reply = client.receive(key, sent)?;
         }
+        assert!(!reply[0].starts_with('-'), "Y-1: {line}: {reply:?}");
         Ok(is_invalidated)
     };
     is_invalidated_by(client, "CLIENT TRACKING on")?;
