@@ -146,6 +146,8 @@ pub(super) fn take_large_jobs(client: &mut Client<'_>) {
 
 /// Closes the sending side after a request, like a pipe into netcat. A blocking command may be withdrawn without a reply.
 fn send_and_close(client: &mut Client<'_>, line: &str) -> Result<Vec<String>, Failure> {
+    // An error of an earlier connection would be noted for the proxy of this one.
+    client.conn = None;
     let mut conn = client.connect(false).map_err(|_| Failure::NotExecuted)?;
     conn.try_send(encode(&words(line))).map_err(|_| Failure::NotExecuted)?;
     let_pass(Duration::from_micros(client.random.below(1000)));
