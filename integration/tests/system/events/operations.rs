@@ -84,7 +84,7 @@ impl Scene<'_> {
     pub(super) fn remove_group(&mut self) {
         let line = self.apply_command(Some(self.owners[self.moved.0.start]));
         self.begin_moving(self.owners[self.moved.0.start], |scene| {
-            if scene.round.rows.has("method=migrate") && !scene.has_faults() {
+            if scene.round.rows.has("method=migrate compression=off") && !scene.has_faults() {
                 // So it is certain that the moves need a confirmation.
                 ask(&mut scene.site.proxies[0].client(), "EVAL return(1) 1 probe");
                 let refusal =
