@@ -26,8 +26,9 @@ use crate::roles::histories;
 use crate::roles::replication;
 use crate::store::Document;
 
-/// How long an old primary may take to follow the new one.
+/// How long the other servers may take to follow a new primary, and how often that is checked.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(40);
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
 /// For how long a restore is expected.
 const RESTORE_SECONDS: u64 = 3600;
@@ -65,13 +66,24 @@ pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, Dashb
     if is_primary {
         histories::refresh(control, group.id).await;
         let compared = histories::compare_group(control, group.id, &Mandate::default());
+        let has_spare = compared
+            .as_ref()
+            .is_some_and(|one| one.current.iter().filter(|other| *other != addr).count() > 1);
         let replica =
             compared.map_or_else(|| Err("it was removed".to_owned()), |one| one.candidate);
         let replica = replica.map_err(|reason| {
             Refusal::new(format!("{addr} is the primary of group {}: {reason}", group.id))
         })?;
         replication::promote(control, group.id, &replica.addr, Cause::Planned).await?;
-        wait_for_role(control, group.id, addr).await?;
+        let deadline = Instant::now() + FOLLOW_TIMEOUT;
+        wait_for_role(control, group.id, addr, deadline).await?;
+        // A replica that has got a later PING of the old primary needs a snapshot of the new one.
+        while has_spare
+            && Instant::now() < deadline
+            && !has_other_replica(control, group.id, addr).await
+        {
+            sleep(LOOK_PAUSE).await;
+        }
     }
     let serves_reads = control.read(|product| serves_reads(product, addr));
     if serves_reads {
@@ -148,8 +160,12 @@ fn serves_reads(product: &Product, addr: &str) -> bool {
 }
 
 /// Waits until an old primary follows the new one, unless it is too old for that.
-async fn wait_for_role(control: &Control, group: u16, addr: &str) -> Result<(), DashboardError> {
-    let deadline = Instant::now() + FOLLOW_TIMEOUT;
+async fn wait_for_role(
+    control: &Control,
+    group: u16,
+    addr: &str,
+    deadline: Instant,
+) -> Result<(), DashboardError> {
     let is_settled = |(one, verdict): &(String, ReplicaState)| {
         one == addr
             && matches!(
@@ -166,7 +182,7 @@ async fn wait_for_role(control: &Control, group: u16, addr: &str) -> Result<(), 
             let text = format!("{addr} does not follow the new primary yet: repeat the request");
             return Err(DashboardError::Unfinished(text));
         }
-        sleep(Duration::from_millis(100)).await;
+        sleep(LOOK_PAUSE).await;
     }
     Ok(())
 }
