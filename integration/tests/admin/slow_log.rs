@@ -174,6 +174,8 @@ fn waiting_for_an_earlier_reply_causes_write_time() {
         client.command(&["GET", key]);
         client.command(&["GET", key]);
     }
+    // On a busy machine, these reads may have been slow, too.
+    client.command(&["SLOWLOG", "RESET"]);
     let mut pipeline = encode(&["GET", &keys[0]]);
     pipeline.extend(encode(&["GET", &keys[1]]));
     pipeline.extend(encode(&["MGET", &keys[1], &keys[0], "both"]));
