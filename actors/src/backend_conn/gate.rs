@@ -293,12 +293,17 @@ impl Keeper {
         }
         // INVARIANT I-1.
         for (replica, id) in group.run_ids.iter().filter(|(addr, _)| **addr != server) {
-            let (goal, begun) = (self.goal().await?, Instant::now());
+            let mut goal = self.goal().await?;
+            let begun = Instant::now();
             self.awaited.replace(Some(replica.clone()));
             for count in 0.. {
                 match self.info(replica, Some(id), "replication").await {
                     Ok(info) if goal.is_in(&info) => break,
                     Ok(_) if count < EAGER_QUESTIONS => {}
+                    Ok(info) if info_field(&info, "master_replid") != Some(&goal.id) => {
+                        goal = self.renewed(&goal).await.unwrap_or(goal);
+                        sleep(PAUSE_MAX).await;
+                    }
                     Ok(_) => {
                         sleep((begun.elapsed() / 4).clamp(Duration::from_millis(1), PAUSE_MAX))
                             .await;
@@ -332,6 +337,14 @@ impl Keeper {
             }
         }
         self.goal.clone()
+    }
+
+    /// The position of the server, if it has continued after a goal with a new id. A replica that has loaded a snapshot since
+    /// does not report the old id.
+    async fn renewed(&mut self, goal: &Position) -> Option<Position> {
+        let (server, run_id) = self.origin.clone();
+        let info = self.info(&server, run_id.as_ref(), "replication").await.ok()?;
+        Position::of_primary(&info).filter(|current| current.id != goal.id && goal.is_in(&info))
     }
 
     /// A section of INFO, from a server that must have this run id.

@@ -110,3 +110,26 @@ fn release_e8050745_only_takes_over_while_no_replica_stalls() {
     assert_eq!(delivered(&mut workers), 2);
     wait_until("the sockets are offered", DEADLINE, || begin().get("Offer").map(drop).ok_or(()));
 }
+
+#[test]
+fn a_job_is_delivered_when_the_replica_has_it_under_a_new_replication_id() {
+    let mut scene = Scene::start("on", "10m", "");
+    // So the replica stays in its set.
+    scene.dashboard.freeze();
+    ask(scene.servers[1].client(), "REPLICAOF NO ONE");
+    let questions = scene.servers[1].calls("info");
+    let mut worker = scene.send("LPOP {x}list");
+    wait_until("the reply waits for the replica", DEADLINE, || {
+        let exists = ask(scene.servers[0].client(), "EXISTS {x}list");
+        (exists == ":0" && scene.servers[1].calls("info") > questions + 50).then_some(()).ok_or(())
+    });
+    let mut primary = scene.servers[0].client();
+    primary.send("REPLICAOF 127.0.0.1 0\r\nREPLICAOF NO ONE\r\n");
+    assert_eq!(primary.read_replies(2), b"+OK\r\n+OK\r\n");
+    ask(
+        scene.servers[1].client(),
+        &format!("REPLICAOF 127.0.0.1 {}", scene.servers[0].addr().port()),
+    );
+    assert_eq!(worker.read_reply(), b"$3\r\njob\r\n");
+    scene.dashboard.thaw();
+}
