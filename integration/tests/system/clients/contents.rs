@@ -55,20 +55,6 @@ impl Contents {
         )
     }
 
-    /// Takes the deadlines of keys back to the expected ones, if they are at most so much later.
-    pub(crate) fn without_delays(&self, expected: &Self, delay_max_ms: u64) -> Self {
-        let deadline = |reply: &[String]| reply.first()?.parse::<u64>().ok();
-        let reads = self.0.iter().zip(&expected.0).map(|(found, expected)| {
-            let delay = deadline(&found.1)
-                .zip(deadline(&expected.1))
-                .and_then(|(found, expected)| found.checked_sub(expected));
-            let is_delayed =
-                found.0.starts_with("PEXPIRETIME") && delay.is_some_and(|ms| ms <= delay_max_ms);
-            if is_delayed { expected } else { found }
-        });
-        Self(reads.cloned().collect())
-    }
-
     pub(crate) fn difference(&self, expected: &Self) -> Option<String> {
         self.0.iter().zip(&expected.0).find_map(|((line, found), (_, expected))| {
             let relative = |text: Option<&String>| {

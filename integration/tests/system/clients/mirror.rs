@@ -9,7 +9,6 @@ use integration::value::Value;
 use super::contents::{Contents, large_values};
 use super::{Client, Failure, ask, exchange, texts, words};
 use crate::commands::{Family, Request, generators};
-use crate::plan::Round;
 
 /// The families that wait for the end. Further unknown outcomes are not judged.
 const RESTING_MAX: usize = 8;
@@ -64,24 +63,14 @@ pub(super) fn run(client: &mut Client<'_>, has_large_values: bool) {
     {
         let found = Contents::read(&family, &generators, |requests| client.read(requests));
         let mut ask_reference = |requests: &[Request]| exchange(&mut reference, requests).unwrap();
-        let delay_max_ms = transfer_time_max_ms(client.round);
-        let difference =
-            |expected| found.without_delays(&expected, delay_max_ms).difference(&expected);
-        if difference(Contents::read(&family, &generators, &mut ask_reference)).is_some() {
+        if found.difference(&Contents::read(&family, &generators, &mut ask_reference)).is_some() {
             ask_reference(&unknown);
-            if let Some(text) = difference(Contents::read(&family, &generators, ask_reference)) {
+            if let Some(text) =
+                found.difference(&Contents::read(&family, &generators, ask_reference))
+            {
                 client.note_difference(&family.prefix, &text);
             }
         }
-    }
-}
-
-/// MIGRATE sends a time to live, so it delays a deadline by the time until its target executes the command.
-fn transfer_time_max_ms(round: &Round) -> u64 {
-    match round.rows.has("method=migrate move|apply") {
-        false => 0,
-        true if round.has_fault() => 2000 + 1000 * round.rows.number("length=") as u64,
-        true => 2000,
     }
 }
 
