@@ -19,8 +19,8 @@ use crate::site::Victim;
 /// A suspension of this length is clearly shorter than `failover_after`.
 const DISTURBANCE_MAX: Duration = Duration::from_secs(4);
 
-/// The default of `shutdown_timeout`.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+/// A held reply waits at least this long for a new in-sync set.
+const SET_WAIT_MIN: Duration = Duration::from_millis(12_500);
 
 /// Requests wait at least this long for keys that move to the slots of new rules.
 const RULE_CHANGE_WAIT: Duration = Duration::from_secs(15);
@@ -261,7 +261,7 @@ impl Facts {
     /// Whether the reply to an executed pop could not be delivered. A proxy that stops in order has to deliver it.
     fn may_take_job(&self, pop: &ClientError) -> bool {
         let is_sudden = |harm: &Harm| matches!(harm, Harm::Killed | Harm::LostData | Harm::CutOff);
-        let has_waited = pop.span.end >= pop.span.start + SHUTDOWN_TIMEOUT;
+        let has_waited = pop.span.end >= pop.span.start + SET_WAIT_MIN;
         let may_keep_set = self.rows.has("durability=strict replicas=1|servers=upgrading")
             || (has_waited
                 && self.harms.iter().any(|(victim, harm)| {
