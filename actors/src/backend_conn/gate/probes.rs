@@ -81,8 +81,8 @@ pub async fn stalled_replica(shared: &Arc<Shared>) -> Option<String> {
                     let mut kept = None;
                     loop {
                         let (seen, conn) = probe(&shared, &addr, kept, refusals).await?;
-                        if seen.run_id == run_id && seen.is_following && seen.offset >= goal.offset
-                        {
+                        let has_goal = seen.history == goal.history && seen.offset >= goal.offset;
+                        if seen.run_id == run_id && seen.is_following && has_goal {
                             return Ok(());
                         }
                         kept = Some(conn);
