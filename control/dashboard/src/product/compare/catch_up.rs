@@ -22,6 +22,12 @@ impl Comparing<'_> {
         self.learn_unstored_id();
         let is_new = self.lineage.primary.is_empty();
         let old = self.lineage.primary.clone();
+        let present = self.state(addr).filter(|state| state.link.is_none() && !state.is_loading);
+        // ORDER: its history shows which of the other servers are copies.
+        let first = present.filter(|state| is_new && state.keys > 0);
+        if let Some(state) = first {
+            self.lineage.accept(addr, state);
+        }
         self.lineage.servers.retain(|known, _| others.iter().any(|one| one.addr == *known));
         for server in others.iter().filter(|one| one.addr != old) {
             let state = self.state(&server.addr);
@@ -39,10 +45,9 @@ impl Comparing<'_> {
             };
             self.lineage.set_standing(&server.addr, standing);
         }
-        match self.state(addr).filter(|state| state.link.is_none() && !state.is_loading) {
-            Some(state) if is_new && state.keys > 0 => self.lineage.accept(addr, state),
+        match present {
             Some(state) if !is_new && old != addr => self.follow_other_program(&old, state),
-            _ if is_new => self.learn_from_replicas(),
+            _ if is_new && first.is_none() => self.learn_from_replicas(),
             _ => {}
         }
     }

@@ -411,3 +411,12 @@ fn an_operator_can_prefer_a_restarted_primary_to_its_members() {
     }
     assert_eq!(world.look().primary, PrimaryState::Serving);
 }
+
+#[test]
+fn a_replica_that_was_only_seen_without_a_connection_keeps_the_data() {
+    let mut world = World::unknown();
+    world.set(P, primary("p1", "a", 500, "")).set(R, replica("r1", "a", 500, "")).look();
+    let compared = world.set(P, primary("p2", "b", 0, EMPTY)).look();
+    assert_eq!(compared.primary, PrimaryState::Lost);
+    assert!(compared.steps.contains(&RoleStep::Park(R.to_owned())));
+}
