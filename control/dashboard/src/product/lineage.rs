@@ -252,7 +252,7 @@ impl Lineage {
         if crate::sim::has_defect(crate::sim::Defect::TrustedOffset) {
             return false;
         }
-        self.refusals.get(addr).is_some_and(|record| record.has_refused)
+        self.refusals.get(addr).is_some_and(RefusalRecord::may_lack_writes)
     }
 
     /// Whether a server is known to have less data than its offset says.

@@ -82,7 +82,9 @@ pub(crate) struct RefusalRecord {
     /// The errors of modules at that time. None for a primary, where they change too often to be stored.
     failed_commands: ModuleErrors,
     /// Its data lacks writes.
-    pub(crate) has_refused: bool,
+    has_refused: bool,
+    /// A module has failed there, and the primary that could explain it has stopped.
+    is_unexplained: bool,
     /// Its software is older than that of its primary.
     may_refuse: bool,
     full_sync: Option<FullSync>,
@@ -110,7 +112,7 @@ impl RefusalRecord {
         let Some(Self { run_id, count, .. }) = Self::new(state) else { return };
         if self.run_id != run_id {
             // The last refusals of the old process may not have been seen.
-            let is_doubtful = self.has_refused || self.may_refuse || self.full_sync.is_some();
+            let is_doubtful = self.may_lack_writes() || self.may_refuse || self.full_sync.is_some();
             self.full_sync = is_doubtful.then_some(FullSync::Due);
             // Errors in an append-only file count, too.
             let has_followed = state.link.as_ref().is_some_and(|link| link.down_for.is_some());
@@ -121,9 +123,10 @@ impl RefusalRecord {
         if let Some(primary) = primary {
             self.may_refuse = state.software.may_refuse(&primary.software);
         }
-        let Some(is_refusal) = self.is_refusal(growth(count, self.count), state, primary) else {
-            return;
-        };
+        let is_refusal = self.is_refusal(growth(count, self.count), state, primary);
+        self.is_unexplained =
+            is_refusal.is_none() && primary.is_none_or(|primary| primary.history != state.history);
+        let Some(is_refusal) = is_refusal else { return };
         if is_refusal {
             self.has_refused = true;
             self.full_sync = None;
@@ -142,8 +145,10 @@ impl RefusalRecord {
         let mut of_modules = 0_u64;
         let mut also_on_primary = 0_u64;
         for (module, count) in state.module_errors.iter().filter(|_| !self.may_refuse) {
-            let new = growth(*count, self.failed_commands.get(module).copied().unwrap_or(0));
-            let of_primary = primary.and_then(|primary| primary.module_errors.get(module));
+            let earlier = self.failed_commands.get(module);
+            let new = growth(*count, earlier.copied().unwrap_or(0));
+            // A silent primary has had at least the errors that were compared with it.
+            let of_primary = primary.map_or(earlier, |primary| primary.module_errors.get(module));
             of_modules = of_modules.saturating_add(new);
             also_on_primary =
                 also_on_primary.saturating_add(new.min(of_primary.copied().unwrap_or(0)));
@@ -178,6 +183,11 @@ impl RefusalRecord {
             self.has_refused = false;
             self.full_sync = None;
         }
+    }
+
+    /// Whether its offset may include writes that it has not executed.
+    pub(crate) fn may_lack_writes(&self) -> bool {
+        self.has_refused || self.is_unexplained
     }
 
     /// Whether it has restarted with doubtful data, and has not replaced it since.

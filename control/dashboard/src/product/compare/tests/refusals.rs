@@ -87,3 +87,16 @@ fn the_error_of_a_module_is_a_refusal_unless_the_primary_had_it() {
         assert_eq!(world.set(P, primary("p1", "a", 600, &failed)).verdict(R), verdict);
     }
 }
+
+#[test]
+fn a_module_error_that_a_dead_primary_cannot_explain_prevents_a_durable_takeover() {
+    let mut world = World::new();
+    world.states.remove(S);
+    world.set(R, replica("r1", "a", 500, &refused(0))).make_durable().look();
+    let failed = "cmdstat_m.add:calls=9,failed_calls=1";
+    let with_error = replica("r1", "a", 600, &format!("{} {failed}", refused(1)));
+    let candidate = world.set(R, with_error.clone()).die().look().candidate;
+    assert!(candidate.unwrap_err().contains("has refused commands"));
+    world.set(R, with_error).set(P, primary("p1", "a", 600, failed));
+    assert_eq!(world.verdict(R), ReplicaState::Following);
+}
