@@ -46,9 +46,7 @@ impl Probes {
             return false;
         };
         let goal = rounds.earlier.get(&group.primary).and_then(Option::as_ref).unwrap_or(primary);
-        let has_goal = |seen: &Sighting| {
-            seen.is_following && seen.history == primary.history && seen.offset >= goal.offset
-        };
+        let has_goal = |seen: &Sighting| seen.has_reached(&primary.history, goal.offset);
         group.awaited.iter().all(|(addr, run_id)| {
             last(addr).is_some_and(|seen| {
                 seen.run_id == *run_id && (*addr == group.primary || has_goal(seen))

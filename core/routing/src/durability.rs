@@ -134,3 +134,11 @@ pub struct Sighting {
     /// The time since it was asked, in milliseconds.
     pub age_ms: u64,
 }
+
+impl Sighting {
+    /// Whether it is a replica with the writes of a primary up to this position.
+    #[must_use]
+    pub fn has_reached(&self, history: &str, offset: u64) -> bool {
+        self.is_following && self.history == history && self.offset >= offset
+    }
+}

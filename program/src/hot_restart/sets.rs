@@ -23,7 +23,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn check_settled(shared: &Arc<Shared>) -> Result<(), String> {
     let Some(addr) = actors::backend_conn::stalled_replica(shared).await else { return Ok(()) };
     Err(format!(
-        "replies wait for the replica {addr}, and a hot restart with version 0.3.0 would discard them: try again when that \
+        "replies wait for the replica {addr} or its primary, and a hot restart with version 0.3.0 would discard them: try again when that \
          replica has caught up or is not in sync any more"
     ))
 }

@@ -66,7 +66,7 @@ pub async fn probe_groups(shared: Arc<Shared>) {
     }
 }
 
-/// An awaited replica that does not get the current writes of its primary in time, so that replies wait until it has left its set.
+/// An awaited replica that is not seen to get the current writes of its primary in time. Replies may wait until it has left its set.
 pub async fn stalled_replica(shared: &Arc<Shared>) -> Option<String> {
     let mut questions = JoinSet::new();
     for group in shared.in_sync.form().groups {
@@ -75,14 +75,12 @@ pub async fn stalled_replica(shared: &Arc<Shared>) -> Option<String> {
             let primary = group.primary.clone();
             let shared = Arc::clone(shared);
             questions.spawn_local(async move {
-                let (goal, _) =
-                    within(ANSWER_TIMEOUT, probe(&shared, &primary, None, None)).await.ok()?;
                 let caught_up = async {
+                    let (goal, _) = probe(&shared, &primary, None, None).await?;
                     let mut kept = None;
                     loop {
                         let (seen, conn) = probe(&shared, &addr, kept, refusals).await?;
-                        let has_goal = seen.history == goal.history && seen.offset >= goal.offset;
-                        if seen.run_id == run_id && seen.is_following && has_goal {
+                        if seen.run_id == run_id && seen.has_reached(&goal.history, goal.offset) {
                             return Ok(());
                         }
                         kept = Some(conn);
