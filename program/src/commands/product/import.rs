@@ -64,6 +64,10 @@ pub(super) async fn run(
                     printable(&check.refusal.unwrap_or_default())
                 );
             }
+            dashboard
+                .order(&Order::Resend { group: None })
+                .await
+                .context("the import is finished, but a proxy may still refuse writes")?;
             "the import is finished: the product has all keys, and accepts writes".to_owned()
         }
         ImportCommand::Cancel { .. } => {
