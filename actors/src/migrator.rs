@@ -27,8 +27,10 @@
 //! | `source.rs`   | sends commands to sources and handles the replies        |
 //! | `target.rs`   | checks that a target can receive keys without loss       |
 //! | `exec.rs`     | requests that the source executes itself                 |
+//! | `deadlines.rs` | restores the deadlines that `MIGRATE` has delayed       |
 //! | `durable.rs`  | waits for the in-sync replicas of both servers           |
 
+mod deadlines;
 mod durable;
 mod exec;
 mod lane;

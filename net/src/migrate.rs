@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use config::Secret;
+use resp::value::Value;
 use routing::BackendAddr;
 
 use crate::Credentials;
@@ -58,6 +59,43 @@ impl Migrate<'_> {
         }
         args.push("KEYS");
         args.into_iter().map(|arg| arg.as_bytes().to_vec()).collect()
+    }
+}
+
+/// Sets each deadline back if it is at most `ARGV[1]` milliseconds late. Any other one is that of a client.
+const DEADLINE_SCRIPT: &str = "for i, key in ipairs(KEYS) do \
+    local delay = redis.call('PEXPIRETIME', key) - ARGV[i + 1] \
+    if delay > 0 and delay <= tonumber(ARGV[1]) then redis.call('PEXPIREAT', key, ARGV[i + 1]) end end";
+
+/// The deadlines that keys had on their source. `MIGRATE` sends a time to live, so its target adds the time of the transfer.
+#[derive(Debug, Default)]
+pub struct Deadlines(Vec<(Vec<u8>, i64)>);
+
+impl Deadlines {
+    /// The command that returns a deadline. It exists since Redis 7.
+    pub const COMMAND: &str = "PEXPIRETIME";
+
+    /// Adds the reply to [`Self::COMMAND`].
+    pub fn add(&mut self, key: &[u8], reply: &Value) {
+        self.0.extend(reply.as_integer().filter(|ms| *ms > 0).map(|ms| (key.to_vec(), ms)));
+    }
+
+    /// The request that restores them on the target, after a `MIGRATE` that has taken so long. `None`: no key expires.
+    #[must_use]
+    pub fn correction(&self, transfer_time: Duration) -> Option<Vec<u8>> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let count = self.0.len().to_string();
+        // Both servers round their time.
+        let delay_max = (transfer_time.as_millis() + 2).to_string();
+        let deadlines = Vec::from_iter(self.0.iter().map(|(_, ms)| ms.to_string()));
+        let mut args = Vec::from(["EVAL", DEADLINE_SCRIPT, &count].map(str::as_bytes));
+        args.extend(self.0.iter().map(|(key, _)| key.as_slice()));
+        args.extend([&delay_max].into_iter().chain(&deadlines).map(String::as_bytes));
+        let mut request = Vec::new();
+        resp::encode::request(&mut request, &args);
+        Some(request)
     }
 }
 

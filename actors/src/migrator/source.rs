@@ -10,6 +10,7 @@ use routing::{BackendAddr, Direction};
 use slog::{info, warn};
 use smallvec::smallvec;
 
+use super::deadlines::AskedDeadlines;
 use super::durable::Release;
 use super::lane::{MOVE_PAUSE_MS, TargetState};
 use super::queues::{EntryId, Key, KeyState, Keys};
@@ -25,12 +26,16 @@ use crate::server_state::turns::{MoveTurn, TurnFreed};
 use crate::stats::slow_log::Stamps;
 use crate::worker::Settings;
 
-/// A command to which a server has not replied yet. All but one are for the source.
+/// A command to which a server has not replied yet. All but two are for the source.
 pub(super) enum SourceCommand {
     /// Returns the supported commands.
     Capabilities(BackendAddr),
-    /// Moves keys to the target, or only `copies` them.
-    Move { lane: LaneId, keys: Vec<Key>, sent_ms: u64, copies: bool, _turn: MoveTurn },
+    /// Returns the deadline of a key that is about to move.
+    Deadline(AskedDeadlines, Key),
+    /// Moves or copies keys to the target.
+    Move { sent: SentMove, deadlines: AskedDeadlines, _turn: MoveTurn },
+    /// Corrects the keys of a move on the target. That move has got this reply.
+    RestoreDeadlines(SentMove, Bytes),
     /// Deletes a key that the target has already.
     Delete { lane: LaneId, key: Key },
     /// Deletes keys that the in-sync replicas of the target have.
@@ -41,6 +46,14 @@ pub(super) enum SourceCommand {
     CheckTarget(LaneId),
     /// Returns whether the source has keys that cannot move, for this reason.
     LookUp { lane: LaneId, keys: Vec<Key>, text: String },
+}
+
+/// The keys of one command that moves them, or only `copies` them.
+pub(super) struct SentMove {
+    pub(super) lane: LaneId,
+    keys: Vec<Key>,
+    sent_ms: u64,
+    copies: bool,
 }
 
 /// What is known about a source.
@@ -81,18 +94,19 @@ impl MigratorActor {
     /// The method for moving the keys of a migration; `None` if it depends on capabilities of the
     /// source that are not known yet.
     pub(super) fn method(&self, migration: &Migration) -> Option<MoveMethod> {
+        let capabilities = || match self.sources.get(&migration.source)? {
+            Source::Known(capabilities) => Some(*capabilities),
+            Source::Requested(_) => None,
+        };
+        // The commands of Codis servers compute slots without rules, and cannot copy a key.
+        let needs_migrate = self.worker.servers.placement.borrow().has_rules()
+            || self.worker.shared.in_sync.is_on();
         match self.worker.settings.config.migration_method {
-            // The commands of Codis servers compute slots without rules.
-            _ if self.worker.servers.placement.borrow().has_rules() => Some(MoveMethod::Migrate),
-            // They cannot copy a key, either.
-            _ if self.worker.shared.in_sync.is_on() => Some(MoveMethod::Migrate),
-            MigrationMethod::Migrate => Some(MoveMethod::Migrate),
-            MigrationMethod::Sync => Some(MoveMethod::Sync),
-            MigrationMethod::SemiAsync => Some(MoveMethod::SemiAsync),
-            MigrationMethod::Auto => match self.sources.get(&migration.source)? {
-                Source::Known(capabilities) => Some(capabilities.method(migration.is_semi_async)),
-                Source::Requested(_) => None,
-            },
+            MigrationMethod::Auto if needs_migrate => capabilities().and(Some(MoveMethod::Migrate)),
+            MigrationMethod::Auto => Some(capabilities()?.method(migration.is_semi_async)),
+            MigrationMethod::Sync if !needs_migrate => Some(MoveMethod::Sync),
+            MigrationMethod::SemiAsync if !needs_migrate => Some(MoveMethod::SemiAsync),
+            _ => Some(MoveMethod::Migrate),
         }
     }
 
@@ -174,8 +188,9 @@ impl MigratorActor {
             let request = encode_move(&self.worker.settings, &lane_id, &keys, has_user, copies);
             let sent_ms = self.worker.clock.now_ms();
             let (migration, database) = (Arc::clone(&lane_id.migration), lane_id.database);
-            let command =
-                SourceCommand::Move { lane: lane_id.clone(), keys, sent_ms, copies, _turn: turn };
+            let deadlines = AskedDeadlines::ask(self, &lane_id, &keys);
+            let sent = SentMove { lane: lane_id.clone(), keys, sent_ms, copies };
+            let command = SourceCommand::Move { sent, deadlines, _turn: turn };
             self.worker.counters.key_moves_total.add(1);
             self.send_command(&migration, database, request, command);
             // The lane may allow another one.
@@ -202,7 +217,7 @@ impl MigratorActor {
         turn
     }
 
-    /// Sends a command to the source of a migration, or a check to its target.
+    /// Sends a command to the source of a migration, or to its target.
     pub(super) fn send_command(
         &mut self,
         migration: &Arc<Migration>,
@@ -210,8 +225,10 @@ impl MigratorActor {
         request: Vec<u8>,
         command: SourceCommand,
     ) {
-        let is_check = matches!(command, SourceCommand::CheckTarget(_));
-        let side = if is_check { Side::Target } else { Side::Source };
+        let side = match command {
+            SourceCommand::CheckTarget(_) | SourceCommand::RestoreDeadlines(..) => Side::Target,
+            _ => Side::Source,
+        };
         let Some(reply_to) = self.reply_to.clone() else {
             return;
         };
@@ -242,10 +259,12 @@ impl MigratorActor {
     ) {
         match self.commands.remove(&number) {
             Some(SourceCommand::Capabilities(source)) => self.take_capabilities(&source, reply),
-            Some(SourceCommand::Move { lane, keys, sent_ms, copies, .. }) => {
-                let decoded = MoveReply::decode(lane.method, reply);
-                let side = if reply.starts_with(b"+NOKEY") { Side::Source } else { Side::Target };
-                self.take_move_reply(&lane, keys, sent_ms, decoded, copies.then_some(side));
+            Some(SourceCommand::Deadline(deadlines, key)) => deadlines.take_reply(&key, reply),
+            Some(SourceCommand::Move { sent, deadlines, .. }) => {
+                deadlines.restore(self, sent, reply);
+            }
+            Some(SourceCommand::RestoreDeadlines(sent, moved)) => {
+                self.take_move_reply(sent, &moved);
             }
             Some(SourceCommand::Delete { lane, key }) => self.take_delete_reply(lane, key, reply),
             Some(SourceCommand::DeleteCopied(release)) => match reply.first() {
@@ -274,7 +293,8 @@ impl MigratorActor {
             }
             Some(SourceCommand::CheckTarget(lane)) => target::take_target_failure(self, lane),
             Some(
-                SourceCommand::Move { lane, keys, .. } | SourceCommand::LookUp { lane, keys, .. },
+                SourceCommand::Move { sent: SentMove { lane, keys, .. }, .. }
+                | SourceCommand::LookUp { lane, keys, .. },
             ) => {
                 self.forget_capabilities(&lane.migration.source);
                 self.lanes.end_command(&lane);
@@ -288,7 +308,10 @@ impl MigratorActor {
             }
             Some(SourceCommand::DeleteCopied(release)) => self.abandon(&release),
             Some(SourceCommand::Exec(id)) => self.fail_exec(id, failure, None),
-            None => {}
+            Some(SourceCommand::RestoreDeadlines(sent, moved)) => {
+                self.take_move_reply(sent, &moved);
+            }
+            Some(SourceCommand::Deadline(..)) | None => {}
         }
     }
 
@@ -307,21 +330,17 @@ impl MigratorActor {
         let known = self.sources.insert(source.clone(), Source::Known(capabilities));
         if let Some(Source::Requested(waiting)) = known {
             for (keys, mut waiting) in waiting {
-                waiting.method = capabilities.method(waiting.migration.is_semi_async);
+                waiting.method = self.method(&waiting.migration).unwrap_or(MoveMethod::Migrate);
                 self.enqueue(keys, waiting);
             }
         }
     }
 
-    /// `confirmer`: the side that confirms first, if the keys were only copied.
-    fn take_move_reply(
-        &mut self,
-        lane_id: &LaneId,
-        keys: Vec<Key>,
-        sent_ms: u64,
-        reply: MoveReply,
-        confirmer: Option<Side>,
-    ) {
+    pub(super) fn take_move_reply(&mut self, sent: SentMove, reply: &[u8]) {
+        let SentMove { lane: ref lane_id, keys, sent_ms, copies } = sent;
+        // The side that confirms first, if the keys were only copied.
+        let side = if reply.starts_with(b"+NOKEY") { Side::Source } else { Side::Target };
+        let confirmer = copies.then_some(side);
         let now_ms = self.worker.clock.now_ms();
         let method = lane_id.method;
         let lane = self.lanes.entry(lane_id);
@@ -334,7 +353,7 @@ impl MigratorActor {
         let is_login = |text: &str| {
             text.contains("WRONGPASS") || (is_early && text.contains("writing to target"))
         };
-        match reply {
+        match MoveReply::decode(method, reply) {
             MoveReply::Released => match confirmer {
                 Some(side) => self.begin_release(lane_id, keys, side),
                 None => self.release_keys(&keys),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use command::Args;
 use command::Dialect;
-use net::migrate::Migrate;
+use net::migrate::{Deadlines, Migrate};
 use resp::encode;
 use resp::value::Value;
 use routing::BackendAddr;
@@ -15,8 +15,14 @@ use routing::BackendAddr;
 use super::queues::Key;
 
 /// Returns which of these commands a source supports.
-pub(super) const CAPABILITIES: [&[u8]; 5] =
-    [b"COMMAND", b"INFO", b"MIGRATE", b"SLOTSMGRTTAGONE", b"SLOTSMGRT-EXEC-WRAPPER"];
+pub(super) const CAPABILITIES: [&[u8]; 6] = [
+    b"COMMAND",
+    b"INFO",
+    b"MIGRATE",
+    b"SLOTSMGRTTAGONE",
+    b"SLOTSMGRT-EXEC-WRAPPER",
+    Deadlines::COMMAND.as_bytes(),
+];
 
 /// The method for moving a key from its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -35,22 +41,24 @@ pub(super) struct Capabilities {
     migrate: bool,
     sync: bool,
     semi_async: bool,
+    pub(super) has_deadlines: bool,
 }
 
 impl Capabilities {
     /// Decodes the reply to [`CAPABILITIES`]. Only old Codis servers do not know this command.
     pub(super) fn decode(reply: &[u8]) -> Self {
-        let codis = Self { migrate: false, sync: true, semi_async: true };
+        let codis = Self { migrate: false, sync: true, semi_async: true, has_deadlines: false };
         let Ok(Some((value, _))) = Value::decode(reply) else {
             return codis;
         };
-        let Some([migrate, sync, semi_async]) = value.as_array() else {
+        let Some([migrate, sync, semi_async, rest @ ..]) = value.as_array() else {
             return codis;
         };
         Self {
             migrate: !migrate.is_null(),
             sync: !sync.is_null(),
             semi_async: !semi_async.is_null(),
+            has_deadlines: rest.first().is_some_and(|command| !command.is_null()),
         }
     }
 
@@ -68,7 +76,7 @@ impl Capabilities {
 
 impl fmt::Display for Capabilities {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { migrate, sync, semi_async } = *self;
+        let Self { migrate, sync, semi_async, .. } = *self;
         let methods = [(migrate, "migrate"), (sync, "sync"), (semi_async, "semi-async")];
         let supported =
             methods.into_iter().filter_map(|(is_supported, name)| is_supported.then_some(name));

@@ -27,7 +27,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::moves::Comparison;
-use net::migrate::{Migrate, source_user};
+use net::migrate::{Deadlines, Migrate, source_user};
 use resp::value::Value;
 use slog::warn;
 use tokio::time::Instant;
@@ -35,6 +35,7 @@ use tokio::time::Instant;
 use crate::batch_size::BatchSize;
 use crate::compare;
 use crate::confirm::Replicas;
+use crate::copy::source::ServerVersion;
 use crate::error::key_text;
 use crate::functions;
 use crate::key_transfer::KeyTransfer;
@@ -42,7 +43,7 @@ use crate::memory::{self, KeyLimit};
 use crate::observer::ComparedKey;
 use crate::request::Transferred;
 use crate::scan::{Scan, sizes};
-use crate::server::{ServerConn, ServerError};
+use crate::server::{Questions, ServerConn, ServerError};
 
 /// How long MIGRATE may make no progress, in milliseconds.
 const TIMEOUT_MS: u64 = 1000;
@@ -75,6 +76,7 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
     let time = Duration::from_millis(options.batch_time_ms);
     let size = BatchSize::new(options.batch_keys_max, options.batch_bytes_max, time);
     let key_limit = KeyLimit::of(&mut target).await?;
+    let has_deadlines = ServerVersion::of(&mut source).await?.has_absolute_deadlines();
     let (waiting, big) = (VecDeque::new(), Vec::new());
     let mut bulk = Bulk {
         transfer,
@@ -88,6 +90,8 @@ pub(crate) async fn move_keys(transfer: &KeyTransfer) -> Result<Transferred, Ser
         refused_in_a_row: 0,
         replicas: None,
         copies: false,
+        has_deadlines,
+        blocked_for: Duration::ZERO,
     };
     for (database, key, size) in transfer.notes.blocking.first() {
         bulk.sort(database, key, size).await?;
@@ -127,6 +131,10 @@ struct Bulk<'t> {
     replicas: Option<Rc<Replicas>>,
     /// MIGRATE leaves the current keys on the source.
     copies: bool,
+    /// The source can report deadlines.
+    has_deadlines: bool,
+    /// The time of the last MIGRATE.
+    blocked_for: Duration,
 }
 
 impl Bulk<'_> {
@@ -200,10 +208,9 @@ impl Bulk<'_> {
         let bytes = batch.iter().map(|(_, size)| size).sum();
         memory::check_eviction(self.transfer, &mut self.target, bytes).await?;
         let before = self.fingerprints(batch).await?;
-        let begun = Instant::now();
         match self.ask_migrate(database, batch, TIMEOUT_MS).await? {
             Migrated::Yes => {
-                self.size.adjust(batch.len(), bytes, begun.elapsed());
+                self.size.adjust(batch.len(), bytes, self.blocked_for);
                 self.refused_in_a_row = 0;
                 if self.copies && !self.release(batch).await? {
                     return Ok(());
@@ -298,7 +305,19 @@ impl Bulk<'_> {
         // The time limit can apply several times: to the connection, to each part, and to the
         // answer.
         let limit = Duration::from_millis(timeout_ms * 3) + Duration::from_secs(10);
+        let deadlines = self.deadlines(batch).await?;
+        let begun = Instant::now();
         let answer = self.source.ask(&request, limit).await?;
+        self.blocked_for = begun.elapsed();
+        // After the error of one key, the others have arrived.
+        let has_arrivals = answer
+            .as_error()
+            .map_or(answer.as_str() == Some("OK"), |reply| reply.starts_with(OF_TARGET));
+        if let Some(request) = deadlines.correction(self.blocked_for).filter(|_| has_arrivals) {
+            let mut questions = Questions::new("EVAL");
+            questions.push_encoded(&request);
+            self.target.ask_all(&questions).await?;
+        }
         match &answer {
             Value::Simple(text) if text == "OK" => Ok(Migrated::Yes),
             Value::Simple(text) if text == "NOKEY" => Ok(Migrated::Gone),
@@ -313,7 +332,7 @@ impl Bulk<'_> {
                     return Err(found.ok().flatten().unwrap_or(refusal));
                 }
                 // Only per-key errors of the target justify trying the other keys.
-                let is_of_target = reply.starts_with("ERR Target instance replied with error");
+                let is_of_target = reply.starts_with(OF_TARGET);
                 if self.transfer.request.keeps_target && reply.contains("BUSYKEY") {
                     return Ok(Migrated::TargetHasIt);
                 }
@@ -326,6 +345,18 @@ impl Bulk<'_> {
             }
             _ => Err(self.source.odd("MIGRATE")),
         }
+    }
+
+    async fn deadlines(&mut self, batch: &[Sized]) -> Result<Deadlines, ServerError> {
+        let mut questions = Questions::new(Deadlines::COMMAND);
+        for (key, _) in batch.iter().filter(|_| self.has_deadlines) {
+            questions.push(&[Deadlines::COMMAND.as_bytes(), key]);
+        }
+        let mut deadlines = Deadlines::default();
+        for ((key, _), reply) in batch.iter().zip(self.source.ask_all(&questions).await?) {
+            deadlines.add(key, &reply);
+        }
+        Ok(deadlines)
     }
 
     async fn move_big(&mut self) -> Result<Transferred, ServerError> {
@@ -420,6 +451,9 @@ enum Migrated {
     /// The target refused one of the keys.
     Refused(ServerError),
 }
+
+/// The start of an error that the source passes on.
+const OF_TARGET: &str = "ERR Target instance replied with error";
 
 /// Errors of a target that refuses every key.
 const OF_ALL_KEYS: [&str; 10] = [

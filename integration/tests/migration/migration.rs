@@ -109,6 +109,14 @@ fn keys_of_every_type_migrate_completely() {
 }
 
 #[test]
+fn a_key_keeps_its_deadline_although_its_transfer_takes_time() {
+    let scene = Scene::start();
+    scene.on_source(&["SETRANGE", "{m}large", "8000000", "x"]);
+    scene.on_source(&["PEXPIREAT", "{m}large", "4102444800000"]);
+    assert_eq!(scene.proxy.client().text(&["PEXPIRETIME", "{m}large"]), ":4102444800000\r\n");
+}
+
+#[test]
 fn keys_can_contain_any_bytes() {
     let scene = Scene::start();
     let large = [b"{m}".to_vec(), vec![b'x'; 10_000]].concat();

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 const HAS_ALL: &str = "*3\r\n*1\r\n$7\r\nmigrate\r\n*1\r\n$15\r\nslotsmgrttagone\r\n*1\r\n$22\r\n\
      slotsmgrt-exec-wrapper\r\n";
 
-const ABILITIES: &str = "COMMAND INFO MIGRATE SLOTSMGRTTAGONE SLOTSMGRT-EXEC-WRAPPER";
+const ABILITIES: &str = "COMMAND INFO MIGRATE SLOTSMGRTTAGONE SLOTSMGRT-EXEC-WRAPPER PEXPIRETIME";
 
 /// Keys of slots that migrate and that do not.
 const MOVING: &str = "{a}key";

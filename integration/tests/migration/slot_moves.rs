@@ -63,6 +63,24 @@ fn a_password_without_a_user_name_works() {
 }
 
 #[test]
+fn keys_that_move_one_by_one_keep_their_deadlines() {
+    move_key_by_key();
+    let (source, target) = (RedisServer::start(), RedisServer::start());
+    let keys = [("small", "1"), ("medium", "500000"), ("large", "8000000")];
+    for (key, size) in keys {
+        source.client().command(&["SETRANGE", key, size, "x"]);
+        source.client().command(&["PEXPIREAT", key, "4102444800000"]);
+    }
+    let proxy = KeptProxy::start(options(), &source);
+    let mut admin = proxy.admin("");
+    let id = order(&mut admin, &to(&target, "0-1023", &[], json!({})));
+    wait_state(&mut admin, id, "done");
+    for (key, _) in keys {
+        assert_eq!(target.client().text(&["PEXPIRETIME", key]), ":4102444800000\r\n", "{key}");
+    }
+}
+
+#[test]
 fn every_step_is_applied_by_all_proxies() {
     move_key_by_key();
     let (source, target) = (RedisServer::start(), RedisServer::start());
