@@ -113,7 +113,9 @@ impl Scene<'_> {
 
     /// Runs the moves that a refusal of `apply` names. Only scripts and the step from one group to several need that.
     fn confirm_moves(&self, refusal: &str) -> Result<(), String> {
-        if !self.round.rows.has("method=migrate|groups=2") || !refusal.contains("admin slots move")
+        let has_one_group = self.site.owners().windows(2).all(|pair| pair[0] == pair[1]);
+        if !(self.round.rows.has("method=migrate") || has_one_group)
+            || !refusal.contains("admin slots move")
         {
             return Err(refusal.to_owned());
         }
