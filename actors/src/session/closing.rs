@@ -1,6 +1,6 @@
 //! Closes a client whose blocking command may have taken an element: see `interruption.rs`.
 //!
-//! Bounds: the client is closed after at most [`UNBLOCK_TIMEOUT_MS`].
+//! Bounds: the client is closed after at most [`UNBLOCK_TIMEOUT_MS`], or [`LAST_REPLY_TIMEOUT_MS`].
 
 use super::SessionActor;
 use super::interruption::Cause;
@@ -8,6 +8,9 @@ use crate::message::client_error::CloseReason;
 
 /// How long a server may take to unblock the command of a client that is closed.
 const UNBLOCK_TIMEOUT_MS: u64 = 5000;
+
+/// The same for a client that has closed its sending side. It may still read, so it outlasts a stall of a server or a replica.
+const LAST_REPLY_TIMEOUT_MS: u64 = 60_000;
 
 /// Interrupts the blocking command of the client. Returns false if none is running.
 pub(super) fn interrupt(session: &SessionActor, cause: Cause) -> bool {
@@ -33,7 +36,9 @@ pub(super) fn close_later(session: &mut SessionActor, reason: CloseReason) -> bo
         return false;
     }
     // The supervisor closes the client after this time.
-    record.lingering_ms.set(Some(session.worker.clock.now_ms() + UNBLOCK_TIMEOUT_MS));
+    let may_read = reason == CloseReason::ByClient && session.input.is_half_closed;
+    let limit_ms = if may_read { LAST_REPLY_TIMEOUT_MS } else { UNBLOCK_TIMEOUT_MS };
+    record.lingering_ms.set(Some(session.worker.clock.now_ms() + limit_ms));
     session.drain(reason);
     true
 }

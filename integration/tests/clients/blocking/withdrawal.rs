@@ -149,6 +149,8 @@ fn a_pop_that_runs_after_its_client_has_closed_its_side_is_delivered() {
     client.close_write();
     // The only worker notices the end of the input before the second reply.
     (0..2).for_each(|_| assert_eq!(other.text(&["PING"]), "+PONG\r\n"));
+    // The stall is longer than the wait for a client that the proxy closes.
+    integration::wait::let_pass(std::time::Duration::from_secs(8));
     server.thaw();
     assert_eq!(client.read_to_close(), b"*2\r\n$1\r\nl\r\n$3\r\njob\r\n");
 }

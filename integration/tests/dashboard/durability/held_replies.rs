@@ -57,6 +57,8 @@ fn a_reply_above_the_memory_limit_of_the_proxy_is_logged() {
     let mut scene = Scene::with("on", "10m", options);
     let _workers = take_jobs(&mut scene, 10, LARGE_JOB_BYTES);
     scene.proxy.wait_logged(message);
+    // The proxy would wait for the other replies when it stops.
+    scene.servers[1].thaw();
 }
 
 /// The limit is far above the time in which the replica leaves.
