@@ -15,6 +15,7 @@ pub(super) mod probes;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -193,6 +194,10 @@ impl Position {
     }
 }
 
+fn is_linked(info: &str) -> bool {
+    info_field(info, "master_link_status") == Some("up")
+}
+
 /// Whether the statistics of a server have this count of refused commands.
 fn has_refusals(stats: &str, count: u64) -> bool {
     info_field(stats, REFUSALS_FIELD).and_then(|text| text.parse().ok()) == Some(count)
@@ -300,6 +305,9 @@ impl Keeper {
                 match self.info(replica, Some(id), "replication").await {
                     Ok(info) if goal.is_in(&info) => break,
                     Ok(_) if count < EAGER_QUESTIONS => {}
+                    Ok(info) if !is_linked(&info) && self.is_lost(group, &goal).await => {
+                        return None;
+                    }
                     Ok(info) if info_field(&info, "master_replid") != Some(&goal.id) => {
                         goal = self.renewed(&goal).await.unwrap_or(goal);
                         sleep(PAUSE_MAX).await;
@@ -337,6 +345,22 @@ impl Keeper {
             }
         }
         self.goal.clone()
+    }
+
+    /// Whether the server has ended, and no replica has a goal or can still receive it.
+    async fn is_lost(&mut self, group: &Confirmers, goal: &Position) -> bool {
+        let (server, run_id) = self.origin.clone();
+        match self.info(&server, run_id.as_ref(), "replication").await {
+            Err(ClientError::Io(error)) if error.kind() == ErrorKind::ConnectionRefused => {}
+            _ => return false,
+        }
+        for (replica, id) in group.run_ids.iter().filter(|(addr, _)| **addr != server) {
+            let info = self.info(replica, Some(id), "replication").await;
+            if !info.is_ok_and(|info| !is_linked(&info) && !goal.is_in(&info)) {
+                return false;
+            }
+        }
+        true
     }
 
     /// The position of the server, if it has continued after a goal with a new id. A replica that has loaded a snapshot since

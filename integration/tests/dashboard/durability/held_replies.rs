@@ -61,6 +61,21 @@ fn a_reply_above_the_memory_limit_of_the_proxy_is_logged() {
     scene.servers[1].thaw();
 }
 
+#[test]
+fn a_write_that_has_died_with_its_primary_fails_without_a_failover() {
+    let options =
+        KeywayProxy::options().config("backend_recv_timeout = '10m'\nfill_timeout = '11m'");
+    let mut scene = Scene::with("on", "10m", options);
+    ask(scene.servers[1].client(), "CONFIG SET masterauth wrong");
+    ask(scene.servers[0].client(), "CLIENT KILL TYPE replica");
+    let mut writer = scene.send("INCR {x}new");
+    wait_until("the primary has the write", DEADLINE, || {
+        (scene.ask("EXISTS {x}new") == ":1").then_some(()).ok_or(())
+    });
+    scene.servers[0].kill();
+    assert!(writer.read_reply().ends_with(b"may have been executed\r\n"));
+}
+
 /// The limit is far above the time in which the replica leaves.
 fn scene_for_a_stop() -> Scene {
     Scene::start("on", "5s", "shutdown_timeout = '1m'")
