@@ -18,6 +18,7 @@ use admin_api::{SlotForm, SlotSet};
 use routing::BackendAddr;
 use routing::slot_move::{MoveEvent, MovePhase};
 use slog::{info, warn};
+use tokio::time::{Instant, sleep};
 use transfer::{Leftovers, SlotCopy, check_clients};
 
 use crate::accept::ask_readiness;
@@ -25,6 +26,9 @@ use crate::engine::{note_error, save};
 use crate::steps::{Named, ask_tables, proxies, with_batch};
 use crate::work::Work;
 use crate::{direction, lock};
+
+/// For how long a cancelled move repeats a deletion that fails.
+const CANCEL_PATIENCE: Duration = Duration::from_secs(3);
 
 /// How often a copy checks for a cancel that it may have missed.
 const CANCEL_CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -181,7 +185,7 @@ async fn moved_by_others(work: &Work, proxies: &[Named]) -> Result<SlotSet, Stri
     Ok(SlotSet::of(moving.iter().filter(|slot| work.slots.contains(*slot)).collect()))
 }
 
-/// Deletes the keys of the slots on the server that does not serve them. A cancelled move gives up if that fails.
+/// Deletes the keys of the slots on the server that does not serve them. A cancelled move gives up if that keeps failing.
 pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
     let is_copy = work.phase() == Some(MovePhase::Discarding);
     let phase = if is_copy { CopyPhase::Discarding } else { CopyPhase::Cleaning };
@@ -192,8 +196,8 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
     }
     let transfer = if is_copy { work.transfer().reversed() } else { work.transfer() };
     let server = transfer.request().source.clone();
-    let deleted = async {
-        let mut leftovers = Leftovers::connect(transfer).await.map_err(text)?;
+    let attempt = async || {
+        let mut leftovers = Leftovers::connect(transfer.clone()).await.map_err(text)?;
         let run_ids = with_batch(work, |batch| batch.run_ids.clone()).unwrap_or_default();
         let switch = with_batch(work, |batch| batch.switch.clone()).flatten().filter(|_| !is_copy);
         if let Some(reason) =
@@ -223,11 +227,16 @@ pub(crate) async fn delete(work: &Work) -> Result<Option<MoveEvent>, String> {
         }
         Ok::<_, String>(())
     };
-    match deleted.await {
-        Err(error) if work.run.record.borrow().is_cancelled => {
-            note_stray_keys(work, &server, &work.slots, &error);
+    let mut end = None;
+    while let Err(error) = attempt().await {
+        if !work.run.record.borrow().is_cancelled {
+            return Err(error);
         }
-        deleted => deleted?,
+        if Instant::now() >= *end.get_or_insert(Instant::now() + CANCEL_PATIENCE) {
+            note_stray_keys(work, &server, &work.slots, &error);
+            break;
+        }
+        sleep(CANCEL_PATIENCE / 10).await;
     }
     Ok(Some(MoveEvent::KeysDeleted))
 }

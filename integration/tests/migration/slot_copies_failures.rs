@@ -78,6 +78,21 @@ fn a_cancel_deletes_the_copy() {
 }
 
 #[test]
+fn a_cancel_deletes_the_copy_although_its_first_attempt_fails() {
+    let Paused { target, scene, id, source: _source, .. } = Paused::start();
+    integration::log::note_fault();
+    let mut client = target.client();
+    client.command(&["ACL", "SETUSER", "default", "-scan"]);
+    scene.control(id, "cancel");
+    integration::wait_until("a deletion has failed", integration::DEADLINE, || {
+        target.info("errorstats", "errorstat_NOPERM").ok_or(())
+    });
+    client.command(&["ACL", "SETUSER", "default", "+scan"]);
+    wait_state(&mut scene.admin(), id, "cancelled");
+    assert_eq!(keys(&target), 0);
+}
+
+#[test]
 fn a_cancel_does_not_wait_for_a_dead_target() {
     let mut paused = Paused::start();
     paused.target.kill();
