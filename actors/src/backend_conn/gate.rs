@@ -275,16 +275,20 @@ impl Keeper {
     /// Begins again whenever the sets change.
     async fn confirm(&mut self) -> bool {
         let shared = Arc::clone(&self.worker.shared);
+        let mut is_forming = false;
         loop {
             // ORDER: it gets every notification from now on, so no change after the next line is missed.
             let changed = shared.in_sync.changed.notified();
             let Some(group) = shared.in_sync.group_of(&self.origin.0) else {
                 return !shared.in_sync.is_on();
             };
+            // A recovered product begins without sets. That says nothing about the process which has executed the writes.
+            is_forming = (self.origin.1.is_some() && group.run_ids.is_empty())
+                || (is_forming && group.refuses_writes);
             tokio::select! {
                 biased;
                 () = changed => {}
-                result = self.confirm_in(&group) => return result.is_some(),
+                result = self.confirm_in(&group), if !is_forming => return result.is_some(),
             }
         }
     }

@@ -76,6 +76,24 @@ fn a_write_that_has_died_with_its_primary_fails_without_a_failover() {
     assert!(writer.read_reply().ends_with(b"may have been executed\r\n"));
 }
 
+#[test]
+fn a_held_job_outlasts_the_recovery_of_a_lost_store() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let options =
+        KeywayProxy::options().config("backend_recv_timeout = '10m'\nfill_timeout = '11m'");
+    let mut scene = Scene::with("on", "10m", options);
+    let mut workers = take_jobs(&mut scene, 1, 10);
+    scene.dashboard.kill();
+    let dashboard = integration::KeywayDashboard::with_failover(dir.path(), None, &[]);
+    let order = serde_json::json!({"order": "add_proxy", "addr": scene.proxy.admin_addr(), "is_new": false});
+    dashboard.order(&order).unwrap_err();
+    wait_until("the product is recovered", DEADLINE, || {
+        dashboard.order(&serde_json::json!({"order": "recover"}))
+    });
+    assert_eq!(delivered(&mut workers), 1);
+    scene.dashboard = dashboard;
+}
+
 /// The limit is far above the time in which the replica leaves.
 fn scene_for_a_stop() -> Scene {
     Scene::start("on", "5s", "shutdown_timeout = '1m'")
