@@ -2,18 +2,30 @@
 //!
 //! Proxies load functions on the servers that have slots. A server that gets its first slots has none, or outdated
 //! ones. A target with slots keeps its other libraries: the source may have lost them in a restart.
+//!
+//! A client's change reaches one server before the others. So a target that clients may have changed is only corrected if the
+//! difference stays for [`CHANGE_TIME_MAX`].
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use net::client::info_field;
 use resp::value::Value;
 use slog::{Logger, info, warn};
+use tokio::time::{Instant, sleep};
 
 use crate::key_transfer::KeyTransfer;
 use crate::server::{ANSWER_TIMEOUT, ServerConn, ServerError};
 
 /// How often both servers are compared. A client may replace a library while its old version is being copied.
 const PASSES_MAX: usize = 3;
+
+/// How long a change may need to reach all servers. A durable one waits until a stalled replica has left its set.
+const CHANGE_TIME_MAX: Duration = Duration::from_secs(10);
+const CHANGE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Each with its name and its code.
+pub(crate) type Libraries = BTreeSet<(String, Vec<u8>)>;
 
 /// Loads all libraries of the source that the target does not have in the same version. Returns their names.
 ///
@@ -25,7 +37,10 @@ pub(crate) async fn copy(
     mut earlier: BTreeSet<String>,
 ) -> Result<BTreeSet<String>, ServerError> {
     let log = &transfer.context.log;
-    for _ in 0..PASSES_MAX {
+    let has_clients = !transfer.is_target_new && !transfer.is_inbound;
+    let end = Instant::now() + CHANGE_TIME_MAX;
+    let mut passes = 0;
+    while passes < PASSES_MAX {
         let Some(wanted) = libraries(source, log).await? else {
             check_counts(source, target).await?;
             break;
@@ -38,8 +53,15 @@ pub(crate) async fn copy(
         let outdated: Vec<_> =
             outdated.filter(|name| transfer.is_target_new || is_deleted(*name)).collect();
         if outdated.is_empty() && wanted.is_subset(&present) {
+            transfer.notes.libraries.replace(Some(present));
             break;
         }
+        let is_unchanged = transfer.notes.libraries.borrow().as_ref() == Some(&present);
+        if has_clients && !is_unchanged && passes == 0 && Instant::now() < end {
+            sleep(CHANGE_PAUSE).await;
+            continue;
+        }
+        passes += 1;
         for name in outdated {
             // Fails if a client has deleted it meanwhile.
             target.ask(&[b"FUNCTION", b"DELETE", name.as_bytes()], ANSWER_TIMEOUT).await?;
@@ -76,7 +98,7 @@ async fn check_counts(source: &mut ServerConn, target: &mut ServerConn) -> Resul
 pub(crate) async fn libraries(
     server: &mut ServerConn,
     log: &Logger,
-) -> Result<Option<BTreeSet<(String, Vec<u8>)>>, ServerError> {
+) -> Result<Option<Libraries>, ServerError> {
     let request: &[&[u8]] = &[b"FUNCTION", b"LIST", b"WITHCODE"];
     let answer = server.ask(request, ANSWER_TIMEOUT).await?;
     let is_temporary = |reply: &&str| reply.starts_with("BUSY") || reply.starts_with("LOADING");

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use crate::blocking::BlockingKeys;
 use crate::copy::attempts::CopyAttempts;
 use crate::error::key_text;
+use crate::functions::Libraries;
 use crate::key_transfer::KeyTransfer;
 use crate::scan::{Scan, extrapolate, sizes};
 use crate::server::{ANSWER_TIMEOUT, Questions, ServerConn, ServerError};
@@ -57,6 +58,8 @@ pub struct TransferNotes {
     measured: RefCell<BTreeMap<Estimated, u64>>,
     /// By source.
     pub(crate) copies: RefCell<BTreeMap<BackendAddr, CopyAttempts>>,
+    /// The functions of the target when it last had those of the source.
+    pub(crate) libraries: RefCell<Option<Libraries>>,
     /// Keys that block both servers for long.
     pub blocking: BlockingKeys,
     /// Set together with an error for which an operator has a special remedy. The driver takes it.

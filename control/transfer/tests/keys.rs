@@ -140,6 +140,31 @@ async fn leftovers_are_deleted_although_an_old_server_misses_keys() {
 }
 
 #[tokio::test]
+async fn a_library_that_reaches_the_target_first_is_not_replaced() {
+    let servers = Servers::start();
+    let load = |server: &RedisServer, version: u8| {
+        let code =
+            format!("#!lua name=l\nredis.register_function('f', function() return {version} end)");
+        server.client().command(&["FUNCTION", "LOAD", "REPLACE", &code]);
+    };
+    load(&servers.source, 1);
+    load(&servers.target, 2);
+    let transfer = servers.transfer(MoveOptions::default());
+    let rest_of_change = async {
+        while servers.target.calls("function|list") < 2 {
+            tokio::task::yield_now().await;
+        }
+        load(&servers.source, 2);
+    };
+    let (moved, changed) = tokio::join!(
+        transfer.move_keys(),
+        tokio::time::timeout(integration::DEADLINE, rest_of_change)
+    );
+    assert_eq!((moved.unwrap(), changed), (Transferred::Finished, Ok(())));
+    assert_eq!(servers.target.client().text(&["FCALL", "f", "0"]), ":2\r\n");
+}
+
+#[tokio::test]
 async fn keys_leave_their_source_when_a_replica_of_the_target_has_them() {
     let servers = Servers::start();
     let mut replica = RedisServer::options().replica_of(&servers.target).start();
