@@ -333,3 +333,27 @@ fn a_handshake_with_a_primary_that_hangs_does_not_delay_its_failover() {
     scene.wait("the replica takes over", |it| it["failovers"][0].is_object());
     assert_eq!(scene.ask("GET {x}old"), "$1\r\n1");
 }
+
+#[test]
+fn an_old_primary_whose_file_lacks_deletions_follows_the_member_that_took_over() {
+    let servers = [RedisServer::options().option("appendonly", "yes"), RedisServer::options()];
+    let mut scene = Scene::of_servers("on", "10m", KeywayProxy::options(), servers);
+    let on_all = |call: &str| format!("EVAL for\ti=1,100\tdo\tredis.call({call})end 1 {{x}}");
+    scene.ask(&on_all("'set',KEYS[1]..i,1"));
+    let file = scene.servers[0].dir().join("appendonlydir/appendonly.aof.1.incr.aof");
+    let with_keys = std::fs::read(&file).unwrap();
+    scene.ask(&on_all("'del',KEYS[1]..i"));
+    // The leader ends with the primary, so nobody knows its last offset.
+    scene.dashboard.kill();
+    ask(scene.servers[1].client(), "CONFIG SET masterauth wrong");
+    scene.servers[0].kill();
+    std::fs::write(file, with_keys).unwrap();
+    scene.servers[0].restart();
+    assert_eq!(ask(scene.servers[0].client(), "DBSIZE"), ":103");
+    scene.dashboard = integration::KeywayDashboard::with_failover(scene.dir.path(), None, &[]);
+    scene.wait("the old primary follows", |product| {
+        let replica = &product["groups"][0]["servers"][1];
+        replica["addr"] == scene.servers[0].addr().to_string() && replica["keys"] == 3
+    });
+    assert_eq!(scene.served("EXISTS {x}1"), ":0");
+}

@@ -48,19 +48,22 @@ pub(super) fn heir(
     if has_refused {
         return Ok(heir);
     }
-    Ok(Heir {
-        superseded: superseded(control, &compared, &heir, state, cause == Cause::Planned),
-        ..heir
-    })
+    // INVARIANT I-2: a file with more keys than a member only lacks the latest deletions.
+    let is_in_sync = is_member == Some(true)
+        && matches!(cause, Cause::Dead | Cause::Lost)
+        && compared.current.contains(addr)
+        && compared.lineage.restores_until.is_none();
+    let is_complete = cause == Cause::Planned || is_in_sync;
+    Ok(Heir { superseded: superseded(control, &compared, &heir, state, is_complete), ..heir })
 }
 
-/// The servers whose data may be replaced after the promotion.
+/// The servers whose data may be replaced after the promotion. `is_complete`: the heir has all acknowledged writes.
 fn superseded(
     control: &Control,
     compared: &Comparison,
     heir: &Heir,
     state: &ServerState,
-    is_planned: bool,
+    is_complete: bool,
 ) -> Vec<String> {
     let lineage = &compared.lineage;
     let addr = &heir.addr;
@@ -73,7 +76,7 @@ fn superseded(
     };
     let others = compared.replicas.iter().map(|(other, _)| other).filter(|other| *other != addr);
     let others = others.filter(|other| {
-        is_covered(other) || (is_planned && lineage.server(other).standing.is_covered())
+        is_covered(other) || (is_complete && lineage.server(other).standing.is_covered())
     });
     // If the primary may have run on for long without its replica, it keeps its data when it returns.
     let recents = control.servers.recents();
@@ -86,7 +89,7 @@ fn superseded(
     let may_have_more = last.map_or(has_unknown_file, |last| {
         own < Some(last.replicated) || (has_unknown_file && own < Some(last.offset()))
     });
-    let replaces_primary = is_planned
+    let replaces_primary = is_complete
         || (is_recent
             && !may_have_more
             && lineage.restores_until.is_none()

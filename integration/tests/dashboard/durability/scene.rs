@@ -14,7 +14,7 @@ pub(super) struct Scene {
     pub(super) options: ProxyOptions,
     pub(super) dashboard: KeywayDashboard,
     pub(super) servers: Vec<RedisServer>,
-    _dir: TempDir,
+    pub(super) dir: TempDir,
 }
 
 /// Each way to write, and the end of its last reply. `{x}` is a tag of group 1, and `{y}` one of group 2.
@@ -80,7 +80,7 @@ impl Scene {
             .ports(free_port(), free_port())
             .config("cross_slot_transactions = 'split'");
         dashboard.add_servers(&[servers[0].addr(), servers[2].addr()]);
-        let scene = Self { proxy: options.clone().start(), options, dashboard, servers, _dir: dir };
+        let scene = Self { proxy: options.clone().start(), options, dashboard, servers, dir };
         scene.wait("the proxy is online", |it| it["proxies"][0]["is_online"] == true);
         scene.dashboard.expect(&json!({"order": "set_durability", "mode": mode}));
         for line in ["RPUSH {x}list job", "SETRANGE {x}large 1000000 end"] {
