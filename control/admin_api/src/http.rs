@@ -125,6 +125,10 @@ impl From<SendRequestError> for HttpError {
             SendRequestError::Connect(ConnectError::Timeout) => {
                 Self::Connect("connection timed out".to_owned())
             }
+            // The library reports this after it has sent the request.
+            SendRequestError::Connect(ConnectError::Disconnected) => {
+                Self::Response("the connection was closed".to_owned())
+            }
             SendRequestError::Connect(error) => Self::Connect(error.to_string()),
             error => Self::Response(error.to_string()),
         }
@@ -151,6 +155,12 @@ mod tests {
     fn an_excerpt_has_one_line_and_a_limited_length() {
         assert_eq!(excerpt("one\ntwo\u{1b}[0m\n"), "one two [0m");
         assert_eq!(excerpt(&"ä".repeat(1000)), "ä".repeat(EXCERPT_CHARS_MAX));
+    }
+
+    #[test]
+    fn a_request_may_have_arrived_before_its_connection_was_closed() {
+        let error = SendRequestError::Connect(ConnectError::Disconnected);
+        assert!(matches!(error.into(), HttpError::Response(_)));
     }
 
     #[test]
