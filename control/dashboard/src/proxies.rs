@@ -51,6 +51,9 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// in order, so the response to the last one is sufficient.
 const REPEAT_PERIOD: Duration = Duration::from_secs(4);
 
+/// An update is repeated at once after so many lost connections. A hot restart closes those that were kept.
+const LOST_CONNS_MAX: usize = 3;
+
 /// The timeout for other changes.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -189,14 +192,21 @@ impl Proxies {
         let client = self.client(proxy);
         let announcement = self.announcement.borrow().clone();
         let deadline = Instant::now() + limit;
+        let mut lost_conns = 0;
         while Instant::now() < deadline {
             // Each repetition has the current sets, because a hot restart may need them to finish this update.
             let body = admin_api::durability::join(slots, &self.durability.borrow())
                 .map_err(|error| error.to_string())?;
             let patience = REPEAT_PERIOD.min(deadline - Instant::now());
             let sent = client.fill_in_order(body, next_number(), &announcement, cut_off_after);
-            if let Some(answer) = blocked::wait(self, proxy, patience, sent).await {
-                return answer.map(drop).map_err(|error| error.to_string());
+            match blocked::wait(self, proxy, patience, sent).await {
+                Some(Err(ApiError::Http(HttpError::Response(_))))
+                    if lost_conns < LOST_CONNS_MAX =>
+                {
+                    lost_conns += 1;
+                }
+                Some(answer) => return answer.map(drop).map_err(|error| error.to_string()),
+                None => {}
             }
         }
         Err(late(limit))
