@@ -101,7 +101,6 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
         let recovered_at = SystemTime::now();
         scene.site.note("the site has recovered");
         scene.restore_group();
-        scene.add_forgotten_servers();
         scene.site.recover();
         scene.remove_rules();
         backup = scene.finish_backup();

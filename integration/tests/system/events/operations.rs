@@ -225,25 +225,6 @@ impl Scene<'_> {
         }
     }
 
-    /// If the store is lost during a promotion, no process knows the servers that did not follow the primary yet.
-    pub(crate) fn add_forgotten_servers(&self) {
-        if !self.round.rows.has("promotion dashboard:wipe") {
-            return;
-        }
-        let addrs = self.site.servers.chunks(self.site.group_size()).nth(self.group).unwrap();
-        let addrs = Vec::from_iter(addrs.iter().map(|server| server.addr().to_string()));
-        let product = self.site.status().unwrap();
-        for group in product["groups"].as_array().unwrap() {
-            let known = group["servers"].as_array().unwrap();
-            let is_known = |addr: &String| known.iter().any(|server| server["addr"] == *addr);
-            for addr in addrs.iter().filter(|addr| addrs.iter().any(is_known) && !is_known(addr)) {
-                self.site
-                    .admin(&format!("group add-replica {} {addr} --yes", group["id"]))
-                    .unwrap();
-            }
-        }
-    }
-
     /// The old primary refuses some commands of the new one, until it is upgraded, too.
     pub(super) fn promote_new_version(&mut self) {
         self.faults_since.get_or_insert_with(SystemTime::now);
