@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use actix::{Addr, MailboxError};
 use hot_keys::{HotKeyRate, Window};
+use routing::BackendAddr;
 use serde::Serialize;
 
 use crate::backend_conn::BackendStatus;
@@ -178,6 +179,24 @@ impl Workers {
         question: impl Fn(&SupervisorActor) -> T + Clone + Send + 'static,
     ) -> impl Future<Output = Vec<T>> + 'static {
         self.answers(move |worker| worker.supervisor.send(Ask(question.clone())))
+    }
+
+    /// Subscribes to the topics of all clients on servers that are about to get slots. Waits up to
+    /// [`WORKER_TIMEOUT`] for these servers: one that is slower must not stop the slot update.
+    pub async fn subscribe_on(&self, servers: Vec<BackendAddr>) {
+        if servers.is_empty() {
+            return;
+        }
+        let confirmations = self.ask(move |supervisor| {
+            supervisor.subscribers().map(|subscribers| subscribers.expect(&servers))
+        });
+        let confirmed = async {
+            for confirmation in confirmations.await.into_iter().flatten().flatten() {
+                // An error: the server is not reachable.
+                let _ = confirmation.await;
+            }
+        };
+        let _ = tokio::time::timeout(WORKER_TIMEOUT, confirmed).await;
     }
 
     /// The newest slow requests of all workers, the newest first, up to the length of the log.

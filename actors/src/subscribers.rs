@@ -11,6 +11,9 @@
 //! subscriptions are needed there (`cluster`). The `filter` of a connection removes duplicates, and notifications
 //! about keys that requests do not reach.
 //!
+//! Proxies do not all switch a slot at the same moment. So before a server gets its first slots, each proxy
+//! subscribes there ([`Subscribers::expect`]).
+//!
 //! A client receives messages from the moment on at which all reachable servers have confirmed its
 //! subscription. [`totals`] counts the subscriptions of all workers, for PUBLISH and PUBSUB.
 //!
@@ -39,7 +42,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::message::reply::{Reply, ReplyTo};
 use crate::stats::slow_log::BackendId;
 use crate::worker::Worker;
-use server_conn::{Change, ServerConn};
+use server_conn::{Change, Confirmation, ServerConn};
 use succession::Succession;
 use topic::Topic;
 
@@ -50,6 +53,9 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a connection is kept after its server has lost its slots, or without any topics. Another
 /// proxy may still publish there.
 const UNUSED_TIME: Duration = Duration::from_secs(2);
+
+/// How long a server that has not got its announced slots stays subscribed.
+const EXPECTED_TIME: Duration = Duration::from_secs(30);
 
 /// How often the connections are checked if no slots change.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
@@ -62,6 +68,8 @@ pub(crate) struct Subscribers {
     source: Cell<Option<BackendId>>,
     /// A node has refused or ended a subscription because its slot has moved.
     is_outdated: Cell<bool>,
+    /// The servers that are about to get their first slots, and until when.
+    expected: RefCell<BTreeMap<BackendAddr, Instant>>,
 }
 
 #[derive(Default)]
@@ -102,7 +110,28 @@ impl Subscribers {
             state: RefCell::default(),
             source: Cell::default(),
             is_outdated: Cell::default(),
+            expected: RefCell::default(),
         })
+    }
+
+    /// Subscribes on servers that are about to get slots. Returns a confirmation for each that was not subscribed.
+    pub(crate) fn expect(self: &Rc<Self>, servers: &[BackendAddr]) -> Vec<Confirmation> {
+        let known = self.servers(false);
+        let until = Instant::now() + EXPECTED_TIME;
+        self.expected.borrow_mut().extend(servers.iter().map(|addr| (addr.clone(), until)));
+        if !self.state.borrow().is_following {
+            return Vec::new();
+        }
+        self.connect(&self.servers(false));
+        let conns = &self.state.borrow().conns;
+        let is_new =
+            |conn: &&ServerConn| servers.contains(&conn.addr) && !known.contains(&conn.addr);
+        let confirm = |conn: &ServerConn| {
+            let (confirmed, confirmation) = oneshot::channel();
+            conn.link.add(Change::Confirm(confirmed));
+            confirmation
+        };
+        conns.iter().filter(is_new).map(confirm).collect()
     }
 
     /// Opens and closes connections when slots get other servers, until there are no topics.
@@ -136,9 +165,12 @@ impl Subscribers {
         }
     }
 
-    /// The servers that have slots, and optionally the other primaries of a Redis Cluster.
+    /// The servers that have or expect slots, and optionally the other primaries of a Redis Cluster.
     fn servers(&self, has_all_nodes: bool) -> Vec<BackendAddr> {
         let mut servers = self.worker.servers.with_slots.borrow().clone();
+        let mut expected = self.expected.borrow_mut();
+        expected.retain(|addr, until| !servers.contains(addr) && Instant::now() < *until);
+        servers.extend(expected.keys().cloned());
         if has_all_nodes {
             let nodes = self.worker.shared.redirects.primaries.borrow();
             let others: Vec<_> = nodes.values().filter(|it| !servers.contains(it)).collect();
@@ -273,7 +305,7 @@ impl Subscribers {
         client: u64,
         reply_to: &ReplyTo,
         topics: &[Topic],
-    ) -> Vec<oneshot::Receiver<Option<Box<str>>>> {
+    ) -> Vec<Confirmation> {
         let is_first = !std::mem::replace(&mut self.state.borrow_mut().is_following, true);
         let has_all_nodes = self.needs_all_nodes(topics.iter());
         if is_first || has_all_nodes {

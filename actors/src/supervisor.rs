@@ -433,6 +433,11 @@ impl SupervisorActor {
         &self.worker
     }
 
+    /// The subscriptions of the worker's clients.
+    pub(crate) fn subscribers(&self) -> Option<&Rc<Subscribers>> {
+        self.links.as_ref().map(|links| &links.subscribers)
+    }
+
     /// The slow requests of the worker.
     pub(crate) fn slow_log(&self) -> RefMut<'_, SlowLog> {
         self.worker.stats.slow_log.borrow_mut()

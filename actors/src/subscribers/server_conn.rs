@@ -50,10 +50,15 @@ const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 /// The sender of a confirmation: `None`, or the error of the server. Dropped if the connection is lost.
 type Confirmed = oneshot::Sender<Option<Box<str>>>;
 
+/// Its receiver.
+pub(super) type Confirmation = oneshot::Receiver<Option<Box<str>>>;
+
 /// A change of the subscriptions.
 pub(super) enum Change {
     Subscribe(Topic, Confirmed),
     Unsubscribe(Topic),
+    /// Confirmed when the server has executed all earlier changes.
+    Confirm(Confirmed),
     /// The server has to send other topics than before, see `cluster`.
     Update,
     /// The slots have been updated, see `filter`.
@@ -87,7 +92,7 @@ impl Link {
 
 /// A reply that the server has not sent yet.
 enum Expected {
-    Pong,
+    Pong(Option<Confirmed>),
     /// The reply to the PING after an update of the slots.
     Slots(Layout),
     Subscribed(Topic, Option<Confirmed>),
@@ -195,11 +200,11 @@ impl Conn<'_> {
                         self.subscribe(&mut requests, topic, Some(confirmed));
                     }
                     Change::Unsubscribe(topic) => self.unsubscribe(&mut requests, topic),
-                    Change::Update => self.update(&mut requests),
-                    Change::Slots(layout) => {
-                        requests.extend_from_slice(PING);
-                        self.expected.push_back(Expected::Slots(layout));
+                    Change::Confirm(confirmed) => {
+                        self.ping(&mut requests, Expected::Pong(Some(confirmed)));
                     }
+                    Change::Update => self.update(&mut requests),
+                    Change::Slots(layout) => self.ping(&mut requests, Expected::Slots(layout)),
                 }
             }
             if !requests.is_empty() {
@@ -228,11 +233,15 @@ impl Conn<'_> {
                         return ClientError::Timeout(ANSWER_TIMEOUT);
                     }
                     has_pinged = true;
-                    requests.extend_from_slice(PING);
-                    self.expected.push_back(Expected::Pong);
+                    self.ping(&mut requests, Expected::Pong(None));
                 }
             }
         }
+    }
+
+    fn ping(&mut self, requests: &mut Vec<u8>, expected: Expected) {
+        requests.extend_from_slice(PING);
+        self.expected.push_back(expected);
     }
 
     fn subscribe(&mut self, requests: &mut Vec<u8>, topic: Topic, confirmed: Option<Confirmed>) {
@@ -311,7 +320,8 @@ impl Conn<'_> {
         let (topic, confirmed) = match self.expected.pop_front() {
             Some(Expected::Subscribed(topic, confirmed)) => (topic, confirmed),
             Some(Expected::Slots(layout)) => return self.filter.advance(layout),
-            Some(Expected::Pong | Expected::Unsubscribed(_)) | None => return,
+            Some(Expected::Pong(Some(confirmed))) => return drop(confirmed.send(None)),
+            Some(Expected::Pong(None) | Expected::Unsubscribed(_)) | None => return,
         };
         let error = reply
             .strip_prefix(b"-")

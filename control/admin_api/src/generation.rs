@@ -89,6 +89,9 @@ pub struct Announcement {
     pub generations: Generations,
     /// The placement rules. `None` from earlier versions.
     pub placement: Option<RuleSet>,
+    /// The primaries to which slots are about to switch.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub targets: Vec<String>,
 }
 
 /// What a proxy keeps of the last announcement.

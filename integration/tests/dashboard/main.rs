@@ -41,4 +41,5 @@ mod sentinels;
 mod serve;
 mod server_access;
 mod settings_files;
+mod subscribers;
 mod tls;

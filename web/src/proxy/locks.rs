@@ -5,6 +5,8 @@
 //!
 //! Bounds: those of `commands.rs`; [`ID_BYTES_MAX`]; `mover::PROXIES_MAX` participants.
 
+use std::collections::BTreeSet;
+
 use actix_web::web::Payload;
 use actix_web::{HttpRequest, web};
 use actors::topology::ChangeLock;
@@ -38,6 +40,10 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     // This proxy will authenticate itself at the participants.
     check_fleet_proof(&request, &admin, &lock.participants)?;
     let change = checked(order, &lock, admin.shared.commands.key_space())?;
+    if order == LockOrder::Lock {
+        let targets = change.migrating.iter().filter_map(|(_, slot)| slot.primary.clone());
+        admin.workers.subscribe_on(Vec::from_iter(BTreeSet::from_iter(targets))).await;
+    }
     let (mover, id) = (mover(&admin)?, lock.id.clone());
     // The lease of a new lock starts before the slots are locked. It ends the lock if the owner
     // disappears now.

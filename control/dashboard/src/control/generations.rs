@@ -324,6 +324,7 @@ impl Control {
             dashboard,
             generations: self.store.generations(),
             placement,
+            targets: self.read(Product::switching_targets),
         });
     }
 }

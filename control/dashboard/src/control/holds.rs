@@ -13,6 +13,7 @@ impl Control {
     pub(crate) async fn hold(&self, slots: &[u16]) -> Result<(), DashboardError> {
         self.check_current()?;
         set_held(&mut self.product.borrow_mut(), slots, true);
+        self.announce();
         let locked = self.fill_within(slots, LOCK, Duration::ZERO).await;
         if locked.is_err() {
             self.release(slots).await;
@@ -23,6 +24,7 @@ impl Control {
     /// Lets all proxies serve held slots from their current group.
     pub(crate) async fn release(&self, slots: &[u16]) {
         set_held(&mut self.product.borrow_mut(), slots, false);
+        self.announce();
         if let Err(error) = self.fill(slots).await {
             warn!(self.log, "slots stay locked on a proxy until it answers"; "error" => %error);
         }

@@ -2,6 +2,8 @@
 //!
 //! Invariants: F-11 proxies read from an old primary only after it has become a replica.
 
+use std::collections::BTreeSet;
+
 use admin_api::SlotForm;
 use coordinator::codis3::{
     ActionState, Group, GroupServer, PromotingState, Proxy, Slot, SyncState,
@@ -21,6 +23,16 @@ impl Product {
     #[must_use]
     pub fn all_forms(&self, proxy: &Proxy) -> Vec<SlotForm> {
         self.slots.iter().map(|slot| form(self, slot, proxy)).collect()
+    }
+
+    /// The primaries to which locked slots are about to switch.
+    pub(crate) fn switching_targets(&self) -> Vec<String> {
+        let is_switching = |slot: &&Slot| {
+            self.held.contains(&slot.id) || slot.action.state == ActionState::Prepared
+        };
+        let groups = self.slots.iter().filter(is_switching).map(|slot| slot.action.target_id);
+        let groups = BTreeSet::from_iter(groups).into_iter();
+        groups.filter_map(|id| self.primary(id)).map(str::to_owned).collect()
     }
 }
 
