@@ -126,6 +126,8 @@ fn routes(app: &mut web::ServiceConfig) {
         .route("/api/proxy/liveness/{xauth}", get().to(liveness::page))
         .route("/api/proxy/lease/{xauth}", put().to(lease::change))
         .route("/api/proxy/primaries/{xauth}", put().to(primaries::expect))
+        .route("/api/proxy/groups/{xauth}", get().to(registration::groups))
+        .route("/api/proxy/groups/{xauth}", put().to(registration::set_groups))
         .route("/api/proxy/start/{xauth}", put().to(commands::start))
         .route("/api/proxy/stats/reset/{xauth}", put().to(commands::reset_stats))
         .route("/api/proxy/forcegc/{xauth}", put().to(commands::force_gc))

@@ -13,6 +13,8 @@
 //!
 //! Bounds: the last [`EPOCHS_MAX`] leaders that have changed the product.
 
+use std::collections::BTreeMap;
+
 use routing::durability::{ClientAccess, DurabilityMode, Sightings};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
@@ -102,13 +104,35 @@ pub struct Joined {
     pub dashboard: String,
     /// The generation of the proxy's slots.
     pub generation: Generation,
+    /// From the last [`GroupsForm`]. The statistics omit them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<GroupMembers>,
+}
+
+/// The servers of a group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupMembers {
+    /// Its number.
+    pub id: u16,
+    /// Their addresses, the primary first.
+    pub servers: Vec<String>,
+}
+
+/// `PUT /api/proxy/groups/{xauth}`: what the slots of a proxy lack to recover a product. A proxy only keeps it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupsForm {
+    /// A proxy ignores the form unless its slots have this generation.
+    pub generation: Generation,
+    /// All groups, also those without slots.
+    pub groups: Vec<GroupMembers>,
 }
 
 impl Announcement {
     /// What a proxy keeps when it has executed the update.
     #[must_use]
     pub fn joined(&self) -> Joined {
-        Joined { dashboard: self.dashboard.clone(), generation: self.generations.current() }
+        let (dashboard, generation) = (self.dashboard.clone(), self.generations.current());
+        Joined { dashboard, generation, groups: Vec::new() }
     }
 }
 
@@ -118,6 +142,8 @@ impl Announcement {
 pub struct RegistrationStats {
     /// The last announcement.
     pub joined: Joined,
+    /// The generation of its last [`GroupsForm`]. `None` from versions that keep no groups.
+    pub groups_generation: Option<Generation>,
     /// Whether its slots do not come from a dashboard.
     pub has_own_slots: bool,
     /// Whether it registers by itself after a restart.
@@ -133,7 +159,7 @@ pub struct RegistrationStats {
     /// Why its slots are not saved.
     pub disk_problem: Option<String>,
     /// Why requests of its clients have just failed, by the address of the primary.
-    pub refusals: std::collections::BTreeMap<String, String>,
+    pub refusals: BTreeMap<String, String>,
     /// Whether it has reached its limit of open files.
     pub is_out_of_files: bool,
     /// Its mode. `None` from versions without durable writes.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, successful};
-use admin_api::generation::{Announcement, FROM_DASHBOARD, Joined};
+use admin_api::generation::{Announcement, FROM_DASHBOARD, GroupMembers, GroupsForm, Joined};
 use admin_api::http::url_of;
 use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
@@ -28,6 +28,7 @@ use admin_api::stats::Stats;
 use admin_api::{Model, SlotForm};
 use config::Secret;
 use coordinator::codis3::{Proxy, Sentinels};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
@@ -253,6 +254,12 @@ impl Proxies {
         }
     }
 
+    /// Lets a proxy keep the servers of all groups.
+    pub(crate) async fn set_groups(&self, proxy: &Proxy, form: &GroupsForm) -> Result<(), String> {
+        let body = serde_json::to_vec(form).map_err(|error| error.to_string())?;
+        self.put(proxy, "groups/{xauth}", body, STATS_TIMEOUT).await
+    }
+
     /// Stops a proxy.
     pub(crate) async fn shut_down(&self, proxy: &Proxy) -> Result<(), String> {
         self.put(proxy, "shutdown/{xauth}", Vec::new(), STATS_TIMEOUT).await
@@ -339,8 +346,17 @@ impl Proxies {
 
     /// Reads the slots.
     pub(crate) async fn slots(&self, proxy: &Proxy) -> Result<Vec<SlotForm>, String> {
+        self.get(proxy, "slots/{xauth}").await
+    }
+
+    /// Reads the groups that a proxy keeps.
+    pub(crate) async fn groups(&self, proxy: &Proxy) -> Result<Vec<GroupMembers>, String> {
+        self.get(proxy, "groups/{xauth}").await
+    }
+
+    async fn get<T: DeserializeOwned>(&self, proxy: &Proxy, path: &str) -> Result<T, String> {
         let client = self.client(proxy);
-        let answer = timeout(STATS_TIMEOUT, client.get("slots/{xauth}")).await;
+        let answer = timeout(STATS_TIMEOUT, client.get(path)).await;
         let body = answer.map_err(|_| "no response in time".to_owned())?;
         body.and_then(|body| parse(&body)).map_err(|error| error.to_string())
     }

@@ -191,3 +191,38 @@ fn proxies_register_with_a_lost_directory_and_only_a_current_backup_is_restored_
     assert_eq!(proxy.admin().slots()[1023]["backend_addr"], json!(one.addr()));
     drop(proxy);
 }
+
+#[test]
+fn recover_finds_the_servers_of_an_unfinished_promotion_and_groups_without_slots() {
+    note_fault();
+    let (primary, spare) = (RedisServer::start(), RedisServer::start());
+    let replica = RedisServer::options().replica_of(&primary).start();
+    replica.wait_for_writes_of(&primary);
+    let (dir, empty, port) = (folder(), folder(), free_port());
+    let mut dashboard = KeywayDashboard::on_port(dir.path(), port);
+    dashboard.add_servers(&[primary.addr()]);
+    let proxy = proxy_with(&dashboard, KeywayProxy::options());
+    dashboard.add_servers(&[spare.addr()]);
+    write_keys(&mut proxy.client(), KEYS, 1);
+    replica.wait_for_writes_of(&primary);
+    wait_until("the proxy has both groups", DEADLINE, || {
+        let groups = proxy.admin().get("/api/proxy/groups/{x}").json();
+        let expected = json!([
+            {"id": 1, "servers": [primary.addr(), replica.addr()]},
+            {"id": 2, "servers": [spare.addr()]},
+        ]);
+        if groups == expected { Ok(()) } else { Err(groups) }
+    });
+    dashboard.kill();
+    assert_eq!(replica.client().text(&["REPLICAOF", "NO", "ONE"]), "+OK\r\n");
+
+    let dashboard = KeywayDashboard::on_port(empty.path(), port);
+    dashboard.wait_product("the proxy has registered", DEADLINE, is_outdated);
+    admin(&dashboard, dir.path(), "recover").expect("recover");
+    dashboard.wait_product("it has all servers", DEADLINE, |product| {
+        servers(product) == json!([[primary.addr(), replica.addr()], [spare.addr()]])
+    });
+    write_keys(&mut proxy.client(), KEYS, 2);
+    replica.wait_for_writes_of(&primary);
+    drop(proxy);
+}

@@ -142,14 +142,7 @@ fn check_keys(site: &mut Site, round: &Round) -> ControlFlow<()> {
     if round.rows.has("move dashboard:wipe") {
         return ControlFlow::Break(());
     }
-    check_leftovers(site)?;
-    if round.rows.has("dashboard:wipe") {
-        // Proxies do not know the groups without slots, so `recover` cannot bring them back.
-        let primaries = site.primaries().into_iter().map(|at| site.servers[at].addr().to_string());
-        site.admin(&format!("group ensure {}", Vec::from_iter(primaries).join(" "))).unwrap();
-        site.recover();
-    }
-    ControlFlow::Continue(())
+    check_leftovers(site)
 }
 
 /// Null without a dashboard.

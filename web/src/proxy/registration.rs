@@ -1,4 +1,4 @@
-//! The registration of this proxy with a dashboard: the generation of its slots, and the last contact.
+//! The registration of this proxy with a dashboard: the generation of its slots, the groups, and the last contact.
 //!
 //! ```text
 //! slot update ──► G-1 ──► first one: saved as joined ──► the slots change ──► its generation is saved
@@ -15,15 +15,19 @@ use actix_web::{HttpRequest, web};
 use actors::worker::Shared;
 use admin_api::client::UPDATE_HEADER;
 use admin_api::generation::{
-    Announcement, FROM_DASHBOARD, GENERATION_HEADER, Joined, RegistrationStats,
+    Announcement, FROM_DASHBOARD, GENERATION_HEADER, Generation, GroupsForm, Joined,
+    RegistrationStats,
 };
 use rustix::io::Errno;
 use slog::warn;
 use tokio::time::Instant;
 
 use crate::proxy::admin::Admin;
+use crate::proxy::commands::accept_repeated;
+use crate::shared::body::read_json;
 use crate::shared::reply;
 use crate::shared::reply::{Refusal, Response};
+use crate::shared::security::check_xauth;
 
 /// A dashboard queries its proxies every second. After this time, it may have lost this one.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
@@ -57,6 +61,8 @@ pub struct Registration {
 #[derive(Default)]
 struct State {
     joined: Option<Joined>,
+    /// The generation of the groups in `joined`, if this process has received them.
+    groups_generation: Generation,
     /// The last query of a dashboard of Keyway; `None`: none is expected.
     contact: Option<Instant>,
     /// The proxy stops, and no process replaces it.
@@ -105,7 +111,16 @@ impl Registration {
     /// The address of the last leader, if it is a dashboard of Keyway.
     #[must_use]
     pub fn dashboard(&self) -> Option<String> {
-        self.joined().map(|joined| joined.dashboard).filter(|addr| !addr.is_empty())
+        self.last_announcement().map(|joined| joined.dashboard).filter(|addr| !addr.is_empty())
+    }
+
+    /// The same as [`Self::joined`], without the groups.
+    fn last_announcement(&self) -> Option<Joined> {
+        self.state().joined.as_ref().map(|Joined { dashboard, generation, .. }| Joined {
+            dashboard: dashboard.clone(),
+            generation: *generation,
+            groups: Vec::new(),
+        })
     }
 
     /// Whether the dashboard has stopped querying this proxy.
@@ -161,13 +176,15 @@ impl Registration {
         if request.query_string().split_once('=') != Some(FROM_DASHBOARD) {
             return None;
         }
+        let joined = self.last_announcement().unwrap_or_default();
         let mut state = self.state();
         state.contact = Some(Instant::now());
         let has_login =
             !shared.users.password().is_empty() || shared.settings.default_user().is_some();
         Some(RegistrationStats {
             open_ports: shared.settings.config.open_ports(has_login),
-            joined: state.joined.clone().unwrap_or_default(),
+            joined,
+            groups_generation: Some(state.groups_generation),
             has_own_slots: state.joined.is_none() && self.first_slots != FirstSlots::Missing,
             has_dashboard_argument: self.has_dashboard_argument,
             has_ended: state.has_ended,
@@ -188,7 +205,8 @@ impl Registration {
 
     /// INVARIANT G-1.
     fn accepts(&self, announcement: &Announcement) -> bool {
-        self.joined().is_none_or(|joined| announcement.generations.includes(joined.generation))
+        self.last_announcement()
+            .is_none_or(|joined| announcement.generations.includes(joined.generation))
     }
 
     async fn save(&self, joined: Joined) -> io::Result<()> {
@@ -235,11 +253,41 @@ pub(crate) async fn after_fill(announcement: Option<Announcement>, admin: &Admin
     let registration = &admin.registration;
     // A later update may have ended first.
     let joined = announcement.filter(|it| registration.accepts(it)).map(|it| it.joined());
-    if let Some(joined) = joined.filter(|new| registration.joined().as_ref() != Some(new)) {
-        registration.state().joined = Some(joined.clone());
-        if let Err(error) = registration.save(joined).await {
-            warn!(admin.log, "the generation of the slots cannot be saved"; "error" => %error);
+    if let Some(mut new) =
+        joined.filter(|new| registration.last_announcement().as_ref() != Some(new))
+    {
+        new.groups = registration.joined().unwrap_or_default().groups;
+        keep(new, admin).await;
+    }
+    Ok(reply::ok())
+}
+
+/// `PUT groups`: keeps the servers of all groups, for the recovery of a lost store.
+pub(crate) async fn set_groups(
+    request: HttpRequest,
+    admin: web::Data<Admin>,
+    body: web::Payload,
+) -> Response {
+    accept_repeated(&request, &admin, "groups")?;
+    let GroupsForm { generation, groups } = read_json(&request, body).await?;
+    if let Some(old) = admin.registration.joined().filter(|old| old.generation == generation) {
+        admin.registration.state().groups_generation = generation;
+        if old.groups != groups {
+            keep(Joined { groups, ..old }, &admin).await;
         }
     }
     Ok(reply::ok())
+}
+
+/// `GET groups`.
+pub(crate) async fn groups(request: HttpRequest, admin: web::Data<Admin>) -> Response {
+    check_xauth(&request, &admin)?;
+    Ok(reply::json(&admin.registration.joined().unwrap_or_default().groups))
+}
+
+async fn keep(joined: Joined, admin: &Admin) {
+    admin.registration.state().joined = Some(joined.clone());
+    if let Err(error) = admin.registration.save(joined).await {
+        warn!(admin.log, "the generation of the slots cannot be saved"; "error" => %error);
+    }
 }

@@ -29,8 +29,13 @@ const NOT_ADDRESSES: [&str; 5] = ["add", "remove", "before", "replace", "slots"]
 const XAUTH_CHARS: usize = 32;
 
 /// Dashboards and movers repeat these requests every few seconds. They are only written if they are refused.
-const RENEWALS: [&str; 4] =
-    ["/api/proxy/lease/", "/api/proxy/slots/lease/", "/api/proxy/primaries/", GRANTS_PATH];
+const RENEWALS: [&str; 5] = [
+    "/api/proxy/groups/",
+    "/api/proxy/lease/",
+    "/api/proxy/slots/lease/",
+    "/api/proxy/primaries/",
+    GRANTS_PATH,
+];
 
 /// What handlers have found out about a request.
 #[derive(Default)]

@@ -18,10 +18,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::SlotForm;
-use admin_api::generation::{Announcement, Generation};
+use admin_api::generation::{Announcement, Generation, GroupMembers, GroupsForm};
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
-use coordinator::codis3::Proxy;
+use coordinator::codis3::{Group, Proxy};
 use routing::durability::{ClientAccess, DurabilityMode};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
@@ -57,6 +57,9 @@ pub(crate) struct ProxyTable {
     access: ClientAccess,
     /// Empty if they are unknown.
     pub(crate) slots: Vec<SlotForm>,
+    /// The same.
+    #[serde(default)]
+    pub(crate) groups: Vec<GroupMembers>,
 }
 
 impl ProxyTable {
@@ -77,6 +80,7 @@ impl ProxyTable {
             sentinels,
             placement,
             slots,
+            groups: Vec::new(),
         }
     }
 
@@ -114,6 +118,11 @@ impl Standing {
 /// The generation of a proxy's slots; the default for codis-proxies and earlier versions.
 pub(crate) fn generation_of(stats: &Stats) -> Generation {
     stats.registration.as_ref().map(|it| it.joined.generation).unwrap_or_default()
+}
+
+/// The generation of the groups that a proxy keeps; `None` if it cannot keep them.
+fn groups_generation_of(stats: &Stats) -> Option<Generation> {
+    stats.registration.as_ref()?.groups_generation
 }
 
 impl Control {
@@ -163,8 +172,7 @@ impl Control {
         if is_noted || self.store.generations().includes(generation) {
             return self.check_current();
         }
-        let slots = self.proxies.slots(proxy).await.unwrap_or_default();
-        let table = ProxyTable::new(proxy, stats, slots);
+        let table = self.read_table(proxy, stats).await;
         if !table.slots.is_empty() && !table.has_slots() {
             // It has nothing to lose.
             return self.accept(generation).await;
@@ -176,6 +184,20 @@ impl Control {
         self.check_current()
     }
 
+    /// What a proxy knows about its product. It has no slots if a part of that cannot be read.
+    pub(crate) async fn read_table(&self, proxy: &Proxy, stats: &Stats) -> ProxyTable {
+        let groups = match groups_generation_of(stats) {
+            Some(_) => self.proxies.groups(proxy).await,
+            None => Ok(Vec::new()),
+        };
+        match (self.proxies.slots(proxy).await, groups) {
+            (Ok(slots), Ok(groups)) => {
+                ProxyTable { groups, ..ProxyTable::new(proxy, stats, slots) }
+            }
+            _ => ProxyTable::new(proxy, stats, Vec::new()),
+        }
+    }
+
     async fn note_newer(&self, table: ProxyTable) {
         warn!(self.log, "this dashboard is outdated and changes nothing: a proxy has newer slots";
             "proxy" => &table.proxy.admin_addr);
@@ -184,7 +206,10 @@ impl Control {
         let mut stored = self.standing.newer.borrow().clone();
         let best = ProxyTable::best(stored.values()).map(|table| table.proxy.token.clone());
         let others = stored.iter_mut().filter(|(token, _)| Some(*token) != best.as_ref());
-        others.for_each(|(_, table)| table.slots.clear());
+        for (_, table) in others {
+            table.slots.clear();
+            table.groups.clear();
+        }
         let stored = serde_json::to_vec(&stored).unwrap_or_default();
         let saved = self.store.save_document(Document::NewerProxies, stored);
         if self.write_or_resign(saved).await.is_ok() && self.standing.is_acting.get() {
@@ -305,6 +330,20 @@ impl Control {
             return Ok(());
         }
         self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await
+    }
+
+    /// Sends the servers of all groups to a proxy that has those of an earlier generation.
+    pub(crate) async fn send_groups(&self, proxy: &Proxy, stats: &Stats) -> Result<(), String> {
+        let generation = self.proxies.announced().generation;
+        if groups_generation_of(stats).is_none_or(|kept| kept == generation) {
+            return Ok(());
+        }
+        let members = |group: &Group| GroupMembers {
+            id: group.id,
+            servers: group.servers.iter().map(|server| server.addr.clone()).collect(),
+        };
+        let groups = self.read(|product| product.groups().map(members).collect());
+        self.proxies.set_groups(proxy, &GroupsForm { generation, groups }).await
     }
 
     /// Sends the in-sync sets to a proxy that may have missed a change, before it gets a lease (INVARIANT I-4).

@@ -107,7 +107,7 @@ impl ProxyCare {
     }
 }
 
-/// Updates the slots of a proxy if they differ, and then its generation.
+/// Updates the slots of a proxy if they differ, and then its generation and its groups.
 async fn refresh(
     control: &Control,
     proxy: &Proxy,
@@ -118,7 +118,10 @@ async fn refresh(
     if must_compare || is_behind || control.is_outdated(&proxy.token) {
         control.compare_proxy(proxy).await?;
     }
-    if is_behind { control.stamp(proxy).await } else { Ok(()) }
+    if is_behind {
+        control.stamp(proxy).await?;
+    }
+    control.send_groups(proxy, stats).await
 }
 
 /// The proxies that were refused, do not answer, have no lease, or have invalid files.

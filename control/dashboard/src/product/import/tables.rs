@@ -47,7 +47,7 @@ impl Product {
     }
 
     /// This product with the slots of a table and its unfinished migrations. `groups` has the servers of the groups with
-    /// slots, the primary first. Other groups stay, without these servers.
+    /// slots, and maybe of others, the primary first. Other groups stay, without these servers.
     pub(crate) fn with_table(
         &self,
         table: &[SlotForm],

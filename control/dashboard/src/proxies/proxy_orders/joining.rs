@@ -203,7 +203,7 @@ async fn new_groups(
     control: &Control,
     table: &ProxyTable,
 ) -> Result<BTreeMap<u16, Vec<String>>, DashboardError> {
-    let groups = tables::groups_of(control, &table.slots, false).await?;
+    let groups = tables::groups_of(control, table, false).await?;
     for primary in groups.values().filter_map(|servers| servers.first()) {
         new_servers::check(control, primary).await.map_err(|error| {
             let addr = &table.proxy.admin_addr;

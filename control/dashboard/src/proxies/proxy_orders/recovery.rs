@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::SlotForm;
-use admin_api::generation::Generation;
+use admin_api::generation::{Generation, GroupMembers};
 use coordinator::codis3::{ActionState, Proxy, Slot};
 use routing::placement::RuleSet;
 
@@ -24,7 +24,7 @@ use crate::product::{Product, ProductChange, Refusal, is_promoting};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Takes the slots, the primaries and the unfinished migrations from the proxy with the newest generation. With
+/// Takes the slots, the groups and the unfinished migrations from the proxy with the newest generation. With
 /// `keeps_product`, the proxies get the slots of the product instead.
 pub(super) async fn recover(
     control: &Control,
@@ -48,7 +48,7 @@ pub(super) async fn recover(
     let best = best.ok_or_else(|| Refusal::new("no proxy with newer slots answers: try again"))?;
     let later = all.iter().filter(|table| table.generation > best.generation);
     confirm_loss(control, later, (&best.slots, &best.placement), consent).await?;
-    let groups = tables::groups_of(control, &best.slots, true).await?;
+    let mut groups = tables::groups_of(control, best, true).await?;
     let migrating = best.slots.iter().filter(|slot| !slot.migrate_from.is_empty()).count();
     let text = format!(
         "the state of the proxy {} was taken over; groups with slots: {}, their servers: {}, migrating slots: \
@@ -57,6 +57,12 @@ pub(super) async fn recover(
         groups.len(),
         groups.values().map(Vec::len).sum::<usize>(),
     );
+    // Groups without slots.
+    for GroupMembers { id, servers } in &best.groups {
+        if !groups.values().flatten().any(|addr| servers.contains(addr)) {
+            groups.entry(*id).or_insert_with(|| servers.clone());
+        }
+    }
     replace(control, &all, None, &text, |product| tables::take_over(product, best, &groups)).await
 }
 
@@ -142,8 +148,7 @@ async fn read_tables(control: &Control, others: Vec<Proxy>) -> Vec<ProxyTable> {
     let proxies = others.into_iter().chain(known).chain(newer);
     let proxies: BTreeMap<_, _> = proxies.map(|proxy| (proxy.token.clone(), proxy)).collect();
     for (proxy, stats) in control.answering(proxies.into_values().collect(), ANSWER_TIMEOUT).await {
-        let slots = control.proxies.slots(&proxy).await.unwrap_or_default();
-        let table = ProxyTable::new(&proxy, &stats, slots);
+        let table = control.read_table(&proxy, &stats).await;
         // A proxy that has restarted since has lost its slots.
         let is_later =
             |stored: &ProxyTable| table.has_slots() && table.generation >= stored.generation;

@@ -58,7 +58,7 @@ fn servers_of(slot: &SlotForm) -> impl Iterator<Item = &String> {
 /// The servers of the groups of a table, the primary first. `is_own`: the table comes from this product.
 pub(super) async fn groups_of(
     control: &Control,
-    table: &[SlotForm],
+    ProxyTable { slots: table, groups, .. }: &ProxyTable,
     is_own: bool,
 ) -> Result<BTreeMap<u16, Vec<String>>, Refusal> {
     let mut searches = JoinSet::new();
@@ -69,15 +69,22 @@ pub(super) async fn groups_of(
         });
         let slot = table.iter().find(|it| it.backend_addr == primary && it.migrate_from.is_empty());
         known.extend(slot.into_iter().flat_map(|slot| slot.replica_groups.concat()));
-        let servers = Rc::clone(&control.servers);
-        searches.spawn_local(async move { (id, members(&servers, primary, known).await) });
+        let kept = groups.iter().map(|group| &group.servers).find(|addrs| addrs.contains(&primary));
+        let (servers, kept) = (Rc::clone(&control.servers), kept.cloned().unwrap_or_default());
+        searches.spawn_local(async move { (id, members(&servers, primary, kept, known).await) });
     }
     Ok(searches.join_all().await.into_iter().collect())
 }
 
-/// A primary and its replicas. A known server stays unless both answer and it does not follow the primary: it may have
-/// another use by now.
-async fn members(servers: &Servers, primary: String, known: Vec<String>) -> Vec<String> {
+/// A primary and its replicas. The members that the proxy has `kept` all stay, whatever their role: a promotion may be
+/// unfinished. Another `known` server stays unless both answer and it does not follow the primary: it may have another
+/// use by now.
+async fn members(
+    servers: &Servers,
+    primary: String,
+    kept: Vec<String>,
+    known: Vec<String>,
+) -> Vec<String> {
     let field = |info: &ServerInfo, name: &str| info.get(name).cloned().unwrap_or_default();
     let of_primary = servers.info(&primary).await.ok();
     let listed = match of_primary {
@@ -86,7 +93,7 @@ async fn members(servers: &Servers, primary: String, known: Vec<String>) -> Vec<
     };
     let mut run_ids: BTreeSet<String> = of_primary.iter().map(|it| field(it, "run_id")).collect();
     let mut members = vec![primary.clone()];
-    for addr in known.iter().chain(&listed) {
+    for addr in kept.iter().chain(&known).chain(&listed) {
         if members.contains(addr) {
             continue;
         }
@@ -100,9 +107,9 @@ async fn members(servers: &Servers, primary: String, known: Vec<String>) -> Vec<
                     || field(&info, "master_port") == "0"
                     || of_primary.as_ref().is_none_or(has_history);
                 // A server can have several names.
-                follows && run_ids.insert(field(&info, "run_id"))
+                (follows || kept.contains(addr)) && run_ids.insert(field(&info, "run_id"))
             }
-            Err(_) => known.contains(addr),
+            Err(_) => kept.contains(addr) || known.contains(addr),
         };
         members.extend(is_member.then(|| addr.clone()));
     }
