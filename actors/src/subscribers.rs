@@ -54,9 +54,6 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// proxy may still publish there.
 const UNUSED_TIME: Duration = Duration::from_secs(2);
 
-/// How long a server that has not got its announced slots stays subscribed.
-const EXPECTED_TIME: Duration = Duration::from_secs(30);
-
 /// How often the connections are checked if no slots change.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
@@ -68,8 +65,6 @@ pub(crate) struct Subscribers {
     source: Cell<Option<BackendId>>,
     /// A node has refused or ended a subscription because its slot has moved.
     is_outdated: Cell<bool>,
-    /// The servers that are about to get their first slots, and until when.
-    expected: RefCell<BTreeMap<BackendAddr, Instant>>,
 }
 
 #[derive(Default)]
@@ -110,15 +105,13 @@ impl Subscribers {
             state: RefCell::default(),
             source: Cell::default(),
             is_outdated: Cell::default(),
-            expected: RefCell::default(),
         })
     }
 
     /// Subscribes on servers that are about to get slots. Returns a confirmation for each that was not subscribed.
     pub(crate) fn expect(self: &Rc<Self>, servers: &[BackendAddr]) -> Vec<Confirmation> {
         let known = self.servers(false);
-        let until = Instant::now() + EXPECTED_TIME;
-        self.expected.borrow_mut().extend(servers.iter().map(|addr| (addr.clone(), until)));
+        self.worker.servers.slot_owners.expect(servers);
         if !self.state.borrow().is_following {
             return Vec::new();
         }
@@ -168,9 +161,7 @@ impl Subscribers {
     /// The servers that have or expect slots, and optionally the other primaries of a Redis Cluster.
     fn servers(&self, has_all_nodes: bool) -> Vec<BackendAddr> {
         let mut servers = self.worker.servers.with_slots.borrow().clone();
-        let mut expected = self.expected.borrow_mut();
-        expected.retain(|addr, until| !servers.contains(addr) && Instant::now() < *until);
-        servers.extend(expected.keys().cloned());
+        servers.extend(self.worker.servers.slot_owners.expected());
         if has_all_nodes {
             let nodes = self.worker.shared.redirects.primaries.borrow();
             let others: Vec<_> = nodes.values().filter(|it| !servers.contains(it)).collect();

@@ -6,6 +6,7 @@ mod layout;
 mod server_list;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use routing::{BackendAddr, SlotId};
@@ -21,6 +22,8 @@ pub(crate) struct SlotOwners {
     layout: RefCell<Layout>,
     /// The slots of the fill in progress.
     held: RefCell<Arc<[SlotId]>>,
+    /// The servers without slots to which locked slots will switch.
+    expected: RefCell<BTreeSet<BackendAddr>>,
 }
 
 impl SlotOwners {
@@ -47,8 +50,21 @@ impl SlotOwners {
 
     /// Sets the servers that have the keys of each slot. No slot is held afterwards.
     pub(crate) fn set_layout(&self, layout: Layout) {
+        let is_switching = layout.ranges().iter().any(|(_, servers)| servers.is_locked);
+        self.expected.borrow_mut().retain(|server| is_switching && !layout.has_slots(server));
         self.layout.replace(layout);
         self.held.take();
+    }
+
+    /// Notes the targets of slots that are about to be locked. They count until they have slots, or no slot is locked.
+    pub(crate) fn expect(&self, targets: &[BackendAddr]) {
+        let layout = self.layout.borrow();
+        let new = targets.iter().filter(|server| !layout.has_slots(server));
+        self.expected.borrow_mut().extend(new.cloned());
+    }
+
+    pub(crate) fn expected(&self) -> BTreeSet<BackendAddr> {
+        self.expected.borrow().clone()
     }
 
     pub(crate) fn layout(&self) -> Layout {

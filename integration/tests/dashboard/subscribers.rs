@@ -75,3 +75,23 @@ fn proxies_switch_their_own_slots_after_the_subscriptions() {
         wait_state(&mut admin, id, "done");
     });
 }
+
+/// The former target would repeat the messages of its new primary.
+#[test]
+fn a_target_that_has_become_a_replica_gets_no_subscription() {
+    let (source, target) = (RedisServer::start(), RedisServer::start());
+    let replica = RedisServer::options().replica_of(&target).start();
+    replica.wait_for_writes_of(&target);
+    let dir = TempDir::new().expect("make a folder");
+    let dashboard = KeywayDashboard::on_port(dir.path(), free_port());
+    dashboard.add_servers(&[source.addr()]);
+    dashboard.add_servers(&[target.addr()]);
+    let proxy = proxy_of(&dashboard);
+    dashboard.expect(&json!({"order": "migrate", "slots": [[0, 2]]}));
+    dashboard.wait_product("the slot has moved", DEADLINE, |product| {
+        is_idle(product) && sizes(product) == [1023, 1]
+    });
+    dashboard.expect(&json!({"order": "promote", "group": 2, "addr": replica.addr()}));
+    assert!(proxy.client().text(&["SUBSCRIBE", "news"]).contains("subscribe"));
+    assert_eq!([replica.calls("subscribe"), target.calls("subscribe")], [1, 0]);
+}

@@ -86,6 +86,10 @@ impl Layout {
         range.map_or(&NO_SERVERS, |(_, servers)| servers)
     }
 
+    pub(crate) fn has_slots(&self, server: &BackendAddr) -> bool {
+        self.ranges.iter().any(|(_, servers)| servers.contains(server))
+    }
+
     /// Whether all keys on this server belong to its slots.
     pub(crate) fn has_all_slots(&self, server: &BackendAddr) -> bool {
         self.ranges.iter().all(|(_, servers)| servers.contains(server))
