@@ -18,7 +18,7 @@ use crate::judge::Harm;
 use crate::operator::QUARTER;
 use crate::plan::Round;
 use crate::round::OLD_DATABASE;
-use crate::site::{Coordinator, Site, Victim};
+use crate::site::{Coordinator, Site, UNANSWERED_POPS, Victim};
 pub(crate) use operations::TAG_OF_NEW_RULES;
 
 /// The name of each event, its weight, and what begins it.
@@ -107,6 +107,7 @@ pub(crate) struct Scene<'a> {
     /// A further server that a promotion beside a fault can have left as the primary.
     pub(crate) other_primary: Option<usize>,
     pub(crate) harms: Vec<(Victim, Harm)>,
+    pub(crate) unanswered_proxy: Option<usize>,
     pub(crate) faults_since: Option<SystemTime>,
     random: Random,
     machine: usize,
@@ -150,6 +151,7 @@ impl<'a> Scene<'a> {
             promoting: None,
             other_primary: None,
             harms: Vec::new(),
+            unanswered_proxy: None,
             faults_since: None,
             random,
             saving: None,
@@ -229,6 +231,8 @@ impl<'a> Scene<'a> {
         let proxy = Victim::Proxy(self.proxy);
         integration::wait::let_pass(REQUEST_TIME);
         self.site.proxies[self.proxy].terminate();
+        let log = self.site.proxies[self.proxy].log().text();
+        self.unanswered_proxy = log.contains(UNANSWERED_POPS).then_some(self.proxy);
         self.site.down.insert(proxy);
         self.site.down.extend(self.site.network.as_ref().map(|_| Victim::Dashboard(self.proxy)));
         self.harms.push((proxy, Harm::Stopped));

@@ -52,6 +52,8 @@ pub(crate) struct Facts {
     /// The servers that can have been primaries when they failed.
     pub(crate) primaries: Vec<usize>,
     pub(crate) harms: Vec<(Victim, Harm)>,
+    /// A proxy that has reported at its stop that a server has not answered its blocking commands.
+    pub(crate) unanswered_proxy: Option<usize>,
     /// All replicas have the writes that were acknowledged before.
     pub(crate) replicated_at: SystemTime,
     /// From the first fault to the repair of the last one.
@@ -258,7 +260,8 @@ impl Facts {
         ))
     }
 
-    /// Whether the reply to an executed pop could not be delivered. A proxy that stops in order has to deliver it.
+    /// Whether the reply to an executed pop could not be delivered. A proxy that stops in order has to deliver it, unless
+    /// the server only executes the pop after the end of that proxy: nothing withdraws a request from a suspended server.
     fn may_take_job(&self, pop: &ClientError) -> bool {
         let is_sudden = |harm: &Harm| matches!(harm, Harm::Killed | Harm::LostData | Harm::CutOff);
         let has_waited = pop.span.end >= pop.span.start + SET_WAIT_MIN;
@@ -274,6 +277,7 @@ impl Facts {
             primary.iter().any(|harm| is_sudden(harm) || *harm == Harm::Stopped)
                 || self.failovers_of(group).next().is_some()
                 || (self.rows.is_durable() && is_unconfirmed)
+                || (primary.contains(&Harm::Frozen) && self.unanswered_proxy == Some(pop.proxy))
         };
         self.harm_of_proxy(pop.proxy).as_ref().is_some_and(is_sudden)
             || pop.slots.iter().flat_map(|slot| self.groups_of(*slot)).any(loses_replies)

@@ -111,6 +111,7 @@ pub(crate) fn run(site: &mut Site, round: &Round, number: usize) -> ControlFlow<
             moved: scene.moved.clone(),
             primaries: scene.primaries.iter().copied().chain(scene.other_primary).collect(),
             harms: scene.harms.clone(),
+            unanswered_proxy: scene.unanswered_proxy,
             replicated_at,
             faults,
             recovered_at,

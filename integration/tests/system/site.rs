@@ -32,6 +32,9 @@ const USER: &str = "app on >app ~own:* %R~read:* &own:* +@all -@admin -strlen";
 /// Gives the keys of a client one slot.
 pub(crate) const RULES: &str = "own:{*}:*";
 
+/// The error of a proxy that stops before a server has answered its pops.
+pub(crate) const UNANSWERED_POPS: &str = "a server has not answered blocking commands";
+
 pub(crate) enum Coordinator {
     None,
     Etcd(Box<[Etcd; 3]>),
@@ -332,7 +335,7 @@ impl Site {
         }
         options = options.config("operator_commands = true").expect_error("slots cannot be saved");
         // The judge decides whether these jobs may be lost.
-        options = options.expect_error("a server has not answered blocking commands");
+        options = options.expect_error(UNANSWERED_POPS);
         match self.dashboards.first() {
             Some(_) => options.argument(&self.dashboard_argument()),
             None if self.network.is_some() => options,

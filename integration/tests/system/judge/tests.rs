@@ -25,6 +25,7 @@ fn facts(script: &'static str, harms: &[(Victim, Harm)]) -> Facts {
         group: 0,
         moved: (0..2, 1),
         harms: harms.to_vec(),
+        unanswered_proxy: None,
         replicated_at: time(2),
         faults: Some(Span { start: time(5), end: time(10) }),
         recovered_at: time(12),
@@ -120,6 +121,21 @@ fn a_pop_only_takes_one_job_and_only_if_it_cannot_be_delivered() {
         let facts = facts("durability=on", &[(REPLICA, Harm::Killed), (Victim::Proxy(0), harm)]);
         let lost = LostJobs { pushes: ledger(0, jobs), failed_pops: vec![error(0, 0, 6)] };
         assert_eq!(facts.check_jobs(&lost).is_ok(), is_explained, "{harm:?} {jobs}");
+    }
+}
+
+#[test]
+fn a_stopped_proxy_only_loses_a_job_to_a_suspended_primary_and_has_to_report_it() {
+    for (harm, unanswered_proxy, is_explained) in [
+        (Harm::Frozen, Some(0), true),
+        (Harm::Frozen, Some(1), false),
+        (Harm::Frozen, None, false),
+        (Harm::Refusing, Some(0), false),
+    ] {
+        let harms = [(PRIMARY, harm), (Victim::Proxy(0), Harm::Stopped)];
+        let facts = Facts { unanswered_proxy, ..facts("durability=off", &harms) };
+        let lost = LostJobs { pushes: ledger(0, "x"), failed_pops: vec![error(0, 0, 6)] };
+        assert_eq!(facts.check_jobs(&lost).is_ok(), is_explained, "{harm:?} {unanswered_proxy:?}");
     }
 }
 
