@@ -148,6 +148,9 @@ impl Facts {
         // Only a majority of the dashboards extends leases without the coordinator.
         let may_lose_leases =
             self.rows.has("failover=on member: dashboard: dashboards=1|dashboards=2");
+        if error.text.contains("OOM ") && error.slots.iter().any(|slot| self.is_evicted(*slot)) {
+            return true;
+        }
         self.faults.is_some_and(is_in_time)
             && (may_lose_leases
                 || self.harm_of_proxy(error.proxy).is_some()
@@ -183,6 +186,18 @@ impl Facts {
             })
     }
 
+    /// Whether an operator had to promote an evicting replica, which was the last copy. It continues to evict.
+    fn has_evicting_primary(&self, group: usize) -> bool {
+        let [primary, _] = self.harms_of(group);
+        self.rows.has("memory=evicting")
+            && primary.contains(&Harm::LostData)
+            && self.failovers_of(group).next().is_some()
+    }
+
+    fn is_evicted(&self, slot: usize) -> bool {
+        self.groups_of(slot).into_iter().any(|group| self.has_evicting_primary(group))
+    }
+
     /// The period whose writes a group may have lost.
     fn loss_of(&self, group: usize) -> Option<Span> {
         let [primary, replicas] = self.harms_of(group);
@@ -202,10 +217,8 @@ impl Facts {
     }
 
     fn may_lose(&self, slot: usize, written: Span) -> bool {
-        self.groups_of(slot)
-            .into_iter()
-            .filter_map(|group| self.loss_of(group))
-            .any(|loss| loss.overlaps(written))
+        let mut losses = self.groups_of(slot).into_iter().filter_map(|group| self.loss_of(group));
+        self.is_evicted(slot) || losses.any(|loss| loss.overlaps(written))
     }
 
     /// Each failover or restart may take one unbroken series of the writes of a group, which reaches up to the fault.
@@ -218,7 +231,7 @@ impl Facts {
         }
         // A slot that moves has a history of its own.
         let mut histories = BTreeMap::<_, Vec<&Write>>::new();
-        for write in writes {
+        for write in writes.iter().filter(|write| !self.is_evicted(write.slot)) {
             let groups = self.groups_of(write.slot);
             let moving_slot = (groups.len() > 1).then_some(write.slot);
             histories.entry((groups, moving_slot)).or_default().push(write);

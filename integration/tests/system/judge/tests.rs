@@ -140,6 +140,19 @@ fn a_stopped_proxy_only_loses_a_job_to_a_suspended_primary_and_has_to_report_it(
 }
 
 #[test]
+fn only_a_promoted_replica_that_evicts_loses_writes_after_the_recovery() {
+    for (script, failed_group, may_lose) in [
+        ("replicas=1 memory=evicting-replicas primary:wipe", 0, true),
+        ("replicas=1 memory=evicting-replicas primary:wipe", 1, false),
+        ("replicas=1 memory=cache primary:wipe", 0, false),
+    ] {
+        let failovers = vec![(failed_group, time(8))];
+        let facts = Facts { failovers, ..facts(script, &[(PRIMARY, Harm::LostData)]) };
+        assert_eq!(facts.may_lose(0, moment(20)), may_lose, "{script} {failed_group}");
+    }
+}
+
+#[test]
 fn a_short_suspension_explains_no_failover() {
     let long = facts("replicas=1", &[(PRIMARY, Harm::Frozen)]);
     assert!(long.explains_failover(0));
