@@ -1,6 +1,7 @@
 //! The planned operations. Most of them continue while the next event begins.
 
 use std::ops::Range;
+use std::process::Child;
 use std::time::{Duration, SystemTime};
 
 use integration::wait::let_pass;
@@ -75,6 +76,7 @@ impl Scene<'_> {
             let end = Deadline::after(DEADLINE);
             while ask(&mut client, "DBSIZE") == before {
                 assert!(end.remaining().is_some(), "Y-3: the move makes no progress");
+                self.continue_refused_apply();
                 let_pass(Duration::from_millis(5));
             }
         }
@@ -94,6 +96,18 @@ impl Scene<'_> {
             scene.applying = scene.site.start_admin(&line).ok();
             scene.applying.is_some()
         });
+    }
+
+    /// Whether `apply` needs a confirmation depends on earlier rounds, and on the commands that clients have used so far.
+    fn continue_refused_apply(&mut self) {
+        let has_failed =
+            |child: &mut Child| child.try_wait().unwrap().is_some_and(|it| !it.success());
+        if let Some(child) = self.applying.take_if(has_failed) {
+            let refusal = self.site.finish_admin("apply", child).unwrap_err();
+            self.confirm_moves(&refusal).expect("Y-3: `apply` only stops for a confirmation");
+            let line = self.apply_command(Some(self.owners[self.moved.0.start]));
+            self.applying = self.site.start_admin(&line).ok();
+        }
     }
 
     /// Writes a file with the groups of the site, and returns the command that applies it.
@@ -138,7 +152,10 @@ impl Scene<'_> {
         let Some(child) = self.applying.take() else { return };
         let removed = self.owners[self.moved.0.start];
         if let Err(text) = self.site.finish_admin("apply", child) {
-            assert!(self.round.events.len() > 1, "Y-3: {text}");
+            assert!(
+                self.round.events.len() > 1 || self.confirm_moves(&text).is_ok(),
+                "Y-3: {text}"
+            );
             wait_until("Y-4: `apply` can be repeated", DEADLINE, || {
                 self.site.settle();
                 self.apply(Some(removed))
