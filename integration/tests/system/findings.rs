@@ -41,6 +41,9 @@ pub(crate) enum Failure {
     Disconnected,
 }
 
+/// The text of the error that a scan notes.
+pub(crate) const MISSED_KEY: &str = "a scan has missed a key";
+
 /// An error that only a fault explains.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientError {

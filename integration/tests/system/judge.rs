@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::findings::{ClientError, Findings, LostJobs, Span, Write};
+use crate::findings::{ClientError, Findings, LostJobs, MISSED_KEY, Span, Write};
 use crate::plan::Rows;
 use crate::round::may_lose_old_keys;
 use crate::site::Victim;
@@ -148,7 +148,8 @@ impl Facts {
         // Only a majority of the dashboards extends leases without the coordinator.
         let may_lose_leases =
             self.rows.has("failover=on member: dashboard: dashboards=1|dashboards=2");
-        if error.text.contains("OOM ") && error.slots.iter().any(|slot| self.is_evicted(*slot)) {
+        let lacks_memory = error.text.contains("OOM ") || error.text == MISSED_KEY;
+        if lacks_memory && error.slots.iter().any(|slot| self.is_evicted(*slot)) {
             return true;
         }
         self.faults.is_some_and(is_in_time)

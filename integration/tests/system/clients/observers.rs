@@ -9,7 +9,7 @@ use integration::wait::let_pass;
 use integration::{DEADLINE, Deadline, RawClient};
 
 use super::{Client, failure_of, slot_of, texts, words};
-use crate::findings::Failure;
+use crate::findings::{Failure, MISSED_KEY};
 
 /// The writes that one connection observes.
 const STEPS: usize = 30;
@@ -126,7 +126,7 @@ pub(super) fn scan(client: &mut Client<'_>) {
             }
         }
         for key in missing {
-            client.note_error(&[words(&key)], begun, "a scan has missed a key");
+            client.note_error(&[words(&key)], begun, MISSED_KEY);
             keys.remove(&key);
         }
     }
