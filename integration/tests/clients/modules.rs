@@ -1,8 +1,11 @@
 //! Commands of modules, also of those that describe too few keys.
 
+use std::time::Duration;
+
 use integration::fake_server::FakeServer;
 use integration::groups::Group;
 use integration::raw_client::encode;
+use integration::wait::let_pass;
 use integration::{KeywayProxy, RedisServer};
 
 fn with_search() -> RedisServer {
@@ -112,10 +115,24 @@ fn users_get_the_commands_of_modules_by_their_categories() {
 fn a_command_is_not_unknown_because_servers_hang() {
     let mut servers = [with_search(), with_search()];
     let proxy = KeywayProxy::options().over(&servers).start();
+    let impatient =
+        KeywayProxy::options().over(&servers).reply_timeout(Duration::from_secs(1)).start();
     let healthy = routing::slot_of(b"words").index() / 512;
     servers[1 - healthy].freeze();
     assert_eq!(proxy.client().text(&words("FT.SUGADD words hello 1")), ":1\r\n");
     servers[healthy].freeze();
-    let reply = proxy.client().text(&words("FT.SUGLEN words"));
+    let reply = impatient.client().text(&words("FT.SUGLEN words"));
     assert!(reply.contains("the request was not sent"), "{reply}");
+}
+
+#[test]
+fn the_first_use_of_a_command_waits_for_a_slow_server() {
+    let mut server = with_search();
+    let proxy = KeywayProxy::options().over([&server]).start();
+    let mut client = proxy.client();
+    server.freeze();
+    client.send(encode(&words("FT.SUGADD words hello 1")));
+    let_pass(Duration::from_secs(3));
+    server.thaw();
+    assert_eq!(client.read_reply(), b":1\r\n");
 }

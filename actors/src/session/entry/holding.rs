@@ -18,10 +18,10 @@ use command::{
     TransactionCommand,
 };
 use resp::value::Value;
-use routing::SlotId;
+use routing::{BackendAddr, SlotId};
 use slog::{Logger, warn};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Outcome, Request, Stage, permissions, units};
 use crate::message::reply::Reply;
@@ -191,7 +191,10 @@ pub(in crate::session) fn learn_before(
     let servers = Servers::new(&session.worker, &session.links.router, session.client.mode());
     let (commands, worker) = (Arc::clone(commands), Rc::clone(&session.worker));
     hold_until(session, async move {
-        let info = description(&servers, &name, &worker.log).await;
+        // A command of the table can be planned without an answer.
+        let is_needed = commands.lookup_full(&name).is_none();
+        let replies = ask_for_description(&servers, &name, is_needed).await;
+        let info = description(replies.as_deref(), &name, &worker.log);
         commands.learn(&name, &info, worker.clock.now_ms());
     });
     true
@@ -214,24 +217,41 @@ pub(in crate::session) fn resume(session: &mut SessionActor) {
     }
 }
 
-/// What the first server that knows a command returns for it.
-async fn description(servers: &Servers, name: &[u8], log: &Logger) -> Description {
+/// The replies to COMMAND INFO within [`ANSWER_TIMEOUT`], so that a server that hangs does not hide those of the others. If a
+/// description `is_needed`, the first one may take as long as any reply. `None`: there are no servers.
+async fn ask_for_description(
+    servers: &Servers,
+    name: &[u8],
+    is_needed: bool,
+) -> Option<Vec<(Bytes, BackendAddr)>> {
     let mut request = Vec::new();
     resp::encode::request(&mut request, &[b"COMMAND", b"INFO", name]);
     let request = Bytes::from(request);
-    // Each has its own time limit, so that one that hangs does not hide the answers of the others.
     let mut questions = JoinSet::new();
     for server in servers.worker().servers.with_slots.borrow().iter().cloned() {
         let (servers, request) = (servers.clone(), request.clone());
-        questions.spawn_local(async move {
-            (timeout(ANSWER_TIMEOUT, servers.ask(&server, &request)).await, server)
-        });
+        questions.spawn_local(async move { (servers.ask(&server, &request).await, server) });
     }
-    let replies = questions.join_all().await;
+    if questions.is_empty() {
+        return None;
+    }
+    let (begun, mut replies) = (Instant::now(), Vec::new());
+    let mut limit = if is_needed { servers.reply_timeout() } else { ANSWER_TIMEOUT };
+    while let Ok(Some(Ok((reply, server)))) = timeout_at(begun + limit, questions.join_next()).await
+    {
+        if reply.starts_with(b"*") {
+            limit = ANSWER_TIMEOUT;
+        }
+        replies.push((reply, server));
+    }
+    Some(replies)
+}
+
+/// What the first server that knows a command has returned for it.
+fn description(replies: Option<&[(Bytes, BackendAddr)]>, name: &[u8], log: &Logger) -> Description {
     let (mut found, mut without) = (None, None);
-    let mut is_unavailable = replies.is_empty();
-    for (reply, server) in &replies {
-        let Ok(reply) = reply else { continue };
+    let mut is_unavailable = replies.is_none();
+    for (reply, server) in replies.unwrap_or_default() {
         is_unavailable |= !reply.starts_with(b"-")
             || reply.starts_with(b"-NOPERM")
             || reply.starts_with(b"-ERR un");
