@@ -99,6 +99,8 @@ fn a_cancel_does_not_wait_for_a_dead_target() {
     paused.scene.control(paused.id, "cancel");
     let report = wait_state(&mut paused.scene.admin(), paused.id, "cancelled");
     assert!(report["warning"].to_string().contains("keeps stray keys of slots 0-1023"), "{report}");
+    let list = run_slots(&[paused.scene.proxy.admin_addr()], &["status"]).stdout;
+    assert!(String::from_utf8_lossy(&list).contains("keeps stray keys"), "{}", list.escape_ascii());
     paused.counter.count();
 }
 

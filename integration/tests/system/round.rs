@@ -143,7 +143,7 @@ fn check_keys(site: &mut Site, round: &Round) -> ControlFlow<()> {
     if round.rows.has("move dashboard:wipe") {
         return ControlFlow::Break(());
     }
-    check_leftovers(site)
+    check_leftovers(site, round)
 }
 
 /// Null without a dashboard.
@@ -317,13 +317,16 @@ pub(crate) fn check_old_keys(rows: &Rows, client: RawClient) {
 }
 
 /// Breaks if a source has kept keys, as it has reported: they would stop further moves.
-fn check_leftovers(site: &Site) -> ControlFlow<()> {
+fn check_leftovers(site: &Site, round: &Round) -> ControlFlow<()> {
     let report = if site.dashboard_addrs.is_empty() {
         site.admin("slots status").unwrap()
     } else {
         product(site).to_string()
     };
-    if report.contains("kept_keys") || report.contains("incomplete") {
+    // A cancel is the way to end a move whose server is gone.
+    let has_given_up =
+        round.rows.has("move-cancelled primary:|refusal:") && report.contains("keeps stray keys");
+    if report.contains("kept_keys") || report.contains("incomplete") || has_given_up {
         return ControlFlow::Break(());
     }
     wait_until("Y-5: each old key is in one group", DEADLINE, || {

@@ -50,6 +50,8 @@ pub(crate) fn table(moves: &[MoveReport], has_colours: bool) -> String {
     let mut rows = heads(["MOVE", "STATE", "SLOTS", "TARGET", "DONE", "KEYS", "ERROR OR REASON"]);
     rows.extend(moves.iter().map(|report| {
         let Progress { slots_done, slots_total, .. } = report.progress;
+        // Such as the stray keys that a cancelled move has left.
+        let last_warning = report.warning.as_deref().filter(|_| report.ended_at.is_some());
         vec![
             Cell::text(&report.id.to_string()),
             state(report),
@@ -57,7 +59,7 @@ pub(crate) fn table(moves: &[MoveReport], has_colours: bool) -> String {
             Cell::text(&report.target),
             Cell::text(&format!("{slots_done} of {slots_total}")),
             Cell::text(&keys(&report.progress)),
-            Cell::text(activity(report).as_deref().unwrap_or(NOTHING)),
+            Cell::text(activity(report).as_deref().or(last_warning).unwrap_or(NOTHING)),
         ]
     }));
     lay_out(&rows, has_colours)
