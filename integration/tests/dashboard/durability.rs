@@ -86,6 +86,37 @@ fn strict_refuses_writes_until_a_replica_is_in_sync_again() {
 }
 
 #[test]
+fn a_planned_promotion_needs_no_snapshot_although_the_old_stream_continues() {
+    let scene = Scene::start("strict", "10m", "");
+    let (old, new) = (&scene.servers[0], &scene.servers[1]);
+    // Like the deletion of expired keys, PUBLISH is replicated while the proxies hold all requests.
+    let mut publisher = old.client();
+    let end = Deadline::after(DEADLINE);
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            while end.remaining().is_some() && publisher.try_command(&["PUBLISH", "a", ""]).is_ok()
+            {
+            }
+        });
+        scene.dashboard.expect(&json!({"order": "promote", "group": 1, "addr": new.addr()}));
+    });
+    assert_eq!(scene.ask("SET {x}new 1"), "+OK");
+    assert_eq!(new.info("stats", "sync_full").as_deref(), Some("0"));
+}
+
+#[test]
+fn a_primary_serves_again_if_its_successor_refuses_the_role() {
+    let scene = Scene::start("strict", "10m", "");
+    let replica = &scene.servers[1];
+    integration::log::note_fault();
+    assert_eq!(ask(replica.client(), "ACL SETUSER default -slaveof -replicaof"), "+OK");
+    let order = json!({"order": "promote", "group": 1, "addr": replica.addr()});
+    assert!(scene.dashboard.order(&order).unwrap_err().contains("NOPERM"));
+    assert_eq!(scene.servers[0].info("replication", "role").as_deref(), Some("master"));
+    assert_eq!(scene.ask("GET {x}old"), "$1\r\n1");
+}
+
+#[test]
 fn a_replica_that_has_left_only_takes_over_with_force() {
     let mut scene = Scene::start("on", "3s", "");
     scene.cut_replica();

@@ -28,8 +28,8 @@ use crate::failover::losses;
 use crate::migrations::arrivals::{end_arrivals, end_departures};
 use crate::migrations::source_users;
 use crate::product::{
-    Cause, Mandate, PrimaryState, Product, ProductChange, Refusal, ServerState, abort_promotion,
-    begin_promotion, continue_promotion, undo_promotion,
+    Cause, Mandate, PARKED, PrimaryState, Product, ProductChange, Refusal, ServerState,
+    abort_promotion, begin_promotion, continue_promotion, undo_promotion,
 };
 use crate::roles::heirs::heir;
 use crate::roles::histories;
@@ -41,6 +41,9 @@ const SEARCH_PERIOD: Duration = Duration::from_secs(1);
 
 /// The pause between two questions for the offsets.
 const OFFSET_PAUSE: Duration = Duration::from_millis(20);
+
+/// The time for a replica that has all writes to get the rest of the stream.
+const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time for a dead primary to answer after all.
 const LAST_LOOK: Duration = Duration::from_millis(300);
@@ -153,6 +156,14 @@ async fn finish(control: &Control, group: u16) -> Result<(), DashboardError> {
 /// The old primary stays. The replica may still become a primary when it answers again. No proxy uses it, and it follows
 /// then.
 async fn give_back(control: &Control, group: u16) -> Result<(), DashboardError> {
+    let old = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
+    let accepted = control.histories.of(group).run_id;
+    let is_parked = |state: &ServerState| state.run_id == accepted && state.follows(PARKED);
+    if control.servers.last().get(&old).and_then(|last| last.state.as_ref()).is_some_and(is_parked)
+    {
+        // After an error, `roles.rs` repeats it.
+        let _ = control.servers.set_role(&old, NewRole::Primary, is_parked).await;
+    }
     let undone = |product: &Product| Ok(undo_promotion(product, group).into_iter().collect());
     control.change(undone).await.map(drop)
 }
@@ -311,7 +322,8 @@ async fn catch_up(
         match offsets {
             Some((primary, replica)) if replica >= primary => {
                 check_keys(control, group)?;
-                return losses::discard(control, group).await.map(|()| Promoted::Complete);
+                losses::discard(control, group).await?;
+                break;
             }
             _ if Instant::now() >= deadline => {
                 let behind = offsets.map_or_else(
@@ -323,6 +335,28 @@ async fn catch_up(
             }
             _ => sleep(OFFSET_PAUSE).await,
         }
+    }
+    if is_alive && control.read(|product| !product.durability().mode.is_off()) {
+        // What the replica lacks after that time was not written by a client.
+        let _ = timeout(LAST_BYTES_TIMEOUT, end_stream(control, &old, replica)).await;
+    }
+    Ok(Promoted::Complete)
+}
+
+/// Parks the old primary, and waits until the replica has the end of its stream.
+///
+/// Otherwise that stream continues without clients, by PING or an expired key. The other members would then be ahead of the new
+/// primary, and need a snapshot. Meanwhile none of them could confirm a write.
+async fn end_stream(control: &Control, old: &str, replica: &str) {
+    let run_id = control.servers.state(old).await.map(|state| state.run_id);
+    let is_same =
+        |state: &ServerState| run_id.as_ref() == Ok(&state.run_id) && state.link.is_none();
+    // It may be parked after an error, too.
+    let _ = control.servers.set_role(old, NewRole::Parked, is_same).await;
+    while let Ok(Some((end, reached))) = control.servers.offsets(old, replica).await
+        && reached < end
+    {
+        sleep(OFFSET_PAUSE).await;
     }
 }
 

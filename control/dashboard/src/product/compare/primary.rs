@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::files::FileContent;
 use super::{Comparing, Sight};
 use crate::product::lineage::{Impostor, KnownServer, RestartLoss, Standing};
-use crate::product::server_state::ServerState;
+use crate::product::server_state::{PARKED, ServerState};
 
 /// How long a new process of the primary waits for a replica that does not answer.
 const REPLICA_PATIENCE: Duration = Duration::from_secs(10);
@@ -44,8 +44,10 @@ impl Comparing<'_> {
             self.lineage.impostor.as_ref().is_some_and(|one| one.run_id == state.run_id);
         // Otherwise it was a replica of another server in between. An id without a branch comes with a new backlog.
         let is_continuous = state.branch.is_none() || self.lineage.extent(state).is_some();
+        // A promotion parks it for a moment.
+        let is_primary = state.link.is_none() || (self.is_promoting() && state.follows(PARKED));
         if state.run_id == self.lineage.run_id
-            && state.link.is_none()
+            && is_primary
             && !is_impostor
             && (is_continuous || state.is_loading)
         {
