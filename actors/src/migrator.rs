@@ -377,9 +377,17 @@ impl MigratorActor {
 
 /// The keys of a request.
 fn keys_of(worker: &Worker, database: u16, frame: &Bytes) -> Keys {
-    let mut keys = worker.keys_of(frame).names;
+    let found = worker.keys_of(frame);
+    let key = |(database, name)| (database, Bytes::copy_from_slice(name));
+    let mut keys: Keys = found.with_databases(database).map(key).collect();
     keys.dedup();
-    keys.into_iter().map(|key| (database, Bytes::from(key))).collect()
+    for destination in found.destinations(worker.settings.config.backend_number_databases).map(key)
+    {
+        if !keys.contains(&destination) {
+            keys.push(destination);
+        }
+    }
+    keys
 }
 
 /// The number of waiting requests by slot. A request counts once for each of its keys.

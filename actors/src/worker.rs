@@ -341,8 +341,8 @@ impl Worker {
         let (mut keys, mut spans) = (RequestKeys::default(), self.io.spans.take());
         let mut framer = RequestFramer::new(self.settings.request_limits());
         while let Ok(Framed::Request { len }) = framer.next(frame, &mut spans) {
-            let found = self.commands.request_keys(&Args::new(frame, &spans));
-            keys.names.extend(found.into_iter().map(Box::from));
+            let args = Args::new(frame, &spans);
+            keys.add(&self.commands.request_keys(&args), self.commands.destination_key(&args));
             frame = frame.get(len..).unwrap_or_default();
         }
         self.io.spans.replace(spans);

@@ -144,20 +144,20 @@ impl MigratorActor {
         missing.retain(|key| {
             matches!(self.queues.state(key), Some(KeyState::Unrequested | KeyState::Unconfirmed))
         });
-        let Some((database, _)) = missing.first() else {
-            return true;
-        };
-        let lane_id = LaneId { migration, database: *database, method };
-        let lane = self.lanes.entry(&lane_id);
-        if let Some(text) = lane.paused(now_ms).map(str::to_owned) {
-            self.fail_keys(&missing, Some((method, &text)));
-            return false;
+        for keys in missing.chunk_by(|first, second| first.0 == second.0) {
+            let Some((database, _)) = keys.first() else { continue };
+            let lane_id = LaneId { migration: Arc::clone(&migration), database: *database, method };
+            let lane = self.lanes.entry(&lane_id);
+            if let Some(text) = lane.paused(now_ms).map(str::to_owned) {
+                self.fail_keys(keys, Some((method, &text)));
+                return false;
+            }
+            for key in keys {
+                self.queues.set_state(key, KeyState::Requested);
+                lane.add(key.clone());
+            }
+            self.lanes.mark_changed(lane_id);
         }
-        for key in missing {
-            self.queues.set_state(&key, KeyState::Requested);
-            lane.add(key);
-        }
-        self.lanes.mark_changed(lane_id);
         true
     }
 

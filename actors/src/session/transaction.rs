@@ -383,7 +383,7 @@ impl Queue {
                 self.slots.push(slot);
             }
         }
-        self.keys.names.extend(keys.into_iter().map(Box::from));
+        self.keys.add(&keys, commands.destination_key(args));
         self.splits = limits.splits;
         if self.slots.len() > slots_before && !self.may_split() && self.is_apart(limits.slots) {
             if !limits.has_one_server {

@@ -40,6 +40,16 @@ impl Command {
 }
 
 impl CommandTable {
+    /// The database and the key that MOVE or COPY with DB writes.
+    #[must_use]
+    #[inline]
+    pub fn destination_key<'a>(&self, args: &Args<'a>) -> Option<(u32, &'a [u8])> {
+        if !args.is_word(0, "move") && !args.is_word(0, "copy") {
+            return None;
+        }
+        key_in_other_database(self.resolve(args).ok()?, args)
+    }
+
     /// Visits each further key of a request together with its first one.
     pub fn joined_keys(
         &self,

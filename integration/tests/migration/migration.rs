@@ -216,6 +216,24 @@ fn keys_migrate_within_their_database() {
 }
 
 #[test]
+fn move_and_copy_find_their_destination_in_another_database() {
+    let scene = Scene::start();
+    let (mut direct, mut client) = (scene.source.client(), scene.proxy.client());
+    for command in ["MOVE $ 3", "COPY $ $ DB 3"] {
+        for form in ["%", "MULTI;%;EXEC", "WATCH $;MULTI;%;EXEC"] {
+            let key = format!("{{m}}{}", command.len() * 100 + form.len());
+            direct.send(format!("SELECT 3\r\nSET {key} old\r\nSELECT 0\r\nSET {key} new\r\n"));
+            direct.read_replies(4);
+            let lines = form.replace('%', command).replace('$', &key);
+            client.send(lines.replace(';', "\r\n") + "\r\n");
+            let replies = client.read_replies(lines.split(';').count());
+            assert!(replies.ends_with(b":0\r\n"), "{lines}: {}", replies.escape_ascii());
+        }
+    }
+    assert!(client.text(&["MOVE", "{m}key", "99"]).contains("out of range"));
+}
+
+#[test]
 fn a_pipeline_keeps_its_order() {
     let scene = Scene::start();
     let mut client = scene.proxy.client();

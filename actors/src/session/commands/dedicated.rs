@@ -6,11 +6,14 @@ use bytes::Bytes;
 use command::Access;
 use routing::SlotId;
 
+use crate::backend_conn::ConnMode;
 use crate::message::client_error::RequestFailure;
 use crate::servers::{DedicatedConn, RequestKeys, Reservation, Servers};
 
 /// How often the keys of a migrating slot are moved again because the slot has changed meanwhile.
 const ATTEMPTS_MAX: usize = 5;
+
+type KeysBySlot = BTreeMap<SlotId, Vec<Box<[u8]>>>;
 
 /// See the module.
 pub(super) async fn open(
@@ -51,23 +54,27 @@ pub(super) async fn reserve_each(
 
 /// Moves the keys of migrating slots to their targets: every request on a shared connection does so.
 pub(super) async fn move_keys(servers: &Servers, keys: &RequestKeys) -> Result<(), RequestFailure> {
-    let mut by_slot: BTreeMap<SlotId, Vec<Box<[u8]>>> = BTreeMap::new();
-    for (slot, key) in servers.slots_of(keys).into_iter().zip(&keys.names) {
-        by_slot.entry(slot).or_default().push(key.clone());
+    let (own, worker) = (servers.mode().database, servers.worker());
+    let named =
+        servers.slots_of(keys).into_iter().zip(&keys.names).map(|(slot, key)| (own, slot, &**key));
+    let destinations = keys
+        .destinations(worker.settings.config.backend_number_databases)
+        .map(|(database, key)| (database, worker.slot_of(database, key), key));
+    let mut by_database: BTreeMap<u16, KeysBySlot> = BTreeMap::new();
+    for (database, slot, key) in named.chain(destinations) {
+        by_database.entry(database).or_default().entry(slot).or_default().push(key.into());
     }
-    let requests: Vec<_> =
-        by_slot.iter().map(|(slot, keys)| (*slot, with_keys(b"EXISTS", keys))).collect();
-    if requests.is_empty() {
-        return Ok(());
+    for (database, by_slot) in by_database {
+        let requests: Vec<_> =
+            by_slot.iter().map(|(slot, keys)| (*slot, with_keys(b"EXISTS", keys))).collect();
+        let requests = requests.iter().map(|(slot, request)| (*slot, &request[..]));
+        let answers =
+            servers.forward_each_in(ConnMode::own(database), Access::Write, requests).await;
+        if !answers.iter().all(|answer| answer.starts_with(b":")) {
+            return Err(RequestFailure::MoveFailed);
+        }
     }
-    let answers = servers
-        .forward_each(Access::Write, requests.iter().map(|(slot, it)| (*slot, &it[..])))
-        .await;
-    if answers.iter().all(|it| it.starts_with(b":")) {
-        Ok(())
-    } else {
-        Err(RequestFailure::MoveFailed)
-    }
+    Ok(())
 }
 
 /// Whether a connection may be used for further keys. A node that imports a slot executes every request after ASKING,

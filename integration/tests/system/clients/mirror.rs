@@ -104,9 +104,12 @@ fn draw(client: &mut Client<'_>, family: &mut Family, generators: &[&str]) -> Ve
     if is_random(&first) || is_random(&second) || first[0] == b"XREADGROUP" {
         return vec![first];
     }
+    // A script cannot declare a key of another database.
+    let needs_undeclared_key = client.round.rows.has("method=migrate")
+        && (first[0] == b"MOVE" || first.contains(&b"DB".to_vec()));
     match random.below(8) {
         0 => vec![words("MULTI"), first, second, words("EXEC")],
-        1 if first[0][0] != b'B' => vec![as_script(family, first)],
+        1 if first[0][0] != b'B' && !needs_undeclared_key => vec![as_script(family, first)],
         _ => vec![first],
     }
 }
