@@ -92,6 +92,9 @@ fn a_target_that_has_become_a_replica_gets_no_subscription() {
         is_idle(product) && sizes(product) == [1023, 1]
     });
     dashboard.expect(&json!({"order": "promote", "group": 2, "addr": replica.addr()}));
-    assert!(proxy.client().text(&["SUBSCRIBE", "news"]).contains("subscribe"));
-    assert_eq!([replica.calls("subscribe"), target.calls("subscribe")], [1, 0]);
+    let mut subscriber = proxy.client();
+    assert!(subscriber.text(&["SUBSCRIBE", "news"]).contains("subscribe"));
+    let has_channel =
+        |server: &RedisServer| server.client().text(&["PUBSUB", "CHANNELS"]).contains("news");
+    assert_eq!([&replica, &target].map(has_channel), [true, false]);
 }
