@@ -78,13 +78,16 @@ pub(crate) struct BeforeRestart {
     pub(crate) time: u64,
 }
 
-/// The sizes of two append-only files with the same writes. Until a rewrite, both grow by the same bytes.
+/// The sizes of two append-only files with the same writes. Until a rewrite, most writes add the same bytes to both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FileSizes {
     pub(crate) primary: u64,
     pub(crate) replica: u64,
     /// Their `aof_base`, which changes with each rewrite.
     pub(crate) bases: (Option<u64>, Option<u64>),
+    /// Since their last rewrite, they were seen to grow by different bytes for the same writes.
+    #[serde(default)]
+    pub(crate) is_uneven: bool,
 }
 
 /// The append-only files of a replica that have no write which the primary lacks.

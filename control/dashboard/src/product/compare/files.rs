@@ -2,6 +2,9 @@
 //!
 //! The file grows with the replication stream, except for messages, and with the files of the replicas. The sizes of these are
 //! stored, so they also count after a restart of all processes.
+//!
+//! Some writes add more to one file: a replica may repeat the commands of a module, and only the primary keeps MULTI around a
+//! write with a PUBLISH. Once that is seen, the sizes prove nothing.
 
 use super::{Comparing, PrimaryState};
 use crate::product::lineage::{BeforeRestart, CoveredFile, Extent, FileSizes, Standing};
@@ -10,6 +13,9 @@ use crate::product::server_state::{Position, ServerState};
 
 /// What a replication stream can have more than an append-only file at its end: a PING, the REPLCONF GETACK of a shutdown, or both.
 const STREAM_SURPLUS_BYTES: [u64; 4] = [0, 14, 37, 14 + 37];
+
+/// After a rewrite or a synchronization, only one of two files gets a SELECT.
+const UNEVEN_BYTES_MAX: u64 = 25;
 
 /// Sizes are stored again when a file has grown by so much, and by an eighth. So a rewritten file is smaller than the stored size.
 pub(super) const GROWTH_BYTES_MIN: u64 = 8 << 20;
@@ -35,11 +41,21 @@ pub(super) fn file_sizes(
         primary: primary.aof_bytes?,
         replica: replica.aof_bytes?,
         bases: (primary.aof_base, replica.aof_base),
+        is_uneven: false,
     };
     let stored = stored.filter(|old| old.bases == now.bases);
     let growth = stored.and_then(|old| {
         now.primary.checked_sub(old.primary).zip(now.replica.checked_sub(old.replica))
     });
+    let has_surplus = |(of_primary, of_replica): (u64, u64)| {
+        (replica.offset <= primary.offset
+            && of_replica.saturating_sub(of_primary) > UNEVEN_BYTES_MAX)
+            || (replica.offset >= primary.offset
+                && of_primary.saturating_sub(of_replica) > UNEVEN_BYTES_MAX)
+    };
+    let is_uneven = stored.is_some_and(|old| old.is_uneven) || growth.is_some_and(has_surplus);
+    let (stored, now) =
+        (stored.map(|old| FileSizes { is_uneven, ..old }), FileSizes { is_uneven, ..now });
     if replica.offset != primary.offset {
         return growth.and(stored);
     }

@@ -2,7 +2,7 @@
 //!
 //! Snapshots have an offset. Append-only files have none, but grow by the same bytes from their stored sizes (`files.rs`).
 //! Numbers of keys and total sizes show nothing: a later write can delete a key, and each server rewrites its own file.
-//! Expired keys and rewrites can make the order an estimate. That decides who serves, but not who is overwritten.
+//! Expired keys, rewrites and uneven growth can make the order an estimate. That decides who serves, but not who is overwritten.
 //!
 //! Invariants: I-8 the member with the latest writes serves. The data of another one is only replaced if it is known to be older.
 
@@ -29,8 +29,8 @@ struct DataEnd {
     bytes: i128,
     /// The expired keys whose deletions are among these bytes.
     deletions: i128,
-    /// Its file may be another one than that of the stored size.
-    may_be_rewritten: bool,
+    /// Its file may be another one than that of the stored size, or grows unlike that of the other server.
+    is_rough: bool,
 }
 
 impl DataEnd {
@@ -45,7 +45,7 @@ impl DataEnd {
     /// Whether it is known to have all writes of another server.
     fn covers(self, other: Self) -> bool {
         let is_equal = self.bytes == other.bytes && self.deletions == other.deletions;
-        let is_exact = self.deletions == 0 && !self.may_be_rewritten && !other.may_be_rewritten;
+        let is_exact = self.deletions == 0 && !self.is_rough && !other.is_rough;
         is_equal || (is_exact && self.lead_over(other) >= 0)
     }
 }
@@ -140,9 +140,13 @@ impl Comparing<'_> {
         let replica = self.state(addr).filter(|state| !state.is_linked())?;
         if primary.aof_bytes.is_some() || replica.aof_bytes.is_some() {
             let stored = known.file_sizes?;
+            let end = |addr, size, base| {
+                let end = self.end_of_file(addr, size, base)?;
+                Some(DataEnd { is_rough: end.is_rough || stored.is_uneven, ..end })
+            };
             return Some(Ends {
-                replica: self.end_of_file(addr, stored.replica, stored.bases.1)?,
-                primary: self.end_of_file(self.addr, stored.primary, stored.bases.0)?,
+                replica: end(addr, stored.replica, stored.bases.1)?,
+                primary: end(self.addr, stored.primary, stored.bases.0)?,
             });
         }
         let end = |state| {
@@ -174,7 +178,7 @@ impl Comparing<'_> {
         is_same_file.then_some(DataEnd {
             bytes: growth,
             deletions: deletions.into(),
-            may_be_rewritten,
+            is_rough: may_be_rewritten,
         })
     }
 

@@ -48,6 +48,32 @@ fn no_copy_is_replaced_if_rewrites_or_expired_keys_hide_the_order() {
 }
 
 #[test]
+fn files_that_have_grown_unevenly_prove_no_order() {
+    // The offset of the replica, and the growth of both files while the primary has reached 600.
+    for (offset, of_primary, of_replica, is_uneven) in [
+        (600, 100, 100, false),
+        (600, 100, 123, false),
+        (550, 100, 50, false),
+        (650, 100, 150, false),
+        (600, 100, 180, true),
+        (600, 100, 71, true),
+        (590, 100, 170, true),
+        (610, 100, 70, true),
+    ] {
+        let mut world = World::unknown();
+        world.group.servers.pop();
+        world.set(P, primary("p1", "a", 500, &file(9000, "")));
+        world.set(R, replica("r1", "a", 500, &file(4000, UP))).make_durable().look();
+        world.set(P, primary("p1", "a", 600, &file(9000 + of_primary, "")));
+        world.set(R, replica("r1", "a", offset, &file(4000 + of_replica, UP))).look();
+        world.recents = Recents::default();
+        world.set(P, primary("p2", "b", 0, &file(9500, "")));
+        let latest = world.set(R, primary("r2", "c", 0, &file(4900, ""))).look().latest.unwrap();
+        assert_eq!(latest.covered.is_empty(), is_uneven, "{offset} {of_primary} {of_replica}");
+    }
+}
+
+#[test]
 fn files_with_the_same_deletions_are_compared() {
     let expired = "expired_keys:5";
     let steps = after_power_failure((200, expired), (200, expired)).steps();
