@@ -380,7 +380,10 @@ fn an_old_primary_whose_file_lacks_deletions_follows_the_member_that_took_over()
     scene.servers[0].kill();
     std::fs::write(file, with_keys).unwrap();
     scene.servers[0].restart();
-    assert_eq!(ask(scene.servers[0].client(), "DBSIZE"), ":103");
+    wait_until("it has loaded the deleted keys", DEADLINE, || {
+        let size = ask(scene.servers[0].client(), "DBSIZE");
+        if size == ":103" { Ok(()) } else { Err(size) }
+    });
     scene.dashboard = integration::KeywayDashboard::with_failover(scene.dir.path(), None, &[]);
     scene.wait("the old primary follows", |product| {
         let replica = &product["groups"][0]["servers"][1];
