@@ -112,10 +112,7 @@ const IMPOSSIBLE: &[&str] = &[
 ];
 
 /// Patterns with faults of the product that are not fixed yet. Only `KEYWAY_SYSTEM_ROWS=all` draws them. A fix removes its line.
-const OPEN_FAULTS: &[&str] = &[
-    // The files of replicas grow faster than that of their primary, so one with fewer writes can serve.
-    "servers=module machine:power-of-all",
-];
+const OPEN_FAULTS: &[&str] = &[];
 
 /// The rows of a site, or of a site and a round.
 #[derive(Clone, Default)]
