@@ -338,7 +338,11 @@ async fn catch_up(
     }
     if is_alive && control.read(|product| !product.durability().mode.is_off()) {
         // What the replica lacks after that time was not written by a client.
-        let _ = timeout(LAST_BYTES_TIMEOUT, end_stream(control, &old, replica)).await;
+        let ended = timeout(LAST_BYTES_TIMEOUT, end_stream(control, group, &old, replica)).await;
+        if let Err(error) = ended.unwrap_or_else(|_| Err("timed out".to_owned())) {
+            warn!(control.log, "the stream of the old primary has not ended, so the replicas may need a snapshot";
+                "group" => group, "primary" => &old, "error" => error);
+        }
     }
     Ok(Promoted::Complete)
 }
@@ -347,17 +351,15 @@ async fn catch_up(
 ///
 /// Otherwise that stream continues without clients, by PING or an expired key. The other members would then be ahead of the new
 /// primary, and need a snapshot. Meanwhile none of them could confirm a write.
-async fn end_stream(control: &Control, old: &str, replica: &str) {
-    let run_id = control.servers.state(old).await.map(|state| state.run_id);
-    let is_same =
-        |state: &ServerState| run_id.as_ref() == Ok(&state.run_id) && state.link.is_none();
+async fn end_stream(control: &Control, group: u16, old: &str, replica: &str) -> Result<(), String> {
+    let accepted = control.histories.of(group).run_id;
+    let is_accepted = |state: &ServerState| state.run_id == accepted && state.link.is_none();
     // It may be parked after an error, too.
-    let _ = control.servers.set_role(old, NewRole::Parked, is_same).await;
-    while let Ok(Some((end, reached))) = control.servers.offsets(old, replica).await
-        && reached < end
-    {
+    let parked = control.servers.set_role(old, NewRole::Parked, is_accepted).await;
+    while control.servers.offsets(old, replica).await?.is_some_and(|(end, reached)| reached < end) {
         sleep(OFFSET_PAUSE).await;
     }
+    parked.map(drop)
 }
 
 /// Fails if the promoted replica lacks keys. Now that the offsets are equal, no write explains a difference.
