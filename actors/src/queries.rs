@@ -20,6 +20,7 @@ use actix::{Addr, MailboxError};
 use hot_keys::{HotKeyRate, Window};
 use routing::BackendAddr;
 use serde::Serialize;
+use slog::{Logger, warn};
 
 use crate::backend_conn::BackendStatus;
 use crate::queries::server_info::{QueryServerInfo, ServerInfoActor, ServersAnswer};
@@ -182,11 +183,12 @@ impl Workers {
     }
 
     /// Subscribes to the topics of all clients on servers that are about to get slots. Waits up to
-    /// [`WORKER_TIMEOUT`] for these servers: one that is slower must not stop the slot update.
-    pub async fn subscribe_on(&self, servers: Vec<BackendAddr>) {
+    /// [`WORKER_TIMEOUT`] for these servers: one that is slower must not stop the slot update, and is logged.
+    pub async fn subscribe_on(&self, servers: Vec<BackendAddr>, log: &Logger) {
         if servers.is_empty() {
             return;
         }
+        let names = format!("{:?}", Vec::from_iter(servers.iter().map(ToString::to_string)));
         let confirmations = self.ask(move |supervisor| {
             supervisor.subscribers().map(|subscribers| subscribers.expect(&servers))
         });
@@ -196,7 +198,10 @@ impl Workers {
                 let _ = confirmation.await;
             }
         };
-        let _ = tokio::time::timeout(WORKER_TIMEOUT, confirmed).await;
+        if tokio::time::timeout(WORKER_TIMEOUT, confirmed).await.is_err() {
+            warn!(log, "subscribers may miss messages: the next servers of some slots have not confirmed the subscriptions in time";
+                "backends" => names);
+        }
     }
 
     /// The newest slow requests of all workers, the newest first, up to the length of the log.

@@ -99,7 +99,8 @@ pub(crate) async fn fill_slots(
     let changes = slots::assignments(&forms, key_space).map_err(refused)?;
     let announcement = before_fill(&request, &admin).await?;
     let targets = announcement.iter().flat_map(|announcement| &announcement.targets);
-    admin.workers.subscribe_on(targets.filter_map(|addr| addr.parse().ok()).collect()).await;
+    let targets = targets.filter_map(|addr| addr.parse().ok()).collect();
+    admin.workers.subscribe_on(targets, &admin.log).await;
     // ORDER: no other request runs between the check and the messages to the actor.
     if let Some(number) = request.headers().get(UPDATE_HEADER) {
         order.note(number.to_str().unwrap_or_default()).map_err(refused)?;

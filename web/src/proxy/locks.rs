@@ -42,7 +42,7 @@ pub(crate) async fn change(request: HttpRequest, admin: AdminData, body: Payload
     let change = checked(order, &lock, admin.shared.commands.key_space())?;
     if order == LockOrder::Lock {
         let targets = change.migrating.iter().filter_map(|(_, slot)| slot.primary.clone());
-        admin.workers.subscribe_on(Vec::from_iter(BTreeSet::from_iter(targets))).await;
+        admin.workers.subscribe_on(Vec::from_iter(BTreeSet::from_iter(targets)), &admin.log).await;
     }
     let (mover, id) = (mover(&admin)?, lock.id.clone());
     // The lease of a new lock starts before the slots are locked. It ends the lock if the owner
