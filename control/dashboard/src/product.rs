@@ -11,6 +11,7 @@
 //! | `silence.rs`    | since when a server has not answered the observers        |
 //! | `server_state.rs`, `recent.rs` | what servers report, now and lately        |
 //! | `lineage.rs`    | what is stored about the data of a group                  |
+//! | `uneven_files.rs` | how far append-only files reach that grow unevenly      |
 //! | `compare.rs`    | what is wrong with a group, and the next steps            |
 //! | `slots.rs`      | the assignment of slots, and requests for migrations      |
 //! | `batches.rs`    | which slots migrate next, and the states of a migration   |
@@ -49,6 +50,7 @@ mod refusals;
 mod server_state;
 mod silence;
 mod slots;
+mod uneven_files;
 mod weighted;
 
 pub use batches::{

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::refusals::RefusalRecord;
 use super::server_state::{Position, ServerState};
+use super::uneven_files::UnevenFiles;
 
 const SPANS_MAX: usize = 8;
 
@@ -64,6 +65,7 @@ pub(crate) struct KnownServer {
     pub(crate) before_restart: Option<BeforeRestart>,
     /// Of the accepted primary and this replica.
     pub(crate) file_sizes: Option<FileSizes>,
+    pub(crate) uneven_files: Option<UnevenFiles>,
     /// What a restarted primary is known to contain.
     pub(crate) covered_file: Option<CoveredFile>,
     /// The keys of the primary after the last restart or promotion that may have lost writes of this server.
@@ -85,9 +87,16 @@ pub(crate) struct FileSizes {
     pub(crate) replica: u64,
     /// Their `aof_base`, which changes with each rewrite.
     pub(crate) bases: (Option<u64>, Option<u64>),
-    /// Since their last rewrite, they were seen to grow by different bytes for the same writes.
-    #[serde(default)]
-    pub(crate) is_uneven: bool,
+}
+
+impl FileSizes {
+    /// How much the files of the primary and of the replica have grown. `None`: one was rewritten.
+    pub(crate) fn growth(self, primary: &ServerState, replica: &ServerState) -> Option<(u64, u64)> {
+        (self.bases == (primary.aof_base, replica.aof_base)).then_some((
+            primary.aof_bytes?.checked_sub(self.primary)?,
+            replica.aof_bytes?.checked_sub(self.replica)?,
+        ))
+    }
 }
 
 /// The append-only files of a replica that have no write which the primary lacks.

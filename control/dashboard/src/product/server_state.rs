@@ -133,6 +133,8 @@ pub(crate) struct ServerState {
     pub(crate) aof_bytes: Option<u64>,
     /// The part of that from its last rewrite.
     pub(crate) aof_base: Option<u64>,
+    /// A rewrite of that file runs or waits.
+    pub(crate) is_rewriting: bool,
     /// The size of the files that it is loading.
     pub(crate) loading_bytes: Option<u64>,
     pub(crate) format: SnapshotFormat,
@@ -202,6 +204,7 @@ impl ServerState {
                 .filter(|_| is("aof_enabled", "1"))
                 .map(|bytes| bytes.saturating_add(number("aof_buffer_length").unwrap_or(0))),
             aof_base: number("aof_base_size"),
+            is_rewriting: is("aof_rewrite_in_progress", "1") || is("aof_rewrite_scheduled", "1"),
             loading_bytes: number("loading_total_bytes").filter(|_| is("loading", "1")),
             format: SnapshotFormat::of(info),
             software: Software::of(info),

@@ -1,7 +1,7 @@
 //! Stores the lineage of each group, and compares the groups with the last answers of their servers.
 //!
 //! Bounds: one node per group, which only changes when a role, a process or a replication id does, or an append-only
-//! file has been rewritten or has grown much.
+//! file has been rewritten or has grown much. With durable writes, files that grow unevenly change it once per second.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 
+use integration::redis_server::RedisOptions;
 use integration::{DEADLINE, KeywayProxy, RedisServer, wait_until};
 
 use super::scene::Scene;
@@ -16,23 +17,58 @@ fn shorten_file(server: &RedisServer) {
     file.set_len(file.metadata().unwrap().len() - 500).unwrap();
 }
 
+fn server() -> RedisOptions {
+    RedisServer::options().option("appendonly", "yes").option("appendfsync", "always")
+}
+
+fn start(mode: &str) -> Scene {
+    Scene::of_servers(mode, "10m", KeywayProxy::options(), [server(), server()])
+}
+
+/// Both servers of the first group stop, and return with one shortened file. Waits until the group takes writes.
+fn cut_power(scene: &mut Scene, shortened: usize) {
+    scene.servers[..2].iter_mut().for_each(RedisServer::kill);
+    shorten_file(&scene.servers[shortened]);
+    // As without a configuration file, both start as primaries.
+    scene.servers[..2].iter_mut().for_each(|stopped| stopped.restart_with(|_| server()));
+    wait_until("the group takes writes", DEADLINE, || {
+        scene.ask("SET {x}old 2").strip_prefix('+').map(drop).ok_or(())
+    });
+}
+
 #[test]
 fn the_member_with_the_latest_writes_serves_and_the_other_one_follows() {
     for shortened in [0, 1] {
-        let server =
-            || RedisServer::options().option("appendonly", "yes").option("appendfsync", "always");
-        let mut scene =
-            Scene::of_servers("strict", "10m", KeywayProxy::options(), [server(), server()]);
+        let mut scene = start("strict");
         let mut client = scene.send(&["INCR {x}count"; 100].join(";"));
         assert!(client.read_replies(100).ends_with(b":100\r\n"));
-        scene.servers[..2].iter_mut().for_each(RedisServer::kill);
-        shorten_file(&scene.servers[shortened]);
-        // As without a configuration file, both start as primaries.
-        scene.servers[..2].iter_mut().for_each(|stopped| stopped.restart_with(|_| server()));
-        wait_until("the group takes writes", DEADLINE, || {
-            scene.ask("SET {x}old 2").strip_prefix('+').map(drop).ok_or(())
-        });
+        cut_power(&mut scene, shortened);
         assert_eq!(scene.ask("INCR {x}count"), ":101");
         scene.wait_in_sync(shortened);
     }
+}
+
+#[test]
+fn with_uneven_files_the_latest_writes_serve_and_the_other_file_is_kept() {
+    let mut scene = start("on");
+    // Only the file of the primary gets MULTI and EXEC, so it grows twice as fast.
+    let count = |end: &str| {
+        let mut client = scene.send(&["MULTI;PUBLISH {x}news 1;INCR {x}count;EXEC"; 100].join(";"));
+        assert!(client.read_replies(400).ends_with(end.as_bytes()));
+    };
+    count(":100\r\n");
+    for server in &scene.servers[..2] {
+        wait_until("the leader has stored how the file has grown", DEADLINE, || {
+            let info = server.client().text(&["INFO", "persistence"]);
+            let size =
+                info.lines().find_map(|line| line.strip_prefix("aof_current_size:")).unwrap();
+            let store = scene.dir.path().join("keyway/codis-demo.dashboard/keyway.tree");
+            let mark = format!(r#"\"bytes\":{size},"#);
+            fs::read_to_string(store).unwrap().contains(&mark).then_some(()).ok_or(mark)
+        });
+    }
+    count(":200\r\n");
+    cut_power(&mut scene, 0);
+    assert_eq!(scene.ask("INCR {x}count"), ":201");
+    scene.wait_problem("keys may have data that");
 }

@@ -1,21 +1,18 @@
 //! Whether the append-only file of a restarted primary has all writes of its replicas.
 //!
 //! The file grows with the replication stream, except for messages, and with the files of the replicas. The sizes of these are
-//! stored, so they also count after a restart of all processes.
-//!
-//! Some writes add more to one file: a replica may repeat the commands of a module, and only the primary keeps MULTI around a
-//! write with a PUBLISH. Once that is seen, the sizes prove nothing.
+//! stored, so they also count after a restart of all processes. With uneven files (`uneven_files.rs`), growth proves nothing.
 
 use super::{Comparing, PrimaryState};
-use crate::product::lineage::{BeforeRestart, CoveredFile, Extent, FileSizes, Standing};
+use crate::product::lineage::{
+    BeforeRestart, CoveredFile, Extent, FileSizes, KnownServer, Standing,
+};
 use crate::product::recent::Recent;
 use crate::product::server_state::{Position, ServerState};
+use crate::product::uneven_files::UnevenFiles;
 
 /// What a replication stream can have more than an append-only file at its end: a PING, the REPLCONF GETACK of a shutdown, or both.
 const STREAM_SURPLUS_BYTES: [u64; 4] = [0, 14, 37, 14 + 37];
-
-/// After a rewrite or a synchronization, only one of two files gets a SELECT.
-const UNEVEN_BYTES_MAX: u64 = 25;
 
 /// Sizes are stored again when a file has grown by so much, and by an eighth. So a rewritten file is smaller than the stored size.
 pub(super) const GROWTH_BYTES_MIN: u64 = 8 << 20;
@@ -41,21 +38,8 @@ pub(super) fn file_sizes(
         primary: primary.aof_bytes?,
         replica: replica.aof_bytes?,
         bases: (primary.aof_base, replica.aof_base),
-        is_uneven: false,
     };
-    let stored = stored.filter(|old| old.bases == now.bases);
-    let growth = stored.and_then(|old| {
-        now.primary.checked_sub(old.primary).zip(now.replica.checked_sub(old.replica))
-    });
-    let has_surplus = |(of_primary, of_replica): (u64, u64)| {
-        (replica.offset <= primary.offset
-            && of_replica.saturating_sub(of_primary) > UNEVEN_BYTES_MAX)
-            || (replica.offset >= primary.offset
-                && of_primary.saturating_sub(of_replica) > UNEVEN_BYTES_MAX)
-    };
-    let is_uneven = stored.is_some_and(|old| old.is_uneven) || growth.is_some_and(has_surplus);
-    let (stored, now) =
-        (stored.map(|old| FileSizes { is_uneven, ..old }), FileSizes { is_uneven, ..now });
+    let growth = stored.and_then(|old| old.growth(primary, replica));
     if replica.offset != primary.offset {
         return growth.and(stored);
     }
@@ -65,6 +49,20 @@ pub(super) fn file_sizes(
 }
 
 impl Comparing<'_> {
+    /// What to store about the uneven files of a connected replica. Only durable writes need current marks.
+    pub(super) fn uneven_files(
+        &self,
+        known: &KnownServer,
+        replica: &ServerState,
+        primary: &ServerState,
+    ) -> Option<UnevenFiles> {
+        match known.uneven_files {
+            None => UnevenFiles::find(known.file_sizes?, primary, replica, self.scene.now),
+            Some(files) if self.scene.members.is_none() => Some(files),
+            Some(files) => Some(files.follow(primary, replica, self.scene.now)),
+        }
+    }
+
     /// The files of a replica that a new process of the primary contains.
     pub(super) fn covered_file(&self, addr: &str, primary: &ServerState) -> Option<CoveredFile> {
         let known =
@@ -75,6 +73,7 @@ impl Comparing<'_> {
         let sizes = known.file_sizes.filter(|_| is_next && primary.aof_bytes.is_some())?;
         let loaded = self.scene.recents.loaded_bytes(self.addr).filter(|bytes| *bytes > 0)?;
         let growth = primary.comparable_bytes(loaded, sizes.bases.0).checked_sub(sizes.primary)?;
+        let growth = if known.uneven_files.is_some() { 0 } else { growth };
         let rough_keys = self.scene.recents.keys_before_deletions(self.addr);
         (rough_keys.is_none() || !self.has_complete_replica()).then(|| CoveredFile {
             base: sizes.bases.1,

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use super::files::GROWTH_BYTES_MIN;
 use super::{Candidate, Comparing};
-use crate::product::lineage::Standing;
+use crate::product::lineage::{FileSizes, Standing};
 use crate::product::server_state::ServerState;
+use crate::product::uneven_files::{FileMark, UnevenFiles};
 
 /// What a process appends for an expired key: at least, and with a name of usual length.
 const DELETION_BYTES_MIN: i128 = 20;
@@ -60,6 +61,20 @@ struct Ends {
 impl Ends {
     fn lead(self) -> i128 {
         self.replica.lead_over(self.primary)
+    }
+
+    /// The ends of uneven files as offsets. Equal growth shows that only even writes have followed the stored sizes.
+    fn estimated(self, stored: FileSizes, files: UnevenFiles) -> Self {
+        let is_equal = self.replica.bytes == self.primary.bytes;
+        let end = |end: DataEnd, size: u64, mark: FileMark| DataEnd {
+            bytes: if is_equal { end.bytes } else { mark.offset_at(end.bytes + i128::from(size)) },
+            is_rough: true,
+            ..end
+        };
+        Self {
+            replica: end(self.replica, stored.replica, files.replica),
+            primary: end(self.primary, stored.primary, files.primary),
+        }
     }
 
     /// The end of the replica, counted from that of the primary. So it can be compared with those of other replicas.
@@ -140,14 +155,11 @@ impl Comparing<'_> {
         let replica = self.state(addr).filter(|state| !state.is_linked())?;
         if primary.aof_bytes.is_some() || replica.aof_bytes.is_some() {
             let stored = known.file_sizes?;
-            let end = |addr, size, base| {
-                let end = self.end_of_file(addr, size, base)?;
-                Some(DataEnd { is_rough: end.is_rough || stored.is_uneven, ..end })
+            let ends = Ends {
+                replica: self.end_of_file(addr, stored.replica, stored.bases.1)?,
+                primary: self.end_of_file(self.addr, stored.primary, stored.bases.0)?,
             };
-            return Some(Ends {
-                replica: end(addr, stored.replica, stored.bases.1)?,
-                primary: end(self.addr, stored.primary, stored.bases.0)?,
-            });
+            return Some(known.uneven_files.map_or(ends, |files| ends.estimated(stored, files)));
         }
         let end = |state| {
             let extent = self.lineage.extent(state).filter(|extent| !extent.has_diverged)?;

@@ -167,8 +167,13 @@ impl Comparing<'_> {
         let is_behind = self.recent().and_then(|last| last.is_behind(state.offset)) == Some(true);
         let before = self.lineage.server(addr);
         let lacks_keys = lacks_keys(state, primary).unwrap_or(before.lacks_keys);
-        let file_sizes = file_sizes(before.file_sizes, state, primary);
-        let known = KnownServer { is_behind, lacks_keys, file_sizes, ..KnownServer::copy(state) };
+        let known = KnownServer {
+            is_behind,
+            lacks_keys,
+            file_sizes: file_sizes(before.file_sizes, state, primary),
+            uneven_files: self.uneven_files(&before, state, primary),
+            ..KnownServer::copy(state)
+        };
         self.lineage.servers.insert(addr.to_owned(), known);
         match (lacks_keys, is_behind) {
             // It also refuses writes when it is full, and no synchronization ends that.

@@ -68,8 +68,69 @@ fn files_that_have_grown_unevenly_prove_no_order() {
         world.set(R, replica("r1", "a", offset, &file(4000 + of_replica, UP))).look();
         world.recents = Recents::default();
         world.set(P, primary("p2", "b", 0, &file(9500, "")));
-        let latest = world.set(R, primary("r2", "c", 0, &file(4900, ""))).look().latest.unwrap();
+        let latest = world.set(R, primary("r2", "c", 0, &file(5900, ""))).look().latest.unwrap();
         assert_eq!(latest.covered.is_empty(), is_uneven, "{offset} {of_primary} {of_replica}");
+    }
+}
+
+#[test]
+fn a_replica_that_writes_its_file_after_a_synchronization_is_not_uneven() {
+    for (more, is_uneven) in
+        [("", true), ("aof_rewrite_in_progress:1", false), ("aof_rewrite_scheduled:1", false)]
+    {
+        let mut world = World::unknown();
+        world.group.servers.pop();
+        for (offset, bytes, more) in [(500, 9000, ""), (600, 9100, more)] {
+            world.set(P, primary("p1", "a", offset, &file(bytes, "")));
+            world.set(R, replica("r1", "a", offset, &file(4000, &format!("{UP} {more}")))).look();
+        }
+        assert_eq!(world.lineage.server(R).uneven_files.is_some(), is_uneven, "{more}");
+    }
+}
+
+#[test]
+fn uneven_files_are_ordered_by_their_last_rates_also_after_a_rewrite() {
+    // In the last second, the file of the replica grows twice as fast as the stream, and that of the primary half as fast.
+    for (of_primary, of_replica, has_later_writes) in
+        [(100, 380, false), (100, 420, true), (-100, -380, true), (-100, -420, false)]
+    {
+        let mut world = World::unknown();
+        world.group.servers.pop();
+        for (offset, of_primary, of_replica) in
+            [(500, 9000, 9000), (600, 9100, 9180), (700, 3000, 3000), (1700, 3500, 5000)]
+        {
+            world.now += 1;
+            world.set(P, primary("p1", "a", offset, &file(of_primary, "")));
+            world.set(R, replica("r1", "a", offset, &file(of_replica, UP))).make_durable().look();
+        }
+        world.recents = Recents::default();
+        world.set(P, primary("p2", "b", 0, &file(3500 + of_primary, "")));
+        world.set(R, primary("r2", "c", 0, &file(5000 + of_replica, "")));
+        match world.look().latest {
+            Some(latest) => assert!(has_later_writes && latest.covered.is_empty(), "{of_replica}"),
+            None => assert!(!has_later_writes && world.verdict(R) == ReplicaState::OnlyCopy),
+        }
+    }
+}
+
+#[test]
+fn without_durability_uneven_files_are_stored_once_and_only_an_unchanged_one_is_replaced() {
+    for (of_replica, steps) in [(0, vec![RoleStep::Follow(R.to_owned())]), (50, vec![])] {
+        let mut world = World::unknown();
+        world.group.servers.pop();
+        let mut marks = Vec::new();
+        for (offset, of_primary, of_replica) in
+            [(500, 9000, 4000), (600, 9100, 4050), (700, 9200, 4100)]
+        {
+            world.now += 1;
+            world.set(P, primary("p1", "a", offset, &file(of_primary, "")));
+            world.set(R, replica("r1", "a", offset, &file(of_replica, UP))).look();
+            marks.push(world.lineage.server(R).uneven_files);
+        }
+        assert!(marks[1].is_some() && marks[1] == marks[2], "{marks:?}");
+        world.set(P, primary("p2", "b", 0, &file(9260, "")));
+        world.set(R, primary("r2", "c", 0, &file(4100 + of_replica, "")));
+        assert_eq!(world.steps(), steps);
     }
 }
 
