@@ -67,10 +67,14 @@ pub(crate) const EVENTS: &[(&str, usize, Begin)] = &[
     ("member:freeze", 3, |it| it.freeze(Victim::Member(it.member))),
     ("refusal:misconf", 1, |it| it.fail_to_save()),
     ("refusal:oom", 1, |it| {
-        it.refuse(
-            "CONFIG SET maxmemory-policy noeviction maxmemory 1",
-            "CONFIG SET maxmemory 128mb",
-        );
+        let repair = match () {
+            () if it.site.rows.has("memory=limited") => "CONFIG SET maxmemory 128mb",
+            () if it.site.rows.has("memory=cache") => {
+                "CONFIG SET maxmemory 128mb maxmemory-policy allkeys-lru"
+            }
+            () => "CONFIG SET maxmemory 0",
+        };
+        it.refuse("CONFIG SET maxmemory-policy noeviction maxmemory 1", repair);
     }),
     ("refusal:noreplicas", 1, |it| {
         it.refuse("CONFIG SET min-replicas-to-write 9", "CONFIG SET min-replicas-to-write 0");
