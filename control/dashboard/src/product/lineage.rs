@@ -173,6 +173,8 @@ pub(crate) struct Heir {
     pub(crate) has_history: bool,
     /// The servers whose data it replaces.
     pub(crate) superseded: Vec<String>,
+    /// The servers whose files end earlier, at least by an estimate.
+    pub(crate) earlier: Vec<String>,
     /// It does not wait for the last writes, even if the primary answers.
     pub(crate) is_forced: bool,
 }
@@ -344,6 +346,15 @@ impl Lineage {
         }
     }
 
+    /// The files of these servers end earlier than that of the primary. If they have more keys, they lack deletions (INVARIANT I-8).
+    pub(crate) fn note_earlier<'a>(&mut self, addrs: impl IntoIterator<Item = &'a String>) {
+        for addr in addrs {
+            if let Some(server) = self.servers.get_mut(addr) {
+                server.surviving_keys = None;
+            }
+        }
+    }
+
     /// The promotion of the heir is stored: it is the primary.
     pub(crate) fn inherit(&mut self, heir: Heir) {
         let old = std::mem::replace(&mut self.primary, heir.addr);
@@ -365,6 +376,7 @@ impl Lineage {
         }
         // A replica that could not be compared may have writes that the heir lacks.
         self.keep_all(heir.keys);
+        self.note_earlier(&heir.earlier);
         for addr in &heir.superseded {
             self.set_standing(addr, Standing::Superseded);
         }

@@ -27,11 +27,16 @@ pub(super) fn heir(
         keys: state.keys,
         has_history: cause == Cause::Planned || has_history,
         superseded: Vec::new(),
+        earlier: Vec::new(),
         is_forced: cause == Cause::Forced && compared.primary == PrimaryState::Serving,
     };
     // INVARIANT I-8.
     if let Some(latest) = compared.latest.as_ref().filter(|latest| latest.candidate.addr == addr) {
-        return Ok(Heir { superseded: latest.covered.clone(), ..heir });
+        return Ok(Heir {
+            superseded: latest.covered.clone(),
+            earlier: latest.earlier.clone(),
+            ..heir
+        });
     }
     // INVARIANT I-2: it may have left since it was chosen. No set changes during a promotion.
     let has_refused = compared.lineage.has_refused(addr);

@@ -51,12 +51,14 @@ fn the_member_with_the_latest_writes_serves_and_the_other_one_follows() {
 #[test]
 fn with_uneven_files_the_latest_writes_serve_and_the_other_file_is_kept() {
     let mut scene = start("on");
+    let keys = Vec::from_iter((0..20).map(|number| format!("{{x}}{number}")));
+    assert_eq!(scene.ask(&format!("MSET {} 1", keys.join(" 1 "))), "+OK");
     // Only the file of the primary gets MULTI and EXEC, so it grows twice as fast.
-    let count = |end: &str| {
-        let mut client = scene.send(&["MULTI;PUBLISH {x}news 1;INCR {x}count;EXEC"; 100].join(";"));
-        assert!(client.read_replies(400).ends_with(end.as_bytes()));
+    let count = |times: usize| {
+        let lines = vec!["MULTI;PUBLISH {x}news 1;INCR {x}count;EXEC"; times];
+        scene.send(&lines.join(";")).read_replies(4 * times)
     };
-    count(":100\r\n");
+    assert!(count(1000).ends_with(b":1000\r\n"));
     for server in &scene.servers[..2] {
         wait_until("the leader has stored how the file has grown", DEADLINE, || {
             let info = server.client().text(&["INFO", "persistence"]);
@@ -67,8 +69,10 @@ fn with_uneven_files_the_latest_writes_serve_and_the_other_file_is_kept() {
             fs::read_to_string(store).unwrap().contains(&mark).then_some(()).ok_or(mark)
         });
     }
-    count(":200\r\n");
+    assert!(count(100).ends_with(b":1100\r\n"));
+    assert_eq!(scene.ask(&format!("DEL {}", keys.join(" "))), ":20");
     cut_power(&mut scene, 0);
-    assert_eq!(scene.ask("INCR {x}count"), ":201");
-    scene.wait_problem("keys may have data that");
+    assert_eq!(scene.ask("INCR {x}count"), ":1101");
+    // The shortened file has more keys, but must not be recommended.
+    scene.wait_problem("lacks. Save what you need");
 }

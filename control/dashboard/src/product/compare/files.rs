@@ -91,14 +91,14 @@ impl Comparing<'_> {
             && self.choose(&PrimaryState::Lost).is_ok_and(|best| self.has_last_writes(&best.addr))
     }
 
-    /// Whether a new process of the primary contains the file that a replica has now.
+    /// Whether a new process of the primary seems to contain the file that a replica has now. That does not replace the file.
     pub(super) fn is_in_file(
         &self,
         addr: &str,
         replica: &ServerState,
         primary: &ServerState,
     ) -> bool {
-        self.is_older_member(addr, primary)
+        self.is_earlier_member(addr, primary)
             || self.covered_file(addr, primary).is_some_and(|file| file.is_of(replica))
     }
 

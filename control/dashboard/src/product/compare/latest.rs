@@ -89,6 +89,8 @@ pub(crate) struct Latest {
     pub(crate) candidate: Candidate,
     /// The members that have no write which it lacks.
     pub(crate) covered: Vec<String>,
+    /// All members that it was compared with. Their writes end earlier, at least by an estimate.
+    pub(crate) earlier: Vec<String>,
 }
 
 impl Comparing<'_> {
@@ -109,20 +111,31 @@ impl Comparing<'_> {
         let covered = older
             .map(|(other, _)| *other)
             .chain(best.replica.covers(best.primary).then_some(self.addr));
+        let compared = all.iter().map(|(other, _)| *other).filter(|other| *other != addr);
         Some(Latest {
             candidate: Candidate {
                 addr: addr.to_owned(),
                 offset: self.extent(addr).map_or(0, |extent| extent.offset),
             },
             covered: covered.map(str::to_owned).collect(),
+            earlier: compared.chain([self.addr]).map(str::to_owned).collect(),
         })
     }
 
     /// Whether all members have restarted, and the primary has all writes of this one.
     pub(super) fn is_older_member(&self, addr: &str, primary: &ServerState) -> bool {
-        self.ends(addr).is_some_and(|ends| ends.primary.covers(ends.replica))
-            && self.lineage.impostor.is_none()
-            && !self.has_run_between(primary)
+        self.first_ends(addr, primary).is_some_and(|ends| ends.primary.covers(ends.replica))
+    }
+
+    /// The same, or an estimate says so.
+    pub(super) fn is_earlier_member(&self, addr: &str, primary: &ServerState) -> bool {
+        self.first_ends(addr, primary).is_some_and(|ends| ends.lead() <= 0)
+    }
+
+    /// The ends, unless the primary has had a further process, whose writes may hide what its file lacked.
+    fn first_ends(&self, addr: &str, primary: &ServerState) -> Option<Ends> {
+        self.ends(addr)
+            .filter(|_| self.lineage.impostor.is_none() && !self.has_run_between(primary))
     }
 
     /// Whether a member and the primary may soon have deleted the same keys, which makes their files comparable.

@@ -164,6 +164,8 @@ impl Comparing<'_> {
                 .filter(|_| !self.has_restarted_with_all(&server.addr));
             (&server.addr, file, self.is_older_member(&server.addr, state))
         }));
+        let addrs = self.others.iter().map(|server| &server.addr);
+        let earlier = Vec::from_iter(addrs.filter(|addr| self.is_earlier_member(addr, state)));
         // A replica still has the keys that have expired on the primary.
         let is_same = state.run_id == self.lineage.run_id;
         let loaded_keys = state.keys.saturating_add(if is_same { 0 } else { state.expired_keys });
@@ -178,6 +180,7 @@ impl Comparing<'_> {
                 self.note_current_replicas();
             }
         }
+        self.lineage.note_earlier(earlier);
         for (addr, file, is_older) in covered {
             if let Some(known) = self.lineage.servers.get_mut(addr) {
                 (known.file_sizes, known.covered_file) = (None, file);

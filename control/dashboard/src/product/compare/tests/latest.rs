@@ -158,6 +158,14 @@ fn an_estimate_chooses_who_serves_but_replaces_no_file() {
 }
 
 #[test]
+fn a_primary_that_leads_by_an_estimate_serves_although_the_replica_has_more_keys() {
+    let mut world = after_power_failure((900, "db0:keys=95 expired_keys:5"), (150, "db0:keys=500"));
+    let compared = world.look();
+    assert_eq!((compared.primary, compared.rescuer), (PrimaryState::Serving, None));
+    assert_eq!(world.verdict(R), ReplicaState::OnlyCopy);
+}
+
+#[test]
 fn the_primary_waits_for_a_loading_member_unless_an_operator_restores_it() {
     let mut world = after_power_failure((0, ""), (100, "loading:1"));
     assert_eq!(world.look().primary, PrimaryState::Undecided);
