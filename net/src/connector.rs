@@ -14,13 +14,14 @@ pub struct Connector<'a> {
     addr: &'a BackendAddr,
     credentials: Option<&'a Credentials>,
     keepalive: Duration,
+    is_plain: bool,
 }
 
 impl<'a> Connector<'a> {
     /// Without credentials and TCP keepalive.
     #[must_use]
     pub fn new(addr: &'a BackendAddr) -> Self {
-        Self { addr, credentials: None, keepalive: Duration::ZERO }
+        Self { addr, credentials: None, keepalive: Duration::ZERO, is_plain: false }
     }
 
     /// Lets [`Self::connect`] authenticate.
@@ -35,12 +36,17 @@ impl<'a> Connector<'a> {
         Self { keepalive, ..self }
     }
 
+    /// Ignores `backend_tls`, for a port that is no server.
+    pub(crate) fn without_tls(self) -> Self {
+        Self { is_plain: true, ..self }
+    }
+
     /// Opens a connection, and sends nothing.
     ///
     /// # Errors
     /// Those of the operating system.
     pub async fn open(self) -> io::Result<Socket> {
-        socket::connect(self.addr, self.keepalive).await
+        socket::connect(self.addr, self.keepalive, self.is_plain).await
     }
 
     /// Opens a connection for replies up to this size, and authenticates.

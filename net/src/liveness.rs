@@ -24,11 +24,31 @@ const REPLY_BYTES_MAX: usize = 4096;
 /// The delay of a timer on a busy machine. After a longer one, this process was suspended.
 const DELAY_MAX: Duration = Duration::from_millis(500);
 
+/// What listens on the addresses of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ports {
+    /// Servers, which may require TLS.
+    Servers,
+    /// The admin servers of proxies and dashboards. They answer a plain PING with an error, also with `admin_tls`.
+    Admin,
+}
+
 /// The servers that do not answer within `limit`, with the reason.
 pub async fn silent_servers(addrs: &[String], limit: Duration) -> BTreeMap<String, String> {
+    silent_ports(addrs, Ports::Servers, limit).await
+}
+
+/// The same for any kind of port.
+pub async fn silent_ports(
+    addrs: &[String],
+    ports: Ports,
+    limit: Duration,
+) -> BTreeMap<String, String> {
     let mut checks = JoinSet::new();
     for addr in addrs.iter().cloned() {
-        checks.spawn_local(async move { why_silent(&addr, limit).await.map(|why| (addr, why)) });
+        checks.spawn_local(
+            async move { why_silent(&addr, ports, limit).await.map(|why| (addr, why)) },
+        );
     }
     let mut silent = BTreeMap::new();
     while let Some(check) = checks.join_next().await {
@@ -38,13 +58,14 @@ pub async fn silent_servers(addrs: &[String], limit: Duration) -> BTreeMap<Strin
 }
 
 /// Why a server does not answer; `None`: it does.
-async fn why_silent(addr: &str, limit: Duration) -> Option<String> {
+async fn why_silent(addr: &str, ports: Ports, limit: Duration) -> Option<String> {
     let addr: BackendAddr = addr.parse().ok()?;
     let begun = Instant::now();
     let credentials = Credentials { user: String::new(), password: Secret::default() };
     let ping = async {
-        let client = Connector::new(&addr).with_credentials(&credentials).connect(REPLY_BYTES_MAX);
-        client.await?.request(&[b"PING"]).await.map(drop)
+        let connector = Connector::new(&addr).with_credentials(&credentials);
+        let connector = if ports == Ports::Admin { connector.without_tls() } else { connector };
+        connector.connect(REPLY_BYTES_MAX).await?.request(&[b"PING"]).await.map(drop)
     };
     match within(limit, ping).await {
         Ok(()) | Err(ClientError::Protocol(_) | ClientError::ReplyTooLarge(_)) => None,

@@ -152,7 +152,11 @@ impl AsyncWrite for Socket {
 ///
 /// # Errors
 /// Those of the operating system.
-pub(crate) async fn connect(addr: &BackendAddr, keepalive: Duration) -> io::Result<Socket> {
+pub(crate) async fn connect(
+    addr: &BackendAddr,
+    keepalive: Duration,
+    is_plain: bool,
+) -> io::Result<Socket> {
     #[cfg(feature = "sim")]
     if let Some(connecting) = crate::memory::connect(addr) {
         let refused = |_| io::ErrorKind::ConnectionRefused.into();
@@ -163,7 +167,7 @@ pub(crate) async fn connect(addr: &BackendAddr, keepalive: Duration) -> io::Resu
     }
     let io = crate::names::connect(addr).await?;
     configure(&io, keepalive)?;
-    if uses_tls(addr) {
+    if !is_plain && uses_tls(addr) {
         // The future is large, and most connections do not need it.
         return Box::pin(Tls::installed().backend.connect(io, addr.host())).await;
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use net::liveness::{Ports, silent_ports};
 use serde::{Deserialize, Serialize};
 
 /// The path of a dashboard's answer. The request needs the header [`PROOF_HEADER`](crate::auth::PROOF_HEADER) with
@@ -21,13 +22,28 @@ pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct LivenessQuery {
     /// The addresses of servers, separated by commas.
     pub servers: String,
+    /// They are admin ports instead. Observers before 0.4.0 ignore this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub admin: bool,
 }
 
 impl LivenessQuery {
     /// Asks about these servers.
     #[must_use]
     pub fn about(addrs: &[String]) -> Self {
-        Self { servers: addrs.join(",") }
+        Self::about_ports(addrs, Ports::Servers)
+    }
+
+    /// Asks about addresses of this kind.
+    #[must_use]
+    pub fn about_ports(addrs: &[String], ports: Ports) -> Self {
+        Self { servers: addrs.join(","), admin: ports == Ports::Admin }
+    }
+
+    /// The answer of this process.
+    pub async fn answer(&self) -> LivenessReport {
+        let ports = if self.admin { Ports::Admin } else { Ports::Servers };
+        LivenessReport { silent: silent_ports(&self.addrs(), ports, LIVENESS_TIMEOUT).await }
     }
 
     /// The addresses.

@@ -17,6 +17,8 @@ use crate::site::{Site, Victim};
 /// Longer than a failover that is given up and repeated.
 const STABLE_TIME: Duration = Duration::from_secs(25);
 
+const SITE: &str = "layout=machines durability=on";
+
 struct Trial {
     site: Site,
     /// A hash tag of each group.
@@ -40,10 +42,10 @@ impl Service {
 }
 
 /// Runs a test with the machine of the leader and the next two. Then checks that no acknowledged write is lost.
-fn run(test: impl FnOnce(&mut Trial, [usize; MACHINES])) {
+fn run(script: &'static str, test: impl FnOnce(&mut Trial, [usize; MACHINES])) {
     isolated(|| {
         note_fault();
-        let site = Site::start(&Plan::scripted("layout=machines durability=on"));
+        let site = Site::start(&Plan::scripted(script));
         let leader = site.leader().unwrap();
         site.note(&format!("machine {leader} leads"));
         let tags = tags_of_groups(&site.owners(), 0);
@@ -115,7 +117,7 @@ impl Trial {
 
 /// Cuts the connections from the first machine of each pair to the second one.
 fn check_cuts(cuts: &[(usize, usize)], healthy: &[usize]) {
-    run(|trial, machines| {
+    run(SITE, |trial, machines| {
         cuts.iter().for_each(|(from, to)| trial.site.cut(machines[*from], machines[*to]));
         trial.expect_service(&Vec::from_iter(healthy.iter().map(|at| machines[*at])));
     });
@@ -153,7 +155,16 @@ fn a_machine_without_the_leader_accepts_no_connections() {
 
 #[test]
 fn the_machine_of_the_leader_accepts_no_connections_and_is_switched_off() {
-    run(|trial, [leader, next, last]| {
+    check_deaf_leader(SITE);
+}
+
+#[test]
+fn a_leader_also_resigns_if_only_the_servers_use_tls() {
+    check_deaf_leader("layout=machines durability=on tls=on");
+}
+
+fn check_deaf_leader(script: &'static str) {
+    run(script, |trial, [leader, next, last]| {
         [next, last].into_iter().for_each(|other| trial.site.cut(other, leader));
         // Only the other dashboards are asked.
         trial.site.down.insert(Victim::Dashboard(leader));

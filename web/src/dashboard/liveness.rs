@@ -4,8 +4,7 @@ use actix_web::HttpRequest;
 use actix_web::http::header::HeaderName;
 use actix_web::web::{Data, Query};
 use admin_api::auth::{PROOF_HEADER, fleet_proof};
-use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
-use net::liveness::silent_servers;
+use admin_api::liveness::LivenessQuery;
 
 use super::Questioners;
 use crate::shared::reply;
@@ -24,6 +23,5 @@ pub(super) async fn page(
     if guess(&request, || proof.matches(given.as_bytes())) != Some(true) {
         return Err(Refusal::new("only processes with the same `product_auth` may ask this"));
     }
-    let silent = silent_servers(&addrs, LIVENESS_TIMEOUT).await;
-    Ok(reply::compact_json(&LivenessReport { silent }))
+    Ok(reply::compact_json(&query.answer().await))
 }

@@ -3,8 +3,7 @@
 
 use actix_web::HttpRequest;
 use actix_web::web::{Data, Query};
-use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, LivenessReport};
-use net::liveness::silent_servers;
+use admin_api::liveness::LivenessQuery;
 
 use crate::proxy::admin::Admin;
 use crate::shared::reply;
@@ -18,6 +17,5 @@ pub(crate) async fn page(
     query: Query<LivenessQuery>,
 ) -> Response {
     check_xauth(&request, &admin)?;
-    let silent = silent_servers(&query.addrs(), LIVENESS_TIMEOUT).await;
-    Ok(reply::compact_json(&LivenessReport { silent }))
+    Ok(reply::compact_json(&query.answer().await))
 }

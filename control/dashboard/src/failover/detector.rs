@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use net::liveness::Ports;
 use tokio::time::Instant;
 
 use crate::failover::observers::{Answers, Observers, ask_observers};
@@ -65,7 +66,7 @@ impl Detector {
 
     /// Asks all observers about servers.
     pub(crate) async fn ask(&self, addrs: &[String], observers: Observers) -> Answers {
-        ask_observers(&self.servers, &self.proxies, observers, addrs).await
+        ask_observers(&self.proxies, observers, addrs, Ports::Servers).await
     }
 
     async fn confirm(&self, addrs: &[String], observers: Observers) {

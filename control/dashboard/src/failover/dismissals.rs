@@ -9,11 +9,13 @@
 use std::rc::Rc;
 
 use coordinator::codis3::{PromotingState, Proxy};
+use net::liveness::Ports;
 use slog::warn;
 use tokio::time::sleep;
 
 use super::Failover;
 use super::detector::ALARMED_PAUSE;
+use super::observers::ask_observers;
 use crate::control::Control;
 
 impl Failover {
@@ -29,7 +31,9 @@ impl Failover {
             }
             let blocking = self.blocking_proxies(&control);
             let addrs = Vec::from_iter(blocking.iter().map(|proxy| proxy.admin_addr.clone()));
-            let answers = self.detector.ask(&addrs, self.observers(&control)).await;
+            let answers =
+                ask_observers(&control.proxies, self.observers(&control), &addrs, Ports::Admin)
+                    .await;
             for proxy in blocking {
                 // After an error, the next round tries again.
                 if answers.silent_to(&proxy.admin_addr) * 2 > answers.known

@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, SERVERS_MAX};
+use admin_api::liveness::{LivenessQuery, SERVERS_MAX};
 use coordinator::codis3::{Dashboard, Proxy};
+use net::liveness::Ports;
 use tokio::task::JoinSet;
 
 use crate::proxies::{Proxies, Vote};
-use crate::servers::Servers;
 
 /// The answers of all observers.
 #[derive(Debug, Default)]
@@ -61,20 +61,17 @@ impl Observers {
     }
 }
 
-/// Asks about these servers. A question has at most [`SERVERS_MAX`] of them.
+/// Asks about these addresses. A question has at most [`SERVERS_MAX`] of them.
 pub(crate) async fn ask_observers(
-    servers: &Rc<Servers>,
     client: &Rc<Proxies>,
     observers: Observers,
     addrs: &[String],
+    ports: Ports,
 ) -> Answers {
     let mut parts = JoinSet::new();
-    for part in addrs.chunks(SERVERS_MAX).map(<[String]>::to_vec) {
-        let (servers, client, observers) =
-            (Rc::clone(servers), Rc::clone(client), observers.clone());
-        parts.spawn_local(async move {
-            ask_about(&servers, &client, observers, &part, |_| false).await
-        });
+    for query in addrs.chunks(SERVERS_MAX).map(|part| LivenessQuery::about_ports(part, ports)) {
+        let (client, observers) = (Rc::clone(client), observers.clone());
+        parts.spawn_local(async move { ask_about(&client, observers, &query, |_| false).await });
     }
     let joined = parts.join_all().await.into_iter().reduce(|mut all, part| {
         all.silent.extend(part.silent);
@@ -89,7 +86,6 @@ pub(crate) async fn ask_observers(
 
 /// The servers that most responding observers report silent. It waits for no observer that cannot change the result.
 pub(crate) async fn silent_to_most(
-    servers: &Rc<Servers>,
     client: &Rc<Proxies>,
     observers: &Observers,
     addrs: &[String],
@@ -103,7 +99,8 @@ pub(crate) async fn silent_to_most(
         let are_reached = |answers: &Answers| {
             part.iter().all(|addr| answers.reached_by(addr) * 2 >= answers.known)
         };
-        let answers = ask_about(servers, client, observers.clone(), part, are_reached).await;
+        let answers =
+            ask_about(client, observers.clone(), &LivenessQuery::about(part), are_reached).await;
         silent.extend(
             part.iter().filter(|addr| answers.silent_to(addr) > answers.reached_by(addr)).cloned(),
         );
@@ -112,27 +109,23 @@ pub(crate) async fn silent_to_most(
 }
 
 async fn ask_about(
-    servers: &Rc<Servers>,
     client: &Rc<Proxies>,
     observers: Observers,
-    addrs: &[String],
+    query: &LivenessQuery,
     is_decided: impl Fn(&Answers) -> bool,
 ) -> Answers {
     let mut questions = JoinSet::new();
-    let (servers, about) = (Rc::clone(servers), addrs.to_vec());
-    questions.spawn_local(async move {
-        let silent = servers.silent(&about, LIVENESS_TIMEOUT).await;
-        (observers.own, Vote::Silent(silent))
-    });
+    let own = query.clone();
+    questions.spawn_local(async move { (observers.own, Vote::Silent(own.answer().await.silent)) });
     for addr in observers.dashboards {
-        let (client, query) = (Rc::clone(client), LivenessQuery::about(addrs));
+        let (client, query) = (Rc::clone(client), query.clone());
         questions.spawn_local(async move {
             let silent = client.silent_to_dashboard(&addr, &query).await;
             (addr, silent.map_or(Vote::Missing, Vote::Silent))
         });
     }
     for proxy in observers.proxies {
-        let (client, query) = (Rc::clone(client), LivenessQuery::about(addrs));
+        let (client, query) = (Rc::clone(client), query.clone());
         questions.spawn_local(async move {
             let silent = client.silent_to_proxy(&proxy, &query).await;
             (proxy.admin_addr, silent)

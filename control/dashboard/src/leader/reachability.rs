@@ -9,6 +9,7 @@
 use std::rc::Rc;
 
 use admin_api::liveness::LivenessQuery;
+use net::liveness::Ports;
 use slog::warn;
 use tokio::time::{Instant, sleep};
 
@@ -48,7 +49,7 @@ pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {
 /// Asks the observer whose turn it is.
 async fn is_silent_to_one(control: &Control, observers: &Observers, turn: usize) -> bool {
     let Observers { own, dashboards, proxies } = observers;
-    let query = LivenessQuery::about(std::slice::from_ref(own));
+    let query = LivenessQuery::about_ports(std::slice::from_ref(own), Ports::Admin);
     let place = turn % (dashboards.len() + proxies.len());
     if let Some(addr) = dashboards.get(place) {
         return control
@@ -65,7 +66,7 @@ async fn is_silent_to_one(control: &Control, observers: &Observers, turn: usize)
 async fn has_better_dashboard(control: &Control, observers: Observers) -> bool {
     let own = observers.own.clone();
     let addrs = Vec::from_iter(observers.dashboards.iter().chain([&own]).cloned());
-    let answers = ask_observers(&control.servers, &control.proxies, observers, &addrs).await;
+    let answers = ask_observers(&control.proxies, observers, &addrs, Ports::Admin).await;
     answers.silent_to(&own) * 2 > answers.known
         && addrs.iter().any(|addr| answers.reached_by(addr) * 2 > answers.known)
 }

@@ -266,7 +266,8 @@ impl Site {
     async fn liveness(&self, process: usize, request: &AdminRequest) -> LivenessReport {
         // Addresses need no escapes except for the separators.
         let servers = request.query.replace("%3A", ":").replace("%2C", ",");
-        let servers = servers.strip_prefix("servers=").expect("the query has one field");
+        let servers = servers.trim_end_matches("&admin=true");
+        let servers = servers.strip_prefix("servers=").expect("the query begins with them");
         // A question without servers only shows that the route exists.
         let servers = servers.split(',').filter(|addr| !addr.is_empty());
         let mut silent: BTreeMap<String, String> =
