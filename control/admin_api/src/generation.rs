@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use routing::durability::{ClientAccess, DurabilityMode, Sightings};
+use routing::durability::{AwaitedGroup, ClientAccess, DurabilityMode, Sightings};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 
@@ -125,6 +125,15 @@ pub struct GroupsForm {
     pub generation: Generation,
     /// All groups, also those without slots.
     pub groups: Vec<GroupMembers>,
+}
+
+/// `GET /api/proxy/groups/{xauth}`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptGroups {
+    /// Those of the last [`GroupsForm`].
+    pub groups: Vec<GroupMembers>,
+    /// With durable writes: the servers for which the proxy waits.
+    pub awaited: Vec<AwaitedGroup>,
 }
 
 impl Announcement {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use admin_api::auth::{PROOF_HEADER, fleet_proof, proxy_xauth};
 use admin_api::client::{ApiError, AuthenticatedClient, ProxyClient, parse, successful};
-use admin_api::generation::{Announcement, FROM_DASHBOARD, GroupMembers, GroupsForm, Joined};
+use admin_api::generation::{Announcement, FROM_DASHBOARD, GroupsForm, Joined, KeptGroups};
 use admin_api::http::url_of;
 use admin_api::http::{HttpClient, HttpError, Method, send};
 use admin_api::lease::LeaseForm;
@@ -350,7 +350,7 @@ impl Proxies {
     }
 
     /// Reads the groups that a proxy keeps.
-    pub(crate) async fn groups(&self, proxy: &Proxy) -> Result<Vec<GroupMembers>, String> {
+    pub(crate) async fn groups(&self, proxy: &Proxy) -> Result<KeptGroups, String> {
         self.get(proxy, "groups/{xauth}").await
     }
 

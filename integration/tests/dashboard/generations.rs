@@ -206,7 +206,7 @@ fn recover_finds_the_servers_of_an_unfinished_promotion_and_groups_without_slots
     write_keys(&mut proxy.client(), KEYS, 1);
     replica.wait_for_writes_of(&primary);
     wait_until("the proxy has both groups", DEADLINE, || {
-        let groups = proxy.admin().get("/api/proxy/groups/{x}").json();
+        let groups = proxy.admin().get("/api/proxy/groups/{x}").json()["groups"].take();
         let expected = json!([
             {"id": 1, "servers": [primary.addr(), replica.addr()]},
             {"id": 2, "servers": [spare.addr()]},

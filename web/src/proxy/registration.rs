@@ -15,7 +15,7 @@ use actix_web::{HttpRequest, web};
 use actors::worker::Shared;
 use admin_api::client::UPDATE_HEADER;
 use admin_api::generation::{
-    Announcement, FROM_DASHBOARD, GENERATION_HEADER, Generation, GroupsForm, Joined,
+    Announcement, FROM_DASHBOARD, GENERATION_HEADER, Generation, GroupsForm, Joined, KeptGroups,
     RegistrationStats,
 };
 use rustix::io::Errno;
@@ -282,7 +282,8 @@ pub(crate) async fn set_groups(
 /// `GET groups`.
 pub(crate) async fn groups(request: HttpRequest, admin: web::Data<Admin>) -> Response {
     check_xauth(&request, &admin)?;
-    Ok(reply::json(&admin.registration.joined().unwrap_or_default().groups))
+    let groups = admin.registration.joined().unwrap_or_default().groups;
+    Ok(reply::json(&KeptGroups { groups, awaited: admin.shared.in_sync.form().groups }))
 }
 
 async fn keep(joined: Joined, admin: &Admin) {

@@ -18,11 +18,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::SlotForm;
-use admin_api::generation::{Announcement, Generation, GroupMembers, GroupsForm};
+use admin_api::generation::{Announcement, Generation, GroupMembers, GroupsForm, KeptGroups};
 use admin_api::stats::Stats;
 use coordinator::CoordinatorError;
 use coordinator::codis3::{Group, Proxy};
-use routing::durability::{ClientAccess, DurabilityMode};
+use routing::durability::{AwaitedGroup, ClientAccess, DurabilityMode};
 use routing::placement::RuleSet;
 use serde::{Deserialize, Serialize};
 use slog::warn;
@@ -60,6 +60,9 @@ pub(crate) struct ProxyTable {
     /// The same.
     #[serde(default)]
     pub(crate) groups: Vec<GroupMembers>,
+    /// The same.
+    #[serde(default)]
+    awaited: Vec<AwaitedGroup>,
 }
 
 impl ProxyTable {
@@ -81,6 +84,7 @@ impl ProxyTable {
             placement,
             slots,
             groups: Vec::new(),
+            awaited: Vec::new(),
         }
     }
 
@@ -188,11 +192,11 @@ impl Control {
     pub(crate) async fn read_table(&self, proxy: &Proxy, stats: &Stats) -> ProxyTable {
         let groups = match groups_generation_of(stats) {
             Some(_) => self.proxies.groups(proxy).await,
-            None => Ok(Vec::new()),
+            None => Ok(KeptGroups::default()),
         };
         match (self.proxies.slots(proxy).await, groups) {
-            (Ok(slots), Ok(groups)) => {
-                ProxyTable { groups, ..ProxyTable::new(proxy, stats, slots) }
+            (Ok(slots), Ok(KeptGroups { groups, awaited })) => {
+                ProxyTable { groups, awaited, ..ProxyTable::new(proxy, stats, slots) }
             }
             _ => ProxyTable::new(proxy, stats, Vec::new()),
         }
@@ -209,6 +213,7 @@ impl Control {
         for (_, table) in others {
             table.slots.clear();
             table.groups.clear();
+            table.awaited.clear();
         }
         let stored = serde_json::to_vec(&stored).unwrap_or_default();
         let saved = self.store.save_document(Document::NewerProxies, stored);
@@ -260,7 +265,11 @@ impl Control {
         let kept = if is_current {
             self.read(|it| it.durability().with_mode(mode))
         } else {
-            Durability::of(mode)
+            let mut next = self.read(Product::clone);
+            next.apply(&changes);
+            let newer = self.newer_proxies();
+            let awaited = ProxyTable::best(newer.iter()).map(|table| table.awaited.as_slice());
+            Durability::resumed(mode, &next, awaited.unwrap_or_default())
         };
         changes.extend((!mode.is_off()).then_some(ProductChange::Durability(kept)));
         let changes = self.read(|product| product.keep_durable(changes))?;

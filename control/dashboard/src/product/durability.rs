@@ -33,14 +33,40 @@ pub(crate) struct InSyncSet {
     /// See [`AwaitedGroup::refusals`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) refusals: BTreeMap<String, u64>,
+    /// The joining replicas are those that protected the writes before a recovery. So `strict` refuses none meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_resumed: bool,
     /// That of its last change: a replica may have left and joined again.
     version: u64,
+}
+
+impl InSyncSet {
+    fn has_resumed_replica(&self) -> bool {
+        self.is_resumed && !self.joining.is_empty()
+    }
 }
 
 impl Durability {
     /// A mode without sets.
     pub(crate) fn of(mode: DurabilityMode) -> Self {
         Self { mode, ..Self::default() }
+    }
+
+    /// The sets of a recovered product, from those of a proxy. A proxy does not know which replicas are members, so all join again.
+    pub(crate) fn resumed(
+        mode: DurabilityMode,
+        product: &Product,
+        of_proxy: &[AwaitedGroup],
+    ) -> Self {
+        let set = |group: &Group| {
+            let primary = product.primary(group.id)?;
+            let form = of_proxy.iter().find(|form| form.primary == primary)?;
+            let mut joining = form.awaited.clone();
+            let members = RunIds::from([joining.remove_entry(primary)?]);
+            let (refusals, is_resumed) = (form.refusals.clone(), form.is_protected);
+            Some((group.id, InSyncSet { members, joining, refusals, is_resumed, version: 0 }))
+        };
+        Self { sets: product.groups().filter_map(set).collect(), ..Self::of(mode) }
     }
 
     pub(crate) fn with_mode(&self, mode: DurabilityMode) -> Self {
@@ -57,7 +83,8 @@ impl Durability {
 
     pub(crate) fn replace(&mut self, group: u16, set: InSyncSet) {
         self.version += 1;
-        self.sets.insert(group, InSyncSet { version: self.version, ..set });
+        let is_resumed = set.has_resumed_replica();
+        self.sets.insert(group, InSyncSet { version: self.version, is_resumed, ..set });
     }
 
     /// The members of a group; `None` with the mode `off`.
@@ -96,7 +123,12 @@ impl Product {
 
     /// What proxies wait for.
     pub(crate) fn durability_form(&self) -> DurabilityForm {
-        let groups = self.groups().filter_map(|group| self.awaited(group.id));
+        let groups = self.groups().filter_map(|group| {
+            let form = self.awaited(group.id)?;
+            let is_resumed =
+                self.durability.sets.get(&group.id).is_some_and(InSyncSet::has_resumed_replica);
+            Some(AwaitedGroup { is_protected: form.is_protected || is_resumed, ..form })
+        });
         let mode = self.durability.mode;
         let peers = self.proxies().into_iter().take(if mode.is_off() { 0 } else { PEERS_MAX });
         DurabilityForm {

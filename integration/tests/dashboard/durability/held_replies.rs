@@ -83,15 +83,28 @@ fn a_held_job_outlasts_the_recovery_of_a_lost_store() {
         KeywayProxy::options().config("backend_recv_timeout = '10m'\nfill_timeout = '11m'");
     let mut scene = Scene::with("on", "10m", options);
     let mut workers = take_jobs(&mut scene, 1, 10);
-    scene.dashboard.kill();
-    let dashboard = integration::KeywayDashboard::with_failover(dir.path(), None, &[]);
-    let order = serde_json::json!({"order": "add_proxy", "addr": scene.proxy.admin_addr(), "is_new": false});
-    dashboard.order(&order).unwrap_err();
-    wait_until("the product is recovered", DEADLINE, || {
-        dashboard.order(&serde_json::json!({"order": "recover"}))
-    });
+    recover_lost_store(&mut scene, dir.path());
     assert_eq!(delivered(&mut workers), 1);
-    scene.dashboard = dashboard;
+}
+
+#[test]
+fn strict_refuses_no_write_after_the_recovery_of_a_lost_store() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let mut scene = Scene::start("strict", "10m", "");
+    recover_lost_store(&mut scene, dir.path());
+    assert_eq!(scene.ask("INCR {x}count"), ":1");
+    scene.wait_in_sync(1);
+}
+
+/// Replaces the dashboard by one with this empty directory, which takes the state of the proxy.
+fn recover_lost_store(scene: &mut Scene, dir: &std::path::Path) {
+    scene.dashboard.kill();
+    scene.dashboard = integration::KeywayDashboard::with_failover(dir, None, &[]);
+    let order = serde_json::json!({"order": "add_proxy", "addr": scene.proxy.admin_addr(), "is_new": false});
+    scene.dashboard.order(&order).unwrap_err();
+    wait_until("the product is recovered", DEADLINE, || {
+        scene.dashboard.order(&serde_json::json!({"order": "recover"}))
+    });
 }
 
 /// The limit is far above the time in which the replica leaves.
