@@ -87,6 +87,7 @@ pub(crate) struct Migrations {
     /// Of the copies whose source is not cleaned yet, by source and target.
     switches: RefCell<BTreeMap<(u16, u16), SwitchMark>>,
     kept_keys: RefCell<Vec<kept_keys::KeptKeys>>,
+    user_deletions: source_users::UserDeletions,
 }
 
 /// What every leader needs.
@@ -291,7 +292,7 @@ impl Migrations {
             }
         }
         if let Some(ends) = with_user {
-            source_users::delete(control, ends).await;
+            self.user_deletions.delete(control, ends).await;
         }
         self.forget_blocking_keys(control, running).await;
         self.note_arrivals(control).await;

@@ -132,6 +132,22 @@ fn a_dead_target_is_replaced_during_a_migration() {
 }
 
 #[test]
+fn the_user_of_a_source_is_deleted_as_soon_as_the_target_permits_it() {
+    note_fault();
+    move_key_by_key();
+    let scene = Migrating::start(KEYS_PER_SECOND);
+    let mut target = scene.primaries[1].client();
+    assert_eq!(target.text(&["ACL", "SETUSER", "default", "-acl|deluser"]), "+OK\r\n");
+    scene.finish();
+    assert!(target.text(&["ACL", "USERS"]).contains(&scene.source_user()));
+    target.command(&["ACL", "SETUSER", "default", "+@all"]);
+    wait_until("the user is deleted", DEADLINE, || {
+        let users = target.text(&["ACL", "USERS"]);
+        if users.contains(&scene.source_user()) { Err(users) } else { Ok(()) }
+    });
+}
+
+#[test]
 fn a_migration_waits_for_a_dead_replica_until_it_is_removed() {
     move_key_by_key();
     let mut scene = Migrating::start(KEYS_PER_SECOND);

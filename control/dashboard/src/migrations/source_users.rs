@@ -4,13 +4,17 @@
 //! |--------------------------------------------|------------------------------------------------------------|
 //! | a batch begins whose source has a replica  | the user of the source is created                          |
 //! | a group has a new primary; a step repeats  | it is created again; earlier sources lose all permissions  |
-//! | the batch has ended                        | it is deleted                                              |
+//! | the batch has ended                        | it is deleted, as soon as the server permits that          |
 //! | this primary becomes a replica             | all sources lose their permissions (`servers.rs`)          |
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use slog::warn;
-use tokio::time::timeout;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
 use transfer::{SourceUser, TransferError};
 
 use crate::control::Control;
@@ -19,6 +23,10 @@ use crate::product::batch_with_source_user;
 
 /// How long a promotion waits for the target. Both groups may have lost their primaries.
 const PROMOTION_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// A deletion that has failed is repeated for so long, with these pauses.
+const DELETION_TIME_MAX: Duration = Duration::from_mins(10);
+const DELETION_PAUSE: Duration = Duration::from_millis(250);
 
 /// Creates the user for a new batch. False if the batch has none.
 pub(crate) async fn create(control: &Control, ends: (u16, u16)) -> Result<bool, TransferError> {
@@ -53,12 +61,40 @@ pub(crate) async fn admit_new_primary(control: &Control, group: u16) {
     }
 }
 
-/// Deletes the user of a batch that has ended. If it fails, the next batch revokes its permissions.
-pub(crate) async fn delete(control: &Control, ends: (u16, u16)) {
-    if let Some(user) = user_of(control, ends)
-        && let Err(error) = user.delete().await
-    {
+/// The users whose deletion is repeated, by source and target. `None`: it is no longer due.
+#[derive(Default)]
+pub(super) struct UserDeletions(RefCell<BTreeMap<(u16, u16), DueUser>>);
+
+type DueUser = Rc<Mutex<Option<SourceUser>>>;
+
+impl UserDeletions {
+    /// Deletes the user of a batch that has ended. If all attempts fail, the next batch revokes its permissions.
+    pub(super) async fn delete(&self, control: &Control, ends: (u16, u16)) {
+        let Some(user) = user_of(control, ends) else { return };
+        let Err(error) = user.delete().await else { return };
         warn!(control.log, "cannot delete the user of a source"; "target" => %user.target, "error" => %error);
+        self.cancel(ends).await;
+        let due = Rc::new(Mutex::new(Some(user)));
+        self.0.borrow_mut().insert(ends, Rc::clone(&due));
+        control.spawn(async move {
+            let end = Instant::now() + DELETION_TIME_MAX;
+            while Instant::now() < end {
+                sleep(DELETION_PAUSE).await;
+                let due = due.lock().await;
+                let Some(user) = due.as_ref() else { return };
+                if user.delete().await.is_ok() {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Before a batch creates the user again. Waits for an attempt that has begun.
+    pub(super) async fn cancel(&self, ends: (u16, u16)) {
+        let due = self.0.borrow_mut().remove(&ends);
+        if let Some(due) = due {
+            due.lock().await.take();
+        }
     }
 }
 

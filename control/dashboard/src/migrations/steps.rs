@@ -122,10 +122,11 @@ impl Migrations {
             self.handle_stray_keys(control, transfer, running).await?;
             self.find_blocking_keys(control, transfer, running).await;
         }
+        self.user_deletions.cancel((batch.source, batch.target)).await;
         let method = prepare(control, batch, transfer).await.map_err(of_server)?;
         let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
         if begun.is_empty() && method.has_source_user {
-            source_users::delete(control, (batch.source, batch.target)).await;
+            self.user_deletions.delete(control, (batch.source, batch.target)).await;
         }
         let next = Batch { state: ActionState::Preparing, ..batch.clone() };
         Ok(Some(next).filter(|_| !begun.is_empty()))
