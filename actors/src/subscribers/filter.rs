@@ -26,6 +26,9 @@ use crate::redirects::node_view::{CLUSTER_NODES, NodeView};
 use crate::server_state::slot_owners::Layout;
 use crate::stats::slow_log::BackendId;
 
+/// A change of the role closes the connections of a server, so it may also close that of a question.
+const ROLE_QUESTIONS_MAX: usize = 3;
+
 /// See the module.
 pub(super) struct Filter<'s> {
     subscribers: &'s Subscribers,
@@ -93,7 +96,13 @@ impl<'s> Filter<'s> {
             self.view = within(ANSWER_TIMEOUT, self.ask_node()).await.ok().flatten();
             self.is_view_current = true;
         } else {
-            self.is_replica = demotions::is_replica(worker, self.addr).await.unwrap_or(false);
+            for _ in 0..ROLE_QUESTIONS_MAX {
+                let answer = demotions::is_replica(worker, self.addr).await;
+                self.is_replica = matches!(answer, Ok(true));
+                if !matches!(answer, Err(ClientError::Closed | ClientError::Io(_))) {
+                    break;
+                }
+            }
         }
     }
 

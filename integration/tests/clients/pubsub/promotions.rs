@@ -1,6 +1,10 @@
 //! Subscribers get each message once while a replica replaces its primary.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use integration::admin::online_over;
+use integration::fake_server::{CLOSE, FakeServer};
 use integration::gate::Gate;
 use integration::wait::{DEADLINE, wait_until};
 use integration::{KeywayProxy, RawClient, RedisServer};
@@ -51,6 +55,36 @@ fn messages_that_the_old_primary_repeats_arrive_once() {
         expect(&mut subscriber, &message(events, "key"));
     }
     old.wait_for_writes_of(&new);
+    publish_and_expect(&mut publisher, &mut subscriber, "last");
+    // Before the gate closes.
+    drop(proxy);
+}
+
+#[test]
+fn no_message_is_repeated_if_the_change_of_the_role_closes_the_question_about_it() {
+    let new = RedisServer::start();
+    let old = RedisServer::options().replica_of(&new).start();
+    old.wait_for_writes_of(&new);
+    let gate = Gate::before(old.addr());
+    let proxy = online_over(&old, KeywayProxy::options());
+    assign_all(&proxy, gate.addr());
+    let (mut subscriber, mut publisher) =
+        (subscribed(&proxy, &["SUBSCRIBE", "news"]), new.client());
+    let was_asked = Arc::new(AtomicBool::new(false));
+    let role = FakeServer::start(move |request| {
+        (request == ["INFO", "replication"]).then(|| match was_asked.swap(true, Ordering::SeqCst) {
+            false => CLOSE.to_owned(),
+            true => "$12\r\nrole:slave\r\n\r\n".to_owned(),
+        })
+    });
+    gate.lead_to(role.addr());
+    assign_all(&proxy, new.addr());
+    wait_subscribed(&new);
+    let mut numbers = 0..;
+    wait_until("the proxy has asked again", DEADLINE, || {
+        publish_and_expect(&mut publisher, &mut subscriber, &numbers.next().unwrap().to_string());
+        if role.recorded().len() > 1 { Ok(()) } else { Err(role.recorded()) }
+    });
     publish_and_expect(&mut publisher, &mut subscriber, "last");
     // Before the gate closes.
     drop(proxy);
