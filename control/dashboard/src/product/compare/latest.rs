@@ -32,6 +32,8 @@ struct DataEnd {
     deletions: i128,
     /// Its file may be another one than that of the stored size, or grows unlike that of the other server.
     is_rough: bool,
+    /// The bytes are an estimated offset, so equal ones prove nothing.
+    is_converted: bool,
 }
 
 impl DataEnd {
@@ -47,6 +49,7 @@ impl DataEnd {
     fn covers(self, other: Self) -> bool {
         let is_equal = self.bytes == other.bytes && self.deletions == other.deletions;
         let is_exact = self.deletions == 0 && !self.is_rough && !other.is_rough;
+        let is_equal = is_equal && !self.is_converted && !other.is_converted;
         is_equal || (is_exact && self.lead_over(other) >= 0)
     }
 }
@@ -63,12 +66,16 @@ impl Ends {
         self.replica.lead_over(self.primary)
     }
 
-    /// The ends of uneven files as offsets. Equal growth shows that only even writes have followed the stored sizes.
+    /// The ends of uneven files as offsets. They are only known to be equal if both still have their stored sizes.
     fn estimated(self, stored: FileSizes, files: UnevenFiles) -> Self {
-        let is_equal = self.replica.bytes == self.primary.bytes;
+        if (self.replica.bytes, self.primary.bytes) == (0, 0) {
+            let end = |end| DataEnd { is_rough: true, ..end };
+            return Self { replica: end(self.replica), primary: end(self.primary) };
+        }
         let end = |end: DataEnd, size: u64, mark: FileMark| DataEnd {
-            bytes: if is_equal { end.bytes } else { mark.offset_at(end.bytes + i128::from(size)) },
+            bytes: mark.offset_at(end.bytes + i128::from(size)),
             is_rough: true,
+            is_converted: true,
             ..end
         };
         Self {
@@ -204,6 +211,7 @@ impl Comparing<'_> {
             bytes: growth,
             deletions: deletions.into(),
             is_rough: may_be_rewritten,
+            is_converted: false,
         })
     }
 

@@ -114,6 +114,26 @@ fn uneven_files_are_ordered_by_their_last_rates_also_after_a_rewrite() {
 }
 
 #[test]
+fn uneven_files_are_only_known_to_be_equal_if_they_have_their_stored_sizes() {
+    // The file of the replica grows twice as fast. So the last pair has equal estimates.
+    for (of_primary, of_replica, is_replaced) in
+        [(0, 0, true), (100, 100, false), (100, 200, false)]
+    {
+        let mut world = World::unknown();
+        world.group.servers.pop();
+        for (offset, of_primary, of_replica) in [(500, 9000, 4000), (600, 9100, 4200)] {
+            world.set(P, primary("p1", "a", offset, &file(of_primary, "")));
+            world.set(R, replica("r1", "a", offset, &file(of_replica, UP))).make_durable().look();
+        }
+        world.recents = Recents::default();
+        world.set(P, primary("p2", "b", 0, &file(9100 + of_primary, "")));
+        world.set(R, primary("r2", "c", 0, &file(4200 + of_replica, "")));
+        let steps = Vec::from_iter(is_replaced.then(|| RoleStep::Follow(R.to_owned())));
+        assert_eq!(world.steps(), steps, "{of_primary} {of_replica}");
+    }
+}
+
+#[test]
 fn without_durability_uneven_files_are_stored_once_and_only_an_unchanged_one_is_replaced() {
     for (of_replica, steps) in [(0, vec![RoleStep::Follow(R.to_owned())]), (50, vec![])] {
         let mut world = World::unknown();
