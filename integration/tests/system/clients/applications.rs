@@ -1,13 +1,13 @@
 //! Clients whose results are judged by their properties.
 
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use integration::history::{Event, History, Operation, Outcome};
 use integration::raw_client::encode;
 use integration::value::Value;
 use integration::wait::{let_pass, poll};
 use integration::workload::{FailedRequest, ProxyEndpoint, Workload};
-use integration::{DEADLINE, Deadline, RawClient, wait_until};
+use integration::{DEADLINE, RawClient, wait_until};
 
 use super::{Client, Failure, failure_of, texts, words};
 use crate::findings::{ClientError, Span};
@@ -127,24 +127,26 @@ fn count_in(reply: &Value) -> u64 {
 pub(super) fn extend_deadline(client: &mut Client<'_>) {
     const LIFE_MS: u128 = 300;
     const ROUNDING_MS: u128 = 5;
-    let (mut key, clock, mut last) = (client.new_prefix(), Deadline::after(Duration::MAX), None);
+    // Keys expire by the wall clock, which can jump.
+    let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let (mut key, mut last) = (client.new_prefix(), None);
     while client.continues() {
         let_pass(Duration::from_millis(if client.random.below(50) == 0 { 400 } else { 20 }));
-        let sent = clock.elapsed().as_millis();
+        let sent = now_ms();
         let Ok(reply) =
             client.send_lines(&format!("MULTI;INCR {key};PEXPIRE {key} {LIFE_MS};EXEC"))
         else {
             (key, last) = (client.new_prefix(), None);
             continue;
         };
-        let (count, answered) = (reply[0].parse::<u64>().unwrap(), clock.elapsed().as_millis());
+        let (count, answered) = (reply[0].parse::<u64>().unwrap(), now_ms());
         if let Some((old, old_sent, old_answered)) = last.replace((count, sent, answered)) {
             let has_lived = count == old + 1 && sent <= old_answered + LIFE_MS + ROUNDING_MS;
             let has_expired = count == 1 && answered + ROUNDING_MS >= old_sent + LIFE_MS;
             if !has_lived && !has_expired {
                 client.note_difference(
                     &key,
-                    &format!("{count} follows {old} after {} ms", sent - old_sent),
+                    &format!("{count} follows {old} after {} ms", sent.abs_diff(old_sent)),
                 );
             }
         }
