@@ -10,16 +10,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::orders::source_url::{INVALID_SOURCE, SOURCE_FORMS};
-use crate::product::slot_set;
 
 /// The user of changes that the dashboard makes by itself, in the event log.
 pub(crate) const OWN_NAME: &str = "dashboard";
 
 const EVENTS_MAX: usize = 300;
 const TEXT_CHARS_MAX: usize = 500;
-
-/// The most ranges of slots in a text.
-const RANGES_MAX: usize = 8;
 
 /// A change that was requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,21 +108,6 @@ impl Events {
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(&self.all()).unwrap_or_default()
     }
-}
-
-/// Slots as ranges. A long list ends with the number of all slots.
-pub(crate) fn slots_text(slots: &[u16]) -> String {
-    let text = slot_set(slots).to_string();
-    match text.match_indices(',').nth(RANGES_MAX - 1).and_then(|(end, _)| text.get(..end)) {
-        Some(start) => format!("{start},… ({} in all)", slots.len()),
-        None => text,
-    }
-}
-
-/// The old and the new group of slots; 0: offline.
-pub(crate) fn route_text(old: u16, new: u16) -> String {
-    let name = |group| if group == 0 { "offline".to_owned() } else { format!("group {group}") };
-    format!("from {} to {}", name(old), name(new))
 }
 
 /// Seconds since 1970.

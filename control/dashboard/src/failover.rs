@@ -38,8 +38,7 @@ use crate::product::{
     check_migrations,
 };
 use crate::roles::histories;
-use crate::roles::replication;
-use crate::roles::replication::Promoted;
+use crate::roles::replication::{self, Promoted};
 use crate::sentinels;
 
 /// How often the list of dashboards is read.
@@ -155,7 +154,7 @@ impl Failover {
         all: &BTreeMap<u16, Comparison>,
     ) -> Vec<SilentPrimary> {
         let silent = |(group, compared): (&u16, &Comparison)| {
-            let addr = control.read(|product| product.primary(*group).map(str::to_owned))?;
+            let addr = control.primary(*group)?;
             let silence = self.detector.silence(&addr)?;
             let is_dead = self.dead_for(control, &addr).is_some();
             Some(SilentPrimary {
@@ -237,7 +236,7 @@ impl Failover {
         self.attempts.borrow_mut().insert(group, Takeover { ended: None, error: last.clone() });
         let (failover, term, new) = (Rc::clone(self), Rc::clone(control), new.to_owned());
         control.spawn(async move {
-            let primary = || term.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
+            let primary = || term.primary(group).unwrap_or_default();
             let old = primary();
             let done = replication::promote(&term, group, &new, cause).await;
             // The last step is repeated until all proxies have the new slots.
@@ -265,7 +264,7 @@ impl Failover {
 
     /// This dashboard, the others and all proxies.
     pub(crate) fn observers(&self, control: &Control) -> Observers {
-        let proxies = control.read(|product| product.proxies().into_iter().cloned().collect());
+        let proxies = control.all_proxies();
         Observers::of(&control.settings.model, &self.dashboards.borrow(), proxies)
     }
 
@@ -321,8 +320,7 @@ impl Failover {
         {
             return Some(refusal.to_string());
         }
-        let proxies: Vec<Proxy> =
-            control.read(|product| product.proxies().into_iter().cloned().collect());
+        let proxies = control.all_proxies();
         let lost = self.observer.read(|last| {
             let answers = |proxy: &Proxy| {
                 last.proxies.get(&proxy.token).is_some_and(|observed| observed.answer.is_ok())

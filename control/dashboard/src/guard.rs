@@ -25,7 +25,6 @@ use transfer::{KeyCensus, TransferContext};
 
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::migrations::arrivals::context;
 use crate::product::{KEY_SPACE, Product};
 
 /// After this time, a number of keys is a lower bound.
@@ -80,7 +79,7 @@ async fn censuses(control: &Control, product: &Product) -> BTreeMap<u16, Option<
     for group in product.groups().map(|group| group.id) {
         let Some(addr) = product.primary(group).map(str::to_owned) else { continue };
         let placement = Placement::new(KEY_SPACE, &product.placement().rules);
-        let context = TransferContext { placement, ..context(control, group, group) };
+        let context = TransferContext { placement, ..control.context() };
         searches.spawn_local(async move { (group, census(&addr, &context).await) });
     }
     searches.join_all().await.into_iter().collect()

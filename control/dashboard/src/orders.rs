@@ -26,9 +26,8 @@ use crate::product::{Product, ProductChange, Refusal, plan_import};
 use crate::proxies::proxy_orders::{
     add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy,
 };
-use crate::roles::maintenance;
-use crate::roles::replication::slots_of_group;
-use crate::{roles, sentinels};
+use crate::roles::{self, maintenance};
+use crate::sentinels;
 use record::Record;
 
 /// Executes an order, and adds it to the event log if it is a change.
@@ -192,7 +191,7 @@ async fn import(
 
 async fn resend_group(control: &Control, group: u16) -> Result<(), DashboardError> {
     control.read(|product| product.existing_group(group).map(drop))?;
-    control.fill(&slots_of_group(control, group)).await?;
+    control.fill_group(group).await?;
     set_in_sync(control, group).await
 }
 

@@ -76,6 +76,7 @@ pub(crate) use server_state::{
 pub use server_state::{ServerInfo, key_count};
 pub use silence::Silence;
 pub use slots::allow_eviction;
+pub(crate) use slots::{route_text, slots_text};
 pub use weighted::{Share, plan_by_weight, spread_weights};
 
 /// The key space of Codis.

@@ -31,10 +31,8 @@ pub(crate) use self::requests::{check_replica, promote, release, request, synchr
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::failover::Failover;
-use crate::failover::losses;
+use crate::failover::{Failover, losses};
 use crate::product::{Cause, Comparison, Product, RoleStep, ServerState};
-use crate::roles::replication::slots_of_group;
 use crate::servers::NewRole;
 
 /// The answers of this time are compared together.
@@ -199,8 +197,7 @@ impl Roles {
         id: u16,
         step: &RoleStep,
     ) -> Result<(), DashboardError> {
-        let primary =
-            control.read(|product| product.primary(id).map(str::to_owned)).unwrap_or_default();
+        let primary = control.primary(id).unwrap_or_default();
         match step {
             // See `park`.
             RoleStep::Park(_) => {}
@@ -296,7 +293,7 @@ async fn mark(
     addr: &str,
     state: SyncState,
 ) -> Result<(), DashboardError> {
-    let primary = control.read(|product| product.primary(id).map(str::to_owned));
+    let primary = control.primary(id);
     let marked = |product: &Product| {
         let is_idle =
             product.group(id).is_some_and(|group| group.promoting.state == PromotingState::Nothing);
@@ -313,7 +310,7 @@ async fn mark(
         // A proxy that does not answer must not delay the repair of the group.
         let term = Rc::clone(control);
         control.spawn(async move {
-            if let Err(error) = term.fill(&slots_of_group(&term, id)).await {
+            if let Err(error) = term.fill_group(id).await {
                 warn!(term.log, "a proxy does not know yet which replicas serve reads"; "group" => id, "error" => %error);
             }
         });

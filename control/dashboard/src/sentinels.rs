@@ -33,7 +33,6 @@ use crate::events::{OWN_NAME, now};
 use crate::observer::{Observed, Observer};
 use crate::orders::new_servers::known_as;
 use crate::product::{Product, ProductChange, Refusal, switch_primary};
-use crate::roles::replication::slots_of_group;
 
 mod requests;
 
@@ -187,7 +186,7 @@ async fn follow(control: &Control, group: u16, named: &str) -> Result<(), Dashbo
     info!(control.log, "the Sentinels have replaced a primary"; "group" => group, "primary" => &addr);
     let action = format!("the Sentinels have made {addr} the primary of group {group}");
     control.note(OWN_NAME, action, None).await;
-    control.fill(&slots_of_group(control, group)).await
+    control.fill_group(group).await
 }
 
 /// Whether two addresses are equal, or a name and its IP address.

@@ -30,6 +30,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Control;
+use super::updates::LOCK;
 use crate::error::DashboardError;
 use crate::orders::order::Order;
 use crate::problems::{Problem, Remedy};
@@ -139,7 +140,7 @@ impl Control {
         let generations = self.store.generations();
         newer.retain(|_, table| !generations.includes(table.generation));
         self.standing.newer.replace(newer);
-        let proxies = self.read(|product| product.proxies().into_iter().cloned().collect());
+        let proxies = self.all_proxies();
         for (proxy, stats) in self.answering(proxies, SURVEY_TIMEOUT).await {
             // The result is in `standing`.
             let _ = self.meet(&proxy, &stats).await;
@@ -338,7 +339,7 @@ impl Control {
         if self.is_outdated(&proxy.token) {
             return Ok(());
         }
-        self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await
+        self.proxies.fill(proxy, &[], || self.next_update(), LOCK).await
     }
 
     /// Sends the servers of all groups to a proxy that has those of an earlier generation.
@@ -360,7 +361,7 @@ impl Control {
         if self.proxies.durability.borrow().is_optional() {
             return Ok(());
         }
-        self.proxies.fill(proxy, &[], || self.next_update(), super::LOCK).await
+        self.proxies.fill(proxy, &[], || self.next_update(), LOCK).await
     }
 
     /// Lets all later updates have the generation of the store, the placement rules and the in-sync sets.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use slog::warn;
 
-use super::{Control, LOCK};
+use super::updates::LOCK;
+use super::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::product::copies::set_held;
 
@@ -19,6 +20,18 @@ impl Control {
             self.release(slots).await;
         }
         locked
+    }
+
+    /// Holds all slots for a step. The requests in flight and blocking commands have ended before it begins.
+    pub(crate) async fn holding_all<T>(
+        &self,
+        step: impl Future<Output = T>,
+    ) -> Result<T, DashboardError> {
+        let _turn = self.updates.holding_all.lock().await;
+        self.hold(&all_slots()).await?;
+        let result = step.await;
+        self.release(&all_slots()).await;
+        Ok(result)
     }
 
     /// Lets all proxies serve held slots from their current group.

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use coordinator::codis3::Proxy;
 use tokio::task::JoinSet;
 
 use super::Control;
@@ -13,8 +12,7 @@ use crate::proxies::SlotRequests;
 impl Control {
     /// The sum of the requests of each slot, over all proxies that count them.
     pub(crate) async fn slot_requests(&self) -> SlotRequests {
-        let proxies: Vec<Proxy> =
-            self.read(|product| product.proxies().into_iter().cloned().collect());
+        let proxies = self.all_proxies();
         let mut answers = JoinSet::new();
         for proxy in proxies {
             let client = Rc::clone(&self.proxies);

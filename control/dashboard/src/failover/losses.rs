@@ -21,8 +21,7 @@ use tokio::sync::Mutex;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
-use crate::product::slot_set;
-use crate::product::{Cause, Loss, ServerState, slots_at_risk};
+use crate::product::{Cause, Loss, ServerState, slot_set, slots_at_risk};
 use crate::store::Document;
 
 const RECORDS_MAX: usize = 100;

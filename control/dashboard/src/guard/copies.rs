@@ -8,9 +8,8 @@ use transfer::KeyCount;
 
 use super::census;
 use crate::control::{Control, all_slots};
-use crate::migrations::arrivals::context;
-use crate::orders::new_servers::key_count;
 use crate::product::copies::leftovers_in;
+use crate::product::key_count;
 use crate::servers::ServerInfo;
 
 /// The risk of removing a server from its group.
@@ -73,10 +72,10 @@ fn is_in_sync(control: &Control, group: u16, addr: &str, info: &ServerInfo) -> b
 
 /// The risk of removing a group after its slots have migrated: its primary may have keys of other slots.
 pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<String> {
-    let addr = control.read(|product| product.primary(group).map(str::to_owned))?;
+    let addr = control.primary(group)?;
     // A copy may switch, or its leftovers may be deleted, during the census.
     let known = slots_with_known_keys(control, group).await;
-    let Some(census) = census(&addr, &context(control, group, group)).await else {
+    let Some(census) = census(&addr, &control.context()).await else {
         let has_offline =
             control.read(|product| product.slots().iter().any(|one| one.group_id == 0));
         return has_offline
@@ -99,7 +98,7 @@ async fn slots_with_known_keys(control: &Control, group: u16) -> BTreeSet<u16> {
         (own.map(|slot| slot.id).collect(), leftovers_in(product, group))
     });
     for (owner, slots) in leftovers {
-        let primary = control.read(|product| product.primary(owner).map(str::to_owned));
+        let primary = control.primary(owner);
         if let Some(primary) = primary
             && control.servers.info(&primary).await.is_ok()
         {

@@ -8,8 +8,7 @@ use transfer::{KeyCensus, KeyCount};
 
 use super::censuses;
 use crate::control::Control;
-use crate::events::slots_text;
-use crate::product::Product;
+use crate::product::{Product, slots_text};
 
 /// A slot that gets another group; 0: offline.
 struct Assignment {

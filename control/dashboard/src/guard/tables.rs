@@ -6,8 +6,7 @@ use coordinator::codis3::{ActionState, Slot};
 
 use super::censuses;
 use crate::control::Control;
-use crate::events::slots_text;
-use crate::product::Product;
+use crate::product::{Product, slots_text};
 
 /// A row of empty slots is suspect if it is less likely than this.
 const CHANCE_MIN: f64 = 1e-9;

@@ -11,14 +11,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::keys::{KeyLayout, KeyMoment};
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::{LATER, check_layout, checked_layout};
-use crate::control::{Control, all_slots};
+use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::now_ms;
-use crate::migrations::arrivals::context;
 use crate::orders::order::{KeysResult, OrderResult};
 use crate::product::{Product, ProductChange, Refusal};
 use crate::roles::{histories, in_sync};
@@ -38,8 +36,7 @@ struct Reservation {
 #[derive(Default)]
 pub(crate) struct Reservations {
     all: RefCell<BTreeMap<String, Reservation>>,
-    /// Held while all slots are.
-    pub(super) holding: Mutex<()>,
+
     /// The moment of the last backup, in milliseconds since 1970.
     pub(crate) last_backup: Cell<Option<u64>>,
 }
@@ -129,11 +126,10 @@ pub(super) async fn reserve(
 
 /// INVARIANT D-15.
 pub(super) async fn mark(control: &Control, id: &str) -> Result<OrderResult, DashboardError> {
-    let _turn = control.reservations.holding.lock().await;
-    let (layout, slots) = (control.reservations.layout(id)?, all_slots());
+    let layout = control.reservations.layout(id)?;
     let of_server = |error: transfer::TransferError| DashboardError::Server(error.to_string());
     let positions =
-        transfer::positions(&layout.groups, &context(control, 0, 0)).await.map_err(of_server)?;
+        transfer::positions(&layout.groups, &control.context()).await.map_err(of_server)?;
     // The snapshots have begun, so a later restart fails the backup.
     control.check_current()?;
     for group in &layout.groups {
@@ -141,12 +137,10 @@ pub(super) async fn mark(control: &Control, id: &str) -> Result<OrderResult, Das
     }
     check_layout(control, &control.reservations.layout(id)?)?;
     let begun = Instant::now();
-    control.hold(&slots).await?;
-    let (positions, time_ms) = (positions.await, now_ms());
-    control.release(&slots).await;
+    let (positions, time_ms) = control.holding_all(async { (positions.await, now_ms()) }).await?;
     let held_ms = begun.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
-    // The write checks the epoch: a newer leader would have released the slots.
-    control.change(|_| Ok(Vec::new())).await?;
+    // A newer leader would have released the slots.
+    control.confirm_term().await?;
     check_layout(control, &layout)?;
     Ok(OrderResult::Moment(KeyMoment {
         time_ms,

@@ -30,10 +30,9 @@ use tokio::time::{Instant, timeout};
 use transfer::{ImportSource, ImportTargets, Origins, SourceNotes, TransferError};
 
 use super::{check_layout, checked_layout};
-use crate::control::{Control, all_slots};
+use crate::control::Control;
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
-use crate::migrations::arrivals::context;
 use crate::orders::order::OrderResult;
 use crate::orders::source_url::SourceUrl;
 use crate::problems::Problem;
@@ -255,9 +254,8 @@ impl Imports {
         let _turn =
             self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
         control.read(|product| control.reservations.check_free(product))?;
-        let (layout, context) = (checked_layout(control).await?, context(control, 0, 0));
-        for proxy in control.read(|product| Vec::from_iter(product.proxies().into_iter().cloned()))
-        {
+        let (layout, context) = (checked_layout(control).await?, control.context());
+        for proxy in control.all_proxies() {
             let stats = control.proxies.stats(&proxy).await;
             check_proxy(
                 &proxy,
@@ -373,7 +371,7 @@ impl Imports {
         check_complete()?;
         let _turn = self.stop().await;
         check_complete()?;
-        ImportTargets::connect(&checked_layout(control).await?.groups, &context(control, 0, 0))
+        ImportTargets::connect(&checked_layout(control).await?.groups, &control.context())
             .await
             .map_err(of_server)?;
         self.open(control, true).await?;
@@ -395,7 +393,7 @@ impl Imports {
         guard::check(consent, Some(risk))?;
         let _turn = self.stop().await;
         running(control, self)?;
-        let (layout, context) = (checked_layout(control).await?, context(control, 0, 0));
+        let (layout, context) = (checked_layout(control).await?, control.context());
         let mut targets =
             ImportTargets::connect(&layout.groups, &context).await.map_err(of_server)?;
         // INVARIANT D-14.
@@ -414,7 +412,7 @@ impl Imports {
         self.record.replace(record.clone());
         self.report.take();
         self.store(control, record).await?;
-        control.fill(&[]).await
+        control.send_settings().await
     }
 }
 
@@ -437,16 +435,12 @@ async fn set_access(control: &Control, access: ClientAccess) -> Result<(), Dashb
             ))
         })
         .await?;
-    control.fill(&[]).await
+    control.send_settings().await
 }
 
 /// Returns when no client uses keys any more. The write to the store also checks the epoch.
 async fn close(control: &Control, layout: &KeyLayout) -> Result<(), DashboardError> {
     set_access(control, ClientAccess::Loading).await?;
     check_layout(control, layout)?;
-    // That waits for the requests in flight, and ends blocking commands.
-    let _turn = control.reservations.holding.lock().await;
-    control.hold(&all_slots()).await?;
-    control.release(&all_slots()).await;
-    Ok(())
+    control.holding_all(async {}).await
 }

@@ -17,20 +17,16 @@ use crate::leader::standby::Standby;
 use crate::leader::{isolation, reachability};
 use crate::migrations::Migrations;
 use crate::observer::Observer;
-use crate::orders;
 use crate::orders::order::{Order, OrderResult};
 use crate::overview::ProductOverview;
-use crate::problems::open_ports;
-use crate::problems::{Problem, product as problems};
+use crate::problems::{Problem, open_ports, product as problems};
 use crate::product::{Comparison, Product};
-use crate::proxies::Proxies;
 use crate::proxies::leases::{LeaseSource, Leases, follow_dashboards};
-use crate::proxies::proxy_orders;
-use crate::roles::Roles;
-use crate::roles::{histories, in_sync, maintenance, min_replicas, replication};
-use crate::sentinels;
+use crate::proxies::{Proxies, proxy_orders};
+use crate::roles::{Roles, histories, in_sync, maintenance, min_replicas, replication};
 use crate::settings::DashboardSettings;
 use crate::store::{Document, Found, Store};
+use crate::{orders, sentinels};
 
 /// What a leader runs.
 pub(crate) struct Leader {

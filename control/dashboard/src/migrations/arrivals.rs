@@ -4,43 +4,19 @@
 //! lost, because the replica does not get them any more. So no replica takes over before the source has executed
 //! everything.
 
-use std::rc::Rc;
 use std::time::Duration;
 
-use routing::BackendAddr;
 use tokio::time::{Instant, sleep};
-use transfer::TransferContext;
 
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::product::{KEY_SPACE, sources_of};
+use crate::product::sources_of;
 
 /// How long a source that fails is asked again. Its replica may take over meanwhile.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The pause between two attempts, and between two checks for a new primary.
 const SOURCE_PAUSE: Duration = Duration::from_millis(100);
-
-/// The current primary of a group.
-pub(crate) fn primary_of(control: &Control, group: u16) -> Option<BackendAddr> {
-    control.read(|product| product.primary(group)?.parse().ok())
-}
-
-/// What every transfer between two groups needs.
-pub(crate) fn context(control: &Control, source: u16, target: u16) -> TransferContext {
-    let product_name = &control.settings.model.product_name;
-    let logins = control.settings.logins.clone();
-    let (low, high) = (source.min(target), source.max(target));
-    TransferContext {
-        placement: control.read(|product| {
-            routing::placement::Placement::new(KEY_SPACE, &product.placement().rules)
-        }),
-        credentials_of: Rc::new(move |addr| logins.of(addr.as_str())),
-        // The same for every leader and both directions: a new transfer ends the connections of an old one.
-        name: format!("keyway-dashboard-{product_name}-{low}-{high}"),
-        log: control.log.clone(),
-    }
-}
 
 /// Waits until no server sends keys to the primary of a group any more. Before, the proxies have locked the slots, and
 /// the group promotes a replica.
@@ -78,8 +54,9 @@ pub(crate) async fn end_departures(control: &Control, source: u16) -> Result<(),
 
 /// Waits for the current primary of a source. What its old primary deletes does not matter.
 async fn fence_source(control: &Control, source: u16, target: u16) -> Result<(), DashboardError> {
-    let (context, deadline) = (context(control, source, target), Instant::now() + SOURCE_PATIENCE);
-    let current = || primary_of(control, source);
+    let (context, deadline) =
+        (control.context_between(source, target), Instant::now() + SOURCE_PATIENCE);
+    let current = || control.primary_addr(source);
     while let Some(primary) = current() {
         let replaced = async {
             while current().as_ref() == Some(&primary) {

@@ -8,10 +8,8 @@ use super::requests::ask_readiness;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
-use crate::migrations::arrivals::primary_of;
 use crate::migrations::source_users;
-use crate::orders::new_servers::key_count;
-use crate::product::{Batch, BatchMethod};
+use crate::product::{Batch, BatchMethod, key_count};
 use crate::proxies::codis_proxies;
 use crate::roles::histories;
 
@@ -90,7 +88,7 @@ pub(super) async fn confirm_data(control: &Control, batch: &Batch) -> Result<(),
 /// Whether a transfer still connects the primaries of its batch.
 pub(super) fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
     let TransferRequest { source, target, .. } = transfer.request();
-    let primary = |group| primary_of(control, group);
+    let primary = |group| control.primary_addr(group);
     primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
 }
 
@@ -103,7 +101,7 @@ pub(super) async fn replaced(control: &Control, batch: &Batch, transfer: &KeyTra
 
 /// The share of the source's keys that belongs to a batch. 0 if the source does not answer.
 pub(super) async fn estimate_keys(control: &Control, batch: &Batch) -> u64 {
-    let addr = control.read(|product| product.primary(batch.source).map(str::to_owned));
+    let addr = control.primary(batch.source);
     let slots = control.read(|product| {
         product.slots().iter().filter(|slot| slot.group_id == batch.source).count()
     });

@@ -18,14 +18,13 @@ use coordinator::codis3::{ActionState, GroupId, Slot};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::Migrations;
-use super::requests;
+use super::{Migrations, requests};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, slots_text};
+use crate::events::OWN_NAME;
 use crate::guard::{self, Consent, copies};
 use crate::orders::order::Allowed;
-use crate::product::{Product, ProductChange, Refusal, is_promoting};
+use crate::product::{Product, ProductChange, Refusal, is_promoting, slots_text};
 use crate::store::Document;
 
 /// The delay after an obstacle. The check may search a whole server.

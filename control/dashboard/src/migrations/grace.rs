@@ -19,7 +19,6 @@ use super::Migrations;
 use super::running::Running;
 use crate::control::Control;
 use crate::control::graces::{Graces, LINGER};
-use crate::migrations::arrivals::primary_of;
 use crate::store::Document;
 
 /// How often a batch renews its graces, and the time limit for a connection.
@@ -81,7 +80,7 @@ impl Migrations {
             let earlier = if blocking.is_searched() { 0 } else { self.largest_key(running) };
             let bytes = if running.has_begun() { blocking.largest().max(earlier) } else { 0 };
             for (group, refusing) in [low, high].into_iter().zip(&mut refusing) {
-                let Some(addr) = primary_of(control, group) else { continue };
+                let Some(addr) = control.primary_addr(group) else { continue };
                 if bytes > 0 && refusing.as_ref() != Some(&addr) {
                     self.graces.grant(&addr, bytes, LINGER);
                 }

@@ -2,8 +2,8 @@
 
 use super::Migrations;
 use crate::control::Control;
-use crate::events::{OWN_NAME, route_text, slots_text};
-use crate::product::{Batch, Product};
+use crate::events::OWN_NAME;
+use crate::product::{Batch, Product, route_text, slots_text};
 
 impl Migrations {
     /// Remembers a batch that has finished.

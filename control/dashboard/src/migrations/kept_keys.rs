@@ -11,11 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::Migrations;
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::slots_text;
 use crate::guard::{self, Consent};
 use crate::problems::Problem;
 use crate::product::copies::leftovers_in;
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Product, ProductChange, Refusal, slots_text};
 use crate::store::Document;
 
 /// See the module.

@@ -15,10 +15,9 @@ use super::running::replicas_of;
 use super::{Migrations, RETRY_DELAY, of_server, slot_set};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, slots_text};
-use crate::migrations::arrivals::{context, primary_of};
+use crate::events::OWN_NAME;
 use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
-use crate::product::{Product, Refusal, is_promoting};
+use crate::product::{Product, Refusal, is_promoting, slots_text};
 use crate::roles::histories;
 use crate::store::Document;
 
@@ -154,8 +153,8 @@ impl Migrations {
         slots: &[u16],
     ) -> Result<(), DashboardError> {
         // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
-        let primary = primary_of(control, group);
-        if let Some((source, target)) = primary.clone().zip(primary_of(control, owner)) {
+        let primary = control.primary_addr(group);
+        if let Some((source, target)) = primary.clone().zip(control.primary_addr(owner)) {
             self.check_servers(control, &[group, owner]).await?;
             histories::check_primary(control, owner).await?;
             histories::check_primary(control, group).await?;
@@ -163,7 +162,8 @@ impl Migrations {
             let request =
                 TransferRequest { source, target, slots: slot_set(slots), options, keeps_target };
             let observer = Rc::new(Cleaned(replicas_of(control, group, false)));
-            let transfer = KeyTransfer::new(request, context(control, group, owner), observer);
+            let transfer =
+                KeyTransfer::new(request, control.context_between(group, owner), observer);
             let mut leftovers = Leftovers::connect(transfer).await.map_err(of_server)?;
             // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
             control.store_document(Document::Migrations, self.encode()).await?;

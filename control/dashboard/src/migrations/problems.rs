@@ -9,9 +9,9 @@ use super::running::Running;
 use super::{Migrations, slot_set};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::slots_text;
 use crate::orders::order::Order;
 use crate::problems::{Problem, Remedy};
+use crate::product::slots_text;
 
 impl Migrations {
     /// The migrations and drains that make no progress.

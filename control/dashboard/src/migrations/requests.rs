@@ -24,10 +24,8 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
 use crate::guard::{self, Consent};
-use crate::migrations::arrivals::{context, primary_of};
 use crate::orders::order::Allowed;
-use crate::product::slot_set;
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Product, ProductChange, Refusal, slot_set};
 use crate::proxies::codis_proxies;
 
 /// The time limit for the checks of the servers.
@@ -109,7 +107,7 @@ async fn risk_of_other_clients(
     transfers: &[KeyTransfer],
     mut reports: Vec<ReadinessReport>,
 ) -> Option<String> {
-    let proxies = control.read(|product| Vec::from_iter(product.proxies().into_iter().cloned()));
+    let proxies = control.all_proxies();
     // A proxy without a report may have connections with its name, or without any.
     reports.resize_with(proxies.len().max(reports.len()), ReadinessReport::default);
     reports.extend(proxies.iter().map(|proxy| ReadinessReport {
@@ -117,7 +115,7 @@ async fn risk_of_other_clients(
         ..ReadinessReport::default()
     }));
     let sources = transfers.iter().map(|one| one.request().source.clone());
-    let others = OtherClients::find(sources, &reports, &context(control, 0, 0)).await;
+    let others = OtherClients::find(sources, &reports, &control.context()).await;
     if let Some(warning) = others.warning().map(|text| format!("{WARNING_PREFIX}{text}"))
         && control
             .events()
@@ -158,14 +156,14 @@ fn transfers(
     let transfer = |((source, target), slots): ((u16, u16), Vec<u16>)| {
         let (allow_scripts, allow_eviction) = (allow.scripts, allow.eviction);
         let request = TransferRequest {
-            source: primary_of(control, source)?,
-            target: primary_of(control, target)?,
+            source: control.primary_addr(source)?,
+            target: control.primary_addr(target)?,
             slots: slot_set(&slots),
             options: MoveOptions { allow_eviction, allow_scripts, ..options.clone() },
             keeps_target: false,
         };
         let observer = Rc::new(Checked(Rc::clone(&control.graces)));
-        Some(KeyTransfer::new(request, context(control, source, target), observer))
+        Some(KeyTransfer::new(request, control.context_between(source, target), observer))
     };
     pairs.into_iter().filter_map(transfer).collect()
 }
@@ -173,8 +171,7 @@ fn transfers(
 /// What the clients of the proxies use, as far as these answer.
 pub(super) async fn ask_readiness(control: &Control) -> Vec<ReadinessReport> {
     let mut questions = JoinSet::new();
-    for proxy in control.read(|product| product.proxies().into_iter().cloned().collect::<Vec<_>>())
-    {
+    for proxy in control.all_proxies() {
         let proxies = Rc::clone(&control.proxies);
         questions.spawn_local(async move { proxies.readiness(&proxy).await });
     }

@@ -18,7 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 use transfer::{SourceUser, TransferError};
 
 use crate::control::Control;
-use crate::migrations::arrivals::{context, primary_of};
 use crate::product::batch_with_source_user;
 
 /// How long a promotion waits for the target. Both groups may have lost their primaries.
@@ -99,7 +98,7 @@ impl UserDeletions {
 }
 
 fn user_of(control: &Control, (source, target): (u16, u16)) -> Option<SourceUser> {
-    let primary = |group| primary_of(control, group);
-    let credentials_of = context(control, source, target).credentials_of;
+    let primary = |group| control.primary_addr(group);
+    let credentials_of = control.context_between(source, target).credentials_of;
     Some(SourceUser { source: primary(source)?, target: primary(target)?, credentials_of })
 }

@@ -26,7 +26,6 @@ use super::running::Running;
 use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, turns};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::migrations::arrivals::context;
 use crate::migrations::source_users;
 use crate::product::copies::can_begin;
 use crate::product::{Batch, batch_with_source_user};
@@ -265,7 +264,7 @@ impl Migrations {
         running: &Rc<Running>,
     ) -> Result<Option<KeyTransfer>, DashboardError> {
         let addr = |group: u16| {
-            let addr = control.read(|product| product.primary(group).map(str::to_owned));
+            let addr = control.primary(group);
             let addr =
                 addr.ok_or_else(|| DashboardError::Server(format!("group {group} has no server")))?;
             addr.parse()
@@ -286,7 +285,7 @@ impl Migrations {
             keeps_target: control.read(|product| batch.keeps_target(product)),
         };
         let observer = Rc::clone(running) as Rc<dyn TransferObserver>;
-        let context = context(control, batch.source, batch.target);
+        let context = control.context_between(batch.source, batch.target);
         let has_user =
             control.read(|product| batch_with_source_user(product, batch.target)).is_some();
         let transfer = KeyTransfer::new(request, context, observer).with_source_user(has_user);

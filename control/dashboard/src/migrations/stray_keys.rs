@@ -12,9 +12,9 @@ use super::running::Running;
 use super::{Migrations, of_server};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::{OWN_NAME, slots_text};
+use crate::events::OWN_NAME;
 use crate::guard::{self, COUNT_TIME, Consent};
-use crate::product::{Batch, Refusal};
+use crate::product::{Batch, Refusal, slots_text};
 use crate::store::Document;
 
 impl Migrations {

@@ -13,16 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinator::codis3::{GroupId, Proxy};
+use coordinator::codis3::GroupId;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::orders::new_servers::key_count;
 use crate::product::{
-    Product, ProductChange, RebalancePlan, Refusal, Share, plan_by_weight, plan_rebalance,
-    spread_weights,
+    Product, ProductChange, RebalancePlan, Refusal, Share, key_count, plan_by_weight,
+    plan_rebalance, spread_weights,
 };
 use crate::servers::ServerInfo;
 
@@ -103,8 +102,7 @@ async fn of_groups(
 
 /// Counts the requests of each slot; `None` if a proxy does not do so.
 async fn of_slots(control: &Control) -> Option<Vec<u64>> {
-    let proxies: Vec<Proxy> =
-        control.read(|product| product.proxies().into_iter().cloned().collect());
+    let proxies = control.all_proxies();
     let mut questions = JoinSet::new();
     for proxy in proxies {
         let client = Rc::clone(&control.proxies);

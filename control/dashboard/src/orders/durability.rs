@@ -40,7 +40,7 @@ pub(super) async fn set(
     let store = async |mode| {
         one(control, |product| Ok(ProductChange::Durability(product.durability().with_mode(mode))))
             .await?;
-        control.fill(&[]).await
+        control.send_settings().await
     };
     let before = control.read(|product| product.durability().mode);
     if before.is_off() && !mode.is_off() {
@@ -80,7 +80,7 @@ async fn check_product(control: &Control) -> Result<(), Refusal> {
             "durable writes need `failover = \"on\"`, because a replica must take over from a primary that restarts",
         ));
     }
-    for proxy in control.read(|product| Vec::from_iter(product.proxies().into_iter().cloned())) {
+    for proxy in control.all_proxies() {
         let stats = control.proxies.stats(&proxy).await;
         let stats = stats
             .map_err(|error| Refusal::new(format!("the proxy {}: {error}", proxy.admin_addr)))?;

@@ -18,8 +18,7 @@ use transfer::KeyCount;
 use crate::control::{Control, slots_of};
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
-pub(crate) use crate::product::key_count;
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Product, ProductChange, Refusal, key_count};
 
 /// The most servers in a chain of replicas.
 const CHAIN_MAX: usize = 8;

@@ -19,7 +19,6 @@ use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::guard::{self, Consent};
-use crate::migrations::arrivals::context;
 use crate::product::{Product, ProductChange, Refusal, is_promoting};
 use crate::roles::{histories, in_sync};
 
@@ -54,10 +53,10 @@ pub(crate) async fn run(control: Rc<Control>) {
 async fn resume(control: &Control) -> Result<(), String> {
     let pending = control.read(|product| product.placement().clone());
     let Some(new) = &pending.next else { return Ok(()) };
-    let (before, context) = (control.read(Product::clone), context(control, 0, 0));
+    let (before, context) = (control.read(Product::clone), control.context());
     let mut rules = RuleSet::of(pending.rules.clone());
     if pending.wait_ms.is_some() {
-        control.fill(&[]).await.map_err(|error| error.to_string())?;
+        control.send_settings().await.map_err(|error| error.to_string())?;
         let processes = checked_processes(control, &before).await?;
         let check_driver = &|| check_servers(control, &before);
         let change = RuleChange {
@@ -92,7 +91,7 @@ pub(super) async fn change(
     }
     let before = control.read(Product::clone);
     check_idle(&before, &before)?;
-    let (old, context) = (&before.placement().rules, context(control, 0, 0));
+    let (old, context) = (&before.placement().rules, control.context());
     let new = edit.applied_to(old).map_err(|error| Refusal::new(error.to_string()))?;
     let check_driver = &|| check_servers(control, &before);
     let change = RuleChange {
@@ -220,14 +219,14 @@ pub(super) async fn advise(control: &Control) -> Result<OrderResult, DashboardEr
     let (rules, primaries) =
         control.read(|product| (product.placement().rules.clone(), primaries(product)));
     Ok(OrderResult::Advice(
-        transfer::advise(reports, &rules, &primaries, &context(control, 0, 0)).await.into(),
+        transfer::advise(reports, &rules, &primaries, &control.context()).await.into(),
     ))
 }
 
 /// Fails for a proxy that does not answer, or knows no rules.
 async fn reports(control: &Control) -> Result<Vec<ProxyReports>, Refusal> {
     let mut questions = JoinSet::new();
-    for proxy in control.read(|product| Vec::from_iter(product.proxies().into_iter().cloned())) {
+    for proxy in control.all_proxies() {
         let client = Rc::clone(&control.proxies);
         questions.spawn_local(async move {
             let report = client.placement(&proxy).await.map_err(Refusal::new)?;

@@ -8,9 +8,8 @@ use slog::info;
 use super::{Order, OrderResult};
 use crate::control::Control;
 use crate::error::DashboardError;
-use crate::events::{route_text, slots_text};
 use crate::migrations::Migrations;
-use crate::product::Product;
+use crate::product::{Product, route_text, slots_text};
 
 /// See the module.
 pub(super) struct Record {

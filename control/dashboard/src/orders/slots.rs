@@ -4,8 +4,7 @@ use super::{Order, OrderResult};
 use crate::control::{Control, all_slots, slots_of};
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
-use crate::migrations::weights;
-use crate::migrations::{Migrations, requests};
+use crate::migrations::{Migrations, requests, weights};
 use crate::product::{Product, Refusal, allow_eviction};
 use crate::store::Document;
 

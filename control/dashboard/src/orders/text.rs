@@ -6,8 +6,7 @@ use std::fmt;
 use routing::placement::{PlacementRule, RuleReplacement};
 
 use super::order::{KeysResult, Order, RESTORE_TEXT};
-use crate::events::slots_text;
-use crate::product::Share;
+use crate::product::{Share, slots_text};
 
 impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 use coordinator::codis3::{ActionState, Slot, SlotAction};
 
 use super::copies::check_no_leftovers;
-use super::{KEY_SPACE, Product, ProductChange, Refusal};
+use super::{KEY_SPACE, Product, ProductChange, Refusal, slot_set};
+
+/// The most ranges of slots in a text.
+const RANGES_MAX: usize = 8;
 
 impl Product {
     /// The slot with this number.
@@ -145,4 +148,19 @@ fn check_serving(product: &Product, group: u16) -> Result<(), Refusal> {
         true => Err(Refusal::new(format!("group {group} has no server: add one first"))),
         false => Ok(()),
     }
+}
+
+/// Slots as ranges. A long list ends with the number of all slots.
+pub(crate) fn slots_text(slots: &[u16]) -> String {
+    let text = slot_set(slots).to_string();
+    match text.match_indices(',').nth(RANGES_MAX - 1).and_then(|(end, _)| text.get(..end)) {
+        Some(start) => format!("{start},… ({} in all)", slots.len()),
+        None => text,
+    }
+}
+
+/// The old and the new group of slots; 0: offline.
+pub(crate) fn route_text(old: u16, new: u16) -> String {
+    let name = |group| if group == 0 { "offline".to_owned() } else { format!("group {group}") };
+    format!("from {} to {}", name(old), name(new))
 }

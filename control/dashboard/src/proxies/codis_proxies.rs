@@ -17,7 +17,6 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::control::Control;
-use crate::migrations::arrivals::primary_of;
 use crate::product::Refusal;
 use crate::proxies::blocked::is_codis;
 
@@ -32,7 +31,7 @@ const MOVE_COMMAND: &[u8] = b"slotsmgrttagone";
 /// The admin addresses of the proxies of Codis that accept clients.
 async fn serving(control: &Control) -> Vec<String> {
     let mut questions = JoinSet::new();
-    for proxy in control.read(|product| Vec::from_iter(product.proxies().into_iter().cloned())) {
+    for proxy in control.all_proxies() {
         let client = Rc::clone(&control.proxies);
         questions.spawn_local(async move {
             if !is_codis(&client, &proxy).await {
@@ -100,7 +99,7 @@ pub(crate) async fn check_joining(control: &Control, proxy: &Proxy) -> Result<()
         return Ok(());
     }
     for (group, uses_migrate) in sources {
-        let Some(source) = primary_of(control, group) else { continue };
+        let Some(source) = control.primary_addr(group) else { continue };
         if uses_migrate || is_stock(control, &source).await == Some(true) {
             return Err(Refusal::new(format!(
                 "the codis-proxy {} can only move keys from Codis servers, and slots migrate from {source}: its \

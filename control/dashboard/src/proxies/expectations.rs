@@ -33,8 +33,7 @@ pub(crate) async fn run(control: Rc<Control>) {
         }
         if control.may_act() && (expected != sent || (is_time && !expected.is_empty())) {
             let form = Rc::new(form(&control, expected.clone()));
-            let proxies: Vec<Proxy> =
-                control.read(|product| product.proxies().into_iter().cloned().collect());
+            let proxies = control.all_proxies();
             for proxy in proxies {
                 let (client, form) = (Rc::clone(&control.proxies), Rc::clone(&form));
                 control.spawn(async move { drop(client.expect_primaries(&proxy, &form).await) });

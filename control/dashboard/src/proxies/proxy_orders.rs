@@ -33,8 +33,7 @@ use crate::observer::Observations;
 use crate::orders::order::{Order, OrderResult};
 use crate::problems::{Problem, Remedy};
 use crate::product::{ProductChange, Refusal};
-use crate::proxies::Unanswered;
-use crate::proxies::codis_proxies;
+use crate::proxies::{Unanswered, codis_proxies};
 use crate::sentinels;
 
 /// A drained proxy is removed after so many rounds without clients. Load balancers need some seconds to notice

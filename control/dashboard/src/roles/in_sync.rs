@@ -148,7 +148,7 @@ async fn store(control: &Control, group: u16, primary: &str, old: &InSyncSet, ne
         {
             it.awaited.clone_from(&new.members);
         }
-        return drop(control.fill(&[]).await);
+        return drop(control.send_settings().await);
     }
     let stored = control.change(|product| {
         let mut next = product.durability().clone();
@@ -184,10 +184,9 @@ pub(crate) async fn deliver(control: Rc<Control>) {
             continue;
         }
         // INVARIANT I-4.
-        if delivered.as_ref() == Some(&current) || control.fill(&[]).await.is_ok() {
+        if delivered.as_ref() == Some(&current) || control.send_settings().await.is_ok() {
             for (group, old) in joins {
-                let primary =
-                    control.read(|it| it.primary(*group).map(str::to_owned)).unwrap_or_default();
+                let primary = control.primary(*group).unwrap_or_default();
                 if old.members.contains_key(&primary)
                     && have_all(&control, *group, &primary, old.members.get(&primary), &old.joining)
                         .await

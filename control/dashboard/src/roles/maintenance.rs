@@ -22,8 +22,7 @@ use crate::orders::order::OrderResult;
 use crate::product::{
     Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, check_migrations,
 };
-use crate::roles::histories;
-use crate::roles::replication;
+use crate::roles::{histories, replication};
 use crate::store::Document;
 
 /// How long the other servers may take to follow a new primary, and how often that is checked.
@@ -111,7 +110,7 @@ pub(crate) async fn expect_restore(
     group: u16,
     is_expected: bool,
 ) -> Result<OrderResult, DashboardError> {
-    let addr = control.read(|product| product.primary(group).map(str::to_owned));
+    let addr = control.primary(group);
     let addr = addr.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
     if !is_expected {
         return histories::update(control, group, |it| it.restores_until = None)

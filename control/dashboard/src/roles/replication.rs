@@ -135,7 +135,7 @@ pub(crate) async fn promote(
 /// answer are updated later.
 async fn update_proxies(control: &Control, group: u16) {
     if state_of(control, group) == PromotingState::Nothing
-        && let Err(error) = control.fill(&slots_of_group(control, group)).await
+        && let Err(error) = control.fill_group(group).await
     {
         warn!(control.log, "a promotion is over, but a proxy does not know it yet"; "group" => group,
             "error" => %error);
@@ -156,7 +156,7 @@ async fn finish(control: &Control, group: u16) -> Result<(), DashboardError> {
 /// The old primary stays. The replica may still become a primary when it answers again. No proxy uses it, and it follows
 /// then.
 async fn give_back(control: &Control, group: u16) -> Result<(), DashboardError> {
-    let old = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
+    let old = control.primary(group).unwrap_or_default();
     let accepted = control.histories.of(group).run_id;
     let is_parked = |state: &ServerState| state.run_id == accepted && state.follows(PARKED);
     if control.servers.last().get(&old).and_then(|last| last.state.as_ref()).is_some_and(is_parked)
@@ -241,7 +241,7 @@ async fn begin(
     replica: &str,
     cause: Cause,
 ) -> Result<Promoted, DashboardError> {
-    let old = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
+    let old = control.primary(group).unwrap_or_default();
     let is_alive = cause == Cause::Planned;
     if is_alive {
         let offsets =
@@ -259,7 +259,7 @@ async fn begin(
     histories::update(control, group, |lineage| lineage.heir = Some(heir)).await?;
     losses::begin(control, group, (replica, &state), cause).await?;
     sentinels::release(control, group).await?;
-    let slots = slots_of_group(control, group);
+    let slots = control.slots_of_group(group);
     let (new, before) = control.read(|product| {
         Ok::<_, Refusal>((
             vec![continue_promotion(product, group)?],
@@ -307,7 +307,7 @@ async fn catch_up(
     replica: &str,
     is_alive: bool,
 ) -> Result<Promoted, DashboardError> {
-    let old = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
+    let old = control.primary(group).unwrap_or_default();
     end_arrivals(control, group).await?;
     if !is_alive && !has_returned(control, group, &old).await {
         warn!(control.log, "promoting a replica without its primary: writes that it has not received are lost";
@@ -386,20 +386,11 @@ async fn complete(control: &Control, group: u16) -> Result<(), DashboardError> {
     }
     source_users::admit_new_primary(control, group).await;
     // ORDER: requests do not wait for the report, and a proxy that does not answer does not prevent it.
-    let slots = slots_of_group(control, group);
+    let slots = control.slots_of_group(group);
     let (filled, reported) = tokio::join!(control.fill(&slots), losses::report(control, group));
     filled.and(reported)?;
     control.change(|product| Ok(vec![continue_promotion(product, group)?])).await?;
-    let new = control.read(|product| product.primary(group).map(str::to_owned)).unwrap_or_default();
+    let new = control.primary(group).unwrap_or_default();
     control.note(OWN_NAME, format!("group {group} has the new primary {new}"), None).await;
     Ok(())
-}
-
-/// The slots whose requests go to a group.
-pub(crate) fn slots_of_group(control: &Control, group: u16) -> Vec<u16> {
-    control.read(|product| {
-        let slots = product.slots().iter();
-        let slots = slots.filter(|slot| slot.group_id == group || slot.action.target_id == group);
-        slots.map(|slot| slot.id).collect()
-    })
 }

@@ -9,14 +9,12 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::guard::{self, Consent};
 use crate::orders::order::OrderResult;
-use crate::product::slot_set;
 use crate::product::{
     Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, ServerState,
-    Standing, begin_promotion, is_clearly_more, slots_at_risk,
+    Standing, begin_promotion, is_clearly_more, slot_set, slots_at_risk,
 };
 use crate::roles::histories;
-use crate::roles::replication;
-use crate::roles::replication::Promoted;
+use crate::roles::replication::{self, Promoted};
 use crate::servers::NewRole;
 
 /// How long a planned promotion waits for the other servers to follow. A wrong role that remains is a problem in `status`.

@@ -24,7 +24,6 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::keys::{check_layout, checked_layout};
-use crate::migrations::arrivals::context;
 use crate::migrations::running::replicas_of;
 use crate::roles::in_sync;
 
@@ -246,7 +245,7 @@ impl Attempt<'_> {
 
     async fn run(&mut self) -> Result<(), Ended> {
         let (imports, control) = (self.imports, self.control);
-        let (layout, context) = (&checked_layout(control).await?, context(control, 0, 0));
+        let (layout, context) = (&checked_layout(control).await?, control.context());
         let mut record = imports.record.borrow().clone();
         let mut given = record.parsed(control).map_err(DashboardError::from)?;
         let origins = self.step(layout, Origins::find(&given, &context)).await?;
@@ -326,7 +325,7 @@ impl Attempt<'_> {
             let is_checked = task.is_some_and(|it| it != Task::Finish { is_forced: true });
             if is_checked || (is_cut && searched_at.elapsed() >= SEARCH_PERIOD) {
                 let search = async {
-                    match Origins::find(given, &context(self.control, 0, 0)).await {
+                    match Origins::find(given, &self.control.context()).await {
                         Ok(found) if import.is_replaced_by(&found) => Err(TransferError::Failed {
                             text:
                                 "a source has restarted, or another server has taken over from it"

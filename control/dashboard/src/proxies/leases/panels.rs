@@ -127,8 +127,7 @@ pub(crate) async fn follow_dashboards(control: Rc<Control>) {
     let Some(source) = &leases.source else { return };
     loop {
         leases.read_panel(source).await;
-        let proxies: Vec<Proxy> =
-            control.read(|product| product.proxies().into_iter().cloned().collect());
+        let proxies = control.all_proxies();
         let mut checks = JoinSet::new();
         for proxy in proxies.into_iter().filter(|proxy| !leases.panels(&proxy.token).is_empty()) {
             let control = Rc::clone(&control);

@@ -11,8 +11,7 @@ use serde_json::Value;
 
 use crate::control::Control;
 use crate::orders::form::check_count;
-use crate::product::Durability;
-use crate::product::{Product, ProductChange, Refusal, is_promoting};
+use crate::product::{Durability, Product, ProductChange, Refusal, is_promoting};
 
 /// The newest format that this version reads. Only a backup with placement rules has it.
 const FORMAT: u64 = 3;

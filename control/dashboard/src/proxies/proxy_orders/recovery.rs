@@ -142,8 +142,7 @@ async fn check_keys(
 async fn read_tables(control: &Control, others: Vec<Proxy>) -> Vec<ProxyTable> {
     let by_token = |table: ProxyTable| (table.proxy.token.clone(), table);
     let mut tables: BTreeMap<_, _> = control.newer_proxies().into_iter().map(by_token).collect();
-    let known: Vec<Proxy> =
-        control.read(|product| product.proxies().into_iter().cloned().collect());
+    let known = control.all_proxies();
     let newer = tables.values().map(|table| table.proxy.clone());
     let proxies = others.into_iter().chain(known).chain(newer);
     let proxies: BTreeMap<_, _> = proxies.map(|proxy| (proxy.token.clone(), proxy)).collect();

@@ -10,9 +10,7 @@ use coordinator::codis3::Sentinels;
 use tokio::task::JoinSet;
 
 use crate::control::{Control, ProxyTable};
-use crate::orders::new_servers::key_count;
-use crate::product::slot_set;
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Product, ProductChange, Refusal, key_count, slot_set};
 use crate::servers::{ServerInfo, Servers};
 
 /// What clients lose if the slots `new` replace the slots `old`; `None`: every slot that is served keeps its servers.

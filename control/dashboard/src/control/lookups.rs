@@ -1,0 +1,55 @@
+//! What most tasks of a leader look up in the product.
+
+use std::rc::Rc;
+
+use coordinator::codis3::Proxy;
+use routing::BackendAddr;
+use routing::placement::Placement;
+use transfer::TransferContext;
+
+use super::Control;
+use crate::product::KEY_SPACE;
+
+impl Control {
+    /// The current primary of a group.
+    pub(crate) fn primary(&self, group: u16) -> Option<String> {
+        self.read(|product| product.primary(group).map(str::to_owned))
+    }
+
+    /// The same as an address.
+    pub(crate) fn primary_addr(&self, group: u16) -> Option<BackendAddr> {
+        self.read(|product| product.primary(group)?.parse().ok())
+    }
+
+    pub(crate) fn all_proxies(&self) -> Vec<Proxy> {
+        self.read(|product| product.proxies().into_iter().cloned().collect())
+    }
+
+    /// The slots whose requests go to a group.
+    pub(crate) fn slots_of_group(&self, group: u16) -> Vec<u16> {
+        self.read(|product| {
+            let slots = product.slots().iter();
+            let own = slots.filter(|slot| slot.group_id == group || slot.action.target_id == group);
+            own.map(|slot| slot.id).collect()
+        })
+    }
+
+    /// What a search of servers needs.
+    pub(crate) fn context(&self) -> TransferContext {
+        self.context_between(0, 0)
+    }
+
+    /// The same with the name of the connections that move keys between two groups.
+    pub(crate) fn context_between(&self, source: u16, target: u16) -> TransferContext {
+        let product_name = &self.settings.model.product_name;
+        let logins = self.settings.logins.clone();
+        let (low, high) = (source.min(target), source.max(target));
+        TransferContext {
+            placement: self.read(|product| Placement::new(KEY_SPACE, &product.placement().rules)),
+            credentials_of: Rc::new(move |addr| logins.of(addr.as_str())),
+            // The same for every leader and both directions: a new transfer ends the connections of an old one.
+            name: format!("keyway-dashboard-{product_name}-{low}-{high}"),
+            log: self.log.clone(),
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Updates the proxies.
+//!
+//! ```text
+//! fill             the current slots ─► all proxies
+//! lock             apply ─► all proxies ─► store         (a refusal restores the previous slots)
+//! ```
+//!
+//! A proxy always receives the current state of a slot, and one update at a time. Updates are numbered, and proxies
+//! refuse those that arrive late, also from an earlier leader. If a proxy does not accept one, it is marked, and the leader
+//! updates it as soon as it answers.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::codis3::Proxy;
+use slog::warn;
+use tokio::sync::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::{Control, hanging};
+use crate::error::DashboardError;
+use crate::product::ProductChange;
+use crate::proxies::Patience;
+
+/// The timeout for locking slots. Clients of the other proxies wait for so long if one proxy hangs.
+pub(super) const LOCK: Patience = Patience { limit: Duration::from_secs(3), cut_off_after: None };
+
+/// The same if the server of the slots does not answer.
+const LOCK_OF_LOST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The timeout for other updates. A proxy waits for the requests in flight, up to its `fill_timeout`.
+const FILL: Patience = Patience { limit: Duration::from_secs(15), cut_off_after: None };
+
+/// What a leader has sent to the proxies.
+#[derive(Default)]
+pub(super) struct Updates {
+    /// Held while a proxy is updated, by token. So one that does not answer delays no other.
+    turns: RefCell<BTreeMap<String, Arc<Mutex<()>>>>,
+    sent: Rc<Cell<u64>>,
+    /// The tokens of proxies that may have an older version of the slots.
+    outdated: RefCell<BTreeSet<String>>,
+    /// Held while all slots are.
+    pub(super) holding_all: Mutex<()>,
+}
+
+impl Control {
+    /// Updates all proxies before the change is stored. If one does not accept it, all get the old slots again.
+    /// The caller owns the slots: they migrate, or their group promotes a replica. If the server of the slots does not
+    /// answer, proxies wait for its replies until `cut_off_after`.
+    pub(crate) async fn lock(
+        &self,
+        slots: &[u16],
+        new: &[ProductChange],
+        old: &[ProductChange],
+        cut_off_after: Option<Duration>,
+    ) -> Result<(), DashboardError> {
+        self.check_current()?;
+        self.apply(new);
+        let (patience, lease_limit) = match cut_off_after {
+            Some(_) => {
+                let patience = Patience { limit: LOCK_OF_LOST_TIMEOUT, cut_off_after };
+                (patience, self.leases.time_to_end())
+            }
+            None => (LOCK, Duration::ZERO),
+        };
+        if let Err(error) = self.fill_within(slots, patience, lease_limit).await {
+            self.apply(old);
+            if let Err(second) = self.fill(slots).await {
+                warn!(self.log, "slots stay locked on a proxy until it answers"; "error" => %second);
+            }
+            return Err(error);
+        }
+        let _turn = self.turn.lock().await;
+        self.store(new, &[]).await
+    }
+
+    /// Sends the current state of some slots to all proxies.
+    pub(crate) async fn fill(&self, slots: &[u16]) -> Result<(), DashboardError> {
+        self.fill_within(slots, FILL, Duration::ZERO).await
+    }
+
+    /// The same for the slots of a group.
+    pub(crate) async fn fill_group(&self, group: u16) -> Result<(), DashboardError> {
+        self.fill(&self.slots_of_group(group)).await
+    }
+
+    /// Sends what belongs to every update, without any slot: the rules, the in-sync sets, and what clients may do.
+    pub(crate) async fn send_settings(&self) -> Result<(), DashboardError> {
+        self.fill(&[]).await
+    }
+
+    /// Proxies that do not answer and have no lease count as updated: they send no requests before they have the current
+    /// slots. Waits up to `lease_limit` for the end of a lease.
+    pub(super) async fn fill_within(
+        &self,
+        slots: &[u16],
+        patience: Patience,
+        lease_limit: Duration,
+    ) -> Result<(), DashboardError> {
+        if !self.standing.is_current() {
+            return self.check_current();
+        }
+        let proxies = self.all_proxies();
+        let mut updates = JoinSet::new();
+        for proxy in proxies {
+            let (client, leases) = (Rc::clone(&self.proxies), Rc::clone(&self.leases));
+            let (product, sent) = (Rc::clone(&self.product), Rc::clone(&self.updates.sent));
+            let (slots, epoch, failover) = (slots.to_vec(), self.epoch(), self.settings.failover);
+            let filling = self.filling(&proxy.token);
+            let graces = Rc::clone(&self.graces);
+            updates.spawn_local(async move {
+                // ORDER: the slots are read, and leases revoked, while no other update of the proxy is in progress.
+                let turn = if lease_limit.is_zero() {
+                    timeout(patience.limit, filling.lock_owned()).await.ok()
+                } else {
+                    Some(filling.lock_owned().await)
+                };
+                if turn.is_none() {
+                    return (proxy, turn, Err("no response to the last update".to_owned()));
+                }
+                if leases.is_revoked(&proxy.token) {
+                    return (proxy, turn, Ok(()));
+                }
+                let forms = product.borrow().forms(&slots, &proxy);
+                let next_number = || (epoch, next(&sent));
+                let filled = tokio::select! {
+                    biased;
+                    filled = hanging::fill(&client, &proxy, &forms, next_number, patience, failover, &graces) => filled,
+                    true = leases.revoke_later(&proxy.token, patience, lease_limit) => {
+                        Err("no response".to_owned())
+                    }
+                };
+                (proxy, turn, filled)
+            });
+        }
+        let mut errors = Vec::new();
+        while let Some(update) = updates.join_next().await {
+            let Ok((proxy, turn, Err(error))) = update else { continue };
+            self.updates.outdated.borrow_mut().insert(proxy.token.clone());
+            // INVARIANT F-7.
+            if turn.is_some() && self.leases.revoke(&proxy.token, lease_limit).await {
+                warn!(self.log, "a proxy that does not answer has no lease: it sends no requests until its slots are \
+                    updated"; "proxy" => &proxy.admin_addr, "error" => error);
+            } else {
+                let addr = proxy.admin_addr;
+                errors.push(format!("the proxy {addr} has not updated its slots: {error}"));
+            }
+        }
+        if errors.is_empty() {
+            return Ok(());
+        }
+        errors.push("remove a proxy that does not run any more".to_owned());
+        Err(DashboardError::Unfinished(errors.join("; ")))
+    }
+
+    /// Sends all slots to one proxy.
+    pub(crate) async fn fill_proxy(&self, proxy: &Proxy) -> Result<(), String> {
+        let _turn = self.filling(&proxy.token).lock_owned().await;
+        self.check_current().map_err(|error| error.to_string())?;
+        if self.read(|product| product.proxy(&proxy.token).is_none()) {
+            // It would never receive later updates.
+            return Err("it was removed from the product".to_owned());
+        }
+        let forms = self.read(|product| product.all_forms(proxy));
+        self.proxies.fill(proxy, &forms, || self.next_update(), FILL).await?;
+        self.updates.outdated.borrow_mut().remove(&proxy.token);
+        // INVARIANT F-7.
+        self.leases.allow(&proxy.token).await.map_err(|error| error.to_string())
+    }
+
+    /// Sends a proxy the order whether it needs a lease. `is_new`: its process has not been started yet.
+    pub(crate) async fn enroll(&self, proxy: &Proxy, is_new: bool) -> Result<(), String> {
+        let enrolled = self.leases.enroll(proxy, is_new, || self.next_update()).await;
+        enrolled.map_err(|error| {
+            // It is not known what is stored.
+            self.resign();
+            error.to_string()
+        })
+    }
+
+    /// The number of the next update.
+    pub(crate) fn next_update(&self) -> (u64, u64) {
+        (self.epoch(), next(&self.updates.sent))
+    }
+
+    /// Held while a proxy is updated.
+    pub(crate) fn filling(&self, token: &str) -> Arc<Mutex<()>> {
+        Arc::clone(self.updates.turns.borrow_mut().entry(token.to_owned()).or_default())
+    }
+
+    /// Whether a proxy has not accepted an update.
+    pub(crate) fn is_outdated(&self, token: &str) -> bool {
+        self.updates.outdated.borrow().contains(token)
+    }
+
+    /// Compares the slots of a proxy, unless an update is in progress. Updates it if they differ.
+    pub(crate) async fn compare_proxy(&self, proxy: &Proxy) -> Result<(), String> {
+        let is_open = self.leases.is_open(&proxy.token);
+        let differs = {
+            let Ok(_turn) = self.filling(&proxy.token).try_lock_owned() else { return Ok(()) };
+            let slots = self.proxies.slots(proxy).await?;
+            let expected = self.read(|product| product.all_forms(proxy));
+            let key = |form: &admin_api::SlotForm| {
+                let source = form.migrate_from.clone();
+                (form.id, form.locked, form.backend_addr.clone(), source)
+            };
+            let differs = !slots.iter().map(key).eq(expected.iter().map(key));
+            if !differs && (is_open || self.leases.may_be_revoked(&proxy.token)) {
+                self.send_sets(proxy).await?;
+                self.leases.allow(&proxy.token).await.map_err(|error| error.to_string())?;
+            }
+            differs || self.is_outdated(&proxy.token)
+        };
+        if differs {
+            if self.is_outdated(&proxy.token) {
+                warn!(self.log, "updating a proxy whose slots are out of date"; "proxy" => &proxy.admin_addr);
+            } else {
+                // Also for an ordinary change that is stored, and whose update has not begun yet.
+                slog::info!(self.log, "updating a proxy whose slots are out of date"; "proxy" => &proxy.admin_addr);
+            }
+            self.fill_proxy(proxy).await?;
+        }
+        if is_open { self.enroll(proxy, false).await } else { Ok(()) }
+    }
+}
+
+/// Counts an update.
+fn next(updates: &Cell<u64>) -> u64 {
+    updates.set(updates.get() + 1);
+    updates.get()
+}
