@@ -5,13 +5,18 @@
 //! After a failed write to the coordinator, the leader resigns (`store.rs`). An outdated leader changes nothing
 //! (`control/generations.rs`).
 
+pub(crate) mod codis_proxies;
 mod generations;
 pub(crate) mod graces;
+pub(crate) mod guard;
 pub(crate) mod hanging;
+pub(crate) mod histories;
 mod holds;
 mod lookups;
+pub(crate) mod losses;
 pub(crate) mod notes;
 mod slot_requests;
+pub(crate) mod strict;
 mod updates;
 
 use std::cell::{Cell, RefCell};
@@ -27,20 +32,20 @@ use transfer::Replicas;
 use self::generations::Standing;
 pub(crate) use self::generations::{ProxyTable, generation_of};
 use self::graces::Graces;
-use self::notes::{Configuration, DepartedProxies, MaintainedServers, RefusedProxies};
+use self::histories::Histories;
+use self::losses::Losses;
+use self::notes::{Configuration, MaintainedServers};
 use self::updates::Updates;
+use crate::clients::proxies::Proxies;
+use crate::clients::proxies::leases::Leases;
+use crate::clients::servers::Servers;
+use crate::clients::store::{Document, NewDocument, Store};
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
-use crate::failover::losses::Losses;
-use crate::keys::backups::Reservations;
+use crate::operations::keys::backups::Reservations;
 use crate::product::copies::without_lost_leftovers;
 use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
-use crate::proxies::Proxies;
-use crate::proxies::leases::Leases;
-use crate::roles::histories::Histories;
-use crate::servers::Servers;
 use crate::settings::DashboardSettings;
-use crate::store::{Document, NewDocument, Store};
 
 /// The product of a leader, and the ways to change it.
 pub(crate) struct Control {
@@ -56,8 +61,6 @@ pub(crate) struct Control {
     product: Rc<RefCell<Product>>,
     /// Held while a change is checked and stored.
     turn: Mutex<()>,
-    /// Held while the placement rules are changed.
-    pub(crate) placing: Mutex<()>,
     updates: Updates,
     /// Everything that this leader does. BOUND: one task per batch, promotion, proxy and server.
     tasks: RefCell<JoinSet<()>>,
@@ -73,9 +76,6 @@ pub(crate) struct Control {
     pub(crate) maintained: RefCell<MaintainedServers>,
     /// What the Sentinels have.
     pub(crate) sentinels: Configuration,
-    /// Proxies that do not belong to the product.
-    pub(crate) departed: DepartedProxies,
-    pub(crate) refused_proxies: RefusedProxies,
     pub(crate) reservations: Reservations,
     standing: Standing,
     /// The time that primaries get for big keys.
@@ -108,7 +108,6 @@ impl Control {
             leases: Rc::new(leases),
             product: Rc::new(RefCell::new(product)),
             turn: Mutex::default(),
-            placing: Mutex::default(),
             updates: Updates::default(),
             tasks: RefCell::default(),
             promoting: RefCell::default(),
@@ -117,8 +116,6 @@ impl Control {
             replicas: RefCell::default(),
             maintained: RefCell::default(),
             sentinels: Configuration::default(),
-            departed: DepartedProxies::default(),
-            refused_proxies: RefusedProxies::default(),
             reservations: Reservations::default(),
             standing: Standing::default(),
             graces: Rc::default(),
@@ -143,6 +140,14 @@ impl Control {
         plan: impl FnOnce(&Product) -> Result<Vec<ProductChange>, Refusal>,
     ) -> Result<Vec<ProductChange>, DashboardError> {
         self.change_with(&[], plan).await
+    }
+
+    /// The same for a single change.
+    pub(crate) async fn change_one(
+        &self,
+        plan: impl FnOnce(&Product) -> Result<ProductChange, Refusal>,
+    ) -> Result<(), DashboardError> {
+        self.change(|product| Ok(vec![plan(product)?])).await.map(drop)
     }
 
     /// The same, together with documents that the next leader needs for these changes.

@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::orders::source_url::{INVALID_SOURCE, SOURCE_FORMS};
+use crate::order::source_url::{INVALID_SOURCE, SOURCE_FORMS};
 
 /// The user of changes that the dashboard makes by itself, in the event log.
 pub(crate) const OWN_NAME: &str = "dashboard";

@@ -1,81 +1,56 @@
 //! The control plane of a product: groups, slots and proxies.
 //!
-//! ```text
-//! HTTP server (crate `web`) ── Execute, QueryOverview ──► DashboardActor
-//!                                                          │ leads, if the election says so
-//!      coordinator ◄── store ◄── control ◄── orders, migrations, roles ◄── compare ◄── observer
-//!                                   │                 │           │                       │
-//!                          proxies ◄┘     servers ◄───┴───────────┴───────────────────────┘
-//! ```
+//! Each folder is a layer, and uses only the layers below it.
 //!
-//! | module       | content |
+//! | layer        | content |
 //! |--------------|---------|
-//! | `actor`      | the DashboardActor: leads or follows |
-//! | `leader`     | the election, the term of a leader, and what the others do |
+//! | `leader`     | the DashboardActor, the term of a leader, its orders and its problems. `ha` is `keyway ha` |
+//! | `operations` | what a leader does in several steps: moves, promotions, imports and others |
+//! | `control`    | changes the product, updates the proxies, and makes the checks that all operations need |
+//! | `clients`    | requests to the coordinator, to servers and to proxies |
 //! | `product`    | the state of a product, and all rules; no I/O |
-//! | `store`      | the product in the coordinator |
-//! | `control`    | changes of the product, and updates of all proxies |
-//! | `orders`     | the requests of operators |
-//! | `guard`      | steps that need a confirmation |
-//! | `proxies`    | requests to proxies, their leases, and how they join and leave |
-//! | `servers`    | requests to Redis servers |
-//! | `observer`   | asks proxies and servers for their state |
-//! | `roles`      | repairs groups; promotions and maintenance; `product/compare.rs` decides |
-//! | `failover`   | finds and replaces primaries that are dead or have lost their data |
-//! | `sentinels`  | configures and follows Redis Sentinels |
-//! | `migrations` | runs slot migrations |
-//! | `keys`       | imports, and the part of a dashboard in backups of keys |
-//! | `problems`   | what needs attention, with remedies |
-//! | `events`     | the log of all changes |
-//! | `overview`   | what a dashboard knows about its product |
-//! | `sim`        | hooks for the simulation |
+//!
+//! The other modules have types for all layers, and `sim` has the hooks for the simulation.
 //!
 //! Everything runs on one thread, and every wait has a time limit.
 
-mod actor;
+mod clients;
 mod control;
 mod error;
 mod events;
-mod failover;
-mod guard;
-mod keys;
+mod ha;
 mod leader;
-mod migrations;
-mod observer;
-mod orders;
-mod overview;
-mod problems;
+mod operations;
+mod order;
+mod problem;
 pub mod product;
-mod proxies;
-mod roles;
-mod sentinels;
-mod servers;
 mod settings;
 #[cfg(feature = "sim")]
 pub mod sim;
-mod store;
 
-pub use actor::{
-    DashboardActor, Execute, GrantLease, QueryGrant, QueryLoad, QueryOverview, Reload, Resign,
-};
+pub use clients::observer::Observations;
+pub use clients::old_product::{ImportError, OldProduct, read_old_product};
+pub use clients::proxies::{ProxyActivity, SlotRequests, Unanswered};
+pub use clients::sentinels::{MonitoredGroup, SentinelState};
+pub use clients::servers::Observed;
+pub use clients::servers::ServerInfo;
+pub use clients::store::place::Place;
+pub use clients::store::relocation::{Relocation, RelocationError};
+pub use control::losses::FailoverRecord;
 pub use coordinator::codis3 as stored;
 pub use error::DashboardError;
 pub use events::{ProductEvent, RequestCounts};
-pub use failover::SilentPrimary;
-pub use failover::ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
-pub use failover::losses::FailoverRecord;
-pub use keys::LATER;
-pub use migrations::BatchProgress;
-pub use observer::{Observations, Observed};
-pub use orders::old_product::{ImportError, OldProduct, read_old_product};
-pub use orders::order::{Allowed, KeysResult, Order, OrderResult};
-pub use orders::source_url::SourceUrl;
-pub use overview::{DashboardRole, LastTerm, ProductOverview};
-pub use problems::{Problem, Remedy};
+pub use ha::{HaSettings, OldDashboardClient, read_product_name, replace_dead_primaries};
+pub use leader::actor::{
+    DashboardActor, Execute, GrantLease, QueryGrant, QueryLoad, QueryOverview, Reload, Resign,
+};
+pub use leader::overview::{DashboardRole, LastTerm, ProductOverview};
+pub use operations::failover::SilentPrimary;
+pub use operations::keys::LATER;
+pub use operations::migrations::BatchProgress;
+pub use operations::sentinels::agreed_primaries;
+pub use order::source_url::SourceUrl;
+pub use order::{Allowed, KeysResult, Order, OrderResult};
+pub use problem::{Problem, Remedy};
 pub use product::key_count;
-pub use proxies::{ProxyActivity, SlotRequests, Unanswered};
-pub use sentinels::{MonitoredGroup, SentinelState, agreed_primaries};
-pub use servers::ServerInfo;
 pub use settings::{DashboardSettings, FailoverSettings, Logins, SentinelSettings};
-pub use store::place::Place;
-pub use store::relocation::{Relocation, RelocationError};

@@ -31,11 +31,11 @@ use tokio::time::timeout;
 
 use super::Control;
 use super::updates::LOCK;
+use crate::clients::store::Document;
 use crate::error::DashboardError;
-use crate::orders::order::Order;
-use crate::problems::{Problem, Remedy};
+use crate::order::Order;
+use crate::problem::{Problem, Remedy};
 use crate::product::{Durability, Product, ProductChange, Refusal};
-use crate::store::Document;
 
 /// How long a new leader waits for proxies. A slower one still refuses its updates (G-1).
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);

@@ -16,9 +16,9 @@ use coordinator::codis3::Proxy;
 use net::liveness::silent_servers;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::clients::proxies::{Patience, Proxies, blocked, late};
 use crate::control::graces::Graces;
 use crate::product::Cause;
-use crate::proxies::{Patience, Proxies, blocked, late};
 use crate::settings::FailoverSettings;
 
 /// The primaries are only checked if an update takes longer.

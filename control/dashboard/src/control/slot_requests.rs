@@ -6,8 +6,8 @@ use std::rc::Rc;
 use tokio::task::JoinSet;
 
 use super::Control;
+use crate::clients::proxies::SlotRequests;
 use crate::product::KEY_SPACE;
-use crate::proxies::SlotRequests;
 
 impl Control {
     /// The sum of the requests of each slot, over all proxies that count them.

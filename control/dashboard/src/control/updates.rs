@@ -22,9 +22,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Control, hanging};
+use crate::clients::proxies::Patience;
 use crate::error::DashboardError;
 use crate::product::ProductChange;
-use crate::proxies::Patience;
 
 /// The timeout for locking slots. Clients of the other proxies wait for so long if one proxy hangs.
 pub(super) const LOCK: Patience = Patience { limit: Duration::from_secs(3), cut_off_after: None };

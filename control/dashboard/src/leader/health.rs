@@ -13,9 +13,9 @@ use coordinator::CoordinatorError;
 use coordinator::codis3::{Dashboard, Paths};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::clients::store::place::Place;
 use crate::control::Control;
-use crate::problems::Problem;
-use crate::store::place::Place;
+use crate::problem::Problem;
 
 const PERIOD: Duration = Duration::from_secs(3);
 /// A store that needs longer for a write is a problem.

@@ -23,8 +23,8 @@ use admin_api::liveness::{LIVENESS_TIMEOUT, LivenessQuery, SERVERS_MAX};
 use slog::warn;
 use tokio::time::sleep;
 
+use crate::clients::observer::{Observer, PERIOD};
 use crate::control::Control;
-use crate::observer::{Observer, PERIOD};
 use crate::product::Product;
 
 /// Checks until the leader resigns.

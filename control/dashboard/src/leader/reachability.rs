@@ -13,12 +13,12 @@ use net::liveness::Ports;
 use slog::warn;
 use tokio::time::{Instant, sleep};
 
+use crate::clients::detector::ALARMED_PAUSE;
+use crate::clients::observer::PERIOD;
+use crate::clients::observers::{Observers, ask_observers};
+use crate::clients::proxies::Vote;
 use crate::control::Control;
-use crate::failover::Failover;
-use crate::failover::detector::ALARMED_PAUSE;
-use crate::failover::observers::{Observers, ask_observers};
-use crate::observer::PERIOD;
-use crate::proxies::Vote;
+use crate::operations::failover::Failover;
 
 /// Checks until the leader resigns.
 pub(crate) async fn run(control: Rc<Control>, failover: Rc<Failover>) {

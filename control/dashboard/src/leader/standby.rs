@@ -21,16 +21,16 @@ use slog::Logger;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use crate::clients::detector::Detector;
+use crate::clients::observers::Observers;
+use crate::clients::proxies::Proxies;
+use crate::clients::servers::Servers;
+use crate::clients::store::place::Place;
+use crate::clients::store::{Document, read_dashboards};
 use crate::control::Control;
-use crate::failover::detector::Detector;
-use crate::failover::observers::Observers;
 use crate::leader::health::Health;
 use crate::product::Lineage;
-use crate::proxies::Proxies;
-use crate::servers::Servers;
 use crate::settings::DashboardSettings;
-use crate::store::place::Place;
-use crate::store::{Document, read_dashboards};
 
 /// How often the groups, proxies and dashboards are read.
 const MEMBERS_PERIOD: Duration = Duration::from_secs(3);
@@ -216,7 +216,7 @@ async fn read_all<T: Stored>(
     let mut all = Vec::new();
     for name in session.list(directory).await?.unwrap_or_default() {
         let path = directory.child(&name)?;
-        if !crate::store::is_notice(&path)
+        if !crate::clients::store::is_notice(&path)
             && let Some(node) = session.read(&path).await?
         {
             all.push(T::decode(&path, &node.data)?);

@@ -6,33 +6,36 @@ use std::rc::Rc;
 use coordinator::CoordinatorError;
 use slog::{Logger, info, warn};
 
-use crate::control::Control;
+use crate::clients::observer::Observer;
+use crate::clients::proxies::Proxies;
+use crate::clients::proxies::leases::{LeaseSource, Leases};
+use crate::clients::store::{Document, Found, Store};
+use crate::control::guard::Consent;
+use crate::control::{Control, histories};
 use crate::error::DashboardError;
 use crate::events::Events;
-use crate::failover::{Failover, SilentPrimary};
-use crate::guard::Consent;
-use crate::keys::imports::Imports;
 use crate::leader::health::Health;
+use crate::leader::overview::ProductOverview;
+use crate::leader::polling::Polling;
+use crate::leader::problems::{open_ports, product as problems};
 use crate::leader::standby::Standby;
-use crate::leader::{isolation, reachability};
-use crate::migrations::Migrations;
-use crate::observer::Observer;
-use crate::orders::order::{Order, OrderResult};
-use crate::overview::ProductOverview;
-use crate::problems::{Problem, open_ports, product as problems};
+use crate::leader::{isolation, orders, reachability};
+use crate::operations::failover::{Failover, SilentPrimary};
+use crate::operations::keys::imports::Imports;
+use crate::operations::members::panels::follow_dashboards;
+use crate::operations::members::{self, expectations};
+use crate::operations::migrations::Migrations;
+use crate::operations::roles::{Roles, min_replicas};
+use crate::operations::{Operations, in_sync, maintenance, placement, promotions, sentinels};
+use crate::order::{Order, OrderResult};
+use crate::problem::Problem;
 use crate::product::{Comparison, Product};
-use crate::proxies::leases::{LeaseSource, Leases, follow_dashboards};
-use crate::proxies::{Proxies, proxy_orders};
-use crate::roles::{Roles, histories, in_sync, maintenance, min_replicas, replication};
 use crate::settings::DashboardSettings;
-use crate::store::{Document, Found, Store};
-use crate::{orders, sentinels};
 
 /// What a leader runs.
 pub(crate) struct Leader {
     pub(crate) control: Rc<Control>,
-    migrations: Rc<Migrations>,
-    imports: Rc<Imports>,
+    operations: Operations,
     observer: Rc<Observer>,
     failover: Rc<Failover>,
     roles: Rc<Roles>,
@@ -77,28 +80,28 @@ impl Leader {
         control.reservations.last_backup.set(serde_json::from_slice(&backup).ok());
         let control = Rc::new(control);
         histories::load(&control).await?;
-        proxy_orders::begin(&control).await?;
+        let members = Rc::default();
+        members::begin(&control, &members).await?;
         let migrations = Rc::new(Migrations::restore(&migrations, &control));
         let observer = Rc::<Observer>::default();
-        let failover =
-            Failover::new(standby.pause(&control), Rc::clone(&observer), Rc::clone(&migrations));
+        let failover = Failover::new(standby.pause(&control), Rc::clone(&observer));
+        let polling = Polling::new(Rc::clone(&observer), Rc::clone(&members));
         let (failover, roles) = (Rc::new(failover), Rc::default());
         let leader = Rc::new(Self {
             control: Rc::clone(&control),
-            migrations,
-            imports,
+            operations: Operations { migrations, imports, members, rule_turn: Rc::default() },
             observer,
             failover,
             roles,
             health: standby.health(),
         });
         control.spawn(standby.health().run(Rc::clone(&control)));
-        control.spawn(Rc::clone(&leader.observer).run(Rc::clone(&control)));
+        control.spawn(polling.run(Rc::clone(&control)));
         if !control.may_act() {
             // INVARIANT G-2: an outdated leader only observes.
             return Ok(leader);
         }
-        crate::orders::placement::begin(&control).await;
+        placement::begin(&control).await;
         leader.start_acting();
         Ok(leader)
     }
@@ -107,18 +110,18 @@ impl Leader {
     fn start_acting(&self) {
         let (control, shared, observer) =
             (&self.control, || Rc::clone(&self.control), || Rc::clone(&self.observer));
-        control.spawn(Rc::clone(&self.migrations).run(shared()));
-        control.spawn(Rc::clone(&self.imports).run(shared()));
-        control.spawn(replication::run(shared()));
+        control.spawn(Rc::clone(&self.operations.migrations).run(shared()));
+        control.spawn(Rc::clone(&self.operations.imports).run(shared()));
+        control.spawn(promotions::run(shared()));
         control.spawn(Rc::clone(&self.failover).run(shared()));
         control.spawn(Rc::clone(&self.roles).run(shared(), Rc::clone(&self.failover)));
         control.spawn(isolation::run(shared(), observer()));
         control.spawn(reachability::run(shared(), Rc::clone(&self.failover)));
         control.spawn(maintenance::run(shared()));
         control.spawn(sentinels::run(shared(), observer()));
-        control.spawn(crate::proxies::expectations::run(shared()));
+        control.spawn(expectations::run(shared()));
         control.spawn(min_replicas::run(shared()));
-        control.spawn(crate::orders::placement::run(shared()));
+        control.spawn(placement::run(shared(), Rc::clone(&self.operations.rule_turn)));
         control.spawn(follow_dashboards(shared()));
         control.spawn(in_sync::watch(shared(), observer(), Rc::clone(&self.failover)));
         control.spawn(in_sync::deliver(shared()));
@@ -137,14 +140,8 @@ impl Leader {
                 self.failover.drill(&self.control, group, || self.overview().problems).await
             }
             order => {
-                orders::execute_and_note(
-                    &self.control,
-                    (&self.migrations, &self.imports),
-                    order,
-                    user,
-                    consent,
-                )
-                .await
+                orders::execute_and_note(&self.control, &self.operations, order, user, consent)
+                    .await
             }
         }
     }
@@ -159,11 +156,13 @@ impl Leader {
         let mut problems = self.observer.read(|last| {
             problems::of_groups(control, &self.roles, &self.failover, all, silent, last)
         });
-        problems.extend(self.observer.read(|last| proxy_orders::problems(control, last)));
+        problems.extend(
+            self.observer.read(|last| members::problems(control, &self.operations.members, last)),
+        );
         problems.extend(in_sync::problems(control, all));
         problems.extend(self.health.problems(control));
-        problems.extend(self.migrations.problems(control));
-        problems.extend(self.imports.problem(control));
+        problems.extend(self.operations.migrations.problems(control));
+        problems.extend(self.operations.imports.problem(control));
         problems.extend(sentinels::problem(control).map(|text| Problem::new("sentinels", text)));
         problems.extend(self.observer.read(problems::of_sentinels));
         problems.extend(control.read(|product| problems::of_slots(control, product)));
@@ -191,10 +190,10 @@ impl Leader {
             problems: self.problems(&all, &silent_primaries),
             failover: self.control.settings.failover.mode,
             observations: self.observer.observations(&self.control.servers),
-            migrations: self.migrations.progress(),
-            draining: self.migrations.draining(),
-            is_paused: self.migrations.is_paused(),
-            keys_per_second: self.migrations.keys_per_second(),
+            migrations: self.operations.migrations.progress(),
+            draining: self.operations.migrations.draining(),
+            is_paused: self.operations.migrations.is_paused(),
+            keys_per_second: self.operations.migrations.keys_per_second(),
             events: self.control.events(),
             requests: self.control.event_counts(),
             missing_leases: self.control.leases.missing(),
@@ -202,8 +201,8 @@ impl Leader {
             epoch: self.control.epoch(),
             silent_primaries,
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
-            import: self.imports.shown(&self.control),
-            is_import_finished: self.imports.is_finished(),
+            import: self.operations.imports.shown(&self.control),
+            is_import_finished: self.operations.imports.is_finished(),
             last_backup_ms: self.control.reservations.last_backup.get(),
             failovers: self.control.losses.records(),
         }

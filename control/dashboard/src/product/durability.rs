@@ -1,4 +1,4 @@
-//! The mode for durable writes, and the in-sync set of each group. `roles/in_sync.rs` changes the sets.
+//! The mode for durable writes, and the in-sync set of each group. `operations/in_sync.rs` changes the sets.
 //!
 //! A set includes the primary, so the promotion of a member does not change it.
 

@@ -5,7 +5,7 @@
 //!     └── aborted ┘
 //! ```
 //!
-//! In `prepared`, all proxies hold the requests for the group. `replication.rs` executes the steps.
+//! In `prepared`, all proxies hold the requests for the group. `operations/promotions.rs` executes the steps.
 
 use std::time::Duration;
 

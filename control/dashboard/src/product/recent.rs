@@ -223,7 +223,9 @@ mod tests {
     use super::*;
 
     fn note(recents: &mut Recents, run_id: &str, at: Instant, offset: u64) {
-        let info = crate::servers::fields(&format!("run_id:{run_id}\nmaster_repl_offset:{offset}"));
+        let info = crate::clients::servers::fields(&format!(
+            "run_id:{run_id}\nmaster_repl_offset:{offset}"
+        ));
         recents.note("p:1", at, &ServerState::of(&info));
     }
 

@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     fn state(text: &str) -> ServerState {
-        ServerState::of(&crate::servers::fields(&text.replace(' ', "\n")))
+        ServerState::of(&crate::clients::servers::fields(&text.replace(' ', "\n")))
     }
 
     #[test]

@@ -14,10 +14,10 @@ use slog::warn;
 use tokio::time::timeout;
 
 use super::Watch;
+use crate::clients::servers::{LastAnswer, NewRole};
+use crate::clients::store::Document;
 use crate::events::now;
 use crate::product::{Durability, Lineage, Mandate, RoleStep, Scene, ServerState, Sight, compare};
-use crate::servers::{LastAnswer, NewRole};
-use crate::store::Document;
 
 const PATIENCE: Duration = Duration::from_millis(500);
 

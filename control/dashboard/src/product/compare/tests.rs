@@ -22,7 +22,7 @@ fn primary(run_id: &str, id: &str, offset: u64, more: &str) -> ServerState {
         "role:master run_id:{run_id} master_replid:{id} master_repl_offset:{offset} db0:keys=100 redis_version:7.0.15 \
          uptime_in_seconds:1 {more}"
     );
-    ServerState::of(&crate::servers::fields(&text.replace(' ', "\n")))
+    ServerState::of(&crate::clients::servers::fields(&text.replace(' ', "\n")))
 }
 
 /// A replica of `p:1` that has lost its connection six seconds ago.
@@ -365,7 +365,9 @@ fn the_replicas_show_the_history_of_a_primary_that_was_never_seen() {
 #[test]
 fn servers_without_replication_ids_are_known_by_their_process() {
     let old = |text: &str| {
-        ServerState::of(&crate::servers::fields(&format!("db0:keys=9 {text}").replace(' ', "\n")))
+        ServerState::of(&crate::clients::servers::fields(
+            &format!("db0:keys=9 {text}").replace(' ', "\n"),
+        ))
     };
     let of_r = "role:slave master_host:p master_port:1 master_link_status:up slave_repl_offset:70 master_repl_offset:0";
     let mut world = World::unknown();

@@ -1,0 +1,411 @@
+//! Requests to the Redis servers of the groups, and their last answers.
+//!
+//! Connections are kept. `servers/role.rs` changes roles.
+//!
+//! Bounds: [`ANSWER_TIMEOUT`] for connecting and a reply, [`REPLY_BYTES_MAX`] per reply, [`IDLE_MAX`] idle connections per
+//! server.
+
+mod role;
+mod settings;
+mod writes;
+
+use std::cell::{Ref, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::Connector;
+use net::client::within;
+use net::liveness::silent_servers;
+use net::{ClientError, RedisClient};
+use routing::{BackendAddr, RoutingError};
+use tokio::sync::{Mutex, Notify};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+pub(crate) use self::role::NewRole;
+pub(crate) use self::writes::{WriteRefusal, high_memory_use};
+use crate::clients::proxies::Unanswered;
+use crate::events::now;
+pub use crate::product::ServerInfo;
+use crate::product::{
+    MODULES_FIELD, ROLE_REFUSAL_FIELD, Recents, SCHEME_FIELD, ServerState, Sight, followed,
+};
+use crate::settings::Logins;
+
+/// The timeout for connecting together with the requests of one question.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// INFO of a server with many clients has some kilobytes.
+const REPLY_BYTES_MAX: usize = 1 << 20;
+
+/// One for INFO, and one for PING.
+const IDLE_MAX: usize = 2;
+
+/// How often the settings of a server are read.
+const SETTINGS_PERIOD: Duration = Duration::from_secs(10);
+
+/// An older answer says nothing about a server. This process may have been suspended.
+const ANSWER_AGE_MAX: Duration = Duration::from_secs(4);
+
+/// The last answer of a proxy or a server.
+#[derive(Clone, Debug)]
+pub struct Observed<T> {
+    /// The answer.
+    pub answer: Result<T, Unanswered>,
+    /// When it arrived, in seconds since 1970.
+    pub at: u64,
+    /// When it was asked, by the clock of this process, which never jumps. The answer is not older.
+    pub seen: Instant,
+}
+
+/// The role of a server, and the addresses of the servers that belong to it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ServerRole {
+    /// The primary, if the server is a replica.
+    pub(crate) primary: Option<String>,
+    /// Its replicas.
+    pub(crate) replicas: Vec<String>,
+    /// Whether it is a node of a Redis Cluster, which has slots of its own.
+    pub(crate) is_cluster_node: bool,
+    /// Whether it is a Keyway proxy, whose keys are those of other servers.
+    pub(crate) is_proxy: bool,
+}
+
+/// The last answer of a server.
+pub(crate) struct LastAnswer {
+    pub(crate) observed: Observed<ServerInfo>,
+    pub(crate) state: Option<ServerState>,
+    /// The first question since the last answer.
+    silent_since: Instant,
+}
+
+impl LastAnswer {
+    /// Whether the question has timed out.
+    pub(crate) fn is_late(&self) -> bool {
+        matches!(self.observed.answer, Err(Unanswered::Late))
+    }
+
+    /// What the rules see of it.
+    pub(crate) fn sight(&self) -> Sight<'_> {
+        match &self.state {
+            None => Sight::Silent(self.observed.seen.duration_since(self.silent_since)),
+            Some(_) if self.observed.seen.elapsed() > ANSWER_AGE_MAX => Sight::Unasked,
+            Some(state) => Sight::Answer(state),
+        }
+    }
+}
+
+/// The fields that are no part of INFO, for one process.
+#[derive(Clone)]
+struct ServerSettings {
+    run_id: String,
+    read: Instant,
+    fields: ServerInfo,
+}
+
+/// What is kept for a server.
+#[derive(Default)]
+struct Contact {
+    idle: Vec<RedisClient>,
+    settings: Option<ServerSettings>,
+    write_refusal: Option<WriteRefusal>,
+    /// Held while its role changes.
+    changing: Arc<Mutex<()>>,
+}
+
+/// See the module.
+pub(crate) struct Servers {
+    logins: Logins,
+    /// Whether this dashboard sets `min-replicas-to-write`.
+    limits_writes: bool,
+    /// BOUND: [`Servers::retain`] removes the entries of other servers from all three.
+    contacts: RefCell<BTreeMap<String, Contact>>,
+    last: RefCell<BTreeMap<String, LastAnswer>>,
+    recents: RefCell<Recents>,
+    /// Notified after each answer to INFO, and each failure.
+    pub(crate) answered: Notify,
+}
+
+impl Servers {
+    pub(crate) fn new(logins: Logins, limits_writes: bool) -> Self {
+        let (contacts, last, recents) = Default::default();
+        Self { logins, limits_writes, contacts, last, recents, answered: Notify::new() }
+    }
+
+    /// The last answers, by address.
+    pub(crate) fn last(&self) -> Ref<'_, BTreeMap<String, LastAnswer>> {
+        self.last.borrow()
+    }
+
+    /// The earlier answers of primaries.
+    pub(crate) fn recents(&self) -> Ref<'_, Recents> {
+        self.recents.borrow()
+    }
+
+    /// Continues with what this dashboard has seen in its previous role.
+    pub(crate) fn inherit(&self, earlier: &Self) {
+        self.recents.replace(earlier.recents().clone());
+    }
+
+    /// Forgets all other servers, and closes their connections.
+    pub(crate) fn retain(&self, addrs: &[String]) {
+        let addrs: BTreeSet<&String> = addrs.iter().collect();
+        self.contacts.borrow_mut().retain(|addr, _| addrs.contains(addr));
+        self.last.borrow_mut().retain(|addr, _| addrs.contains(addr));
+        self.recents.borrow_mut().retain(|addr| addrs.contains(addr));
+    }
+
+    /// Reads INFO, with `maxmemory` and `master_addr` as Codis adds them, and notes the answer.
+    pub(crate) async fn info(&self, addr: &str) -> Result<ServerInfo, Unanswered> {
+        let seen = Instant::now();
+        let read = self.talk(addr, async |client| self.read_info(addr, client).await);
+        let answer = within(ANSWER_TIMEOUT, read).await.map_err(|error| match error {
+            ClientError::Timeout(_) => Unanswered::Late,
+            error => Unanswered::Error(error.to_string()),
+        });
+        self.note(addr, seen, answer.clone());
+        answer
+    }
+
+    /// The same for the rules. The error names the server.
+    pub(crate) async fn state(&self, addr: &str) -> Result<ServerState, String> {
+        self.info(addr)
+            .await
+            .map(|info| ServerState::of(&info))
+            .map_err(|error| unanswered(addr, &error))
+    }
+
+    /// Asks several servers at the same time.
+    pub(crate) async fn refresh(self: &Rc<Self>, addrs: Vec<String>) {
+        let mut questions = JoinSet::new();
+        for addr in addrs {
+            let servers = Rc::clone(self);
+            questions.spawn_local(async move { drop(servers.info(&addr).await) });
+        }
+        while questions.join_next().await.is_some() {}
+    }
+
+    /// Makes the next answer of a server contain its current settings.
+    pub(crate) fn forget_settings(&self, addr: &str) {
+        self.contact(addr, |contact| contact.settings = None);
+    }
+
+    /// Fails if a server could not follow the address that the product has for a primary.
+    pub(crate) async fn check_port(&self, addr: &str) -> Result<(), String> {
+        let mismatch = || self.last().get(addr)?.state.as_ref()?.port_mismatch.clone();
+        if mismatch().is_some() {
+            // It may just have been corrected.
+            self.forget_settings(addr);
+            self.state(addr).await?;
+        }
+        mismatch().map_or(Ok(()), Err)
+    }
+
+    /// The servers that do not answer a new connection of this dashboard, with the reason.
+    pub(crate) async fn silent(
+        &self,
+        addrs: &[String],
+        limit: Duration,
+    ) -> BTreeMap<String, String> {
+        silent_servers(addrs, limit).await
+    }
+
+    /// The servers that do not answer a PING on a kept connection. Every reply is an answer.
+    pub(crate) async fn suspects(
+        self: &Rc<Self>,
+        addrs: Vec<String>,
+        limit: Duration,
+    ) -> Vec<String> {
+        let mut questions = JoinSet::new();
+        for addr in addrs {
+            let servers = Rc::clone(self);
+            questions.spawn_local(async move {
+                let ping = servers.talk(&addr, async |client| client.request(&[b"PING"]).await);
+                let answer = within(limit, ping).await;
+                let is_silent = matches!(
+                    answer,
+                    Err(ClientError::Timeout(_) | ClientError::Io(_) | ClientError::Closed)
+                );
+                is_silent.then_some(addr)
+            });
+        }
+        questions.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// Reads the role of a server.
+    pub(crate) async fn role(&self, addr: &str) -> Result<ServerRole, String> {
+        let info = self.info(addr).await.map_err(|error| unanswered(addr, &error))?;
+        let state = ServerState::of(&info);
+        Ok(ServerRole {
+            primary: state.link.map(|link| link.primary),
+            replicas: state.replicas.into_iter().map(|(addr, _)| addr).collect(),
+            is_cluster_node: info.get("cluster_enabled").is_some_and(|value| value == "1"),
+            is_proxy: info.contains_key(net::client::PROXY_FIELD),
+        })
+    }
+
+    /// Sets how many connected replicas a primary needs to accept writes.
+    pub(crate) async fn set_min_replicas(
+        &self,
+        addr: &str,
+        replicas: usize,
+        max_lag: Duration,
+    ) -> Result<(), String> {
+        let changed = self.talk(addr, async |client| {
+            for (name, value) in [
+                ("min-slaves-max-lag", max_lag.as_secs().max(1).to_string()),
+                ("min-slaves-to-write", replicas.to_string()),
+            ] {
+                client.execute(&[b"CONFIG", b"SET", name.as_bytes(), value.as_bytes()]).await?;
+            }
+            Ok(())
+        });
+        within(ANSWER_TIMEOUT, changed).await.map_err(|error| error.to_string())
+    }
+
+    /// The replication offsets of a primary and a replica; `None`: the replica is not connected to it. It may
+    /// replicate another server, from which it came.
+    pub(crate) async fn offsets(
+        &self,
+        primary: &str,
+        replica: &str,
+    ) -> Result<Option<(u64, u64)>, String> {
+        // ORDER: the replica last, so that its offset is not older than that of the primary.
+        let of_primary = self.state(primary).await?;
+        let of_replica = self.state(replica).await?;
+        Ok(of_replica
+            .replicates(primary, &of_primary)
+            .then_some((of_primary.offset, of_replica.offset)))
+    }
+
+    fn note(&self, addr: &str, seen: Instant, answer: Result<ServerInfo, Unanswered>) {
+        let mut last = self.last.borrow_mut();
+        let before = last.get(addr);
+        if before.is_some_and(|later| later.observed.seen > seen) {
+            return;
+        }
+        let silent_since =
+            before.filter(|one| one.state.is_none()).map_or(seen, |one| one.silent_since);
+        let state = answer.as_ref().ok().map(ServerState::of);
+        if let Some(state) = &state {
+            self.recents.borrow_mut().note(addr, seen, state);
+            if let Some(resolved) = net::names::last_addr(addr) {
+                net::names::vouch(addr, resolved);
+            }
+        }
+        let observed = Observed { answer, at: now(), seen };
+        last.insert(addr.to_owned(), LastAnswer { observed, state, silent_since });
+        self.answered.notify_waiters();
+    }
+
+    async fn read_info(
+        &self,
+        addr: &str,
+        client: &mut RedisClient,
+    ) -> Result<ServerInfo, ClientError> {
+        let mut info = fields(&client.info("all").await?);
+        if addr.starts_with(routing::TLS_SCHEME) {
+            info.insert(SCHEME_FIELD.to_owned(), routing::TLS_SCHEME.to_owned());
+        }
+        let run_id = info.get("run_id").cloned().unwrap_or_default();
+        let known = self
+            .contact(addr, |contact| contact.settings.clone())
+            .filter(|known| known.run_id == run_id);
+        let is_ready = info.get("loading").is_none_or(|value| value == "0")
+            && !info.contains_key(net::client::PROXY_FIELD);
+        let mut settings = known.clone().map(|known| known.fields).unwrap_or_default();
+        if is_ready && known.as_ref().is_none_or(|known| known.read.elapsed() >= SETTINGS_PERIOD) {
+            // The question causes an error in the statistics of the server, so a permission is only checked once.
+            let is_permitted = known.is_some() && !settings.contains_key(ROLE_REFUSAL_FIELD);
+            settings = settings::read_settings(client, addr, &info).await?;
+            if !is_permitted && let Err(refusal) = role::command(client).await? {
+                settings.insert(ROLE_REFUSAL_FIELD.to_owned(), refusal);
+            }
+            let read = ServerSettings { run_id, read: Instant::now(), fields: settings.clone() };
+            self.contact(addr, |contact| contact.settings = Some(read));
+            // Proxies only do this on the servers that they use.
+            if known.is_none() && followed(&info).is_some() {
+                role::remove_script_users(client).await?;
+            }
+        }
+        for (name, value) in
+            settings.into_iter().chain(followed(&info).map(|addr| ("master_addr".to_owned(), addr)))
+        {
+            info.entry(name).or_insert(value);
+        }
+        Ok(info)
+    }
+
+    /// Has a conversation on a kept connection. If the server has closed that one, it is repeated on a new one.
+    async fn talk<T>(
+        &self,
+        addr: &str,
+        conversation: impl AsyncFn(&mut RedisClient) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        loop {
+            let kept = self.contact(addr, |contact| contact.idle.pop());
+            let is_kept = kept.is_some();
+            let mut client = match kept {
+                Some(client) => client,
+                None => self.connect(addr).await?,
+            };
+            match conversation(&mut client).await {
+                Err(ClientError::Io(_) | ClientError::Closed) if is_kept => {}
+                Err(error) => return Err(error),
+                Ok(result) => {
+                    if !is_kept && !name(&mut client).await {
+                        return Ok(result);
+                    }
+                    self.contact(addr, |contact| {
+                        contact.idle.truncate(IDLE_MAX - 1);
+                        contact.idle.push(client);
+                    });
+                    return Ok(result);
+                }
+            }
+        }
+    }
+
+    fn contact<T>(&self, addr: &str, access: impl FnOnce(&mut Contact) -> T) -> T {
+        access(self.contacts.borrow_mut().entry(addr.to_owned()).or_default())
+    }
+
+    async fn connect(&self, addr: &str) -> Result<RedisClient, ClientError> {
+        let addr: BackendAddr = addr.parse().map_err(|error| invalid_addr(&error))?;
+        Connector::new(&addr)
+            .with_credentials(&self.logins.of(addr.as_str()))
+            .connect(REPLY_BYTES_MAX)
+            .await
+    }
+}
+
+/// Names a connection, because a move would take it for that of an idle application. False if it must not be kept: a script
+/// blocks the server, which would accept the name later.
+async fn name(client: &mut RedisClient) -> bool {
+    let answer = client.request(&[b"CLIENT", b"SETNAME", b"keyway-dashboard"]).await;
+    answer.is_ok_and(|answer| !answer.as_error().is_some_and(|error| error.starts_with("BUSY ")))
+}
+
+fn unanswered(addr: &str, error: &Unanswered) -> String {
+    match error {
+        Unanswered::Late => format!("{addr} does not answer"),
+        Unanswered::Error(error) => format!("{addr}: {error}"),
+    }
+}
+
+pub(crate) fn invalid_addr(error: &RoutingError) -> ClientError {
+    ClientError::Io(std::io::Error::other(error.to_string()))
+}
+
+/// The fields in the text of INFO.
+pub(crate) fn fields(info: &str) -> ServerInfo {
+    let field = |line: &str| {
+        let (name, value) = line.trim_end().split_once(':')?;
+        Some((name.to_owned(), value.to_owned()))
+    };
+    let modules = Vec::from_iter(info.lines().filter_map(|line| line.strip_prefix("module:")));
+    let modules = (!modules.is_empty()).then(|| (MODULES_FIELD.to_owned(), modules.join(";")));
+    info.lines().filter_map(field).chain(modules).collect()
+}

@@ -1,0 +1,470 @@
+//! Reads and writes a product in the coordinator.
+//!
+//! Every write is a transaction that also checks the epoch of the leader (`election.rs`) and the versions of
+//! the nodes that were read. So a leader that was replaced cannot write, and neither can one whose copy of the
+//! product is out of date, because another program has changed a node.
+//!
+//! After an error that leaves the outcome open, the leader resigns, and the next one reads everything again.
+//!
+//! Bounds: a coordinator limits the nodes of a transaction. Larger changes consist of several ones, see `store/plan.rs`.
+
+pub(crate) mod election;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use admin_api::generation::{Generation, Generations};
+use coordinator::codis3::{self, GroupId, Paths, Stored};
+use coordinator::{
+    Change as NodeChange, Coordinator, CoordinatorError, Lifetime, NodePath, Permissions,
+    SessionState, Version,
+};
+
+use tokio::task::JoinSet;
+
+use crate::product::{KEY_SPACE, Product, ProductChange};
+
+mod format;
+pub(crate) mod place;
+mod plan;
+pub(crate) mod relocation;
+
+pub(crate) use self::format::is_notice;
+pub(crate) use self::plan::Found;
+
+/// Nodes that are read at the same time.
+const READS_MAX: usize = 64;
+
+/// A node that only Keyway uses.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Document {
+    /// The event log.
+    Events,
+    /// Whether migrations are paused, and their limits.
+    Migrations,
+    /// The last failovers.
+    Failovers,
+    /// Which proxies need a lease.
+    Leases,
+    /// Servers in maintenance.
+    Maintenance,
+    /// A change that needs several transactions.
+    Plan,
+    /// The format version of all nodes of the product.
+    Format,
+    /// The placement rules.
+    Placement,
+    /// The mode for durable writes, and the in-sync sets.
+    Durability,
+    /// What clients may do.
+    Access,
+    /// The sources of an import.
+    Import,
+    /// The time of the last backup of the keys.
+    Backup,
+    /// The generations that the product has had.
+    Generations,
+    /// The proxies whose slots are newer than the product.
+    NewerProxies,
+    /// The proxies that have signed off, and are added again when they return.
+    Departed,
+    /// What is known of the data of a group.
+    History(u16),
+}
+
+/// A document with its new data. `None` deletes it, if it was read.
+pub(crate) type NewDocument = (Document, Option<Vec<u8>>);
+
+impl Document {
+    pub(crate) fn path(self, paths: &Paths) -> Result<NodePath, CoordinatorError> {
+        let name = match self {
+            Self::Events => "events",
+            Self::Migrations => "migrations",
+            Self::Failovers => "failovers",
+            Self::Leases => "leased",
+            Self::Maintenance => "maintenance",
+            Self::Plan => "plan",
+            Self::Format => "format",
+            Self::Placement => "placement",
+            Self::Durability => "durability",
+            Self::Access => "access",
+            Self::Import => "import",
+            Self::Backup => "backup",
+            Self::Generations => "generations",
+            Self::NewerProxies => "newer",
+            Self::Departed => "departed",
+            Self::History(group) => &format!("history-{group:04}"),
+        };
+        paths.dashboard().parent().unwrap_or_else(NodePath::root).child(name)
+    }
+}
+
+/// The epoch of a leader: a node that every new leader changes.
+#[derive(Clone, Debug)]
+pub(crate) struct Epoch {
+    pub(crate) path: NodePath,
+    pub(crate) version: Version,
+    /// Greater than that of every earlier leader.
+    pub(crate) number: u64,
+}
+
+/// See the module.
+pub(crate) struct Store {
+    coordinator: Arc<dyn Coordinator>,
+    paths: Paths,
+    epoch: Epoch,
+    /// The maximum number of nodes in a transaction.
+    changes_max: usize,
+    /// The versions of all known nodes.
+    versions: RefCell<BTreeMap<NodePath, Version>>,
+    generations: RefCell<Generations>,
+    /// Those that the placement rules, the durability and an import need.
+    formats: Cell<[u64; 3]>,
+}
+
+impl Store {
+    pub(crate) fn new(
+        coordinator: Arc<dyn Coordinator>,
+        paths: Paths,
+        epoch: Epoch,
+        changes_max: usize,
+    ) -> Self {
+        let (versions, generations) = (RefCell::default(), RefCell::default());
+        Self {
+            coordinator,
+            paths,
+            epoch,
+            changes_max,
+            versions,
+            generations,
+            formats: Cell::new([1; 3]),
+        }
+    }
+
+    /// The generations that the product has had.
+    pub(crate) fn generations(&self) -> Generations {
+        self.generations.borrow().clone()
+    }
+
+    /// The number of the leader.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch.number
+    }
+
+    /// Whether the session with the coordinator is connected.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.coordinator.session().state() == SessionState::Connected
+    }
+
+    /// The running dashboards, see `election.rs`.
+    pub(crate) async fn dashboards(&self) -> Result<Vec<codis3::Dashboard>, CoordinatorError> {
+        read_dashboards(&*self.coordinator, &self.paths).await
+    }
+
+    /// Fails if the next change would fail for lack of space.
+    pub(crate) async fn check_space(&self) -> Result<(), CoordinatorError> {
+        self.coordinator.check_space(&self.epoch.path).await
+    }
+
+    /// The node below which a proxy creates its lease.
+    pub(crate) fn lease(&self, token: &str) -> Result<NodePath, CoordinatorError> {
+        self.paths.leases().child(token)
+    }
+
+    /// Allows a proxy to have a lease.
+    pub(crate) async fn allow_lease(&self, token: &str) -> Result<(), CoordinatorError> {
+        self.coordinator.create_directory(&self.lease(token)?).await?;
+        self.write_lease(token, b"").await.map(drop)
+    }
+
+    /// Sets the data of this permission, if it exists. Returns whether it had other data.
+    pub(crate) async fn write_lease(
+        &self,
+        token: &str,
+        data: &[u8],
+    ) -> Result<bool, CoordinatorError> {
+        let lease = self.lease(token)?;
+        if self.coordinator.read(&lease).await?.is_none_or(|node| node.data == data) {
+            return Ok(false);
+        }
+        let Epoch { path, version, .. } = self.epoch.clone();
+        let set = NodeChange::Set { path: lease, data: data.to_vec(), version: None };
+        self.coordinator.multi(&[NodeChange::Check { path, version }, set]).await.map(|_| true)
+    }
+
+    /// Ends this permission. Fails while the proxy has a lease.
+    pub(crate) async fn revoke_lease(&self, token: &str) -> Result<(), CoordinatorError> {
+        let Epoch { path, version, .. } = self.epoch.clone();
+        let check = NodeChange::Check { path, version };
+        let delete = NodeChange::Delete { path: self.lease(token)?, version: None };
+        self.coordinator.multi(&[check, delete]).await.map(drop)
+    }
+
+    /// Reads the product.
+    pub(crate) async fn load(&self) -> Result<Product, CoordinatorError> {
+        let mut product = Product::default();
+        for directory in [self.paths.slots(), self.paths.groups(), self.paths.proxies()] {
+            self.coordinator.create_directory(&directory).await?;
+            let names = self.coordinator.list(&directory).await?.unwrap_or_default();
+            let paths = names.iter().map(|name| directory.child(name));
+            for (path, bytes) in self.read_all(paths.collect::<Result<_, _>>()?).await? {
+                if let Some(change) = decode(&path, &bytes)? {
+                    product.apply(&[change]);
+                }
+            }
+        }
+        let path = self.paths.sentinels();
+        if let Some(bytes) = self.read(&path).await? {
+            let sentinels = codis3::Sentinels::decode(&path, &bytes)?;
+            product.apply(&[ProductChange::Sentinels(sentinels)]);
+        }
+        let rules =
+            ProductChange::Placement(self.load_json(Document::Placement, "placement rules").await?);
+        let changes = [
+            rules,
+            ProductChange::Durability(self.load_json(Document::Durability, "in-sync sets").await?),
+            ProductChange::Access(self.load_json(Document::Access, "an access").await?),
+        ];
+        self.formats.set(self.formats_after(&changes));
+        product.apply(&changes);
+        // Damaged ones count as none: then the proxies are newer, and the product is recovered from them.
+        let generations = self.load_document(Document::Generations).await?;
+        self.generations.replace(serde_json::from_slice(&generations).unwrap_or_default());
+        Ok(product)
+    }
+
+    async fn load_json<T: serde::de::DeserializeOwned + Default>(
+        &self,
+        name: Document,
+        expected: &'static str,
+    ) -> Result<T, CoordinatorError> {
+        let path = self.document(name)?;
+        let Some(bytes) = self.read(&path).await? else { return Ok(T::default()) };
+        serde_json::from_slice(&bytes).map_err(|error| CoordinatorError::Value {
+            path,
+            expected,
+            cause: error.to_string(),
+        })
+    }
+
+    /// Writes changes, in this order, together with their generation and these documents.
+    pub(crate) async fn write(
+        &self,
+        changes: &[ProductChange],
+        documents: &[NewDocument],
+    ) -> Result<(), CoordinatorError> {
+        if changes.is_empty() {
+            // Still checks the epoch.
+            return self.write_nodes(Vec::new()).await;
+        }
+        self.supersede(changes, &[], documents).await
+    }
+
+    /// The same for a product that supersedes the generations `accepted` of another store.
+    pub(crate) async fn supersede(
+        &self,
+        changes: &[ProductChange],
+        accepted: &[Generation],
+        documents: &[NewDocument],
+    ) -> Result<(), CoordinatorError> {
+        let mut generations = self.generations();
+        generations.count(self.epoch.number, accepted);
+        let encoded = serde_json::to_vec(&generations).unwrap_or_default();
+        let documents = documents.iter().cloned().chain([(Document::Generations, Some(encoded))]);
+        let nodes = changes.iter().map(|change| self.encode(change));
+        let nodes = nodes.chain(self.format_nodes(changes)?.into_iter().map(Ok));
+        let nodes = nodes.chain(documents.map(|(name, data)| Ok((self.document(name)?, data))));
+        let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+        match nodes.len() > self.changes_max {
+            true => self.write_planned(nodes).await?,
+            false => self.write_nodes(nodes).await?,
+        }
+        self.generations.replace(generations);
+        self.formats.set(self.formats_after(changes));
+        Ok(())
+    }
+
+    /// Writes nodes in one transaction; `None` deletes a node.
+    async fn write_nodes(
+        &self,
+        nodes: Vec<(NodePath, Option<Vec<u8>>)>,
+    ) -> Result<(), CoordinatorError> {
+        let known = |path: &NodePath| self.versions.borrow().get(path).copied();
+        let Epoch { path, version, .. } = self.epoch.clone();
+        let mut writes = vec![NodeChange::Check { path, version }];
+        for (path, data) in &nodes {
+            let path = path.clone();
+            writes.push(match (data.clone(), known(&path)) {
+                (Some(data), Some(version)) => {
+                    NodeChange::Set { path, data, version: Some(version) }
+                }
+                (Some(data), None) => NodeChange::Create {
+                    path,
+                    data,
+                    lifetime: Lifetime::Persistent,
+                    permissions: Permissions::File,
+                },
+                (None, Some(version)) => NodeChange::Delete { path, version: Some(version) },
+                (None, None) => continue,
+            });
+        }
+        self.coordinator.multi(&writes).await?;
+        let mut versions = self.versions.borrow_mut();
+        for (path, data) in nodes {
+            if data.is_none() {
+                versions.remove(&path);
+            } else {
+                let next = versions.get(&path).map_or(Version(0), |old| Version(old.0 + 1));
+                versions.insert(path, next);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads a document that only Keyway uses; empty if there is none.
+    pub(crate) async fn load_document(&self, name: Document) -> Result<Vec<u8>, CoordinatorError> {
+        Ok(self.read(&self.document(name)?).await?.unwrap_or_default())
+    }
+
+    /// Reads several documents at the same time. Returns those that exist.
+    pub(crate) async fn load_documents(
+        &self,
+        names: &[Document],
+    ) -> Result<Vec<Vec<u8>>, CoordinatorError> {
+        let paths = names.iter().map(|name| self.document(*name)).collect::<Result<_, _>>()?;
+        Ok(self.read_all(paths).await?.into_iter().map(|(_, data)| data).collect())
+    }
+
+    /// Replaces a document.
+    pub(crate) async fn save_document(
+        &self,
+        name: Document,
+        data: Vec<u8>,
+    ) -> Result<(), CoordinatorError> {
+        self.write_nodes(vec![(self.document(name)?, Some(data))]).await
+    }
+
+    /// The same, also after a write that was reported as failed but has been executed.
+    pub(crate) async fn overwrite_document(
+        &self,
+        name: Document,
+        data: Vec<u8>,
+    ) -> Result<(), CoordinatorError> {
+        match self.save_document(name, data.clone()).await {
+            Err(CoordinatorError::StaleVersion { .. } | CoordinatorError::NodeExists { .. }) => {
+                self.load_document(name).await?;
+                self.save_document(name, data).await
+            }
+            saved => saved,
+        }
+    }
+
+    fn document(&self, name: Document) -> Result<NodePath, CoordinatorError> {
+        name.path(&self.paths)
+    }
+
+    /// Reads nodes at the same time, so that a new leader starts soon.
+    async fn read_all(
+        &self,
+        paths: Vec<NodePath>,
+    ) -> Result<Vec<(NodePath, Vec<u8>)>, CoordinatorError> {
+        let (mut paths, mut reads, mut nodes) = (paths.into_iter(), JoinSet::new(), Vec::new());
+        loop {
+            while reads.len() < READS_MAX
+                && let Some(path) = paths.next()
+            {
+                let coordinator = Arc::clone(&self.coordinator);
+                reads.spawn(async move {
+                    let node = coordinator.read(&path).await;
+                    (path, node)
+                });
+            }
+            let Some(read) = reads.join_next().await else { return Ok(nodes) };
+            // A task only fails if the process ends.
+            let Ok((path, node)) = read else { continue };
+            if let Some(node) = node? {
+                self.versions.borrow_mut().insert(path.clone(), node.stat.version);
+                nodes.push((path, node.data));
+            }
+        }
+    }
+
+    async fn read(&self, path: &NodePath) -> Result<Option<Vec<u8>>, CoordinatorError> {
+        let Some(node) = self.coordinator.read(path).await? else { return Ok(None) };
+        self.versions.borrow_mut().insert(path.clone(), node.stat.version);
+        Ok(Some(node.data))
+    }
+
+    /// The node of a change with its new data; `None`: it is deleted.
+    fn encode(
+        &self,
+        change: &ProductChange,
+    ) -> Result<(NodePath, Option<Vec<u8>>), CoordinatorError> {
+        let paths = &self.paths;
+        let group = |id: u16| {
+            let id = GroupId::new(id).ok_or_else(|| CoordinatorError::Path {
+                text: id.to_string(),
+                why: "a group id is 1 to 9999",
+            })?;
+            Ok::<_, CoordinatorError>(paths.group(id))
+        };
+        Ok(match change {
+            ProductChange::Slot(slot) => {
+                let id = KEY_SPACE.slot(slot.id).ok_or_else(|| CoordinatorError::Path {
+                    text: slot.id.to_string(),
+                    why: "it is not a slot",
+                })?;
+                (paths.slot(id), Some(slot.encode()))
+            }
+            ProductChange::Group(one) => (group(one.id)?, Some(one.encode())),
+            ProductChange::RemoveGroup(id) => (paths.group(*id), None),
+            ProductChange::Proxy(proxy) => (paths.proxy(&proxy.token)?, Some(proxy.encode())),
+            ProductChange::RemoveProxy(token) => (paths.proxy(token)?, None),
+            ProductChange::Sentinels(sentinels) => (paths.sentinels(), Some(sentinels.encode())),
+            ProductChange::Durability(new) => (
+                self.document(Document::Durability)?,
+                Some(serde_json::to_vec(new).unwrap_or_default()),
+            ),
+            ProductChange::Access(new) => (
+                self.document(Document::Access)?,
+                Some(serde_json::to_vec(new).unwrap_or_default()),
+            ),
+            ProductChange::Placement(rules) => (
+                self.document(Document::Placement)?,
+                Some(serde_json::to_vec(rules).unwrap_or_default()),
+            ),
+        })
+    }
+}
+
+/// The running dashboards, see `election.rs`.
+pub(crate) async fn read_dashboards(
+    coordinator: &dyn Coordinator,
+    paths: &Paths,
+) -> Result<Vec<codis3::Dashboard>, CoordinatorError> {
+    let directory = paths.dashboards();
+    let names = coordinator.list(&directory).await?.unwrap_or_default();
+    let mut dashboards = Vec::new();
+    for name in names {
+        let path = directory.child(&name)?;
+        if let Some(node) = coordinator.read(&path).await? {
+            dashboards.push(codis3::Dashboard::decode(&path, &node.data)?);
+        }
+    }
+    Ok(dashboards)
+}
+
+/// The value of a node; `None` for nodes that do not belong to the product.
+fn decode(path: &NodePath, bytes: &[u8]) -> Result<Option<ProductChange>, CoordinatorError> {
+    let name = path.name();
+    Ok(if codis3::slot_of_name(name).is_some() {
+        Some(ProductChange::Slot(codis3::Slot::decode(path, bytes)?))
+    } else if codis3::group_of_name(name).is_some() {
+        Some(ProductChange::Group(codis3::Group::decode(path, bytes)?))
+    } else if codis3::token_of_name(name).is_some() && !is_notice(path) {
+        Some(ProductChange::Proxy(Box::new(codis3::Proxy::decode(path, bytes)?)))
+    } else {
+        None
+    })
+}

@@ -1,0 +1,158 @@
+//! Chooses the leader among the dashboards of a product.
+//!
+//! ```text
+//! /codis3/PRODUCT/topom    the leader's address; belongs to its session
+//! /codis3/PRODUCT/keyway   the epoch: a number that increases with every new leader
+//! /codis3/PRODUCT/dashboards/NUMBER   every running dashboard; belongs to its session
+//! ```
+//!
+//! Codis' programs find the dashboard by the first node. A codis-dashboard leaves it behind when it crashes, so
+//! a persistent node whose dashboard does not answer is replaced. Every write of a leader checks the second
+//! node, so a leader whose session has ended without its notice cannot write any more.
+//!
+//! Invariants: D-5 at most one dashboard can write in an epoch, and no earlier one.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use admin_api::http::url_of;
+use admin_api::http::{HttpClient, Method, send};
+use coordinator::codis3::{Dashboard, Paths, Stored};
+use coordinator::{
+    Change, Coordinator, CoordinatorError, Lifetime, Node, NodePath, Permissions, Version, Watch,
+};
+use slog::{Logger, info, warn};
+use tokio::time::sleep;
+
+use super::Epoch;
+
+/// How often a codis-dashboard is asked before its node is replaced, and the pause between.
+const QUESTIONS: u32 = 5;
+const QUESTION_PAUSE: Duration = Duration::from_secs(1);
+
+/// The timeout for the answer of a dashboard.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The result of an election.
+pub(crate) enum Elected {
+    /// This dashboard is the leader.
+    Leader(Epoch),
+    /// Another one is. The watch fires when its node changes.
+    Follower(Box<Dashboard>, Watch),
+}
+
+/// Adds this dashboard to the running ones, which the leader asks about servers that do not answer.
+pub(crate) async fn register(
+    coordinator: &Arc<dyn Coordinator>,
+    paths: &Paths,
+    own: &Dashboard,
+) -> Result<(), CoordinatorError> {
+    let directory = paths.dashboards();
+    coordinator.create_directory(&directory).await?;
+    let (lifetime, permissions) = (Lifetime::Session, Permissions::File);
+    let own = Dashboard { version: env!("CARGO_PKG_VERSION").to_owned(), ..own.clone() };
+    coordinator
+        .create_sequential(&directory, "", own.encode(), lifetime, permissions)
+        .await
+        .map(drop)
+}
+
+/// Tries to become the leader.
+pub(crate) async fn elect(
+    coordinator: &Arc<dyn Coordinator>,
+    paths: &Paths,
+    own: &Dashboard,
+    http: &HttpClient,
+    log: &Logger,
+) -> Result<Elected, CoordinatorError> {
+    let path = paths.dashboard();
+    if let Some(parent) = path.parent() {
+        coordinator.create_directory(&parent).await?;
+    }
+    loop {
+        let (node, watch) = coordinator.watch(&path).await?;
+        let mut changes = Vec::new();
+        if let Some(node) = &node {
+            let leader = Dashboard::decode(&path, &node.data)?;
+            if node.stat.lifetime == Lifetime::Session || answers(http, &leader).await {
+                return Ok(Elected::Follower(Box::new(leader), watch));
+            }
+            warn!(log, "replacing the lock of a dashboard that does not answer";
+                "dashboard" => &leader.admin_addr);
+            changes.push(Change::Delete { path: path.clone(), version: Some(node.stat.version) });
+        }
+        changes.push(Change::Create {
+            path: path.clone(),
+            data: own.encode(),
+            lifetime: Lifetime::Session,
+            permissions: Permissions::File,
+        });
+        let (epoch, change) = next_epoch(coordinator, &path).await?;
+        changes.push(change);
+        match coordinator.multi(&changes).await {
+            Ok(_) => {
+                info!(log, "this dashboard is the leader"; "epoch" => epoch.number);
+                return Ok(Elected::Leader(epoch));
+            }
+            // Another dashboard was faster.
+            Err(
+                CoordinatorError::NodeExists { .. }
+                | CoordinatorError::StaleVersion { .. }
+                | CoordinatorError::NoNode { .. },
+            ) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// The epoch of a new leader, and the change that begins it.
+async fn next_epoch(
+    coordinator: &Arc<dyn Coordinator>,
+    leader: &NodePath,
+) -> Result<(Epoch, Change), CoordinatorError> {
+    let path = leader.parent().unwrap_or_else(NodePath::root).child("keyway")?;
+    let old = coordinator.read(&path).await?;
+    let last = old.as_ref().and_then(|node| std::str::from_utf8(&node.data).ok()?.parse().ok());
+    // The time, because a product can be created again while its proxies run.
+    let number = unix_time_ms().max(last.unwrap_or(0) + 1);
+    let data = number.to_string().into_bytes();
+    let (version, change) = match old {
+        Some(Node { stat, .. }) => {
+            let change = Change::Set { path: path.clone(), data, version: Some(stat.version) };
+            (Version(stat.version.0 + 1), change)
+        }
+        None => {
+            let (lifetime, permissions) = (Lifetime::Persistent, Permissions::File);
+            (Version(0), Change::Create { path: path.clone(), data, lifetime, permissions })
+        }
+    };
+    Ok((Epoch { path, version, number }, change))
+}
+
+fn unix_time_ms() -> u64 {
+    #[cfg(feature = "sim")]
+    if let Some(environment) = crate::sim::environment() {
+        return environment.unix_time_ms();
+    }
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX / 2))
+}
+
+/// Whether a dashboard without a session is alive.
+async fn answers(http: &HttpClient, dashboard: &Dashboard) -> bool {
+    for question in 0..QUESTIONS {
+        if question > 0 {
+            sleep(QUESTION_PAUSE).await;
+        }
+        let url = url_of(&dashboard.admin_addr, "/api/topom/model");
+        let request = http.request(Method::GET, &url);
+        let Ok(response) = send(request, Vec::new(), ANSWER_TIMEOUT).await else { continue };
+        // Another program may listen at the address by now.
+        let model: Option<Dashboard> = serde_json::from_slice(&response.body).ok();
+        if let Some(model) = model.filter(|model| model.token == dashboard.token) {
+            // The next process at this address has the same token. It may be this one.
+            return model.pid == dashboard.pid && model.start_time == dashboard.start_time;
+        }
+    }
+    false
+}

@@ -1,0 +1,122 @@
+//! Whether a server that leaves the product has the only copy of keys.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use tokio::task::JoinSet;
+use transfer::KeyCount;
+
+use super::census;
+use crate::clients::servers::ServerInfo;
+use crate::control::{Control, all_slots};
+use crate::product::copies::leftovers_in;
+use crate::product::key_count;
+
+/// The risk of removing a server from its group.
+pub(crate) async fn risk_of_server(control: &Control, group: u16, addr: &str) -> Option<String> {
+    let members: Vec<String> = control.read(|product| {
+        let servers = product.group(group).into_iter().flat_map(|one| &one.servers);
+        servers.map(|server| server.addr.clone()).collect()
+    });
+    let primary = members.first()?;
+    if primary == addr {
+        return risk_of_group(control, group).await;
+    }
+    // ORDER: this server first, so that the offsets of the others are not older.
+    let own = control.servers.info(addr).await.ok();
+    let mut questions = JoinSet::new();
+    for other in members.iter().filter(|other| *other != addr).cloned() {
+        let (servers, is_primary) = (Rc::clone(&control.servers), other == *primary);
+        questions.spawn_local(async move {
+            Some((is_primary, servers.info(&other).await.ok()?, other))
+        });
+    }
+    let others: Vec<(bool, ServerInfo, String)> =
+        questions.join_all().await.into_iter().flatten().collect();
+    let Some(own) = own else {
+        let has_keys =
+            |(_, info, other): &(bool, ServerInfo, String)| is_in_sync(control, group, other, info);
+        return match others.is_empty() {
+            true => Some(format!(
+                "no server of group {group} answers, so {addr} may have the only copy of its keys"
+            )),
+            false if !is_awaited(control, group, addr) || others.iter().any(has_keys) => None,
+            false => Some(format!(
+                "{addr} does not answer, and may have the only copy of acknowledged writes of group {group}"
+            )),
+        };
+    };
+    let is_linked = own.get("master_link_status").is_some_and(|status| status == "up");
+    let has_copy = |(is_primary, other, _): &(bool, ServerInfo, String)| {
+        (*is_primary && is_linked) || has_history_of(other, &own)
+    };
+    let keys = KeyCount { keys: key_count(&own), is_complete: true };
+    (keys.keys > 0 && !others.iter().any(has_copy)).then(|| {
+        format!(
+            "{addr} has {keys}, and no other server of group {group} is known to have all of them. If the group needs \
+             them, promote this server"
+        )
+    })
+}
+
+/// Whether durable writes have waited for a server.
+fn is_awaited(control: &Control, group: u16, addr: &str) -> bool {
+    control.read(|it| it.durability().members(group)).is_some_and(|it| it.contains_key(addr))
+}
+
+/// Whether the process with this INFO has all acknowledged writes.
+fn is_in_sync(control: &Control, group: u16, addr: &str, info: &ServerInfo) -> bool {
+    let is_member = |id| control.read(|it| it.durability().has_member(group, addr, id));
+    info.get("run_id").and_then(is_member) == Some(true)
+}
+
+/// The risk of removing a group after its slots have migrated: its primary may have keys of other slots.
+pub(crate) async fn risk_of_group(control: &Control, group: u16) -> Option<String> {
+    let addr = control.primary(group)?;
+    // A copy may switch, or its leftovers may be deleted, during the census.
+    let known = slots_with_known_keys(control, group).await;
+    let Some(census) = census(&addr, &control.context()).await else {
+        let has_offline =
+            control.read(|product| product.slots().iter().any(|one| one.group_id == 0));
+        return has_offline
+            .then(|| format!("{addr} does not answer, and may have the keys of offline slots"));
+    };
+    let known = &known | &slots_with_known_keys(control, group).await;
+    let keys = census.count(all_slots().into_iter().filter(|slot| !known.contains(slot)));
+    (keys.keys > 0).then(|| {
+        format!(
+            "{addr} has {keys} of slots that group {group} does not serve, which may be the only copies. If clients \
+             need them, assign their slots to this group"
+        )
+    })
+}
+
+/// The slots that a group serves, and those of which it has leftovers while another group serves them.
+async fn slots_with_known_keys(control: &Control, group: u16) -> BTreeSet<u16> {
+    let (mut known, leftovers): (BTreeSet<u16>, _) = control.read(|product| {
+        let own = product.slots().iter().filter(|slot| slot.group_id == group);
+        (own.map(|slot| slot.id).collect(), leftovers_in(product, group))
+    });
+    for (owner, slots) in leftovers {
+        let primary = control.primary(owner);
+        if let Some(primary) = primary
+            && control.servers.info(&primary).await.is_ok()
+        {
+            known.extend(slots);
+        }
+    }
+    known
+}
+
+/// Whether a server has received every write that another one has.
+fn has_history_of(server: &ServerInfo, other: &ServerInfo) -> bool {
+    let number = |info: &ServerInfo, name: &str| info.get(name)?.parse::<u64>().ok();
+    let Some((id, offset)) = other.get("master_replid").zip(number(other, "master_repl_offset"))
+    else {
+        return false;
+    };
+    // The second offset is that of the first byte after the earlier history.
+    let has = |name, end, min| server.get(name) == Some(id) && number(server, end) >= Some(min);
+    has("master_replid", "master_repl_offset", offset)
+        || has("master_replid2", "second_repl_offset", offset.saturating_add(1))
+}

@@ -1,0 +1,236 @@
+//! Stores the lineage of each group, and compares the groups with the last answers of their servers.
+//!
+//! Bounds: one node per group, which only changes when a role, a process or a replication id does, or an append-only
+//! file has been rewritten or has grown much. With durable writes, files that grow unevenly change it once per second.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use config::FailoverMode;
+use coordinator::CoordinatorError;
+use coordinator::codis3::{ActionState, Group};
+use slog::warn;
+use tokio::sync::Mutex;
+
+use crate::clients::servers::LastAnswer;
+use crate::clients::store::Document;
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::events::{OWN_NAME, now};
+use crate::product::{Comparison, Lineage, Mandate, PrimaryState, Product, Scene, Sight, compare};
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Histories {
+    /// As they are stored.
+    lineages: RefCell<BTreeMap<u16, Lineage>>,
+    /// Held while one is stored.
+    saving: Mutex<()>,
+}
+
+impl Histories {
+    /// The stored lineage of a group.
+    pub(crate) fn of(&self, group: u16) -> Lineage {
+        self.lineages.borrow().get(&group).cloned().unwrap_or_else(|| Lineage::unknown(group))
+    }
+
+    /// The groups of which something is stored.
+    pub(crate) fn groups(&self) -> Vec<u16> {
+        self.lineages
+            .borrow()
+            .values()
+            .filter(|one| !one.primary.is_empty())
+            .map(|one| one.group)
+            .collect()
+    }
+}
+
+/// Reads the lineages of earlier leaders. A damaged one is learned again.
+pub(crate) async fn load(control: &Control) -> Result<(), CoordinatorError> {
+    let names: Vec<_> =
+        control.read(|product| product.groups().map(|one| Document::History(one.id)).collect());
+    let stored = control.store.load_documents(&names).await?;
+    let lineages = stored.iter().filter_map(|data| serde_json::from_slice::<Lineage>(data).ok());
+    control.histories.lineages.replace(lineages.map(|one| (one.group, one)).collect());
+    Ok(())
+}
+
+/// Compares the groups for which `mandate` returns one.
+pub(crate) fn compare_groups(
+    control: &Control,
+    mandate: impl Fn(&Group) -> Option<Mandate>,
+) -> BTreeMap<u16, Comparison> {
+    let (last, recents) = (control.servers.last(), control.servers.recents());
+    let lineages = control.histories.lineages.borrow();
+    let maintained = control.maintained.borrow().keys().cloned().collect();
+    let run_id = |addr: &str| {
+        Some(last.get(addr)?.state.as_ref()?.run_id.as_str()).filter(|id| !id.is_empty())
+    };
+    control.read(|product| {
+        let mut processes: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
+        for server in product.groups().flat_map(|group| &group.servers) {
+            if let Some(id) = run_id(&server.addr) {
+                processes.entry(id).or_default().push(&server.addr);
+            }
+        }
+        let twin = |addr: &str| {
+            processes.get(run_id(addr)?)?.iter().find(|one| **one != addr).map(|one| (*one).clone())
+        };
+        let migrating = migrating_groups(product);
+        let compared = |group: &Group| {
+            let scene = Scene {
+                members: product.durability().members(group.id),
+                group,
+                sight: &|addr| last.get(addr).map_or(Sight::Unasked, LastAnswer::sight),
+                recents: &recents,
+                twin: &twin,
+                maintained: &maintained,
+                is_migrating: migrating.contains(&group.id),
+                is_guarded: is_guarded(control, product),
+                mandate: &mandate(group)?,
+                now: now(),
+            };
+            let unknown = Lineage::unknown(group.id);
+            Some((group.id, compare(&scene, lineages.get(&group.id).unwrap_or(&unknown))?))
+        };
+        product.groups().filter_map(compared).collect()
+    })
+}
+
+/// Compares one group. `None`: it has no server.
+pub(crate) fn compare_group(control: &Control, id: u16, mandate: &Mandate) -> Option<Comparison> {
+    compare_groups(control, |group| (group.id == id).then(|| mandate.clone())).remove(&id)
+}
+
+/// Asks the servers of a group again. Those that have timed out would only delay this.
+pub(crate) async fn refresh(control: &Control, id: u16) {
+    let servers = control.read(|product| product.group(id).map(|group| group.servers.clone()));
+    let is_late = |addr: &String| control.servers.last().get(addr).is_some_and(LastAnswer::is_late);
+    let addrs =
+        servers.into_iter().flatten().map(|server| server.addr).filter(|addr| !is_late(addr));
+    control.servers.refresh(addrs.collect()).await;
+}
+
+/// Stores what the last answers show of a group, with a further change.
+pub(crate) async fn update(
+    control: &Control,
+    id: u16,
+    edit: impl FnOnce(&mut Lineage),
+) -> Result<(), DashboardError> {
+    let saving = control.histories.saving.lock().await;
+    let compared = compare_group(control, id, &Mandate::default());
+    let mut lineage = compared.map_or_else(|| Lineage::unknown(id), |one| one.lineage);
+    edit(&mut lineage);
+    let before = control.histories.of(id);
+    if lineage == before {
+        return Ok(());
+    }
+    if !control.histories.lineages.borrow().contains_key(&id) {
+        // A group with this number may have existed before.
+        control.store.load_document(Document::History(id)).await.map_err(DashboardError::Store)?;
+    }
+    control
+        .store_document(Document::History(id), serde_json::to_vec(&lineage).unwrap_or_default())
+        .await?;
+    control.histories.lineages.borrow_mut().insert(id, lineage.clone());
+    drop(saving);
+    control.changed.notify_waiters();
+    if let Some(event) = event(&before, &lineage) {
+        warn!(control.log, "a primary has returned changed"; "group" => id, "result" => &event);
+        control.note(OWN_NAME, format!("group {id}: {event}"), None).await;
+    }
+    Ok(())
+}
+
+/// What the event log says of a change.
+fn event(before: &Lineage, after: &Lineage) -> Option<String> {
+    let addr = &after.primary;
+    if let Some(loss) = after.loss.as_ref().filter(|_| after.loss != before.loss) {
+        return Some(loss.to_string());
+    }
+    if after.impostor.is_some() && after.impostor != before.impostor {
+        return Some(format!("the primary {addr} has returned without data that a replica has"));
+    }
+    let has_restarted =
+        before.primary == *addr && !before.run_id.is_empty() && before.run_id != after.run_id;
+    let is_rough = after
+        .servers
+        .values()
+        .any(|one| one.covered_file.as_ref().is_some_and(|file| file.is_rough));
+    let doubt = if is_rough {
+        ". Expired keys hide the exact size of its file, so it is unknown whether it has its last writes: only replicas with the same number of keys follow by themselves"
+    } else {
+        ""
+    };
+    has_restarted.then(|| format!("the primary {addr} has restarted{doubt}"))
+}
+
+/// The run ids of the primaries that proxies have to check, by address: those that a replica would replace.
+pub(crate) fn expected_primaries(control: &Control) -> BTreeMap<String, String> {
+    let lineages = control.histories.lineages.borrow();
+    let expected = |group: &Group| {
+        let [primary, _, ..] = group.servers.as_slice() else { return None };
+        let lineage = lineages.get(&group.id)?;
+        let run_id = match &lineage.heir {
+            Some(heir) if heir.addr == primary.addr => &heir.run_id,
+            _ => (lineage.primary == primary.addr).then_some(&lineage.run_id)?,
+        };
+        (!run_id.is_empty()).then(|| (primary.addr.clone(), run_id.clone()))
+    };
+    control.read(|product| {
+        let is_on = is_guarded(control, product) && control.may_act();
+        product.groups().filter(|_| is_on).filter_map(expected).collect()
+    })
+}
+
+/// Whether proxies check the run ids of primaries.
+fn is_guarded(control: &Control, product: &Product) -> bool {
+    control.settings.failover.mode == FailoverMode::On && product.sentinels().servers.is_empty()
+}
+
+/// The groups from or to which keys move.
+fn migrating_groups(product: &Product) -> BTreeSet<u16> {
+    let slots = product.slots().iter();
+    let moving = slots
+        .filter(|slot| !matches!(slot.action.state, ActionState::Nothing | ActionState::Pending));
+    moving.flat_map(|slot| [slot.group_id, slot.action.target_id]).collect()
+}
+
+/// Fails while the primary of a group may not have the group's data. Keys must neither leave it nor arrive there.
+/// If it does not answer, the caller finds that out.
+pub(crate) async fn check_primary(control: &Control, id: u16) -> Result<(), DashboardError> {
+    silent_primary(control, id).await.map(drop)
+}
+
+/// The same, and it must answer. For a caller that relies on the process to which it has connected before.
+pub(crate) async fn confirm_primary(control: &Control, id: u16) -> Result<(), DashboardError> {
+    let Some(addr) = silent_primary(control, id).await? else { return Ok(()) };
+    Err(DashboardError::Server(format!(
+        "the primary {addr} does not answer, so it is unknown whether it has the data of group {id}"
+    )))
+}
+
+/// Asks the primary, because it may have restarted since its last answer. Returns its address if it does not answer.
+async fn silent_primary(control: &Control, id: u16) -> Result<Option<String>, DashboardError> {
+    let servers = control.read(|product| product.group(id).map(|group| group.servers.clone()));
+    let mut addrs = servers.into_iter().flatten().map(|server| server.addr);
+    let Some(addr) = addrs.next() else { return Ok(None) };
+    let state = || {
+        compare_group(control, id, &Mandate::default())
+            .map(|one| if one.rescuer.is_some() { PrimaryState::Lost } else { one.primary })
+    };
+    control.servers.refresh(vec![addr.clone()]).await;
+    if state() != Some(PrimaryState::Serving) {
+        // A new process is compared with its replicas.
+        control.servers.refresh(addrs.collect()).await;
+    }
+    match state() {
+        Some(PrimaryState::Lost | PrimaryState::Undecided | PrimaryState::Demoted(_)) => {
+            Err(DashboardError::Server(format!(
+                "the primary {addr} may not have the data of group {id}: solve the problem of this group first"
+            )))
+        }
+        Some(PrimaryState::Silent | PrimaryState::Unasked) => Ok(Some(addr)),
+        Some(PrimaryState::Serving) | None => Ok(None),
+    }
+}

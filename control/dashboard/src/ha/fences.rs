@@ -1,0 +1,120 @@
+//! Stale fences of Codis 1.9, Codis 2.0 and RebornDB.
+//!
+//! A proxy that crashes leaves its fence in ZooKeeper. The old dashboard then stores a promotion, but notifies no proxy. Its
+//! API names the fences only in this error. With the address of ZooKeeper, they are found before a primary dies.
+//!
+//! Invariants:
+//! F-9 a fence is only removed if its proxy is not registered, and its machine refuses connections to its port. A machine
+//!     that does not answer may still run the proxy.
+//!
+//! Bounds: [`CHECKS`] connections per fence and round, each with [`CONNECT_TIMEOUT`].
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use coordinator::{Coordinator, CoordinatorError, Kind, Timeouts, connect};
+use net::Connector;
+use slog::{Logger, info, warn};
+use tokio::net::lookup_host;
+use tokio::time::{sleep, timeout};
+
+use super::api::Api;
+use super::{READ_PERIOD, RETRY_DELAY};
+use crate::clients::old_product::{ImportError, find};
+
+/// So many connections must be refused, with a pause between them.
+const CHECKS: usize = 3;
+const CHECK_PAUSE: Duration = Duration::from_millis(300);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Removes the fences that have blocked a promotion. The API can only remove all of them.
+pub(super) async fn remove_all(api: &Api, fences: &[String], log: &Logger) -> Result<(), String> {
+    for addr in fences {
+        if !is_dead(api, addr).await {
+            return Err(format!("the proxy {addr} may still run, so its fence stays"));
+        }
+    }
+    api.remove_fences().await.map_err(|error| {
+        format!("the dashboard does not remove fences ({error}); Codis 1.9 needs --zookeeper")
+    })?;
+    info!(log, "the fences of dead proxies were removed"; "proxies" => fences.join(" "));
+    Ok(())
+}
+
+/// Reports the stale fences in ZooKeeper, and removes those of dead proxies.
+pub(super) async fn watch(api: &Api, zookeeper: Option<&str>, log: &Logger) -> Infallible {
+    let Some(addrs) = zookeeper else { return std::future::pending().await };
+    let mut last_error = String::new();
+    loop {
+        let error = match connect(Kind::ZooKeeper, addrs, None, Timeouts::default()).await {
+            Ok(coordinator) => {
+                let Err(error) = watch_in_session(api, &*coordinator, log).await;
+                let _ = coordinator.close().await;
+                error.to_string()
+            }
+            Err(error) => error.to_string(),
+        };
+        if error != last_error {
+            warn!(log, "cannot check the fences"; "error" => &error);
+        }
+        last_error = error;
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn watch_in_session(
+    api: &Api,
+    coordinator: &dyn Coordinator,
+    log: &Logger,
+) -> Result<Infallible, ImportError> {
+    let paths = find(coordinator, &api.product_name).await?;
+    let mut reported = BTreeSet::new();
+    loop {
+        // ORDER: a proxy registers before it creates its fence.
+        let mut stale = coordinator.list(&paths.fences()).await?.unwrap_or_default();
+        let registered = api.registered_proxies().await;
+        stale.retain(|addr| registered.as_ref().is_ok_and(|all| !all.contains(addr)));
+        reported.retain(|addr| stale.contains(addr));
+        for addr in stale {
+            if is_dead(api, &addr).await {
+                match coordinator.delete(&paths.fence(&addr)?, None).await {
+                    Ok(()) => info!(log, "the fence of a dead proxy was removed"; "proxy" => addr),
+                    Err(CoordinatorError::NoNode { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            } else if reported.insert(addr.clone()) {
+                warn!(log, "a stale fence blocks promotions, and its proxy may still run"; "proxy" => addr,
+                    "help" => "docs/switching/codis1-2-reborn.md#stale-fences");
+            }
+        }
+        sleep(READ_PERIOD).await;
+    }
+}
+
+/// INVARIANT F-9.
+async fn is_dead(api: &Api, addr: &str) -> bool {
+    for _ in 0..CHECKS {
+        sleep(CHECK_PAUSE).await;
+        if timeout(CONNECT_TIMEOUT, is_refused(addr)).await != Ok(true) {
+            return false;
+        }
+    }
+    // ORDER: last, because a new process registers before it opens the port.
+    api.registered_proxies().await.is_ok_and(|all| all.iter().all(|one| one != addr))
+}
+
+/// Whether all IP addresses of a host refuse a connection.
+async fn is_refused(addr: &str) -> bool {
+    let Ok(resolved) = lookup_host(addr).await else { return false };
+    for addr in resolved {
+        let Ok(addr) = addr.to_string().parse() else { return false };
+        let connected = Connector::new(&addr).open().await;
+        if !connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
+            return false;
+        }
+    }
+    true
+}

@@ -1,0 +1,126 @@
+//! Executes the requests that change a product.
+
+mod record;
+mod slots;
+
+use routing::placement::RuleEdit;
+
+use self::record::Record;
+use crate::control::Control;
+use crate::control::guard::{self, Consent};
+use crate::error::DashboardError;
+use crate::operations::members::{
+    self, add_proxy, bring_online, drain_proxy, known_proxy, remove_proxy,
+};
+use crate::operations::{
+    Operations, durability, groups, maintenance, new_servers, placement, roles, sentinels,
+};
+use crate::order::{Order, OrderResult};
+
+/// Executes an order, and adds it to the event log if it is a change.
+pub(crate) async fn execute_and_note(
+    control: &Control,
+    operations: &Operations,
+    order: Order,
+    user: &str,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    order.check_form()?;
+    let record = Record::begin(control, &operations.migrations, &order);
+    let executed = Box::pin(async {
+        match crate::operations::keys::execute(control, &operations.imports, &order, consent).await
+        {
+            Some(result) => result,
+            None => execute(control, operations, order, consent).await,
+        }
+    });
+    let (done, risks) = guard::with_accepted_risks(executed).await;
+    if let Some(record) = record {
+        record.end(control, user, &done, &risks).await;
+    }
+    done
+}
+
+/// Executes an order.
+async fn execute(
+    control: &Control,
+    operations: &Operations,
+    order: Order,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    let Operations { migrations, members, rule_turn, .. } = operations;
+    members::check_order(control, &order)?;
+    match order {
+        Order::CreateGroup { group } => {
+            control.change_one(|product| product.create_group(group)).await?;
+        }
+        Order::RemoveGroup { group } => {
+            control.change_one(|product| product.remove_group(group)).await?;
+        }
+        Order::AddServer { group, addr, datacenter } => {
+            new_servers::check(control, &addr).await?;
+            control.change_one(|product| product.add_server(group, &addr, &datacenter)).await?;
+        }
+        Order::AddReplica { group, addr, datacenter } => {
+            groups::add_replica(control, group, &addr, &datacenter, consent).await?;
+        }
+        Order::AddServers { addrs } => new_servers::add(control, &addrs, consent).await?,
+        Order::Import { groups, slots } => groups::import(control, &groups, &slots).await?,
+        Order::RemoveServer { group, addr } => {
+            groups::remove_server(control, group, &addr, consent).await?;
+        }
+        Order::Promote { group, addr } => {
+            return roles::promote(control, group, &addr, consent).await;
+        }
+        Order::Maintain { addr } => {
+            return maintenance::begin(control, &addr).await.map(OrderResult::Text);
+        }
+        Order::SetReplicaReads { group, addr, is_enabled } => {
+            groups::set_replica_reads(control, group, addr.as_deref(), is_enabled).await?;
+        }
+        Order::Synchronize { addr } => roles::synchronize(control, &addr, consent).await?,
+        Order::CancelSynchronization { addr } => {
+            groups::cancel_synchronization(control, &addr).await?;
+        }
+        Order::ExpectRestore { group, is_expected } => {
+            return maintenance::expect_restore(control, group, is_expected).await;
+        }
+        Order::Resend { group: Some(group) } => groups::resend_group(control, group).await?,
+        Order::Resend { group: None } => groups::resend_all(control).await?,
+        Order::AddProxy { addr, is_new } => {
+            add_proxy(control, members, &addr, is_new, consent).await?;
+        }
+        Order::ReinitProxy { token } => {
+            let proxy = known_proxy(control, &token)?;
+            bring_online(control, members, &proxy).await.map_err(DashboardError::Unfinished)?;
+        }
+        Order::DrainProxy { token } => drain_proxy(control, &token).await?,
+        Order::RemoveProxy { token, is_forced } => {
+            remove_proxy(control, members, &token, is_forced).await?;
+        }
+        Order::AddSentinels { addrs } => sentinels::add(control, &addrs).await?,
+        Order::RemoveSentinel { addr, is_forced } => {
+            sentinels::remove(control, &addr, is_forced).await?;
+        }
+        Order::ResyncSentinels => sentinels::configure_all(control).await?,
+        Order::ChangePlacement { add, remove, before, replace } => {
+            let edit = RuleEdit { add, remove, before, replace };
+            return placement::change(control, rule_turn, &edit, Some(consent)).await;
+        }
+        Order::PlanPlacement { edit } => {
+            return placement::change(control, rule_turn, &edit, None).await;
+        }
+        Order::SetDurability { mode } => return durability::set(control, mode).await,
+        Order::SuggestPlacement => return placement::advise(control).await,
+        Order::SignOffProxy { .. } | Order::Backup => {
+            return members::execute(control, members, order, consent).await;
+        }
+        Order::Restore { .. } | Order::Recover { .. } => {
+            let result = members::execute(control, members, order, consent).await?;
+            migrations.forget_drains(control).await;
+            return Ok(result);
+        }
+        order => return slots::execute(control, migrations, order, consent).await,
+    }
+    Ok(OrderResult::Done)
+}

@@ -1,0 +1,109 @@
+//! Executes the orders that concern slots and migrations.
+
+use crate::clients::store::Document;
+use crate::control::guard::{self, Consent};
+use crate::control::{Control, all_slots, slots_of};
+use crate::error::DashboardError;
+use crate::operations::migrations::{Migrations, requests, weights};
+use crate::order::{Order, OrderResult};
+use crate::product::{Product, Refusal, allow_eviction};
+
+/// Executes an order that concerns slots.
+pub(super) async fn execute(
+    control: &Control,
+    migrations: &Migrations,
+    order: Order,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    let defaults = admin_api::moves::MoveOptions::default();
+    let request = async |slots: &[(u16, u16)], allow| {
+        migrations.request(control, slots, allow, &defaults, consent).await
+    };
+    match order {
+        Order::Migrate { slots, allow, options } => {
+            migrations
+                .request(control, &slots, allow, &options.unwrap_or_default(), consent)
+                .await?;
+        }
+        Order::CheckMigrations { slots, allow } => {
+            migrations.check_targets(&slots)?;
+            requests::check(control, &slots, allow, &defaults, consent).await?;
+        }
+        Order::AllowEviction => {
+            control.change(|product| Ok(allow_eviction(product, all_slots().into_iter()))).await?;
+        }
+        Order::MigrateSome { source, target, count, allow } => {
+            let slots = control.read(|product| product.some_slots(source, count))?;
+            let slots: Vec<_> = slots.into_iter().map(|slot| (slot, target)).collect();
+            request(&slots, allow).await?;
+        }
+        Order::CancelMigrations { slots } => cancel(control, migrations, &slots).await?,
+        Order::DrainGroup { group, allow } => {
+            migrations.drain(control, group, allow, consent).await?;
+        }
+        Order::CancelDrain { group } => migrations.cancel_drain(control, group).await?,
+        Order::DeleteStrayKeys { slots } => {
+            migrations.delete_stray_keys(control, &slots, consent).await?;
+        }
+        Order::PauseMigrations { is_paused } => {
+            migrations.set_paused(is_paused);
+            control.store_document(Document::Migrations, migrations.encode()).await?;
+        }
+        Order::LimitMigrations { keys_per_second, bytes_per_second } => {
+            migrations.set_rates(control, keys_per_second, bytes_per_second);
+            control.store_document(Document::Migrations, migrations.encode()).await?;
+        }
+        Order::Assign { slots } => assign(control, migrations, &slots, consent).await?,
+        Order::Rebalance { is_confirmed, by, allow } => {
+            let plan = weights::plan(control, by, &migrations.draining()).await?;
+            if is_confirmed {
+                let slots: Vec<_> = plan.iter().map(|(slot, group)| (*slot, *group)).collect();
+                request(&slots, allow).await?;
+            }
+            return Ok(OrderResult::Plan(plan));
+        }
+        // All others were executed before.
+        _ => {}
+    }
+    Ok(OrderResult::Done)
+}
+
+async fn cancel(
+    control: &Control,
+    migrations: &Migrations,
+    slots: &[u16],
+) -> Result<(), DashboardError> {
+    control.read(|product| product.withdraw_migrations(slots))?;
+    // A drain would request the migrations again.
+    for group in control.read(|product| migrations.drains_of(product, slots)) {
+        migrations.end_drain(control, group).await?;
+    }
+    let withdrawn = control.change(|product| product.withdraw_migrations(slots)).await?;
+    if !migrations.cancel(slots) && withdrawn.is_empty() {
+        return Err(Refusal::new("none of the slots has a migration that can be cancelled").into());
+    }
+    Ok(())
+}
+
+async fn assign(
+    control: &Control,
+    migrations: &Migrations,
+    slots: &[(u16, u16)],
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    let assigned = |product: &Product| {
+        migrations.check_targets(slots)?;
+        product.assign(slots)
+    };
+    let before = control.read(Product::clone);
+    assigned(&before)?;
+    guard::check(consent, guard::slots::risk(control, &before, slots).await)?;
+    let changes = control.change(|product| {
+        let owner = |product: &Product, slot| product.slot(slot).map(|slot| slot.group_id);
+        match slots.iter().find(|(slot, _)| owner(product, *slot) != owner(&before, *slot)) {
+            Some((slot, _)) => Err(Refusal::new(format!("slot {slot} has just changed its group"))),
+            None => assigned(product),
+        }
+    });
+    control.fill(&slots_of(&changes.await?)).await
+}

@@ -1,0 +1,90 @@
+//! Asks all proxies and servers for their state, each on its own, so that a dead one delays no other.
+//!
+//! Bounds: one question at a time for each of them, every [`PERIOD`]. A proxy that is not online gets its slots
+//! and is started; the slots of all proxies are compared every [`COMPARE_ROUNDS`] rounds.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use coordinator::codis3::Proxy;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::clients::observer::{Observer, PERIOD};
+use crate::clients::servers::{Observed, Servers};
+use crate::control::Control;
+use crate::events::now;
+use crate::operations::members::Members;
+
+const COMPARE_ROUNDS: u64 = 5;
+
+/// The questions of a leader.
+pub(super) struct Polling {
+    observer: Rc<Observer>,
+    members: Rc<Members>,
+    /// Questions without an answer yet.
+    asked: RefCell<BTreeSet<String>>,
+    /// The same for the checks of writes, which must not delay the next INFO.
+    checked: RefCell<BTreeSet<String>>,
+}
+
+impl Polling {
+    pub(super) fn new(observer: Rc<Observer>, members: Rc<Members>) -> Rc<Self> {
+        Rc::new(Self { observer, members, asked: RefCell::default(), checked: RefCell::default() })
+    }
+
+    /// Asks until it is aborted.
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+        let mut ticks = interval(PERIOD);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        for round in 0.. {
+            ticks.tick().await;
+            let (proxies, servers) = control.read(|product| {
+                let proxies: Vec<Proxy> = product.proxies().into_iter().cloned().collect();
+                let servers = product.groups().flat_map(|group| &group.servers);
+                (proxies, servers.map(|server| server.addr.clone()).collect::<Vec<_>>())
+            });
+            let is_known = |token: &String| proxies.iter().any(|proxy| proxy.token == *token);
+            self.observer.begin_round(is_known);
+            self.members.retain(is_known);
+            control.servers.retain(&servers);
+
+            for proxy in proxies {
+                if self.asked.borrow_mut().insert(proxy.token.clone()) {
+                    let (polling, task) = (Rc::clone(&self), Rc::clone(&control));
+                    let must_compare = round % COMPARE_ROUNDS == 0;
+                    control.spawn(async move {
+                        polling.ask_proxy(&task, &proxy, must_compare).await;
+                        polling.asked.borrow_mut().remove(&proxy.token);
+                    });
+                }
+            }
+            for addr in servers {
+                if self.asked.borrow_mut().insert(addr.clone()) {
+                    let (polling, task) = (Rc::clone(&self), Rc::clone(&control));
+                    control.spawn(async move { polling.ask_server(&task.servers, &addr).await });
+                }
+            }
+        }
+    }
+
+    async fn ask_server(&self, servers: &Servers, addr: &str) {
+        let answer = servers.info(addr).await;
+        self.asked.borrow_mut().remove(addr);
+        let Ok(info) = answer else { return };
+        self.observer.note_answer_of_server();
+        if self.checked.borrow_mut().insert(addr.to_owned()) {
+            servers.check_writes(addr, &info).await;
+            self.checked.borrow_mut().remove(addr);
+        }
+    }
+
+    async fn ask_proxy(&self, control: &Control, proxy: &Proxy, must_compare: bool) {
+        let seen = Instant::now();
+        let answer = control.proxies.stats(proxy).await;
+
+        let observed = Observed { answer: answer.clone(), at: now(), seen };
+        self.observer.note_proxy(&proxy.token, observed);
+        self.members.attend(control, proxy, answer.as_ref(), must_compare).await;
+    }
+}

@@ -1,0 +1,414 @@
+//! The problems of a group: the words for a [`Comparison`].
+
+mod refusals;
+mod replicas;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator::codis3::{Group, PromotingState};
+
+use crate::clients::proxies::Unanswered;
+use crate::clients::servers::{LastAnswer, WriteRefusal};
+use crate::operations::failover::SilentPrimary;
+use crate::operations::roles::Roles;
+use crate::order::Order;
+use crate::problem::{Problem, Remedy};
+use crate::product::{Comparison, PrimaryState, ServerState, Sight, is_clearly_more, slot_set};
+
+/// For how long a loss is a problem. Afterwards, the event log and the metrics have it.
+const LOSS_SECONDS: u64 = 3600;
+
+/// The time that the dashboard needs to find a restart and to park the replicas.
+const SYNC_DELAY_MIN: Duration = Duration::from_secs(3);
+
+/// A server that fails for a shorter time needs no remedy: it may be restarting, or this dashboard is overloaded.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// What is known of a group.
+pub(super) struct GroupFacts<'a> {
+    pub(super) group: &'a Group,
+    pub(super) compared: &'a Comparison,
+    pub(super) last: &'a BTreeMap<String, LastAnswer>,
+    pub(super) roles: &'a Roles,
+    pub(super) slots: &'a [u16],
+    /// It has or receives slots.
+    pub(super) is_used: bool,
+    /// A copy has left keys in it.
+    pub(super) has_leftovers: bool,
+    /// The dashboard sets `min-replicas-to-write`.
+    pub(super) limits_writes: bool,
+    pub(super) silent: Option<&'a SilentPrimary>,
+    /// Why its primary executes no writes.
+    pub(super) write_refusal: Option<WriteRefusal>,
+    /// A proxy whose requests to its primary fail, and the cause.
+    pub(super) proxy_refusal: Option<(&'a str, &'a str)>,
+    /// Why its primary is not replaced.
+    pub(super) hindrance: Option<String>,
+    /// Another group whose primary serves.
+    pub(super) spare: Option<u16>,
+    pub(super) is_maintained: &'a dyn Fn(&str) -> bool,
+    /// Seconds since 1970.
+    pub(super) now: u64,
+}
+
+impl GroupFacts<'_> {
+    /// The problem of the primary, and all others.
+    pub(super) fn problems(&self) -> (Option<Problem>, Vec<Problem>) {
+        let id = self.group.id;
+        let named = |problem: Problem| {
+            Problem { text: format!("group {id}: {}", problem.text), ..problem }.of_group(id)
+        };
+        let mut others: Vec<Problem> = self.loss().into_iter().map(named).collect();
+        if self.group.promoting.state != PromotingState::Nothing {
+            let text = format!("group {id} promotes a replica: its requests wait");
+            others.push(Problem::new("promotion", text).of_group(id));
+            return (None, others);
+        }
+        let replicas =
+            self.compared.replicas.iter().filter_map(|(addr, verdict)| self.replica(addr, verdict));
+        others.extend(
+            replicas
+                .chain(self.hidden_keys())
+                .chain(self.expected_restore())
+                .chain(self.risks().into_iter().map(Problem::warning))
+                .map(named),
+        );
+        let is_restoring = self.compared.lineage.restores_until.is_some()
+            && self.compared.primary != PrimaryState::Serving;
+        let text = format!(
+            "an operator restores it from a file: start the primary {} with that file{}",
+            self.addr(),
+            self.effect("are not served until it has loaded it")
+        );
+        // Each other remedy would undo the restore.
+        let primary = self
+            .primary()
+            .map(|problem| if is_restoring { Problem::new(problem.kind, text) } else { problem });
+        (primary.map(named), others)
+    }
+
+    fn addr(&self) -> &str {
+        self.group.servers.first().map_or("", |server| &server.addr)
+    }
+
+    fn state(&self, addr: &str) -> Option<&ServerState> {
+        self.last.get(addr)?.state.as_ref()
+    }
+
+    fn keys(&self, addr: &str) -> u64 {
+        self.state(addr).map_or(0, |state| state.keys)
+    }
+
+    fn cause(&self, addr: &str) -> String {
+        let error = self.last.get(addr).and_then(|last| last.observed.answer.as_ref().err());
+        error.map(Unanswered::cause).unwrap_or_default()
+    }
+
+    /// Whether a server has been silent, or without a connection to its primary, for more than [`PATIENCE`].
+    fn has_failed_long(&self, addr: &str) -> bool {
+        match self.last.get(addr).map(LastAnswer::sight) {
+            Some(Sight::Silent(time)) => time > PATIENCE,
+            Some(Sight::Answer(state)) => {
+                state.link.as_ref().and_then(|link| link.down_for).unwrap_or(state.uptime)
+                    > PATIENCE
+            }
+            Some(Sight::Unasked) | None => false,
+        }
+    }
+
+    /// Why the last change of a role has failed, for the end of a text.
+    fn failure(&self, addr: &str) -> String {
+        let error = self.roles.attempt(addr).and_then(|attempt| attempt.error);
+        error.map(|error| format!(" ({error})")).unwrap_or_default()
+    }
+
+    fn primary(&self) -> Option<Problem> {
+        let addr = self.addr();
+        let why = self.hindrance.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+        if let Some(SilentPrimary { silent, observers, .. }) = self.silent.filter(|one| one.is_dead)
+        {
+            let advice = self
+                .compared
+                .candidate
+                .as_ref()
+                .map(|best| format!(": promote {}, it has the most data", best.addr));
+            let text = format!(
+                "the primary {addr} is dead for {silent} of {observers} dashboards and proxies{}{why}{}",
+                advice.unwrap_or_default(),
+                self.effect("are not served")
+            );
+            return Some(self.with_successor(Problem::new("dead_primary", text)));
+        }
+        Some(match &self.compared.primary {
+            PrimaryState::Unasked => return None,
+            PrimaryState::Serving => self
+                .refusing_primary()
+                .or_else(|| self.refused_clients())
+                .or_else(|| self.nearly_full_primary())
+                .or_else(|| self.unchecked_primary())?,
+            PrimaryState::Silent => self.blocked_primary().unwrap_or_else(|| self.silent_primary()),
+            PrimaryState::Demoted(other) => {
+                let followed = self.state(addr)?.link.as_ref().map(|link| &link.primary)?;
+                let text = format!(
+                    "the primary {addr} is a replica of {followed} and refuses writes{}",
+                    self.failure(addr)
+                );
+                Problem::new("wrong_role", text)
+                    .with_remedy(self.promotion(other.as_deref().unwrap_or(addr)))
+            }
+            PrimaryState::Undecided if self.state(addr)?.is_loading => {
+                let text = format!(
+                    "the primary {addr} loads its data{why}{}",
+                    self.effect("are not served")
+                );
+                let best =
+                    self.compared.candidate.as_ref().ok().filter(|_| self.has_failed_long(addr));
+                Problem {
+                    remedy: best.map(|best| self.promotion(&best.addr)),
+                    ..Problem::new("restarted_primary", text)
+                }
+            }
+            PrimaryState::Undecided if self.compared.lineage.run_id.is_empty() => return None,
+            PrimaryState::Undecided => {
+                let text = format!(
+                    "the primary {addr} has restarted: the dashboard waits some seconds for a replica that may have more data"
+                );
+                Problem::new("restarted_primary", text)
+            }
+            PrimaryState::Lost => self.lost_primary(self.successor()?, &why),
+        })
+    }
+
+    /// A primary that lacks data of the server `best`.
+    fn lost_primary(&self, best: &str, why: &str) -> Problem {
+        let addr = self.addr();
+        if self.compared.latest.is_some() {
+            let text = format!(
+                "all servers have restarted, and {best} has later writes than the primary {addr}{why}"
+            );
+            return Problem::new("lost_primary", text).with_remedy(self.promotion(best));
+        }
+        if self.state(addr).is_some_and(|state| state.aof_bytes.is_some())
+            && self.keys(addr) >= self.keys(best)
+        {
+            return self.uncertain_primary(best);
+        }
+        let text = format!(
+            "the primary {addr} has returned without all its data: it has {} keys, and {best} has {}{why}. Promote {best}, \
+             or synchronize it to continue with the data of the primary",
+            self.keys(addr),
+            self.keys(best)
+        );
+        let problem = Problem::new("lost_primary", text);
+        match !self.compared.current.contains(best)
+            && is_clearly_more(self.keys(addr), self.keys(best))
+        {
+            true => problem.with_remedy(synchronization(best)),
+            false => self.with_successor(problem),
+        }
+    }
+
+    /// A primary with an append-only file that may be complete.
+    fn uncertain_primary(&self, best: &str) -> Problem {
+        let (addr, keys) = (self.addr(), self.keys(self.addr()));
+        let text = format!(
+            "the primary {addr} has restarted with {keys} keys from its append-only file, which may lack writes that {best} \
+             ({} keys) has. If it is the file that it had before, synchronize {best}. Otherwise promote it",
+            self.keys(best)
+        );
+        Problem::new("lost_primary", text).with_remedy(synchronization(best))
+    }
+
+    /// A primary that does not answer this dashboard, and is not dead.
+    fn silent_primary(&self) -> Problem {
+        let addr = self.addr();
+        let text = format!("the primary {addr} does not answer ({})", self.cause(addr));
+        match self.silent.filter(|one| one.observers > 0).map(|one| (one.silent, one.observers)) {
+            Some((silent, all)) if silent * 2 <= all => {
+                let others = all - silent;
+                Problem::new(
+                    "unreachable_primary",
+                    format!(
+                        "{text}, but {others} of {all} dashboards and proxies do not confirm this"
+                    ),
+                )
+            }
+            Some(_) => self.with_successor(Problem::new(
+                "silent_primary",
+                text + &self.effect("are not served"),
+            )),
+            None => self.with_successor(Problem::new(
+                "silent_primary",
+                text + &self.effect("may not be served"),
+            )),
+        }
+    }
+
+    /// What a problem means for the slots, for the end of a text.
+    fn effect(&self, what: &str) -> String {
+        match self.slots.len() {
+            0 => String::new(),
+            count => format!("; its {count} slots {what}"),
+        }
+    }
+
+    /// The candidate, or else the server with the most data.
+    fn successor(&self) -> Option<&str> {
+        if let Ok(candidate) = &self.compared.candidate {
+            return Some(&candidate.addr);
+        }
+        let answering = self
+            .compared
+            .replicas
+            .iter()
+            .map(|(addr, _)| addr.as_str())
+            .filter(|addr| self.state(addr).is_some());
+        answering.max_by_key(|addr| {
+            let extent = self
+                .compared
+                .extents
+                .get(*addr)
+                .filter(|_| !self.compared.lineage.is_incomplete(addr));
+            (extent.map(|extent| extent.offset), self.keys(addr))
+        })
+    }
+
+    /// Adds the way out for a primary that does not serve.
+    fn with_successor(&self, mut problem: Problem) -> Problem {
+        let is_dead = self.silent.is_some_and(|one| one.is_dead);
+        if self.compared.primary == PrimaryState::Silent
+            && !is_dead
+            && !self.has_failed_long(self.addr())
+        {
+            return problem;
+        }
+        if let Some(best) = self.successor() {
+            if self.compared.candidate.is_err() && self.state(self.addr()).is_none() {
+                problem.text = format!(
+                    "{}. Start it again with its data. If that is lost, {best} has {} keys",
+                    problem.text,
+                    self.keys(best)
+                );
+            }
+            return problem.with_remedy(self.promotion(best));
+        }
+        if !self.group.servers.iter().all(|one| self.has_failed_long(&one.addr)) {
+            problem.text += ". Start it again";
+            return problem;
+        }
+        let Some(spare) = self.spare.filter(|_| !self.slots.is_empty()) else {
+            problem.text += ". Start it again. If its data is lost, add an empty replica and promote that with force";
+            return problem;
+        };
+        problem.text = format!(
+            "{}. Start it again. If its data is lost, group {spare} can serve the slots, without their keys",
+            problem.text
+        );
+        problem.with_remedy(Remedy {
+            label: "Give up its keys".to_owned(),
+            command: format!("assign --slots {} --to {spare}", slot_set(self.slots)),
+            order: Order::Assign { slots: self.slots.iter().map(|slot| (*slot, spare)).collect() },
+        })
+    }
+
+    /// Without `--force`, so that the command first shows what it would lose.
+    fn promotion(&self, addr: &str) -> Remedy {
+        Remedy {
+            label: format!("Promote {addr}"),
+            command: format!("promote {addr}"),
+            order: Order::Promote { group: self.group.id, addr: addr.to_owned() },
+        }
+    }
+
+    fn loss(&self) -> Option<Problem> {
+        let loss = self
+            .compared
+            .lineage
+            .loss
+            .as_ref()
+            .filter(|loss| self.now < loss.time + LOSS_SECONDS)?;
+        Some(Problem::new("lost_data", loss.to_string()))
+    }
+
+    fn expected_restore(&self) -> Option<Problem> {
+        self.compared.lineage.restores_until?;
+        let (group, text) = (
+            self.group.id,
+            format!("no replica takes over until {} has restarted from a file", self.addr()),
+        );
+        Some(Problem::new("expected_restore", text).warning().with_remedy(Remedy {
+            label: "Cancel the restore".to_owned(),
+            command: format!("group expect-restore {group} --cancel"),
+            order: Order::ExpectRestore { group, is_expected: false },
+        }))
+    }
+
+    fn hidden_keys(&self) -> Option<Problem> {
+        let (addr, keys) = (self.addr(), self.keys(self.addr()));
+        let text = format!(
+            "{addr} has {keys} keys, but no slots, so clients do not find them: assign the slots of these keys to it"
+        );
+        (!self.is_used && !self.has_leftovers && keys > 0)
+            .then(|| Problem::new("keys_without_slots", text))
+    }
+
+    /// What would go wrong later.
+    fn risks(&self) -> Vec<Problem> {
+        let (addr, mut risks) = (self.addr(), Vec::new());
+        if self.compared.replicas.is_empty() {
+            let text = format!("{addr} has no replica, so nothing can replace it");
+            return self.is_used.then(|| Problem::new("no_replica", text)).into_iter().collect();
+        }
+        let primary = self.state(addr);
+        if primary.and_then(|state| state.sync_delay).is_some_and(|delay| delay < SYNC_DELAY_MIN) {
+            let text = format!(
+                "if {addr} restarts without its data, its replicas delete theirs before the dashboard can prevent it: set \
+                 repl-diskless-sync yes and repl-diskless-sync-delay 5 on all servers of the group"
+            );
+            risks.push(Problem::new("fast_sync", text));
+        }
+        for server in &self.group.servers {
+            let (other, Some(state)) = (&server.addr, self.state(&server.addr)) else { continue };
+            if other != addr
+                && !self.limits_writes
+                && state.min_replicas >= self.compared.replicas.len() as u64
+            {
+                let text = format!(
+                    "after a failover, {other} would refuse writes with NOREPLICAS: add a replica, or lower its min-replicas-to-write"
+                );
+                risks.push(Problem::new("too_few_replicas", text));
+            }
+            risks.extend(
+                state.port_mismatch.iter().map(|text| Problem::new("replication_port", text)),
+            );
+            if let Some(refusal) = &state.role_refusal {
+                risks.push(Problem::new("fixed_role", format!("the dashboard cannot change the role of {other}: permit REPLICAOF ({refusal})")));
+            }
+            if primary.is_some_and(|primary| !primary.format.reads(state.format)) {
+                risks.push(Problem::new("mixed_versions", format!("after a promotion of the newer server {other}, {addr} cannot load its snapshots")));
+            } else if state.is_linked()
+                && primary.is_some_and(|primary| !state.format.reads(primary.format))
+            {
+                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr}, may refuse its commands, and cannot synchronize again after a long interruption")));
+            } else if primary.is_some_and(|primary| state.software.may_refuse(&primary.software)) {
+                risks.push(Problem::new("mixed_versions", format!("{other} is older than {addr} or lacks one of its modules, and may refuse its commands")));
+            }
+            if let Some(error) = self.roles.attempt(other).and_then(|attempt| attempt.unsaved) {
+                let text = format!(
+                    "{other} cannot save its role in its configuration file ({error}), so it has the old one after a restart"
+                );
+                risks.push(Problem::new("unsaved_role", text));
+            }
+        }
+        risks
+    }
+}
+
+fn synchronization(addr: &str) -> Remedy {
+    Remedy {
+        label: format!("Synchronize {addr}"),
+        command: format!("group synchronize {addr}"),
+        order: Order::Synchronize { addr: addr.to_owned() },
+    }
+}

@@ -1,0 +1,137 @@
+//! The problems of the servers that should be replicas.
+
+use coordinator::codis3::SyncState;
+
+use super::{GroupFacts, Problem, Remedy, synchronization};
+use crate::order::Order;
+use crate::product::{PARKED, ReplicaState};
+
+impl GroupFacts<'_> {
+    pub(super) fn replica(&self, addr: &str, verdict: &ReplicaState) -> Option<Problem> {
+        let (primary, keys) = (self.addr(), self.keys(addr));
+        let is_requested = self
+            .group
+            .servers
+            .iter()
+            .any(|one| one.addr == addr && one.action.state == SyncState::Pending);
+        let failure = self.failure(addr);
+        let (kind, text) = match verdict {
+            ReplicaState::Unasked | ReplicaState::Waiting | ReplicaState::Following => return None,
+            ReplicaState::Silent | ReplicaState::Astray(None) if (self.is_maintained)(addr) => {
+                return None;
+            }
+            ReplicaState::Loading => {
+                let text = format!("the replica {addr} loads its data, and cannot take over yet");
+                return Some(Problem::new("loading_replica", text).warning());
+            }
+            ReplicaState::Astray(_) if is_requested && failure.is_empty() => return None,
+            ReplicaState::Silent => (
+                "silent_replica",
+                format!(
+                    "the replica {addr} does not answer ({}): start it again, or remove it",
+                    self.cause(addr)
+                ),
+            ),
+            ReplicaState::Behind => (
+                "replica_behind",
+                format!(
+                    "the replica {addr} is more than 10 seconds behind, and cannot take over: check its connection to {primary}, or remove it"
+                ),
+            ),
+            ReplicaState::Disconnected => (
+                "disconnected_replica",
+                format!(
+                    "the replica {addr} has no connection to {primary}{failure}: its log has the reason, such as a wrong masterauth. Correct that, or remove it"
+                ),
+            ),
+            ReplicaState::Astray(followed) => {
+                let text = match followed.as_deref() {
+                    None => format!("{addr} should be a replica, but does not follow the primary"),
+                    Some(PARKED) => {
+                        format!("the replica {addr} does not follow the primary again yet")
+                    }
+                    Some(other) => {
+                        format!("the replica {addr} follows {other} instead of {primary}")
+                    }
+                };
+                ("wrong_role", text + &failure)
+            }
+            ReplicaState::Incomplete => return self.incomplete(addr),
+            ReplicaState::Refusing => return self.refusing(addr),
+            ReplicaState::OnlyCopy => return Some(self.only_copy(addr)),
+            ReplicaState::TooOld => (
+                "old_replica",
+                format!(
+                    "{addr} cannot load the snapshots of the newer primary {primary}, and keeps its {keys} keys: upgrade it, or remove it"
+                ),
+            ),
+            ReplicaState::Twin(other) => {
+                ("same_server", format!("{addr} is the same server as {other}"))
+            }
+        };
+        Some(Problem { remedy: self.replica_remedy(addr, verdict), ..Problem::new(kind, text) })
+    }
+
+    fn incomplete(&self, addr: &str) -> Option<Problem> {
+        let text = format!(
+            "the replica {addr} has {} of {} keys, and cannot take over",
+            self.keys(addr),
+            self.keys(self.addr())
+        );
+        Some(match self.state(addr)?.evicts_as_replica {
+            true => Problem::new(
+                "evicting_replica",
+                text + ": it evicts keys. Set its replica-ignore-maxmemory to yes",
+            ),
+            false => Problem::new("incomplete_replica", text).with_remedy(synchronization(addr)),
+        })
+    }
+
+    fn refusing(&self, addr: &str) -> Option<Problem> {
+        let text = format!(
+            "the replica {addr} has refused commands of its primary, and lacks their writes. Its log names them"
+        );
+        let is_older = self.state(addr)?.software.may_refuse(&self.state(self.addr())?.software);
+        let (advice, remedy) = match is_older {
+            true => (
+                "Restart it with the version and the modules of the primary, or remove it",
+                self.replica_remedy(addr, &ReplicaState::Refusing)?,
+            ),
+            false => (
+                "Correct the cause, such as a renamed command or a limit of memory, and synchronize it",
+                synchronization(addr),
+            ),
+        };
+        Some(Problem::new("refusing_replica", format!("{text}. {advice}")).with_remedy(remedy))
+    }
+
+    /// The remedy keeps the side that has the keys.
+    fn only_copy(&self, addr: &str) -> Problem {
+        let (advice, remedy) = match &self.compared.rescuer {
+Some(best) => (format!("A promotion of {best} brings the lost keys back, but hides the writes since, and asks first"), self.promotion(best)),
+None => ("Save what you need, or promote it with force. A synchronization deletes its keys, and asks first".to_owned(), synchronization(addr)),
+};
+        let text = format!(
+            "{addr} should be a replica, but does not follow the primary: its {} keys may have data that {} ({} keys) lacks. {advice}",
+            self.keys(addr),
+            self.addr(),
+            self.keys(self.addr())
+        );
+        Problem::new("only_copy", text).with_remedy(remedy)
+    }
+
+    fn replica_remedy(&self, addr: &str, verdict: &ReplicaState) -> Option<Remedy> {
+        let (group, addr) = (self.group.id, addr.to_owned());
+        Some(match verdict {
+            ReplicaState::Silent | ReplicaState::Disconnected if !self.has_failed_long(&addr) => {
+                return None;
+            }
+            ReplicaState::Astray(_) => synchronization(&addr),
+            _ => Remedy {
+                label: format!("Remove {addr}"),
+                command: format!("group remove-server {addr}"),
+                order: Order::RemoveServer { group, addr },
+            },
+        })
+    }
+}

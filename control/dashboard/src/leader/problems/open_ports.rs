@@ -1,0 +1,35 @@
+//! The ports of proxies and dashboards that other machines can use without a password. Each process reports its own.
+
+use coordinator::codis3::Dashboard;
+
+use crate::clients::observer::Observations;
+use crate::problem::Problem;
+use crate::product::Product;
+
+/// One warning for each port.
+pub(crate) fn warnings(
+    product: &Product,
+    dashboards: &[Dashboard],
+    last: &Observations,
+) -> Vec<Problem> {
+    let warning = |text: String, is_served: bool| {
+        Problem::new("open_port", if is_served { config::with_plain_names(&text) } else { text })
+            .warning()
+    };
+    let mut all = Vec::new();
+    for proxy in product.proxies() {
+        let is_served = dashboards.iter().any(|one| one.own_proxy == proxy.admin_addr);
+        let report = last
+            .proxies
+            .get(&proxy.token)
+            .and_then(|one| one.answer.as_ref().ok()?.registration.as_ref());
+        for port in report.into_iter().flat_map(|report| &report.open_ports) {
+            all.push(warning(format!("the proxy {}: {port}", proxy.admin_addr), is_served));
+        }
+    }
+    for one in dashboards.iter().filter(|one| !one.open_port.is_empty()) {
+        let text = format!("the dashboard {}: {}", one.admin_addr, one.open_port);
+        all.push(warning(text, !one.own_proxy.is_empty()));
+    }
+    all
+}

@@ -1,0 +1,119 @@
+//! The problems of the groups, the slots and the Sentinels.
+
+use std::collections::BTreeMap;
+
+use coordinator::codis3::Group;
+
+use super::groups::GroupFacts;
+use crate::clients::observer::Observations;
+use crate::clients::proxies::Unanswered;
+use crate::control::Control;
+use crate::events::{ProductEvent, now};
+use crate::operations::failover::{Failover, SilentPrimary};
+use crate::operations::roles::Roles;
+use crate::order::{Allowed, Order, RESTORE_TEXT};
+use crate::problem::{Problem, Remedy};
+use crate::product::{Comparison, PrimaryState, Product, Share, copies};
+
+/// The problems of all groups, those of primaries first.
+pub(crate) fn of_groups(
+    control: &Control,
+    roles: &Roles,
+    failover: &Failover,
+    all: &BTreeMap<u16, Comparison>,
+    silent: &[SilentPrimary],
+    observed: &Observations,
+) -> Vec<Problem> {
+    let (last, maintained) = (control.servers.last(), control.maintained.borrow());
+    control.read(|product| {
+        let (used, mut slots) = (product.used_groups(), BTreeMap::<u16, Vec<u16>>::new());
+        for slot in product.slots() {
+            slots.entry(slot.group_id).or_default().push(slot.id);
+        }
+        let with_leftovers = copies::groups_with_leftovers(product);
+        let spare =
+            all.iter().find(|(id, one)| one.primary == PrimaryState::Serving && used.contains(id));
+        let problems = |group: &Group| {
+            let compared = all.get(&group.id)?;
+            let facts = GroupFacts {
+                group,
+                compared,
+                last: &last,
+                roles,
+                slots: slots.get(&group.id).map_or(&[], Vec::as_slice),
+                is_used: used.contains(&group.id),
+                has_leftovers: with_leftovers.contains(&group.id),
+                silent: silent.iter().find(|one| one.group == group.id),
+                write_refusal: control.servers.write_refusal(&compared.lineage.primary),
+                proxy_refusal: proxy_refusal(product, observed, &compared.lineage.primary),
+                limits_writes: control.settings.min_replicas_to_write > 0,
+                hindrance: failover.hindrance(group.id, compared),
+                spare: spare.map(|(id, _)| *id).filter(|id| *id != group.id),
+                is_maintained: &|addr| maintained.contains_key(addr),
+                now: now(),
+            };
+            Some(facts.problems())
+        };
+        let (primaries, others): (Vec<_>, Vec<_>) = product.groups().filter_map(problems).unzip();
+        primaries.into_iter().flatten().chain(others.into_iter().flatten()).collect()
+    })
+}
+
+/// A proxy whose clients a primary has just refused, and the cause.
+fn proxy_refusal<'a>(
+    product: &'a Product,
+    observed: &'a Observations,
+    primary: &str,
+) -> Option<(&'a str, &'a str)> {
+    observed.proxies.iter().find_map(|(token, last)| {
+        let cause = last.answer.as_ref().ok()?.registration.as_ref()?.refusals.get(primary)?;
+        Some((product.proxy(token)?.admin_addr.as_str(), cause.as_str()))
+    })
+}
+
+/// Slots without a group.
+pub(crate) fn of_slots(control: &Control, product: &Product) -> Option<Problem> {
+    let offline = product.slots().iter().filter(|slot| slot.group_id == 0).count();
+    let is_restore =
+        |event: &ProductEvent| event.error.is_none() && event.action.starts_with(RESTORE_TEXT);
+    if offline > 0 && control.events().iter().any(is_restore) {
+        // The backup may lack the server with their keys, so nothing could warn of a rebalance.
+        let text = format!(
+            "{offline} slots are offline: assign them to a group. If another server has their keys, create a group for it first; if they have none, rebalance"
+        );
+        return Some(Problem::new("offline_slots", text));
+    }
+    (offline > 0 && product.groups().next().is_some()).then(|| {
+        Problem::new(
+            "offline_slots",
+            format!("{offline} slots are offline: assign them to a group"),
+        )
+        .with_remedy(Remedy {
+            label: "Spread the slots".to_owned(),
+            command: "rebalance --yes".to_owned(),
+            order: Order::Rebalance {
+                is_confirmed: true,
+                by: Share::Slots,
+                allow: Allowed::default(),
+            },
+        })
+    })
+}
+
+/// Sentinels that do not answer.
+pub(crate) fn of_sentinels(last: &Observations) -> Vec<Problem> {
+    let silent =
+        last.sentinels.iter().filter_map(|(addr, one)| Some((addr, one.answer.as_ref().err()?)));
+    let problem = |(addr, error): (&String, &Unanswered)| {
+        let text = format!(
+            "the Sentinel {addr} does not answer ({}): start it again, or remove it",
+            error.cause()
+        );
+        Problem::new("silent_sentinel", text).with_remedy(Remedy {
+            label: "Remove the Sentinel".to_owned(),
+            command: format!("sentinels remove {addr} --force"),
+            order: Order::RemoveSentinel { addr: addr.clone(), is_forced: true },
+        })
+    };
+    silent.map(problem).collect()
+}

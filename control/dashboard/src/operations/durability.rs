@@ -1,0 +1,103 @@
+//! The order that sets the mode for durable writes.
+
+use std::time::Duration;
+
+use admin_api::stats::Stats;
+use config::FailoverMode;
+use coordinator::codis3::Proxy;
+use routing::durability::DurabilityMode;
+use tokio::time::timeout;
+
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::order::OrderResult;
+use crate::product::{ProductChange, Refusal};
+
+/// How long the order waits for the replicas to join.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Refuses a proxy that would acknowledge writes at once.
+pub(crate) fn check_proxy(
+    proxy: &Proxy,
+    stats: &Stats,
+    mode: DurabilityMode,
+) -> Result<(), Refusal> {
+    if mode.is_off() || stats.registration.as_ref().is_some_and(|it| it.durability.is_some()) {
+        return Ok(());
+    }
+    Err(Refusal::new(format!(
+        "the proxy {} is a codis-proxy or an earlier version of Keyway, which cannot wait for replicas: durable writes need its upgrade",
+        proxy.admin_addr
+    )))
+}
+
+/// `strict` begins as `on`, so that no write is refused while the replicas join.
+pub(crate) async fn set(
+    control: &Control,
+    mode: DurabilityMode,
+) -> Result<OrderResult, DashboardError> {
+    let store = async |mode| {
+        control
+            .change_one(|product| {
+                Ok(ProductChange::Durability(product.durability().with_mode(mode)))
+            })
+            .await?;
+        control.send_settings().await
+    };
+    let before = control.read(|product| product.durability().mode);
+    if before.is_off() && !mode.is_off() {
+        check_product(control).await?;
+        store(DurabilityMode::On).await?;
+        let joined = async {
+            while !unprotected(control).is_empty() {
+                control.changed.notified().await;
+            }
+        };
+        // The result names the groups that are late.
+        let _ = timeout(JOIN_TIMEOUT, joined).await;
+    }
+    let missing = unprotected(control);
+    if mode == DurabilityMode::Strict && before != mode && !missing.is_empty() {
+        return Err(DashboardError::Unfinished(format!(
+            "durability is on, but not strict: that would refuse all writes of the groups without an in-sync replica ({missing})"
+        )));
+    }
+    store(mode).await?;
+    Ok(OrderResult::Text(match mode {
+        DurabilityMode::Off => {
+            "durability is off: a failover can lose acknowledged writes".to_owned()
+        }
+        _ if missing.is_empty() => {
+            format!("durability is {mode}: each group with slots has an in-sync replica")
+        }
+        _ => {
+            format!("durability is {mode}, but these groups have no in-sync replica yet: {missing}")
+        }
+    }))
+}
+
+async fn check_product(control: &Control) -> Result<(), Refusal> {
+    if control.settings.failover.mode != FailoverMode::On {
+        return Err(Refusal::new(
+            "durable writes need `failover = \"on\"`, because a replica must take over from a primary that restarts",
+        ));
+    }
+    for proxy in control.all_proxies() {
+        let stats = control.proxies.stats(&proxy).await;
+        let stats = stats
+            .map_err(|error| Refusal::new(format!("the proxy {}: {error}", proxy.admin_addr)))?;
+        check_proxy(&proxy, &stats, DurabilityMode::On)?;
+    }
+    Ok(())
+}
+
+/// The numbers of the groups with slots that have no in-sync replica.
+fn unprotected(control: &Control) -> String {
+    control.read(|product| {
+        let groups = product
+            .used_groups()
+            .into_iter()
+            .filter(|id| product.awaited(*id).is_some_and(|it| !it.is_protected));
+        Vec::from_iter(groups.map(|id| id.to_string())).join(", ")
+    })
+}

@@ -1,0 +1,363 @@
+//! Replaces primaries that are dead, or have returned without their data.
+//!
+//! ```text
+//! detector.rs ──► dead: most observers had no answer for `failover_after` ─┐
+//! obstacles: the settings, leases, migrations, the pause ──────────────────┴─► compare ──► advice, or a promotion
+//! ```
+//!
+//! Invariants:
+//! F-4 a failover begins only while the session of this leader is connected, and its first step is a write that checks
+//!     the epoch. So a leader without contact changes nothing.
+//! F-5 a group has one promotion at a time. At most one dead primary is replaced per `failover_pause`.
+
+mod dismissals;
+mod drill;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use config::FailoverMode;
+use coordinator::codis3::{Dashboard, Group, PromotingState, Proxy};
+use slog::{info, warn};
+use tokio::time::{Instant, sleep};
+
+use crate::clients::detector::Detector;
+use crate::clients::observer::Observer;
+use crate::clients::observers::Observers;
+use crate::control::{Control, histories};
+use crate::events::{OWN_NAME, now};
+use crate::operations::promotions::{self, Promoted};
+use crate::operations::sentinels;
+use crate::product::{
+    Candidate, Cause, Comparison, Mandate, PrimaryState, Product, ReplicaState, Silence,
+    check_migrations,
+};
+
+/// How often the list of dashboards is read.
+const DASHBOARDS_PERIOD: Duration = Duration::from_secs(3);
+
+/// The delay after a failed attempt.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// One dashboard cannot know whether a primary still answers the proxies of Codis.
+const NO_SECOND_OBSERVER: &str = "no other dashboard, and no proxy of Keyway, can confirm it";
+
+/// A primary that some observers do not reach.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SilentPrimary {
+    /// The group.
+    pub group: u16,
+    /// The primary.
+    pub addr: String,
+    /// For how long it has been silent.
+    pub time: Duration,
+    /// The observers without an answer, and all of them.
+    pub silent: usize,
+    /// See `silent`.
+    pub observers: usize,
+    /// Whether it is dead.
+    pub is_dead: bool,
+    /// The replica that should take over.
+    pub candidate: Option<Candidate>,
+    /// Why no replica takes over by itself.
+    pub obstacle: Option<String>,
+}
+
+/// The last attempt to replace the primary of a group.
+struct Takeover {
+    /// `None`: it runs.
+    ended: Option<Instant>,
+    error: Option<String>,
+}
+
+/// See the module.
+pub(crate) struct Failover {
+    detector: Detector,
+    observer: Rc<Observer>,
+
+    dashboards: RefCell<Vec<Dashboard>>,
+    /// Dead primaries that are in the event log, by group.
+    advised: RefCell<BTreeMap<u16, String>>,
+    /// By group.
+    attempts: RefCell<BTreeMap<u16, Takeover>>,
+}
+
+impl Failover {
+    /// The detector has what this dashboard has seen before it became the leader.
+    pub(crate) fn new(detector: Detector, observer: Rc<Observer>) -> Self {
+        let (dashboards, advised, attempts) = Default::default();
+        Self { detector, observer, dashboards, advised, attempts }
+    }
+
+    /// Watches until it is aborted.
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+        if control.settings.failover.mode == FailoverMode::Off {
+            return;
+        }
+        control.spawn(Rc::clone(&self).dismiss_proxies(Rc::clone(&control)));
+        let (failover, term) = (Rc::clone(&self), Rc::clone(&control));
+        control.spawn(async move {
+            loop {
+                failover.read_dashboards(&term).await;
+                sleep(DASHBOARDS_PERIOD).await;
+            }
+        });
+        loop {
+            let primaries = control.read(watched);
+            let pause = self.detector.round(&primaries, self.observers(&control)).await;
+            if primaries.iter().any(|addr| self.dead_for(&control, addr).is_some()) {
+                control.servers.answered.notify_waiters();
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Compares a group or all, with what this dashboard may do.
+    pub(crate) fn compare(
+        &self,
+        control: &Control,
+        only: Option<u16>,
+    ) -> BTreeMap<u16, Comparison> {
+        let is_wanted = |group: &Group| only.is_none_or(|id| id == group.id);
+        let mut all = histories::compare_groups(control, |group| {
+            is_wanted(group).then(|| self.mandate(control, group, false))
+        });
+        let lost: BTreeSet<u16> = all
+            .iter()
+            .filter(|(_, one)| one.primary == PrimaryState::Lost)
+            .map(|(id, _)| *id)
+            .collect();
+        if !lost.is_empty() {
+            all.extend(histories::compare_groups(control, |group| {
+                lost.contains(&group.id).then(|| self.mandate(control, group, true))
+            }));
+        }
+        all
+    }
+
+    /// The primaries without an answer.
+    pub(crate) fn silent_primaries(
+        &self,
+        control: &Control,
+        all: &BTreeMap<u16, Comparison>,
+    ) -> Vec<SilentPrimary> {
+        let silent = |(group, compared): (&u16, &Comparison)| {
+            let addr = control.primary(*group)?;
+            let silence = self.detector.silence(&addr)?;
+            let is_dead = self.dead_for(control, &addr).is_some();
+            Some(SilentPrimary {
+                group: *group,
+                time: silence.time(),
+                silent: silence.silent_for(Duration::ZERO),
+                observers: silence.observers(),
+                is_dead,
+                candidate: compared.candidate.clone().ok().filter(|_| is_dead),
+                obstacle: self.hindrance(*group, compared).filter(|_| is_dead),
+                addr,
+            })
+        };
+        all.iter().filter_map(silent).collect()
+    }
+
+    /// Why the primary of a group was not replaced yet.
+    pub(crate) fn hindrance(&self, group: u16, compared: &Comparison) -> Option<String> {
+        let failed = || {
+            Some(format!(
+                "the last attempt has failed: {}",
+                self.attempts.borrow().get(&group)?.error.as_ref()?
+            ))
+        };
+        compared.candidate.clone().err().or_else(|| compared.obstacle.clone()).or_else(failed)
+    }
+
+    /// Adds a dead primary to the event log, once.
+    pub(crate) fn advise(&self, control: &Rc<Control>, group: u16, compared: &Comparison) {
+        let addr = &compared.lineage.primary;
+        let Some(silence) =
+            self.detector.silence(addr).filter(|_| self.dead_for(control, addr).is_some())
+        else {
+            if compared.primary == PrimaryState::Serving && self.detector.silence(addr).is_none() {
+                self.attempts.borrow_mut().retain(|id, last| *id != group || last.ended.is_none());
+                if self.advised.borrow_mut().remove(&group).as_ref() == Some(addr) {
+                    info!(control.log, "a primary answers again"; "group" => group, "primary" => addr);
+                }
+            }
+            return;
+        };
+        let is_early =
+            compared.replicas.iter().any(|(_, verdict)| *verdict == ReplicaState::Unasked);
+        if is_early || self.advised.borrow_mut().insert(group, addr.clone()).as_ref() == Some(addr)
+        {
+            return;
+        }
+        let (candidate, obstacle) =
+            (compared.candidate.as_ref().ok(), self.hindrance(group, compared));
+        warn!(control.log, "a primary is dead"; "group" => group, "primary" => addr,
+            "observers" => format!("{} of {}", silence.silent_for(Duration::ZERO), silence.observers()),
+            "replica" => candidate.map(|one| &one.addr), "obstacle" => &obstacle);
+        let advice =
+            candidate.filter(|_| obstacle.is_some()).map(|one| format!(": promote {}", one.addr));
+        let event =
+            format!("group {group}: the primary {addr} is dead{}", advice.unwrap_or_default());
+        // The next round must not wait for the coordinator.
+        let term = Rc::clone(control);
+        control.spawn(async move { term.note(OWN_NAME, event, obstacle).await });
+    }
+
+    /// Whether the next attempt to replace the primary of a group may begin.
+    pub(crate) fn is_due(&self, group: u16) -> bool {
+        let attempts = self.attempts.borrow();
+        attempts
+            .get(&group)
+            .is_none_or(|last| last.ended.is_some_and(|at| at.elapsed() >= RETRY_DELAY))
+    }
+
+    /// Begins to replace the primary of a group.
+    pub(crate) fn replace(
+        self: &Rc<Self>,
+        control: &Rc<Control>,
+        group: u16,
+        new: &str,
+        cause: Cause,
+    ) {
+        let last = self.attempts.borrow_mut().remove(&group).and_then(|last| last.error);
+        self.attempts.borrow_mut().insert(group, Takeover { ended: None, error: last.clone() });
+        let (failover, term, new) = (Rc::clone(self), Rc::clone(control), new.to_owned());
+        control.spawn(async move {
+            let primary = || term.primary(group).unwrap_or_default();
+            let old = primary();
+            let done = promotions::promote(&term, group, &new, cause).await;
+            // The last step is repeated until all proxies have the new slots.
+            let error = done.as_ref().err().filter(|_| primary() != new).map(ToString::to_string);
+            match &error {
+                Some(_) => failover.attempts.borrow_mut().insert(group, Takeover { ended: Some(Instant::now()), error: error.clone() }),
+                None => failover.attempts.borrow_mut().remove(&group),
+            };
+            let action = match done {
+                Ok(Promoted::Complete) => format!("without loss: {old} has answered again"),
+                Err(_) if error.is_some() && error != last => format!("{old} stays the primary"),
+                // `losses.rs` reports it.
+                Ok(Promoted::WithoutPrimary) | Err(_) => return,
+            };
+            warn!(term.log, "failover"; "group" => group, "old" => old, "new" => &new, "result" => error.as_ref().unwrap_or(&action));
+            term.note(OWN_NAME, format!("failover of group {group} to {new}: {action}"), error).await;
+        });
+    }
+
+    async fn read_dashboards(&self, control: &Control) {
+        if let Ok(dashboards) = control.store.dashboards().await {
+            self.dashboards.replace(dashboards);
+        }
+    }
+
+    /// This dashboard, the others and all proxies.
+    pub(crate) fn observers(&self, control: &Control) -> Observers {
+        let proxies = control.all_proxies();
+        Observers::of(&control.settings.model, &self.dashboards.borrow(), proxies)
+    }
+
+    /// For how long a primary has been silent, if it is dead.
+    fn dead_for(&self, control: &Control, addr: &str) -> Option<Duration> {
+        let silence = self.detector.silence(addr)?;
+        silence
+            .is_dead(control.settings.failover.after + control.graces.of(addr))
+            .then(|| silence.time())
+    }
+
+    /// Obstacles take time to find, so they are only there if the primary is dead, or `has_obstacles`.
+    fn mandate(&self, control: &Control, group: &Group, has_obstacles: bool) -> Mandate {
+        let addr = group.servers.first().map_or("", |server| &server.addr);
+        let dead_for =
+            self.dead_for(control, addr).or_else(|| loading_for(control, group.id, addr));
+        let repairs_roles = control.settings.failover.mode != FailoverMode::Off
+            && sentinels::responsible(control).is_none();
+        let mut mandate = Mandate { repairs_roles, dead_for, ..Mandate::default() };
+        if has_obstacles || dead_for.is_some() {
+            let observers = self.detector.silence(addr).as_ref().map(Silence::observers);
+            mandate.obstacle_if_lost = self.obstacle(control, group.id, || None);
+            mandate.obstacle_if_dead =
+                self.obstacle(control, group.id, || obstacle_if_dead(control, group.id, observers));
+        }
+        mandate
+    }
+
+    /// Why a failover must not begin now.
+    fn obstacle(
+        &self,
+        control: &Control,
+        group: u16,
+        further: impl FnOnce() -> Option<String>,
+    ) -> Option<String> {
+        let mode = control.settings.failover.mode;
+        if let Some(reason) = sentinels::responsible(control) {
+            return Some(reason);
+        }
+        if mode != FailoverMode::On {
+            return Some(format!("the setting failover is \"{mode}\""));
+        }
+        if let Some(reason) = further() {
+            return Some(reason);
+        }
+        if !control.store.is_connected() {
+            return Some("this dashboard has no contact with the coordinator".to_owned());
+        }
+        if !control.may_act() {
+            return Some("this dashboard changes nothing at the moment".to_owned());
+        }
+        if let Err(refusal) = control.read(|product| check_migrations(product, group, Cause::Dead))
+        {
+            return Some(refusal.to_string());
+        }
+        let proxies = control.all_proxies();
+        let lost = self.observer.read(|last| {
+            let answers = |proxy: &Proxy| {
+                last.proxies.get(&proxy.token).is_some_and(|observed| observed.answer.is_ok())
+            };
+            proxies
+                .into_iter()
+                .find(|proxy| !answers(proxy) && !control.leases.is_bound(&proxy.token))
+        });
+        lost.map(|proxy| {
+            format!(
+                "the proxy {} does not answer and has no lease, so it may still use the old primary: \
+                 remove it if its process has ended",
+                proxy.admin_addr
+            )
+        })
+    }
+}
+
+/// For how long a restarted primary has been loading its files, if that is as long as a dead one is silent.
+fn loading_for(control: &Control, group: u16, addr: &str) -> Option<Duration> {
+    let last = control.servers.last();
+    let state = last.get(addr)?.state.as_ref().filter(|state| state.is_loading)?;
+    (state.uptime >= control.settings.failover.after
+        && state.run_id != control.histories.of(group).run_id)
+        .then_some(state.uptime)
+}
+
+/// What only prevents the failover of a primary that does not answer. Its silence may be an error.
+fn obstacle_if_dead(control: &Control, group: u16, observers: Option<usize>) -> Option<String> {
+    if observers.is_some_and(|count| count < 2)
+        && control.read(|product| {
+            product.proxies().iter().any(|it| it.admin_addr != control.settings.model.own_proxy)
+        })
+    {
+        return Some(NO_SECOND_OBSERVER.to_owned());
+    }
+    let last =
+        control.losses.records().into_iter().rfind(|one| one.group == group && !one.is_manual)?;
+    let seconds = (last.time + control.settings.failover.pause.as_secs()).saturating_sub(now());
+    (seconds > 0).then(|| format!("the last failover of the group is too recent: {seconds} s left"))
+}
+
+/// The primaries of groups that have or receive slots, without those that are being replaced (INVARIANT F-5).
+fn watched(product: &Product) -> Vec<String> {
+    let used = product.used_groups();
+    let groups = product.groups().filter(|group| {
+        group.promoting.state == PromotingState::Nothing && used.contains(&group.id)
+    });
+    groups.filter_map(|group| Some(group.servers.first()?.addr.clone())).collect()
+}

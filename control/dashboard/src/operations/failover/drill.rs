@@ -1,0 +1,116 @@
+//! What would happen if a primary died. Nothing is changed.
+
+use std::time::Duration;
+
+use coordinator::codis3::Group;
+use tokio::time::timeout;
+
+use super::{Failover, obstacle_if_dead};
+use crate::control::{Control, codis_proxies, histories};
+use crate::error::DashboardError;
+use crate::order::OrderResult;
+use crate::problem::Problem;
+use crate::product::{Candidate, Comparison, Mandate, PrimaryState, Refusal};
+
+/// The time from the last check until the new primary serves requests: that for a primary that hangs.
+const SWITCH_TIME: Duration = Duration::from_secs(4);
+
+/// The time limit for the current state of a server.
+const STATE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The problems that concern the failovers of all groups.
+const SHARED_PROBLEMS: [&str; 5] =
+    ["store", "no_coordinator", "silent_member", "missing_dashboard", "proxy_files"];
+
+impl Failover {
+    /// Describes the failover of a group, with its problems.
+    pub(crate) async fn drill(
+        &self,
+        control: &Control,
+        group: u16,
+        problems: impl FnOnce() -> Vec<Problem>,
+    ) -> Result<OrderResult, DashboardError> {
+        let known = control.read(|product| product.existing_group(group).cloned())?;
+        let Some(primary) = known.servers.first().map(|server| server.addr.clone()) else {
+            return Err(Refusal::new(format!("group {group} has no server")).into());
+        };
+        // Without those that have just stopped.
+        self.read_dashboards(control).await;
+        let answers =
+            self.detector.ask(std::slice::from_ref(&primary), self.observers(control)).await;
+        let needed = answers.known / 2 + 1;
+        let mut lines = vec![format!("if the primary {primary} of group {group} died now:")];
+        lines.push(format!(
+            "- {} of {} dashboards and proxies could report it, {needed} are needed{}",
+            answers.responding,
+            answers.known,
+            if answers.responding < needed { ": IT WOULD NOT BE FOUND" } else { "" }
+        ));
+        if let Some(silent) = answers.silent.get(&primary) {
+            lines.push(format!("- it does not answer {} even now", silent.join(", ")));
+        }
+        // Roles and settings may just have changed.
+        known.servers.iter().for_each(|server| control.servers.forget_settings(&server.addr));
+        let _ = timeout(STATE_TIMEOUT, histories::refresh(control, group)).await;
+        let compared = histories::compare_group(control, group, &Mandate::default());
+        let compared =
+            compared.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
+        let problems = problems();
+        match &compared.candidate {
+            Ok(candidate) => {
+                let loss = loss(control, &compared, candidate);
+                lines.push(format!(
+                    "- {} would be the new primary; writes that would be lost: {loss}",
+                    candidate.addr
+                ));
+                let obstacle = self.obstacle(control, group, || {
+                    obstacle_if_dead(control, group, Some(answers.known))
+                });
+                let after = control.settings.failover.after;
+                let has_store = problems.iter().all(|one| one.kind != "store");
+                lines.push(match compared.obstacle.clone().or(obstacle) { None if !has_store => "- but only when the store takes its writes".to_owned(),
+                    None => format!(
+                        "- requests would fail or wait for up to {}; longer if a proxy does not answer either",
+                        config::duration_text(after + SWITCH_TIME)
+                    ),
+                    Some(reason) => format!("- but not by itself: {reason}"),
+                });
+            }
+            Err(reason) => lines.push(format!("- NO REPLICA WOULD TAKE OVER: {reason}")),
+        }
+        lines.extend(
+            problems
+                .into_iter()
+                .filter(|one| one.group == Some(group) || SHARED_PROBLEMS.contains(&one.kind))
+                .map(|one| format!("- {}", one.text)),
+        );
+        lines.extend(unchecked_settings(control, &known));
+        lines.extend(codis_proxies::failover_delay(control).await);
+        lines.push("nothing was changed".to_owned());
+        Ok(OrderResult::Text(lines.join("\n")))
+    }
+}
+
+/// A line for each server whose settings the dashboard cannot read.
+fn unchecked_settings(control: &Control, group: &Group) -> Vec<String> {
+    let last = control.servers.last();
+    let state = |addr: &String| last.get(addr)?.state.as_ref();
+    let addrs = group.servers.iter().map(|server| &server.addr);
+    let unchecked =
+        addrs.filter(|addr| state(addr).is_some_and(|state| state.sync_delay.is_none()));
+    unchecked.map(|addr| format!("- {addr} refuses CONFIG: check its masterauth and its repl-diskless-sync-delay yourself")).collect()
+}
+
+/// What the candidate lacks.
+fn loss(control: &Control, compared: &Comparison, candidate: &Candidate) -> String {
+    if !control.read(|product| product.durability().mode.is_off()) {
+        return "none that was acknowledged, because it is in sync".to_owned();
+    }
+    let (lineage, recents) = (&compared.lineage, control.servers.recents());
+    // Another process has writes that the offsets do not show.
+    let is_same = matches!(compared.primary, PrimaryState::Serving | PrimaryState::Silent);
+    let last = recents
+        .of(&lineage.primary, &lineage.run_id)
+        .filter(|_| is_same && !lineage.has_refused(&candidate.addr));
+    last.map_or_else(|| "unknown".to_owned(), |last| last.loss(candidate.offset).to_string())
+}

@@ -1,0 +1,331 @@
+//! Keeps the in-sync sets of a product with durable writes: docs/internals/decisions/0020-durable-writes.md.
+//!
+//! ```text
+//! outside ── it keeps up ──► joining ── all proxies wait for it, and then it has the primary's offset ──► member
+//!    ▲──────────────────────────┴──────── behind for `failover_after`, restarted, or synchronizing ───────────┘
+//! ```
+//!
+//! Invariants:
+//! I-3 a replica leaves in the store first, and on the proxies afterwards. None leaves unless the primary still answers.
+//! I-4 a replica becomes a member only when all proxies wait for it, and it has all writes that were acknowledged before.
+//! I-6 that answer may be one to a proxy. But no member leaves while most responding observers report the primary silent.
+//!
+//! Bounds: one change per [`PERIOD`] and group. [`watch`] waits for no update of a proxy, so a silent proxy delays only joins.
+
+mod membership;
+mod witnesses;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinator::codis3::Group;
+use routing::BackendAddr;
+use routing::durability::{DurabilityMode, RunIds};
+use tokio::time::{Instant, sleep, timeout};
+use transfer::Confirmation;
+
+use self::membership::{GroupView, Marks};
+use self::witnesses::Witnesses;
+use crate::clients::observer::Observer;
+use crate::clients::observers::silent_to_most;
+use crate::control::{Control, histories};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::operations::failover::Failover;
+use crate::problem::Problem;
+use crate::product::durability::InSyncSet;
+use crate::product::{Comparison, Mandate, PrimaryState, ProductChange, ServerState, is_promoting};
+
+const PERIOD: Duration = Duration::from_millis(200);
+
+/// The pause between two questions for the offset of a replica, and the time that it gets before the set is read again.
+const OFFSET_PAUSE: Duration = Duration::from_millis(10);
+const OFFSET_TIMEOUT: Duration = Duration::from_secs(1);
+
+fn is_off(control: &Control) -> bool {
+    control.read(|product| product.durability().mode.is_off())
+}
+
+/// A set that should be stored.
+struct SetChange {
+    compared: Comparison,
+    old: InSyncSet,
+    new: InSyncSet,
+}
+
+impl SetChange {
+    fn removes_member(&self) -> bool {
+        self.old.members.keys().any(|addr| !self.new.members.contains_key(addr))
+    }
+}
+
+/// What the leader remembers of a group between two rounds.
+#[derive(Default)]
+struct GroupWatch {
+    marks: Marks,
+    /// A set that waits for a later answer of the primary, and since when.
+    due: Option<(InSyncSet, Instant)>,
+}
+
+/// Lets replicas leave, and begin to join, until it is aborted.
+pub(crate) async fn watch(control: Rc<Control>, observer: Rc<Observer>, failover: Rc<Failover>) {
+    let mut groups = BTreeMap::new();
+    loop {
+        while is_off(&control) {
+            groups.clear();
+            control.changed.notified().await;
+        }
+        let changes =
+            observer.read(|last| due_changes(&control, &Witnesses::of(last), &mut groups));
+        // INVARIANT I-6: the replica may be the healthy side.
+        let shrinking = changes.iter().filter(|change| change.removes_member());
+        let primaries =
+            Vec::from_iter(shrinking.map(|change| change.compared.lineage.primary.clone()));
+        let silent =
+            silent_to_most(&control.proxies, &failover.observers(&control), &primaries).await;
+        for SetChange { compared, old, new } in changes {
+            let lineage = &compared.lineage;
+            // INVARIANT I-3: the last answer may be older than the end of the primary.
+            let still_runs = async || {
+                control
+                    .servers
+                    .state(&lineage.primary)
+                    .await
+                    .is_ok_and(|state| state.run_id == lineage.run_id)
+            };
+            let is_witnessed = compared.primary == PrimaryState::Silent;
+            if !silent.contains(&lineage.primary) && (is_witnessed || still_runs().await) {
+                store(&control, lineage.group, &lineage.primary, &old, new).await;
+            }
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+/// The sets that should change. If the leader does not reach the primary, a proxy has seen it since that was decided.
+fn due_changes(
+    control: &Control,
+    witnesses: &Witnesses<'_>,
+    groups: &mut BTreeMap<u16, GroupWatch>,
+) -> Vec<SetChange> {
+    let mut earlier = std::mem::take(groups);
+    let change = |(id, compared): (u16, Comparison)| {
+        let group = control
+            .read(|product| product.group(id).filter(|_| !is_promoting(product, id)).cloned())?;
+        let view = GroupView::of(control, witnesses, &compared)?;
+        let watch = groups.entry(id).or_insert(earlier.remove(&id).unwrap_or_default());
+        let old = control.read(|product| product.durability().set_of(id));
+        let new = view.next_set(&group, &old, &mut watch.marks);
+        watch.due.take_if(|(due, _)| *due != new);
+        if new == old {
+            return None;
+        }
+        let (_, since) = watch.due.get_or_insert_with(|| (new.clone(), Instant::now()));
+        let is_due = compared.primary == PrimaryState::Serving || view.primary.seen > *since;
+        is_due.then_some(SetChange { compared, old, new })
+    };
+    histories::compare_groups(control, |_| Some(Mandate::default()))
+        .into_iter()
+        .filter_map(change)
+        .collect()
+}
+
+/// Replaces a set, unless it or its primary has changed meanwhile. Proxies only get stored sets (INVARIANT I-3).
+async fn store(control: &Control, group: u16, primary: &str, old: &InSyncSet, new: InSyncSet) {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::UnstoredLeave)
+        && new.members.len() < old.members.len()
+    {
+        for it in control
+            .proxies
+            .durability
+            .borrow_mut()
+            .groups
+            .iter_mut()
+            .filter(|it| it.primary == primary)
+        {
+            it.awaited.clone_from(&new.members);
+        }
+        return drop(control.send_settings().await);
+    }
+    let stored = control.change(|product| {
+        let mut next = product.durability().clone();
+        let is_same = next.set_of(group) == *old && product.primary(group) == Some(primary);
+        let is_valid = is_same && !next.mode.is_off() && !is_promoting(product, group);
+        next.replace(group, new.clone());
+        Ok(Vec::from_iter(is_valid.then_some(ProductChange::Durability(next))))
+    });
+    if stored.await.is_ok_and(|changes| !changes.is_empty()) {
+        for (from, to, text) in [(old, &new, "is not in sync any more"), (&new, old, "is in sync")]
+        {
+            for addr in from
+                .members
+                .keys()
+                .filter(|addr| *addr != primary && !to.members.contains_key(*addr))
+            {
+                control
+                    .note(OWN_NAME, format!("group {group}: the replica {addr} {text}"), None)
+                    .await;
+            }
+        }
+    }
+}
+
+/// Sends changed sets to the proxies, and completes joins, until it is aborted.
+pub(crate) async fn deliver(control: Rc<Control>) {
+    let mut delivered = None;
+    loop {
+        let current = control.read(|product| product.durability().clone());
+        let joins = Vec::from_iter(current.sets.iter().filter(|(_, set)| !set.joining.is_empty()));
+        if current.mode.is_off() || (delivered.as_ref() == Some(&current) && joins.is_empty()) {
+            control.changed.notified().await;
+            continue;
+        }
+        // INVARIANT I-4.
+        if delivered.as_ref() == Some(&current) || control.send_settings().await.is_ok() {
+            for (group, old) in joins {
+                let primary = control.primary(*group).unwrap_or_default();
+                if old.members.contains_key(&primary)
+                    && have_all(&control, *group, &primary, old.members.get(&primary), &old.joining)
+                        .await
+                {
+                    let mut new = old.clone();
+                    new.members.append(&mut new.joining);
+                    store(&control, *group, &primary, old, new).await;
+                }
+            }
+            delivered = Some(current.clone());
+        }
+        if control.read(|product| *product.durability() == current) {
+            sleep(PERIOD).await;
+        }
+    }
+}
+
+/// Whether these processes soon have all that a primary has now.
+async fn have_all(
+    control: &Control,
+    group: u16,
+    primary: &str,
+    run_id: Option<&String>,
+    servers: &RunIds,
+) -> bool {
+    let compared = async {
+        let goal = control
+            .servers
+            .state(primary)
+            .await
+            .ok()
+            .filter(|it| run_id.is_none_or(|id| *id == it.run_id))?;
+        for (addr, id) in servers.iter().filter(|(addr, _)| *addr != primary) {
+            let follows = |it: &ServerState| it.run_id == *id && it.replicates(primary, &goal);
+            while control.servers.state(addr).await.ok().filter(follows)?.offset < goal.offset {
+                sleep(OFFSET_PAUSE).await;
+            }
+        }
+        Some(())
+    };
+    // ORDER: the comparison uses the answers that had the offset (INVARIANT I-5).
+    timeout(OFFSET_TIMEOUT, compared).await == Ok(Some(()))
+        && histories::compare_group(control, group, &Mandate::default())
+            .is_some_and(|compared| !servers.keys().any(|addr| compared.lineage.has_refused(addr)))
+}
+
+/// Waits until the whole sets of these groups have what their primaries have now. A replica that stalls leaves meanwhile.
+pub(crate) async fn confirm(
+    control: &Control,
+    groups: impl Iterator<Item = u16>,
+) -> Result<(), DashboardError> {
+    let deadline = Instant::now() + control.settings.failover.after + 3 * OFFSET_TIMEOUT;
+    for id in groups {
+        while let Some(group) = control.read(|product| product.awaited(id)) {
+            let is_enough =
+                group.is_protected || control.read(|it| it.durability().mode) == DurabilityMode::On;
+            if is_enough
+                && have_all(
+                    control,
+                    id,
+                    &group.primary,
+                    group.awaited.get(&group.primary),
+                    &group.awaited,
+                )
+                .await
+            {
+                break;
+            }
+            if Instant::now() >= deadline {
+                return Err(DashboardError::Server(format!(
+                    "no in-sync replica of group {id} confirms the copied keys"
+                )));
+            }
+            sleep(PERIOD).await;
+        }
+    }
+    Ok(())
+}
+
+/// The same for keys that were sent to a server. It fails if that server is replaced, because its successor may lack them.
+pub(crate) fn confirmation<'c>(
+    control: &'c Control,
+    primary: &BackendAddr,
+) -> Option<Confirmation<'c>> {
+    if control.read(|product| product.durability().mode.is_off()) {
+        return None;
+    }
+    let primary = primary.clone();
+    Some(Box::pin(async move {
+        let group = || {
+            control.read(|product| {
+                let is_its = |id: &u16| {
+                    product.primary(*id).and_then(|it| it.parse().ok()).as_ref() == Some(&primary)
+                };
+                product
+                    .groups()
+                    .map(|group| group.id)
+                    .find(is_its)
+                    .ok_or_else(|| format!("{primary} is no longer a primary"))
+            })
+        };
+        confirm(control, std::iter::once(group()?)).await.map_err(|error| error.to_string())?;
+        group()?;
+        // Another leader may have added members.
+        control.may_act().then_some(()).ok_or_else(|| "this dashboard no longer leads".to_owned())
+    }))
+}
+
+/// The groups with slots whose writes are not protected, or that wait for a member.
+pub(crate) fn problems(control: &Control, all: &BTreeMap<u16, Comparison>) -> Vec<Problem> {
+    control.read(|product| {
+        let (durability, used) = (product.durability(), product.used_groups());
+        let effect = match durability.mode {
+            DurabilityMode::Off => return Vec::new(),
+            DurabilityMode::On => "only its primary has new writes",
+            DurabilityMode::Strict => "its writes are refused",
+        };
+        let problem = |group: &Group| {
+            let (id, mut replicas) = (group.id, durability.replicas(group).peekable());
+            if replicas.peek().is_none() {
+                let remedy = match durability.set_of(id).joining.is_empty() {
+                    true => "repair or add a replica that the proxies reach",
+                    false => "a replica joins as soon as all proxies answer or are removed",
+                };
+                let text = format!("group {id} has no in-sync replica, so {effect}, and no replica takes over by itself: {remedy}");
+                return Some(Problem::new("not_in_sync", text).of_group(id));
+            }
+            all.get(&id).filter(|it| it.primary == PrimaryState::Undecided)?;
+            let addr = replicas.find(|addr| control.servers.last().get(*addr).is_some_and(|it| it.state.is_none()))?;
+            let text = format!("group {id} is not served until its in-sync replica {addr} answers, because only it may have all writes: start it, or remove it from the group");
+            Some(Problem::new("silent_member", text).of_group(id))
+        };
+        let uncounted = |group: &Group| {
+            let last = control.servers.last();
+            let has_no_count = |addr: &&String| last.get(*addr).and_then(|answer| answer.state.as_ref()).is_some_and(|state| state.refused_commands.is_none());
+            let addr = durability.replicas(group).find(has_no_count)?;
+            let text = format!("group {}: it is unknown whether the replica {addr} executes all writes, because it does not count refused commands: upgrade it to Redis 6 or later", group.id);
+            Some(Problem::new("unchecked_replica", text).of_group(group.id).warning())
+        };
+        let groups = product.groups().filter(|group| used.contains(&group.id));
+        groups.filter_map(|group| problem(group).or_else(|| uncounted(group))).collect()
+    })
+}

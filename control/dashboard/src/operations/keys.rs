@@ -1,0 +1,88 @@
+//! Keys that enter or leave the product as a whole (decision 21).
+//!
+//! | file                 | content                                                        |
+//! |----------------------|----------------------------------------------------------------|
+//! | `backups.rs`         | reservations for `keyway admin keys`, and the moment of a backup |
+//! | `imports.rs`         | the state of an import, and its orders                         |
+//! | `imports/attempt.rs` | runs it                                                        |
+
+pub(crate) mod backups;
+pub(crate) mod imports;
+
+use admin_api::keys::{KeyGroup, KeyLayout};
+use coordinator::codis3::ActionState;
+
+use self::imports::Imports;
+use crate::control::guard::Consent;
+use crate::control::{Control, histories};
+use crate::error::DashboardError;
+use crate::order::{Order, OrderResult};
+use crate::product::{Product, Refusal, is_promoting, slot_set};
+
+/// `None`: the order has another subject.
+pub(crate) async fn execute(
+    control: &Control,
+    imports: &Imports,
+    order: &Order,
+    consent: Consent,
+) -> Option<Result<OrderResult, DashboardError>> {
+    Some(match order {
+        Order::ReserveKeys { id, is_load } => backups::reserve(control, id, *is_load).await,
+        Order::MarkKeys { id } => backups::mark(control, id).await,
+        Order::ReleaseKeys { id, result } => backups::release(control, id, *result).await,
+        Order::StartImport { sources } => Box::pin(imports.start(control, sources, consent)).await,
+        Order::VerifyImport => imports.verify(control),
+        Order::FinishImport { is_forced: false } => imports.finish(control),
+        Order::FinishImport { is_forced: true } => imports.force(control).await,
+        Order::CancelImport => imports.cancel(control, consent).await,
+        _ => return None,
+    })
+}
+
+/// Where the keys are. Fails while some of them have no certain place.
+fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal> {
+    let obstacle = match () {
+        () if product.slots().iter().any(|slot| slot.action.state != ActionState::Nothing) => {
+            "slots migrate"
+        }
+        () if product.slots().iter().any(|slot| slot.group_id == 0) => "some slots have no group",
+        () if product.placement().next.is_some() => "the placement rules are changing",
+        () if product.used_groups().iter().any(|id| is_promoting(product, *id)) => {
+            "a group gets another primary"
+        }
+        () => "",
+    };
+    if !obstacle.is_empty() {
+        return Err(Refusal::new(format!("{obstacle}: {LATER}")));
+    }
+    let group = |id: u16| {
+        let slots =
+            Vec::from_iter(product.slots().iter().filter(|it| it.group_id == id).map(|it| it.id));
+        Some(KeyGroup { id, primary: product.primary(id)?.to_owned(), slots: slot_set(&slots) })
+    };
+    Ok(KeyLayout {
+        product_name: control.settings.model.product_name.clone(),
+        groups: product.used_groups().into_iter().filter_map(group).collect(),
+        rules: product.placement().rules.clone(),
+    })
+}
+
+/// The end of a refusal that ends by itself.
+pub const LATER: &str = "try again afterwards";
+
+/// The same, if each primary is known to have the data of its group.
+async fn checked_layout(control: &Control) -> Result<KeyLayout, DashboardError> {
+    control.check_current()?;
+    let layout = control.read(|product| layout_of(control, product))?;
+    for group in &layout.groups {
+        histories::check_primary(control, group.id).await?;
+    }
+    check_layout(control, &layout).map(|()| layout)
+}
+
+fn check_layout(control: &Control, layout: &KeyLayout) -> Result<(), DashboardError> {
+    match control.read(|product| layout_of(control, product))? == *layout {
+        true => Ok(()),
+        false => Err(Refusal::new("a group has got another primary, or other slots").into()),
+    }
+}

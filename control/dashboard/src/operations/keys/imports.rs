@@ -1,0 +1,446 @@
+//! The state of an import, and its orders.
+//!
+//! ```text
+//! open ── start ──► loading ── all keys are copied ──► read only ── finish ──► open
+//!   ▲                 │  ▲────── they are copied again ─────┘│
+//!   └───── cancel ────┴──────────────────────────────────────┘
+//! ```
+//!
+//! The access belongs to the product, and the sources are a document. A new leader copies all keys again.
+//!
+//! Invariants: D-14 an import only deletes and writes keys while the stored access is not open, on connections that it has
+//! opened before a write to the store. Whoever opens the product closes such connections first.
+//!
+//! Bounds: [`SOURCES_MAX`] addresses, and one `verify` or `finish` at a time.
+
+mod attempt;
+
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use admin_api::keys::{ImportFeed, ImportPhase, ImportReport, KeyLayout};
+use admin_api::stats::Stats;
+use coordinator::codis3::Proxy;
+use net::Credentials;
+use routing::durability::ClientAccess;
+use serde::{Deserialize, Serialize, Serializer};
+use tokio::sync::{Mutex, MutexGuard, watch};
+use tokio::time::{Instant, timeout};
+use transfer::{ImportSource, ImportTargets, Origins, SourceNotes, TransferError};
+
+use super::{check_layout, checked_layout};
+use crate::clients::store::Document;
+use crate::control::Control;
+use crate::control::guard::{self, Consent};
+use crate::error::DashboardError;
+use crate::order::OrderResult;
+use crate::order::source_url::SourceUrl;
+use crate::problem::Problem;
+use crate::product::{Product, ProductChange, Refusal};
+
+const SOURCES_MAX: usize = 256;
+
+/// How long a forced end waits for the last changes.
+const FORCE_TIME: Duration = Duration::from_secs(20);
+
+/// The stored document.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct ImportRecord {
+    #[serde(serialize_with = "with_passwords")]
+    sources: Vec<(SourceUrl, SourceNotes)>,
+    /// The operator has stopped the writers of sources without a feed.
+    allows_unfollowed: bool,
+    /// The last import has ended with its keys.
+    is_finished: bool,
+}
+
+/// The next leader has to log in to the sources.
+fn with_passwords<S: Serializer>(
+    sources: &[(SourceUrl, SourceNotes)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(sources.iter().map(|(url, notes)| (url.expose(), notes)))
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Task {
+    Verify,
+    Finish { is_forced: bool },
+}
+
+/// What orders want from the running attempt.
+#[derive(Default)]
+struct Wishes {
+    /// With the id of its result.
+    task: Option<(Task, String)>,
+    /// So many orders wait for its end.
+    stops: usize,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Imports {
+    record: RefCell<ImportRecord>,
+    report: RefCell<ImportReport>,
+    /// The last report, while proxies get more access than it has.
+    frozen_report: RefCell<Weak<Option<ImportReport>>>,
+    /// When the keys of the current phase began to count.
+    counting_since: Cell<Option<Instant>>,
+    /// For each source.
+    lags_ms: RefCell<Vec<u64>>,
+    wishes: watch::Sender<Wishes>,
+    /// Held by an attempt, and by the orders that begin or end an import.
+    turn: Mutex<()>,
+}
+
+/// Refuses a proxy that would accept writes.
+pub(crate) fn check_proxy(proxy: &Proxy, stats: &Stats) -> Result<(), Refusal> {
+    match stats.registration.as_ref().is_some_and(|it| it.access.is_some()) {
+        true => Ok(()),
+        false => Err(Refusal::new(format!(
+            "the proxy {} is a codis-proxy or an earlier version of Keyway, which cannot refuse writes: an import needs its upgrade",
+            proxy.admin_addr
+        ))),
+    }
+}
+
+fn of_server(error: TransferError) -> DashboardError {
+    match error {
+        TransferError::Unfit { text } => Refusal::new(text).into(),
+        TransferError::Failed { text } => DashboardError::Server(text),
+    }
+}
+
+impl ImportRecord {
+    /// A source without a password has that of `server_logins`, if any. It never gets that of the product.
+    fn parsed(&self, control: &Control) -> Result<Vec<ImportSource>, Refusal> {
+        let source = |(url, notes): &(SourceUrl, SourceNotes)| {
+            let url = url.parse()?;
+            if url.database != 0 {
+                return Err(Refusal::new(format!(
+                    "an import copies all databases: give {} without one",
+                    url.addr
+                )));
+            }
+            let listed = control.settings.logins.listed.iter().find(|it| it.addr == url.addr);
+            let login = listed.filter(|_| url.password.is_empty()).unwrap_or(&url);
+            Ok(ImportSource {
+                addr: url
+                    .addr
+                    .parse()
+                    .map_err(|error: routing::RoutingError| Refusal::new(error.to_string()))?,
+                credentials: Credentials {
+                    user: login.user.clone().unwrap_or_default(),
+                    password: login.password.clone(),
+                },
+                notes: notes.clone(),
+            })
+        };
+        self.sources.iter().map(source).collect()
+    }
+
+    fn addrs(&self) -> Vec<String> {
+        self.sources.iter().map(|(url, _)| url.to_string()).collect()
+    }
+}
+
+impl Imports {
+    pub(crate) fn restore(stored: &[u8]) -> Self {
+        Self {
+            record: RefCell::new(serde_json::from_slice(stored).unwrap_or_default()),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.record.borrow().is_finished
+    }
+
+    /// What operators see. It never has more access than the proxies.
+    pub(crate) fn shown(&self, control: &Control) -> Option<ImportReport> {
+        self.frozen_report
+            .borrow()
+            .upgrade()
+            .map_or_else(|| self.report(control), Rc::unwrap_or_clone)
+    }
+
+    /// Operators see the current report until the result is dropped.
+    fn freeze_report(&self, control: &Control) -> Rc<Option<ImportReport>> {
+        let report = Rc::new(self.report(control));
+        self.frozen_report.replace(Rc::downgrade(&report));
+        report
+    }
+
+    /// `None`: no import runs.
+    fn report(&self, control: &Control) -> Option<ImportReport> {
+        let access = Some(control.read(Product::access)).filter(|it| !it.is_open())?;
+        let mut report = self.report.borrow().clone();
+        (report.given, report.serves_reads) =
+            (self.record.borrow().addrs(), access == ClientAccess::ReadOnly);
+        if report.given.is_empty() && self.turn.try_lock().is_ok() {
+            report.error = Some("its sources are not known any more: cancel it, or open a complete copy with `import finish --force`".to_owned());
+            report.is_stuck = true;
+        }
+        match self.wishes.borrow().task {
+            Some((Task::Verify, _)) => report.phase = ImportPhase::Verifying,
+            Some(_) => report.phase = ImportPhase::Finishing,
+            None => {}
+        }
+        report.keys_total = report.keys_total.max(report.keys);
+        let elapsed = self.counting_since.get().map(|since| since.elapsed().as_secs());
+        report.seconds_left = elapsed.and_then(|it| {
+            (report.keys_total - report.keys).saturating_mul(it).checked_div(report.keys)
+        });
+        let is_followed = report.sources.iter().all(|(_, feed)| *feed != ImportFeed::None);
+        let is_following =
+            report.serves_reads && report.phase != ImportPhase::Connecting && is_followed;
+        report.lag_ms =
+            self.lags_ms.borrow().iter().copied().max().filter(|_| is_following && !report.is_cut);
+        Some(report)
+    }
+
+    pub(crate) fn problem(&self, control: &Control) -> Option<Problem> {
+        let report = self.report(control)?;
+        let effect =
+            if report.serves_reads { "clients can only read" } else { "clients cannot use keys" };
+        Some(match report.error {
+            Some(error) => Problem::new(
+                "stalled_import",
+                format!("the import is behind, and {effect}: {error}"),
+            ),
+            None => {
+                Problem::new("import", format!("an import is not finished, so {effect}")).warning()
+            }
+        })
+    }
+
+    async fn store(&self, control: &Control, record: ImportRecord) -> Result<(), DashboardError> {
+        control
+            .store_document(Document::Import, serde_json::to_vec(&record).unwrap_or_default())
+            .await?;
+        self.record.replace(record);
+        Ok(())
+    }
+
+    /// Ends the running attempt, and keeps the next one from beginning.
+    async fn stop(&self) -> MutexGuard<'_, ()> {
+        self.wishes.send_modify(|it| it.stops += 1);
+        let turn = self.turn.lock().await;
+        self.wishes.send_modify(|it| it.stops -= 1);
+        turn
+    }
+
+    pub(super) async fn start(
+        &self,
+        control: &Control,
+        urls: &[SourceUrl],
+        consent: Consent,
+    ) -> Result<OrderResult, DashboardError> {
+        if urls.is_empty() || urls.len() > SOURCES_MAX {
+            return Err(Refusal::new(format!("an import has 1 to {SOURCES_MAX} sources")).into());
+        }
+        let sources = urls.iter().map(|url| (url.clone(), SourceNotes::default())).collect();
+        let mut record = ImportRecord {
+            sources,
+            allows_unfollowed: consent == Consent::Given,
+            is_finished: false,
+        };
+        let given = record.parsed(control)?;
+        if let Some(report) = self.report(control) {
+            return self.retry(control, record, &report, consent).await;
+        }
+        let _turn =
+            self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
+        control.read(|product| control.reservations.check_free(product))?;
+        let (layout, context) = (checked_layout(control).await?, control.context());
+        for proxy in control.all_proxies() {
+            let stats = control.proxies.stats(&proxy).await;
+            check_proxy(
+                &proxy,
+                &stats
+                    .map_err(|it| Refusal::new(format!("the proxy {}: {it}", proxy.admin_addr)))?,
+            )?;
+        }
+        let mut targets =
+            ImportTargets::connect(&layout.groups, &context).await.map_err(of_server)?;
+        check_empty(&mut targets).await?;
+        let origins = Origins::find(&given, &context).await.map_err(of_server)?;
+        let mut import = attempt::connect(&origins, &mut targets, None).await.map_err(of_server)?;
+        let (feeds, libraries) =
+            (import.feeds(), import.extra_libraries().await.map_err(of_server)?);
+        drop(import);
+        let deletion = |name| {
+            format!("the function library `{name}` would be deleted, because no source has it")
+        };
+        let risks = attempt::unfollowed(&feeds).into_iter().chain(libraries.first().map(deletion));
+        guard::check(consent, risks.reduce(|first, second| format!("{first}; {second}")))?;
+        // ORDER: a leader that finds the sources deletes all keys. So they are stored after the last client has written.
+        self.store(control, ImportRecord::default()).await?;
+        let closed = async {
+            control.read(|product| control.reservations.check_free(product))?;
+            close(control, &layout).await?;
+            check_empty(&mut targets).await
+        };
+        if let Err(error) = closed.await {
+            set_access(control, ClientAccess::Open).await?;
+            return Err(error);
+        }
+        record.sources.iter_mut().zip(origins.notes).for_each(|(source, notes)| source.1 = notes);
+        self.report.replace(ImportReport { sources: feeds, ..ImportReport::default() });
+        self.store(control, record).await?;
+        self.wishes.send_modify(|_| {});
+        Ok(OrderResult::Done)
+    }
+
+    /// The same sources again, perhaps with other passwords, begin the next attempt at once.
+    async fn retry(
+        &self,
+        control: &Control,
+        mut record: ImportRecord,
+        report: &ImportReport,
+        consent: Consent,
+    ) -> Result<OrderResult, DashboardError> {
+        if record.addrs() != report.given {
+            return Err(Refusal::new("another import runs: finish or cancel it first").into());
+        }
+        if report.error.is_some() && (report.phase == ImportPhase::Connecting || report.is_cut) {
+            let has_restarts = self.record.borrow().sources.iter().any(|it| it.1.has_restarts());
+            let risk = "a source has restarted, and its keys would replace those of the product";
+            guard::check(consent, (has_restarts && report.serves_reads).then(|| risk.to_owned()))?;
+            let _turn = self.stop().await;
+            let mut old = self.record.borrow().clone();
+            running(control, self)?;
+            if has_restarts {
+                old.sources.iter_mut().for_each(|(_, notes)| notes.accept_restarts());
+            }
+            record.allows_unfollowed |= old.allows_unfollowed;
+            record.sources.iter_mut().zip(old.sources).for_each(|(new, old)| new.1 = old.1);
+            self.store(control, record).await?;
+            let mut report = self.report.borrow_mut();
+            (report.error, report.is_stuck) = (None, false);
+        }
+        Ok(OrderResult::Done)
+    }
+
+    pub(super) fn verify(&self, control: &Control) -> Result<OrderResult, DashboardError> {
+        Ok(OrderResult::Text(self.request(control, Task::Verify)?))
+    }
+
+    pub(super) fn finish(&self, control: &Control) -> Result<OrderResult, DashboardError> {
+        Ok(OrderResult::Text(self.request(control, Task::Finish { is_forced: false })?))
+    }
+
+    /// Returns the id of the result.
+    fn request(&self, control: &Control, task: Task) -> Result<String, Refusal> {
+        let report = running(control, self)?;
+        let obstacle = match (report.phase, report.error) {
+            (ImportPhase::Verifying | ImportPhase::Finishing, _) => {
+                "another `verify` or `finish` runs".to_owned()
+            }
+            (ImportPhase::Following, _) if !report.is_cut => {
+                let id = format!("{}-{}", control.epoch(), control.next_update().1);
+                self.wishes.send_modify(|it| it.task = Some((task, id.clone())));
+                return Ok(id);
+            }
+            (_, Some(error)) => format!("the import does not follow its sources: {error}"),
+            (_, None) => "the import has not copied all keys yet".to_owned(),
+        };
+        Err(Refusal::new(obstacle))
+    }
+
+    pub(super) async fn force(&self, control: &Control) -> Result<OrderResult, DashboardError> {
+        if self.request(control, Task::Finish { is_forced: true }).is_ok() {
+            let mut wishes = self.wishes.subscribe();
+            // The product is opened in any case.
+            let _ = timeout(FORCE_TIME, wishes.wait_for(|it| it.task.is_none())).await;
+            if control.read(|product| product.access().is_open()) {
+                return Ok(OrderResult::Text(
+                    "the product is open for writes. It lacks what the sources execute from now on"
+                        .to_owned(),
+                ));
+            }
+        }
+        let check_complete = || match running(control, self)?.serves_reads {
+            true => Ok(()),
+            false => Err(Refusal::new(
+                "the product has only a part of the keys: wait for the copy, or cancel the import",
+            )),
+        };
+        check_complete()?;
+        let _turn = self.stop().await;
+        check_complete()?;
+        ImportTargets::connect(&checked_layout(control).await?.groups, &control.context())
+            .await
+            .map_err(of_server)?;
+        self.open(control, true).await?;
+        Ok(OrderResult::Text(
+            "the product is open for writes, without the last changes of the sources".to_owned(),
+        ))
+    }
+
+    pub(super) async fn cancel(
+        &self,
+        control: &Control,
+        consent: Consent,
+    ) -> Result<OrderResult, DashboardError> {
+        let rest = match running(control, self)?.error {
+            Some(error) => format!("They may be the only copy: {error}"),
+            None => "The sources keep theirs".to_owned(),
+        };
+        let risk = format!("all keys and functions of the product would be deleted. {rest}");
+        guard::check(consent, Some(risk))?;
+        let _turn = self.stop().await;
+        running(control, self)?;
+        let (layout, context) = (checked_layout(control).await?, control.context());
+        let mut targets =
+            ImportTargets::connect(&layout.groups, &context).await.map_err(of_server)?;
+        // INVARIANT D-14.
+        close(control, &layout).await?;
+        self.store(control, ImportRecord::default()).await?;
+        targets.clear(&context).await.map_err(of_server)?;
+        check_layout(control, &layout)?;
+        self.open(control, false).await.map(|()| OrderResult::Done)
+    }
+
+    /// Also removes the passwords of the sources from the store.
+    async fn open(&self, control: &Control, is_finished: bool) -> Result<(), DashboardError> {
+        let _frozen = self.freeze_report(control);
+        control.change(|_| Ok(vec![ProductChange::Access(ClientAccess::Open)])).await?;
+        let record = ImportRecord { is_finished, ..ImportRecord::default() };
+        self.record.replace(record.clone());
+        self.report.take();
+        self.store(control, record).await?;
+        control.send_settings().await
+    }
+}
+
+fn running(control: &Control, imports: &Imports) -> Result<ImportReport, Refusal> {
+    imports.report(control).ok_or_else(|| Refusal::new("no import runs"))
+}
+
+async fn check_empty(targets: &mut ImportTargets) -> Result<(), DashboardError> {
+    match targets.keys().await.map_err(of_server)? {
+        0 => Ok(()),
+        keys => Err(Refusal::new(format!("the product has {keys} keys, and an import needs an empty one. `keys load` adds the keys of RDB files")).into()),
+    }
+}
+
+async fn set_access(control: &Control, access: ClientAccess) -> Result<(), DashboardError> {
+    control
+        .change(|product| {
+            Ok(Vec::from_iter(
+                (product.access() != access).then_some(ProductChange::Access(access)),
+            ))
+        })
+        .await?;
+    control.send_settings().await
+}
+
+/// Returns when no client uses keys any more. The write to the store also checks the epoch.
+async fn close(control: &Control, layout: &KeyLayout) -> Result<(), DashboardError> {
+    set_access(control, ClientAccess::Loading).await?;
+    check_layout(control, layout)?;
+    control.holding_all(async {}).await
+}

@@ -1,0 +1,399 @@
+//! Runs an import while this dashboard leads. Each attempt copies all keys, and then follows until something ends it.
+//!
+//! Only requests to servers are interrupted, never a write to the store.
+//!
+//! Bounds: the delay between two attempts grows up to [`RETRY_DELAY_MAX`], or [`STUCK_DELAY_MAX`] if each has cost a snapshot.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::keys::{ImportCheck, ImportFeed, ImportPhase, KeyComparison, KeyLayout};
+use admin_api::moves::CopyReport;
+use net::Backoff;
+use routing::durability::ClientAccess;
+use routing::{BackendAddr, SlotId};
+use slog::{info, warn};
+use tokio::time::{Instant, timeout};
+use transfer::{
+    Finish, ImportSource, ImportTargets, KeyImport, Origins, Replicas, TransferError,
+    TransferObserver,
+};
+
+use super::{ImportRecord, Imports, Task, close, set_access};
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::operations::in_sync;
+use crate::operations::keys::{check_layout, checked_layout};
+use crate::operations::migrations::running::replicas_of;
+
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+const STUCK_DELAY_MAX: Duration = Duration::from_mins(10);
+
+/// An attempt that has followed for this time was a success.
+const STABLE_TIME: Duration = Duration::from_secs(30);
+
+/// How often the sources are searched again during an outage.
+const SEARCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// Why an attempt has ended.
+enum Ended {
+    /// By an order.
+    Stopped,
+    Failed(TransferError),
+}
+
+impl From<DashboardError> for Ended {
+    fn from(error: DashboardError) -> Self {
+        Self::Failed(TransferError::Failed { text: error.to_string() })
+    }
+}
+
+/// The observer of one source and one group.
+struct Progress {
+    attempt: Option<(Rc<Imports>, Rc<Control>)>,
+    source: usize,
+    group: u16,
+}
+
+impl TransferObserver for Progress {
+    fn must_stop(&self) -> bool {
+        false
+    }
+
+    fn moved(&self, keys: u64, _: u64) {
+        if let Some((imports, _)) = &self.attempt {
+            let before = imports.report.borrow().keys;
+            imports.count(before + keys);
+        }
+    }
+
+    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
+
+    fn replicas(&self) -> Option<Rc<Replicas>> {
+        replicas_of(&self.attempt.as_ref()?.1, self.group, true)
+    }
+
+    fn read_replicas(&self) -> Option<Vec<BackendAddr>> {
+        self.attempt.as_ref()?.1.read(|product| {
+            let readers =
+                product.group(self.group)?.servers.iter().skip(1).filter(|it| it.replica_group);
+            Some(readers.filter_map(|it| it.addr.parse().ok()).collect())
+        })
+    }
+
+    fn waits(&self, reason: Option<String>) {
+        self.attempt
+            .iter()
+            .for_each(|(imports, _)| imports.report.borrow_mut().error.clone_from(&reason));
+    }
+
+    fn copies(&self, report: CopyReport) {
+        if let Some((imports, _)) = &self.attempt {
+            imports
+                .lags_ms
+                .borrow_mut()
+                .get_mut(self.source)
+                .into_iter()
+                .for_each(|it| *it = report.lag_ms);
+        }
+    }
+}
+
+/// Without an attempt, the import is only checked.
+pub(super) async fn connect(
+    origins: &Origins,
+    targets: &mut ImportTargets,
+    attempt: Option<(Rc<Imports>, Rc<Control>)>,
+) -> Result<KeyImport, TransferError> {
+    let observer = |source, group| {
+        Rc::new(Progress { attempt: attempt.clone(), source, group }) as Rc<dyn TransferObserver>
+    };
+    Box::pin(KeyImport::connect(origins, targets, &std::env::temp_dir(), observer)).await
+}
+
+/// The risk of sources without a feed.
+pub(super) fn unfollowed(feeds: &[(String, ImportFeed)]) -> Option<String> {
+    let (addr, _) = feeds.iter().find(|(_, feed)| *feed == ImportFeed::None)?;
+    Some(format!(
+        "{addr} has neither PSYNC nor client tracking, so its changes cannot be followed: its writers must stop first"
+    ))
+}
+
+impl Imports {
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+        let (mut wishes, is_open) =
+            (self.wishes.subscribe(), || control.read(|it| it.access().is_open()));
+        if is_open() && !self.record.borrow().sources.is_empty() {
+            // The last leader has ended between two writes.
+            let _ = self
+                .store(&control, ImportRecord { is_finished: true, ..ImportRecord::default() })
+                .await;
+        }
+        let new_delays =
+            || [RETRY_DELAY_MAX, STUCK_DELAY_MAX].map(|max| Backoff::new(RETRY_DELAY_MIN, max));
+        let [mut short, mut long] = new_delays();
+        loop {
+            let turn = self.turn.lock().await;
+            if is_open() || self.record.borrow().sources.is_empty() {
+                drop(turn);
+                [short, long] = new_delays();
+                let _ = wishes.changed().await;
+                continue;
+            }
+            let mut attempt = Attempt {
+                imports: &self,
+                control: &control,
+                following_since: None,
+                has_begun: false,
+            };
+            let ended = Box::pin(attempt.run()).await;
+            self.enter(ImportPhase::Connecting);
+            let delay = match ended {
+                Ok(()) | Err(Ended::Stopped) => Duration::ZERO,
+                Err(Ended::Failed(error)) => {
+                    if attempt.following_since.is_some_and(|since| since.elapsed() >= STABLE_TIME) {
+                        [short, long] = new_delays();
+                    }
+                    self.note_failure(&control, &error, attempt.has_begun);
+                    let is_costly =
+                        attempt.has_begun && matches!(error, TransferError::Unfit { .. });
+                    if is_costly {
+                        long.next_delay().max(RETRY_DELAY_MAX)
+                    } else {
+                        short.next_delay()
+                    }
+                }
+            };
+            let refusal = self
+                .report
+                .borrow()
+                .error
+                .clone()
+                .unwrap_or_else(|| "the import was interrupted".to_owned());
+            self.end_task(None, Some(refusal));
+            // An order may change the cause.
+            let _ = timeout(delay, wishes.wait_for(|it| it.stops > 0)).await;
+            drop(turn);
+        }
+    }
+
+    fn note_failure(&self, control: &Control, error: &TransferError, has_begun: bool) {
+        let (mut report, text) = (self.report.borrow_mut(), error.to_string());
+        if report.error.as_ref() != Some(&text) {
+            warn!(control.log, "an import has to copy all keys again"; "error" => &text);
+        }
+        report.is_stuck = matches!(error, TransferError::Unfit { .. });
+        if has_begun {
+            report.restart_reason = Some(text.clone());
+        }
+        report.error = Some(text);
+    }
+
+    fn enter(&self, phase: ImportPhase) {
+        let mut report = self.report.borrow_mut();
+        (report.phase, report.keys, report.is_cut) = (phase, 0, false);
+        self.counting_since.set(None);
+    }
+
+    fn count(&self, keys: u64) {
+        self.report.borrow_mut().keys = keys;
+        self.counting_since.set(self.counting_since.get().or_else(|| Some(Instant::now())));
+    }
+
+    fn end_task(&self, comparison: Option<KeyComparison>, refusal: Option<String>) {
+        self.wishes.send_if_modified(|wishes| {
+            let Some((_, id)) = wishes.task.take() else { return false };
+            self.report.borrow_mut().last_check = Some(ImportCheck { id, comparison, refusal });
+            true
+        });
+    }
+}
+
+struct Attempt<'a> {
+    imports: &'a Rc<Imports>,
+    control: &'a Rc<Control>,
+    following_since: Option<Instant>,
+    /// It has deleted the keys of the product.
+    has_begun: bool,
+}
+
+impl Attempt<'_> {
+    /// Runs requests to servers until an order or a failover ends them.
+    async fn step<T>(
+        &self,
+        layout: &KeyLayout,
+        step: impl Future<Output = Result<T, TransferError>>,
+    ) -> Result<T, Ended> {
+        let mut wishes = self.imports.wishes.subscribe();
+        let replaced = async {
+            let is_primary = |it: &admin_api::keys::KeyGroup| {
+                self.control.read(|product| product.primary(it.id) == Some(&it.primary))
+            };
+            while layout.groups.iter().all(is_primary) {
+                self.control.changed.notified().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = wishes.wait_for(|it| it.stops > 0) => Err(Ended::Stopped),
+            () = replaced => Err(DashboardError::Server("a group has got another primary".to_owned()).into()),
+            result = Box::pin(step) => result.map_err(Ended::Failed),
+        }
+    }
+
+    async fn run(&mut self) -> Result<(), Ended> {
+        let (imports, control) = (self.imports, self.control);
+        let (layout, context) = (&checked_layout(control).await?, control.context());
+        let mut record = imports.record.borrow().clone();
+        let mut given = record.parsed(control).map_err(DashboardError::from)?;
+        let origins = self.step(layout, Origins::find(&given, &context)).await?;
+        let mut noted = record.clone();
+        noted.sources.iter_mut().for_each(|(_, notes)| origins.note_restarts(notes));
+        if !noted.sources.iter().map(|it| &it.1).eq(record.sources.iter().map(|it| &it.1)) {
+            imports.store(control, noted).await?;
+        }
+        let prepared = async {
+            let mut targets = ImportTargets::connect(&layout.groups, &context).await?;
+            if control.read(|product| product.access() == ClientAccess::ReadOnly) {
+                origins.check_not_emptied(targets.keys().await?)?;
+            }
+            let mut import =
+                connect(&origins, &mut targets, Some((Rc::clone(imports), Rc::clone(control))))
+                    .await?;
+            if let Some(risk) = unfollowed(&import.feeds()).filter(|_| !record.allows_unfollowed) {
+                return Err(TransferError::Unfit {
+                    text: format!("{risk}. Then repeat `import start` with --yes"),
+                });
+            }
+            import.check_duplicates().await.map(|()| import)
+        };
+        let mut import = self.step(layout, prepared).await?;
+        // INVARIANT D-14.
+        close(control, layout).await?;
+        for ((stored, source), notes) in
+            record.sources.iter_mut().zip(&mut given).zip(&origins.notes)
+        {
+            (stored.1, source.notes) = (notes.clone(), notes.clone());
+        }
+        imports.store(control, record).await?;
+        self.has_begun = true;
+        imports.enter(ImportPhase::Copying);
+        imports.lags_ms.replace(vec![0; import.feeds().len()]);
+        imports.report.replace_with(|old| admin_api::keys::ImportReport {
+            sources: import.feeds(),
+            keys_total: origins.keys(),
+            copies: old.copies + 1,
+            error: None,
+            is_stuck: false,
+            ..old.clone()
+        });
+        self.step(layout, import.copy()).await?;
+        let frozen = imports.freeze_report(control);
+        if let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
+            // The observer updates a proxy that has missed it.
+            let DashboardError::Unfinished(_) = error else { return Err(error.into()) };
+        }
+        drop(frozen);
+        info!(control.log, "an import has copied all keys"; "keys" => imports.report.borrow().keys);
+        imports.enter(ImportPhase::Following);
+        self.following_since = Some(Instant::now());
+        self.follow(layout, &mut import, &given).await
+    }
+
+    /// Returns when the product is open.
+    async fn follow(
+        &self,
+        layout: &KeyLayout,
+        import: &mut KeyImport,
+        given: &[ImportSource],
+    ) -> Result<(), Ended> {
+        let (imports, mut searched_at) = (self.imports, Instant::now());
+        loop {
+            let round = async {
+                import.changed().await;
+                let outage = import.keep_up().await?;
+                let mut report = imports.report.borrow_mut();
+                (report.is_cut, report.error) =
+                    (outage.is_some(), outage.or_else(|| import.deferral()));
+                Ok(report.is_cut)
+            };
+            let is_cut = self.step(layout, round).await?;
+            let task = imports.wishes.borrow().task.as_ref().map(|(task, _)| *task);
+            // A given replica may have been promoted while its primary still answers.
+            let is_checked = task.is_some_and(|it| it != Task::Finish { is_forced: true });
+            if is_checked || (is_cut && searched_at.elapsed() >= SEARCH_PERIOD) {
+                let search = async {
+                    match Origins::find(given, &self.control.context()).await {
+                        Ok(found) if import.is_replaced_by(&found) => Err(TransferError::Failed {
+                            text:
+                                "a source has restarted, or another server has taken over from it"
+                                    .to_owned(),
+                        }),
+                        _ => Ok(()),
+                    }
+                };
+                self.step(layout, search).await?;
+                searched_at = Instant::now();
+            }
+            if let Some(task) = task {
+                imports.report.borrow_mut().keys_total = self.step(layout, import.keys()).await?;
+                if self.execute(layout, import, task).await? {
+                    return Ok(());
+                }
+                imports.enter(ImportPhase::Following);
+            }
+        }
+    }
+
+    /// True if it has opened the product.
+    async fn execute(
+        &self,
+        layout: &KeyLayout,
+        import: &mut KeyImport,
+        task: Task,
+    ) -> Result<bool, Ended> {
+        let (imports, control) = (self.imports, self.control);
+        let progress = |it: &KeyComparison| {
+            imports.count(it.equal + it.equal_in_type + it.changing + it.differing);
+        };
+        let Task::Finish { is_forced } = task else {
+            imports.end_task(Some(self.step(layout, import.verify(progress)).await?), None);
+            return Ok(false);
+        };
+        let refusal = match self.step(layout, import.finish(is_forced, progress)).await? {
+            Finish::Complete => in_sync::confirm(control, layout.groups.iter().map(|it| it.id))
+                .await
+                .err()
+                .map(|it| it.to_string()),
+            Finish::Refused(reason) => Some(reason),
+            Finish::Differs(comparison) => {
+                let text = "the keys of the product differ from those of the sources";
+                imports.end_task(
+                    Some(comparison),
+                    Some(format!("{text}, so the import copies them again")),
+                );
+                return Err(DashboardError::Server(text.to_owned()).into());
+            }
+        };
+        if refusal.is_some() {
+            imports.end_task(None, refusal);
+            return Ok(false);
+        }
+        self.step(layout, import.check_targets()).await?;
+        check_layout(control, layout)?;
+        let opened = imports.open(control, true).await;
+        if control.read(|product| product.access().is_open()) {
+            control
+                .note(
+                    OWN_NAME,
+                    "open the product after the import".to_owned(),
+                    opened.as_ref().err().map(ToString::to_string),
+                )
+                .await;
+            return Ok(true);
+        }
+        Ok(opened.map(|()| true)?)
+    }
+}

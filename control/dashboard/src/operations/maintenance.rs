@@ -1,0 +1,230 @@
+//! Maintenance of servers: a server is taken out of use, restarted by an operator, and used again.
+//!
+//! ```text
+//! primary ──► a replica is promoted ──► replica without reads ──► stored ── it restarts ──► it follows its primary again
+//! ```
+//!
+//! A restart is recognized by the `run_id`. The next leader continues with the stored list.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinator::codis3::Group;
+use slog::info;
+use tokio::time::{Instant, sleep};
+
+use crate::clients::store::Document;
+use crate::control::notes::Maintained;
+use crate::control::{Control, histories, strict};
+use crate::error::DashboardError;
+use crate::events::{OWN_NAME, now};
+use crate::operations::{groups, promotions};
+use crate::order::OrderResult;
+use crate::product::{
+    Cause, Comparison, Mandate, PrimaryState, Product, Refusal, ReplicaState, check_migrations,
+};
+
+/// How long the other servers may take to follow a new primary, and how often that is checked.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(40);
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+
+/// For how long a restore is expected.
+const RESTORE_SECONDS: u64 = 3600;
+/// How often the servers are looked at.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Takes a server out of use. Returns what the operator can do now.
+pub(crate) async fn begin(control: &Control, addr: &str) -> Result<String, DashboardError> {
+    let group = control.read(|product| product.group_of_server(addr).cloned());
+    let group = group.ok_or_else(|| Refusal::new(format!("no group has the server {addr}")))?;
+    strict::check_spare(control, group.id, addr).await?;
+    if let Some(other) = other_in_maintenance(control, &group, addr) {
+        let text = format!(
+            "{addr} cannot be stopped now: {other} of group {} is in maintenance; restart it first, or remove it from \
+             the group",
+            group.id
+        );
+        return Err(Refusal::new(text).into());
+    }
+    let info = control.servers.info(addr).await;
+    let info = info.map_err(|error| DashboardError::Server(format!("{addr}: {error}")))?;
+    let compared = histories::compare_group(control, group.id, &Mandate::default());
+    let is_only_copy = |one: Comparison| {
+        one.primary == PrimaryState::Lost
+            || one.replicas.contains(&(addr.to_owned(), ReplicaState::OnlyCopy))
+    };
+    if compared.is_some_and(is_only_copy) {
+        let text = format!(
+            "{addr} may have the only copy of some keys: solve the problem of group {} first",
+            group.id
+        );
+        return Err(Refusal::new(text).into());
+    }
+    let is_primary = group.servers.first().is_some_and(|first| first.addr == addr);
+    if is_primary {
+        histories::refresh(control, group.id).await;
+        let compared = histories::compare_group(control, group.id, &Mandate::default());
+        let has_spare = compared
+            .as_ref()
+            .is_some_and(|one| one.current.iter().filter(|other| *other != addr).count() > 1);
+        let replica =
+            compared.map_or_else(|| Err("it was removed".to_owned()), |one| one.candidate);
+        let replica = replica.map_err(|reason| {
+            Refusal::new(format!("{addr} is the primary of group {}: {reason}", group.id))
+        })?;
+        promotions::promote(control, group.id, &replica.addr, Cause::Planned).await?;
+        let deadline = Instant::now() + FOLLOW_TIMEOUT;
+        wait_for_role(control, group.id, addr, deadline).await?;
+        // A replica that has got a later PING of the old primary needs a snapshot of the new one.
+        while has_spare
+            && Instant::now() < deadline
+            && !has_other_replica(control, group.id, addr).await
+        {
+            sleep(LOOK_PAUSE).await;
+        }
+    }
+    let serves_reads = control.read(|product| serves_reads(product, addr));
+    if serves_reads {
+        groups::set_replica_reads(control, Some(group.id), Some(addr), false).await?;
+    }
+    let run_id = info.get("run_id").cloned().unwrap_or_default();
+    let known = control.maintained.borrow().get(addr).map(|known| known.serves_reads);
+    let serves_reads = serves_reads || known.unwrap_or_default();
+    control.maintained.borrow_mut().insert(addr.to_owned(), Maintained { run_id, serves_reads });
+    control.store_document(Document::Maintenance, encoded(control)).await?;
+    let warning = match has_other_replica(control, group.id, addr).await {
+        true => String::new(),
+        false => {
+            format!(". Warning: until then, group {} has no replica that can take over", group.id)
+        }
+    };
+    Ok(format!(
+        "{addr} can be stopped now: no proxy uses it. When it has restarted, it follows its primary again{warning}"
+    ))
+}
+
+/// Accepts the next process of a primary that has keys, whatever it lacks. No replica takes over until then.
+pub(crate) async fn expect_restore(
+    control: &Control,
+    group: u16,
+    is_expected: bool,
+) -> Result<OrderResult, DashboardError> {
+    let addr = control.primary(group);
+    let addr = addr.ok_or_else(|| Refusal::new(format!("group {group} has no server")))?;
+    if !is_expected {
+        return histories::update(control, group, |it| it.restores_until = None)
+            .await
+            .map(|()| OrderResult::Done);
+    }
+    if let Some(reason) = crate::operations::sentinels::responsible(control) {
+        return Err(Refusal::new(format!("{reason}: remove them from the product first")).into());
+    }
+    control.read(|product| {
+        product.idle_group(group).and_then(|_| check_migrations(product, group, Cause::Planned))
+    })?;
+    histories::update(control, group, |it| it.restores_until = Some(now() + RESTORE_SECONDS))
+        .await?;
+    Ok(OrderResult::Text(format!(
+        "restart {addr} from its file within an hour. Its replicas keep their keys until you synchronize them"
+    )))
+}
+
+/// Whether another replica of the group is up to date, and answers.
+async fn has_other_replica(control: &Control, group: u16, addr: &str) -> bool {
+    let current = histories::compare_group(control, group, &Mandate::default())
+        .map(|one| one.current)
+        .unwrap_or_default();
+    let others: Vec<String> = control.read(|product| {
+        // After a promotion, their synchronization is still pending.
+        let replicas = product.group(group).into_iter().flat_map(|one| one.servers.iter().skip(1));
+        replicas
+            .map(|one| one.addr.clone())
+            .filter(|other| other != addr && current.contains(other))
+            .collect()
+    });
+    control.servers.silent(&others, PERIOD).await.len() < others.len()
+}
+
+/// Another server of the group that is in maintenance. With two, the group might have no replica left.
+fn other_in_maintenance(control: &Control, group: &Group, addr: &str) -> Option<String> {
+    let maintained = control.maintained.borrow();
+    let mut others = group.servers.iter().filter(|server| server.addr != addr);
+    others.find(|server| maintained.contains_key(&server.addr)).map(|server| server.addr.clone())
+}
+
+fn serves_reads(product: &Product, addr: &str) -> bool {
+    let servers = product.groups().flat_map(|group| &group.servers);
+    servers.filter(|server| server.addr == addr).any(|server| server.replica_group)
+}
+
+/// Waits until an old primary follows the new one, unless it is too old for that.
+async fn wait_for_role(
+    control: &Control,
+    group: u16,
+    addr: &str,
+    deadline: Instant,
+) -> Result<(), DashboardError> {
+    let is_settled = |(one, verdict): &(String, ReplicaState)| {
+        one == addr
+            && matches!(
+                verdict,
+                ReplicaState::Following
+                    | ReplicaState::Refusing
+                    | ReplicaState::Loading
+                    | ReplicaState::TooOld
+            )
+    };
+    let compared = || histories::compare_group(control, group, &Mandate::default());
+    while !compared().is_some_and(|one| one.replicas.iter().any(is_settled)) {
+        if Instant::now() >= deadline {
+            let text = format!("{addr} does not follow the new primary yet: repeat the request");
+            return Err(DashboardError::Unfinished(text));
+        }
+        sleep(LOOK_PAUSE).await;
+    }
+    Ok(())
+}
+
+fn encoded(control: &Control) -> Vec<u8> {
+    serde_json::to_vec(&*control.maintained.borrow()).unwrap_or_default()
+}
+
+/// Uses servers again after their restart.
+pub(crate) async fn run(control: Rc<Control>) {
+    loop {
+        let restarted = control.maintained.borrow().clone().into_iter().find(|(addr, server)| {
+            let last = control.servers.last();
+            last.get(addr)
+                .and_then(|one| one.state.as_ref())
+                .is_some_and(|state| state.run_id != server.run_id)
+        });
+        if let Some((addr, server)) = restarted {
+            let error =
+                use_again(&control, &addr, &server).await.err().map(|error| error.to_string());
+            info!(control.log, "a server has restarted after its maintenance"; "server" => &addr,
+                "error" => &error);
+            control.maintained.borrow_mut().remove(&addr);
+            control.save_document(Document::Maintenance, encoded(&control)).await;
+            control.note(OWN_NAME, format!("use {addr} again after its maintenance"), error).await;
+        }
+        sleep(PERIOD).await;
+    }
+}
+
+async fn use_again(
+    control: &Control,
+    addr: &str,
+    server: &Maintained,
+) -> Result<(), DashboardError> {
+    let Some(group) = control.read(|product| product.group_of_server(addr).cloned()) else {
+        return Ok(());
+    };
+    // It may have been promoted in the meantime.
+    if group.servers.first().is_some_and(|first| first.addr != addr) {
+        crate::operations::roles::request(control, addr).await?;
+    }
+    if server.serves_reads {
+        groups::set_replica_reads(control, Some(group.id), Some(addr), true).await?;
+    }
+    Ok(())
+}

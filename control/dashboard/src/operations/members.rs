@@ -1,0 +1,297 @@
+//! Adds, starts, drains and removes proxies, and takes the product from them.
+//!
+//! | file            | content                                                    |
+//! |-----------------|------------------------------------------------------------|
+//! | `joining.rs`    | a proxy joins, with or without slots of its own            |
+//! | `departures.rs` | a proxy signs off, and returns                             |
+//! | `recovery.rs`   | replaces the product by the state of proxies, or a backup  |
+//! | `backups.rs`    | the format of a backup                                     |
+//! | `expectations.rs` | sends the run ids of the primaries                       |
+//! | `panels.rs`     | the dashboards that extend leases                          |
+//! | `tables.rs`     | compares and takes over the slot table of a proxy          |
+
+mod backups;
+mod departures;
+pub(crate) mod expectations;
+mod joining;
+pub(crate) mod panels;
+mod recovery;
+mod tables;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use admin_api::stats::Stats;
+use coordinator::CoordinatorError;
+use coordinator::codis3::Proxy;
+use slog::{info, warn};
+
+use self::backups::Backup;
+pub(crate) use self::joining::add_proxy;
+use crate::clients::observer::Observations;
+use crate::clients::proxies::Unanswered;
+use crate::control::guard::Consent;
+use crate::control::{Control, codis_proxies};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::operations::sentinels;
+use crate::order::{Order, OrderResult};
+use crate::problem::{Problem, Remedy};
+use crate::product::{ProductChange, Refusal};
+
+/// A drained proxy is removed after so many rounds without clients. Load balancers need some seconds to notice
+/// that it is not ready any more.
+const IDLE_ROUNDS: u32 = 10;
+
+/// What a leader knows of proxies that join or leave.
+#[derive(Default)]
+pub(crate) struct Members {
+    departed: departures::DepartedProxies,
+    refused: joining::RefusedProxies,
+    /// The rounds in which a drained proxy had no clients, by token.
+    idle: RefCell<BTreeMap<String, u32>>,
+}
+
+impl Members {
+    /// Forgets all other proxies.
+    pub(crate) fn retain(&self, is_known: impl Fn(&String) -> bool) {
+        self.idle.borrow_mut().retain(|token, _| is_known(token));
+    }
+
+    /// Whether the last client has left a proxy that is drained.
+    fn is_drained(&self, token: &str, stats: &Stats) -> bool {
+        let mut idle = self.idle.borrow_mut();
+        if !stats.draining || stats.closed || stats.sessions.alive > 0 {
+            idle.remove(token);
+            return false;
+        }
+        let rounds = idle.entry(token.to_owned()).or_default();
+        *rounds += 1;
+        // After an error, the next attempt is later.
+        rounds.is_multiple_of(IDLE_ROUNDS)
+    }
+
+    /// Starts, updates or removes a proxy after its answer.
+    pub(crate) async fn attend(
+        &self,
+        control: &Control,
+        proxy: &Proxy,
+        answer: Result<&Stats, &Unanswered>,
+        must_compare: bool,
+    ) {
+        let Ok(stats) = answer else { return };
+        if control.meet(proxy, stats).await.is_err() {
+            return;
+        }
+        if departures::has_ended(stats) {
+            // It may not have the address of this leader. After an error, the leader has resigned.
+            let _ = departures::remove(control, self, proxy, stats).await;
+            return;
+        }
+        if let Err(error) = sentinels::follow_proxy(control, stats).await {
+            warn!(control.log, "cannot follow the Sentinels"; "error" => %error);
+        }
+        if self.is_drained(&proxy.token, stats) {
+            let removed = remove_proxy(control, self, &proxy.token, false).await;
+            let error = removed.err().map(|error| error.to_string());
+            info!(control.log, "a drained proxy has no clients left and was stopped";
+                "proxy" => &proxy.admin_addr, "error" => &error);
+            let action = format!("remove the drained proxy {}", proxy.admin_addr);
+            control.note(OWN_NAME, action, error).await;
+        } else if !stats.online && !stats.closed {
+            if let Err(error) = bring_online(control, self, proxy).await {
+                warn!(control.log, "cannot start a proxy"; "proxy" => &proxy.admin_addr, "error" => error);
+            } else {
+                info!(control.log, "a proxy was started"; "proxy" => &proxy.admin_addr);
+            }
+        } else if stats.online || stats.registration.is_some() {
+            // A stopping proxy needs the in-sync sets, too. After an error the next round tries again.
+            let _ = refresh(control, proxy, stats, must_compare).await;
+        }
+    }
+}
+
+/// Updates the slots of a proxy if they differ, and then its generation and its groups.
+async fn refresh(
+    control: &Control,
+    proxy: &Proxy,
+    stats: &Stats,
+    must_compare: bool,
+) -> Result<(), String> {
+    let is_behind = control.is_behind(stats);
+    if must_compare || is_behind || control.is_outdated(&proxy.token) {
+        control.compare_proxy(proxy).await?;
+    }
+    if is_behind {
+        control.stamp(proxy).await?;
+    }
+    control.send_groups(proxy, stats).await
+}
+
+/// The proxies that were refused, do not answer, have no lease, or have invalid files.
+pub(crate) fn problems(control: &Control, members: &Members, last: &Observations) -> Vec<Problem> {
+    let missing = control.leases.missing();
+    let problem = |proxy: &Proxy| {
+        let addr = &proxy.admin_addr;
+        if let Some(Err(error)) = last.proxies.get(&proxy.token).map(|one| &one.answer) {
+            if error.cause().contains("xauth") {
+                let text = format!(
+                    "the proxy {addr} refuses the password, so slots cannot change: the dashboards need its product_auth, or its admin_auth as their proxy_auth. If another proxy has taken its address, remove it with force"
+                );
+                return Some(Problem::new("silent_proxy", text));
+            }
+            let text = format!(
+                "the proxy {addr} does not answer ({}); slots cannot change until it does, or its process has ended and it is removed",
+                error.cause()
+            );
+            return Some(Problem::new("silent_proxy", text).with_remedy(Remedy {
+                label: "Remove the proxy".to_owned(),
+                command: format!("proxies remove {addr} --force"),
+                order: Order::RemoveProxy { token: proxy.token.clone(), is_forced: true },
+            }));
+        }
+        let reason = missing.get(&proxy.token)?;
+        let text = format!(
+            "the proxy {addr} has no lease ({reason}); no dead primary is replaced while it does not answer"
+        );
+        Some(Problem::new("missing_lease", text))
+    };
+    let mut problems = members.refused.problems();
+    control.read(|product| problems.extend(product.proxies().into_iter().filter_map(problem)));
+    control.read(|product| {
+        for proxy in product.proxies() {
+            if let Some(Ok(stats)) = last.proxies.get(&proxy.token).map(|one| &one.answer) {
+                problems.extend(reported_problems(&proxy.admin_addr, stats));
+            }
+        }
+    });
+    problems
+}
+
+/// What a proxy reports about itself.
+fn reported_problems(addr: &str, stats: &Stats) -> Vec<Problem> {
+    let quoted = |kind, text: &String| Problem::new(kind, format!("the proxy {addr}: {text}"));
+    let mut problems = Vec::from_iter(stats.problems.iter().map(|text| quoted("file", text)));
+    let Some(registration) = &stats.registration else { return problems };
+    problems.extend(registration.disk_problem.iter().map(|text| quoted("proxy_disk", text)));
+    if registration.is_out_of_files {
+        let text = format!(
+            "the proxy {addr} has reached its limit of open files, and can neither connect to servers nor check them: raise the limit"
+        );
+        problems.push(Problem::new("proxy_files", text));
+    }
+    problems.extend(registration.placement_problem.iter().map(|text| quoted("placement", text)));
+    if registration.is_cut_off {
+        let silent = registration.sightings.iter().find(|(_, sighting)| sighting.is_none());
+        let server = silent.map_or("all servers", |(server, _)| server);
+        let text = format!(
+            "the proxy {addr} cannot confirm writes that another proxy can, so it is not ready: check its connection to {server}"
+        );
+        problems.push(Problem::new("cut_off_proxy", text));
+    }
+    problems
+}
+
+/// Queries the proxies at the beginning of a term. Afterwards, [`Control::may_act`] has its result.
+pub(crate) async fn begin(
+    control: &Rc<Control>,
+    members: &Rc<Members>,
+) -> Result<(), CoordinatorError> {
+    control.survey().await?;
+    departures::begin(control, members).await
+}
+
+/// Refuses an order while the dashboard is outdated, unless it may end that, or reports a newer proxy.
+pub(crate) fn check_order(control: &Control, order: &Order) -> Result<(), DashboardError> {
+    match order {
+        Order::Recover { .. } | Order::Restore { .. } | Order::AddProxy { .. } => Ok(()),
+        _ => control.check_current(),
+    }
+}
+
+/// Executes an order that signs a proxy off, or that saves or replaces the product.
+pub(crate) async fn execute(
+    control: &Control,
+    members: &Members,
+    order: Order,
+    consent: Consent,
+) -> Result<OrderResult, DashboardError> {
+    Ok(OrderResult::Text(match order {
+        Order::Backup => backups::write(control)?,
+        Order::Restore { backup, by_keys } => {
+            recovery::restore(control, Backup::parse(backup)?, by_keys, consent).await?
+        }
+        Order::Recover { keeps_product } => {
+            recovery::recover(control, keeps_product, consent).await?
+        }
+        Order::SignOffProxy { addr } => {
+            return departures::sign_off(control, members, &addr).await.map(|()| OrderResult::Done);
+        }
+        // The caller executes all others.
+        _ => return Ok(OrderResult::Done),
+    }))
+}
+
+/// Sends all slots and the Sentinels to a proxy, and lets it accept clients.
+pub(crate) async fn bring_online(
+    control: &Control,
+    members: &Members,
+    proxy: &Proxy,
+) -> Result<(), String> {
+    let failed = |error| format!("the proxy {}: {error}", proxy.admin_addr);
+    // ORDER: with its slots, the proxy connects to the primaries.
+    self::expectations::send_first(control, proxy).await.map_err(failed)?;
+    control.fill_proxy(proxy).await.map_err(failed)?;
+    crate::operations::placement::check_proxy(control, proxy)
+        .await
+        .map_err(|refusal| refusal.to_string())?;
+    control.enroll(proxy, true).await.map_err(failed)?;
+    codis_proxies::check_joining(control, proxy).await.map_err(|refusal| refusal.to_string())?;
+    let membership = members.departed.membership(&proxy.token).lock_owned().await;
+    control.check_current().map_err(|error| error.to_string())?;
+    known_proxy(control, &proxy.token).map_err(|refusal| refusal.to_string())?;
+    control.proxies.start(proxy).await.map_err(failed)?;
+    drop(membership);
+    let sentinels = control.read(|product| product.sentinels().clone());
+    control.proxies.set_sentinels(proxy, &sentinels).await.map_err(failed)
+}
+
+pub(crate) async fn drain_proxy(control: &Control, token: &str) -> Result<(), DashboardError> {
+    let proxy = known_proxy(control, token)?;
+    control.proxies.drain(&proxy).await.map_err(|error| {
+        DashboardError::Proxies(format!(
+            "the proxy {} cannot be drained: {error}; a codis-proxy can only be removed",
+            proxy.admin_addr
+        ))
+    })
+}
+
+/// Stops a proxy and removes it from the product.
+pub(crate) async fn remove_proxy(
+    control: &Control,
+    members: &Members,
+    token: &str,
+    is_forced: bool,
+) -> Result<(), DashboardError> {
+    let proxy = known_proxy(control, token)?;
+    let _membership = members.departed.membership(token).lock_owned().await;
+    if let Err(error) = control.proxies.shut_down(&proxy).await {
+        if !is_forced {
+            return Err(DashboardError::Unfinished(format!(
+                "the proxy {} does not stop: {error}; if its process has ended, remove it with force",
+                proxy.admin_addr
+            )));
+        }
+        warn!(control.log, "a proxy that does not answer was removed; it must not run any more";
+            "proxy" => &proxy.admin_addr, "error" => error);
+    }
+    control.change(|_| Ok(vec![ProductChange::RemoveProxy(token.to_owned())])).await?;
+    departures::forget(control, members, &proxy).await?;
+    control.leases.forget(token).await.map_err(DashboardError::Store)
+}
+
+pub(crate) fn known_proxy(control: &Control, token: &str) -> Result<Proxy, Refusal> {
+    let proxy = control.read(|product| product.proxy(token).cloned());
+    proxy.ok_or_else(|| Refusal::new(format!("the proxy {token} does not exist")))
+}

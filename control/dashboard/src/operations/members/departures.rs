@@ -1,0 +1,169 @@
+//! Proxies that have stopped in order: they are removed from the product, so that they block nothing.
+//!
+//! A proxy that an operator has added does not register when it starts again. So its address is kept and queried.
+//!
+//! Invariants: G-3 a proxy is only signed off after its process has reported that its last request has ended.
+//!
+//! Bounds: the last [`DEPARTED_MAX`] such proxies, each with one query per [`PERIOD`].
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use admin_api::stats::Stats;
+use coordinator::CoordinatorError;
+use coordinator::codis3::Proxy;
+use slog::{debug, info};
+use tokio::sync::Mutex;
+use tokio::time::sleep;
+
+use super::{Members, add_proxy};
+use crate::clients::store::Document;
+use crate::control::Control;
+use crate::control::guard::Consent;
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::product::{ProductChange, Refusal};
+
+const DEPARTED_MAX: usize = 64;
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// The proxies that are added again when they answer, the oldest first.
+#[derive(Default)]
+pub(super) struct DepartedProxies {
+    proxies: RefCell<Vec<Proxy>>,
+    /// Held while they are stored.
+    saving: Mutex<()>,
+    /// By token.
+    memberships: RefCell<BTreeMap<String, Weak<Mutex<()>>>>,
+}
+
+impl DepartedProxies {
+    /// Held while a proxy is started or removed. One that stops may return at once. If it were started before its removal is
+    /// stored, it would serve clients without ever getting another update.
+    pub(super) fn membership(&self, token: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.memberships.borrow_mut();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(token).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(token.to_owned(), Arc::downgrade(&lock));
+        lock
+    }
+}
+
+/// Reads the departed proxies, and adds them again when they return.
+pub(super) async fn begin(
+    control: &Rc<Control>,
+    members: &Rc<Members>,
+) -> Result<(), CoordinatorError> {
+    let stored = control.store.load_document(Document::Departed).await?;
+    members.departed.proxies.replace(serde_json::from_slice(&stored).unwrap_or_default());
+    let (term, members) = (Rc::clone(control), Rc::clone(members));
+    control.spawn(async move {
+        loop {
+            sleep(PERIOD).await;
+            add_returned(&term, &members).await;
+        }
+    });
+    Ok(())
+}
+
+async fn add_returned(control: &Control, members: &Members) {
+    let departed = members.departed.proxies.borrow().clone();
+    for (proxy, _) in control.answering(departed, PERIOD).await.iter().filter(|it| !it.1.closed) {
+        let addr = &proxy.admin_addr;
+        match add_proxy(control, members, addr, false, Consent::Missing).await {
+            Ok(()) => control.note(OWN_NAME, format!("add the proxy {addr} again"), None).await,
+            Err(error) => {
+                debug!(control.log, "cannot add a proxy again"; "proxy" => addr, "error" => %error);
+            }
+        }
+    }
+}
+
+/// Executes the request of a proxy that stops.
+pub(super) async fn sign_off(
+    control: &Control,
+    members: &Members,
+    addr: &str,
+) -> Result<(), DashboardError> {
+    let proxies: Vec<Proxy> = control.read(|product| {
+        product.proxies().into_iter().filter(|proxy| proxy.admin_addr == addr).cloned().collect()
+    });
+    if proxies.is_empty() {
+        return Ok(());
+    }
+    // INVARIANT G-3: the request may be late, and a new process may have the address.
+    let answers = control.answering(proxies, PERIOD).await;
+    match answers.iter().find(|(_, stats)| has_ended(stats)) {
+        Some((proxy, stats)) => remove(control, members, proxy, stats).await,
+        None => {
+            Err(Refusal::new(format!("the proxy {addr} does not confirm that it stops")).into())
+        }
+    }
+}
+
+/// Whether a proxy stops, and its last request has ended.
+pub(super) fn has_ended(stats: &Stats) -> bool {
+    stats.registration.as_ref().is_some_and(|registration| registration.has_ended)
+}
+
+/// Removes a proxy that has reported its end.
+pub(super) async fn remove(
+    control: &Control,
+    members: &Members,
+    proxy: &Proxy,
+    stats: &Stats,
+) -> Result<(), DashboardError> {
+    let token = &proxy.token;
+    let _membership = members.departed.membership(token).lock_owned().await;
+    // INVARIANT G-3: a new process may have been started since the report.
+    if control.answering(vec![proxy.clone()], PERIOD).await.iter().any(|(_, now)| !has_ended(now)) {
+        return Ok(());
+    }
+    let returns = stats.registration.as_ref().is_some_and(|it| it.has_dashboard_argument);
+    if !returns && !stats.draining {
+        update(control, members, |departed| {
+            // An operator may have removed it.
+            if control.read(|product| product.proxy(token).is_some()) {
+                departed.retain(|other| other.admin_addr != proxy.admin_addr);
+                departed.push(proxy.clone());
+                departed.drain(..departed.len().saturating_sub(DEPARTED_MAX));
+            }
+        })
+        .await?;
+    }
+    let removal = |_: &Proxy| ProductChange::RemoveProxy(token.clone());
+    control.change(|product| Ok(product.proxy(token).map(removal).into_iter().collect())).await?;
+    info!(control.log, "a proxy has signed off"; "proxy" => &proxy.admin_addr);
+    control.leases.forget(token).await.map_err(DashboardError::Store)
+}
+
+/// Stops waiting for a proxy: it has returned, or an operator has removed it.
+pub(super) async fn forget(
+    control: &Control,
+    members: &Members,
+    proxy: &Proxy,
+) -> Result<(), DashboardError> {
+    update(control, members, |departed| {
+        departed.retain(|other| other.admin_addr != proxy.admin_addr);
+    })
+    .await
+}
+
+async fn update(
+    control: &Control,
+    members: &Members,
+    change: impl FnOnce(&mut Vec<Proxy>),
+) -> Result<(), DashboardError> {
+    let _saving = members.departed.saving.lock().await;
+    let mut departed = members.departed.proxies.borrow().clone();
+    change(&mut departed);
+    if departed != *members.departed.proxies.borrow() {
+        let stored = serde_json::to_vec(&departed).unwrap_or_default();
+        control.store_document(Document::Departed, stored).await?;
+        members.departed.proxies.replace(departed);
+    }
+    Ok(())
+}

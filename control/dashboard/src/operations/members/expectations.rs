@@ -1,0 +1,64 @@
+//! Sends all proxies the run ids of the primaries that they may use.
+//!
+//! A proxy sends no requests to a primary with another run id, until this leader has accepted the new process or has
+//! replaced it. The expectation ends without renewal, so that proxies use every server while all dashboards are lost.
+//!
+//! Bounds: one request per proxy for each change and each [`RENEWAL_PERIOD`], for at most two seconds.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::primaries::PrimariesForm;
+use coordinator::codis3::Proxy;
+use tokio::time::{Instant, timeout_at};
+
+use crate::control::Control;
+use crate::control::histories::expected_primaries;
+
+const RENEWAL_PERIOD: Duration = Duration::from_secs(2);
+
+/// An expectation lasts for so much longer than the session of a leader that has crashed: the next one renews it.
+const ELECTION_TIME: Duration = Duration::from_secs(5);
+
+/// Sends changes and renewals until it is aborted.
+pub(crate) async fn run(control: Rc<Control>) {
+    let (mut sent, mut renewal) = (BTreeMap::new(), Instant::now());
+    loop {
+        let changed = control.changed.notified();
+        let expected = expected_primaries(&control);
+        let is_time = Instant::now() >= renewal;
+        if is_time {
+            renewal = Instant::now() + RENEWAL_PERIOD;
+        }
+        if control.may_act() && (expected != sent || (is_time && !expected.is_empty())) {
+            let form = Rc::new(form(&control, expected.clone()));
+            let proxies = control.all_proxies();
+            for proxy in proxies {
+                let (client, form) = (Rc::clone(&control.proxies), Rc::clone(&form));
+                control.spawn(async move { drop(client.expect_primaries(&proxy, &form).await) });
+            }
+            sent = expected;
+        }
+        let _ = timeout_at(renewal, changed).await;
+    }
+}
+
+/// Sends the expectation to a proxy that is about to start.
+pub(crate) async fn send_first(control: &Control, proxy: &Proxy) -> Result<(), String> {
+    let expected = expected_primaries(control);
+    if expected.is_empty() {
+        return Ok(());
+    }
+    control.proxies.expect_primaries(proxy, &form(control, expected)).await
+}
+
+fn form(control: &Control, run_ids: BTreeMap<String, String>) -> PrimariesForm {
+    let valid_for = control.settings.timeouts.session * 3 / 2 + ELECTION_TIME;
+    let valid_for_ms = u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX);
+    let addrs = run_ids
+        .keys()
+        .filter_map(|server| Some((server.clone(), net::names::last_addr(server)?)))
+        .collect();
+    PrimariesForm { run_ids, addrs, number: control.next_update(), valid_for_ms }
+}

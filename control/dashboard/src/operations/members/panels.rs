@@ -1,0 +1,47 @@
+//! Keeps the panels of the proxies equal to the running dashboards, and notes the end of lost leases.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinator::codis3::Proxy;
+use slog::warn;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::control::Control;
+
+/// How often the running dashboards are read.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// Follows the running dashboards until it is aborted.
+pub(crate) async fn follow_dashboards(control: Rc<Control>) {
+    let leases = &control.leases;
+    while leases.are_possible() {
+        leases.read_panel().await;
+        let proxies = control.all_proxies();
+        let mut checks = JoinSet::new();
+        for proxy in proxies.into_iter().filter(|proxy| leases.has_panel(&proxy.token)) {
+            let control = Rc::clone(&control);
+            checks.spawn_local(async move { end_lost_lease(&control, &proxy).await });
+        }
+        checks.join_all().await;
+        sleep(PERIOD).await;
+    }
+}
+
+/// Stores that the lease of a lost proxy has ended, while its panel can still confirm that. Later, its dashboards may all
+/// have other addresses.
+async fn end_lost_lease(control: &Control, proxy: &Proxy) {
+    let (leases, token) = (&control.leases, &proxy.token);
+    let is_lost = leases.is_revoked(token)
+        || (leases.has_old_panel(token) && control.proxies.stats(proxy).await.is_err());
+    // INVARIANT F-7.
+    if is_lost
+        && let Ok(_turn) = control.filling(token).try_lock_owned()
+        && leases.revoke(token, Duration::ZERO).await
+        && let Err(error) = leases.store_end(token).await
+    {
+        warn!(control.log, "cannot store that a lease has ended";
+            "proxy" => &proxy.admin_addr, "error" => %error);
+    }
+}

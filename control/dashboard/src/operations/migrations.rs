@@ -1,0 +1,313 @@
+//! Runs the migrations of slots: `product/batches.rs` has their states.
+//!
+//! One task chooses batches, and each batch has a task of its own. A batch stops at the first error and starts
+//! again from its stored state after [`RETRY_DELAY`]. So a new leader continues all migrations, too.
+//!
+//! | file            | content                                                 |
+//! |-----------------|---------------------------------------------------------|
+//! | `requests.rs`   | checks a request for migrations                         |
+//! | `options.rs`    | the options of a single request                         |
+//! | `steps.rs`      | the steps of a batch; `checks.rs` checks its servers    |
+//! | `copy.rs`       | copies pending slots; `leftovers.rs` cleans up          |
+//! | `kept_keys.rs`  | leftovers that may be the last copy                     |
+//! | `running.rs`    | the progress of a batch                                 |
+//! | `turns.rs`      | changes the direction of a batch                        |
+//! | `stray_keys.rs` | deletes keys that a target has already                  |
+//! | `grace.rs`      | gives primaries time for a big key                      |
+//! | `drain.rs`      | migrates all slots of a group, and removes it           |
+//! | `history.rs`    | adds finished migrations to the event log               |
+//! | `problems.rs`   | what makes no progress, with remedies                   |
+
+pub(crate) mod arrivals;
+mod checks;
+mod copy;
+mod drain;
+mod grace;
+mod history;
+mod kept_keys;
+mod leftovers;
+mod options;
+mod problems;
+pub(crate) mod requests;
+pub(crate) mod running;
+pub(crate) mod source_users;
+mod steps;
+mod stray_keys;
+mod turns;
+pub(crate) mod weights;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use slog::{info, warn};
+use tokio::time::{sleep, timeout};
+use transfer::{RunIds, SwitchMark};
+
+use self::drain::Drain;
+pub use self::running::BatchProgress;
+use self::running::Running;
+use crate::control::Control;
+use crate::control::graces::Graces;
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::product::{Batch, batch_with_source_user, slot_set};
+
+/// The delay after an error.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
+
+/// How often new migrations are searched without a change.
+const SEARCH_PERIOD: Duration = Duration::from_secs(1);
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Migrations {
+    is_paused: Cell<bool>,
+    /// By the target group at the start.
+    running: RefCell<BTreeMap<u16, Rc<Running>>>,
+    /// The limits for keys and bytes per second.
+    rates: Cell<(u64, u64)>,
+    /// Of the last request for each slot. It is not stored: with an old store, the keys of a target may be the live ones.
+    consents: RefCell<BTreeMap<u16, crate::control::guard::Consent>>,
+    /// By group.
+    drains: RefCell<BTreeMap<u16, Drain>>,
+    /// Slots that have migrated and are not in the event log yet, by source and target.
+    arrived: RefCell<BTreeMap<(u16, u16), BTreeSet<u16>>>,
+    /// The size of the largest blocking key of each batch that has one, by [`Running::groups`].
+    largest_keys: RefCell<BTreeMap<(u16, u16), u64>>,
+    graces: Rc<Graces>,
+    /// The group whose leftovers are being deleted outside of a batch.
+    cleaned_group: Cell<Option<u16>>,
+    /// Why the leftovers of a group cannot be deleted.
+    leftover_errors: RefCell<BTreeMap<u16, String>>,
+    /// Of the servers that have taken part in copies.
+    run_ids: RefCell<RunIds>,
+    /// Of the copies whose source is not cleaned yet, by source and target.
+    switches: RefCell<BTreeMap<(u16, u16), SwitchMark>>,
+    kept_keys: RefCell<Vec<kept_keys::KeptKeys>>,
+    user_deletions: source_users::UserDeletions,
+}
+
+/// What every leader needs.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    is_paused: bool,
+    keys_per_second: u64,
+    bytes_per_second: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    drains: BTreeMap<u16, Drain>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    largest_keys: Vec<((u16, u16), u64)>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    run_ids: RunIds,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    switches: Vec<((u16, u16), SwitchMark)>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    kept_keys: Vec<kept_keys::KeptKeys>,
+}
+
+impl Migrations {
+    /// Pauses or resumes all migrations. Requests still move their keys.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.is_paused.set(is_paused);
+        for running in self.running.borrow().values() {
+            running.is_paused.set(is_paused);
+            running.notes.resume_copies();
+            running.retried.notify_waiters();
+        }
+    }
+
+    /// Migrations with the settings of an earlier leader. Damaged ones are ignored.
+    pub(crate) fn restore(stored: &[u8], control: &Control) -> Self {
+        let migrations = Self { graces: Rc::clone(&control.graces), ..Self::default() };
+        if let Ok(stored) = serde_json::from_slice::<Stored>(stored) {
+            migrations.set_paused(stored.is_paused);
+            migrations.set_rates(control, stored.keys_per_second, stored.bytes_per_second);
+            migrations.drains.replace(stored.drains);
+            migrations.run_ids.replace(stored.run_ids);
+            migrations.switches.replace(stored.switches.into_iter().collect());
+            migrations.kept_keys.replace(stored.kept_keys);
+            migrations.largest_keys.replace(stored.largest_keys.into_iter().collect());
+        }
+        migrations
+    }
+
+    /// The settings for the next leader.
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let (keys_per_second, bytes_per_second) = self.rates();
+        let stored = Stored {
+            is_paused: self.is_paused.get(),
+            keys_per_second,
+            bytes_per_second,
+            drains: self.drains.borrow().clone(),
+            largest_keys: self.largest_keys.borrow().clone().into_iter().collect(),
+            run_ids: self.run_ids.borrow().clone(),
+            switches: self.switches.borrow().clone().into_iter().collect(),
+            kept_keys: self.kept_keys.borrow().clone(),
+        };
+        serde_json::to_vec(&stored).unwrap_or_default()
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.get()
+    }
+
+    /// Limits the keys and bytes per second of each batch; 0: no limit.
+    pub(crate) fn set_rates(&self, control: &Control, keys_per_second: u64, bytes_per_second: u64) {
+        self.rates.set((keys_per_second, bytes_per_second));
+        for running in self.running.borrow().values() {
+            let options = self.options_of(control, &running.progress.borrow().slots);
+            running.has_new_rates.set(true);
+            running.limits.set_rates(options.keys_per_second, options.bytes_per_second);
+        }
+    }
+
+    /// The limits for keys and bytes per second.
+    pub(crate) fn rates(&self) -> (u64, u64) {
+        self.rates.get()
+    }
+
+    pub(crate) fn keys_per_second(&self) -> u64 {
+        self.rates().0
+    }
+
+    /// Lets the keys of running batches return to their source. False if no batch that can be cancelled has one of the
+    /// slots.
+    pub(crate) fn cancel(&self, slots: &[u16]) -> bool {
+        let running = self.running.borrow();
+        let has_one = |running: &&Rc<Running>| {
+            running.progress.borrow().slots.iter().any(|slot| slots.contains(slot))
+        };
+        // A copy ends when one of its slots is no longer pending.
+        let found = running
+            .values()
+            .filter(has_one)
+            .filter(|found| !found.is_final.get() && !found.is_copy());
+        found.inspect(|found| found.is_cancelled.set(true)).count() > 0
+    }
+
+    /// The running batches.
+    pub(crate) fn progress(&self) -> Vec<BatchProgress> {
+        self.running.borrow().values().map(|running| running.progress.borrow().clone()).collect()
+    }
+
+    /// Starts batches until it is aborted.
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+        control.spawn(Rc::clone(&self).follow_up(Rc::clone(&control)));
+        control.spawn(Rc::clone(&self).clean_up(Rc::clone(&control)));
+        loop {
+            let changed = control.changed.notified();
+            while let Some(batch) = self.next(&control) {
+                let (migrations, control) = (Rc::clone(&self), Rc::clone(&control));
+                let running = self.begin(&batch, &control);
+                let term = Rc::clone(&control);
+                term.spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = migrations.migrate(&control, batch, &running) => {}
+                        () = migrations.renew_graces(&control, &running) => {}
+                    }
+                });
+            }
+            let _ = timeout(SEARCH_PERIOD, changed).await;
+        }
+    }
+
+    /// Continues drains, and notes migrations whose remaining slots were cancelled.
+    async fn follow_up(self: Rc<Self>, control: Rc<Control>) {
+        loop {
+            let changed = control.changed.notified();
+            self.note_arrivals(&control).await;
+            self.continue_drains(&control).await;
+            let _ = timeout(SEARCH_PERIOD, changed).await;
+        }
+    }
+
+    /// The groups that take part in a batch or in a deletion (INVARIANT D-4).
+    fn busy_groups(&self) -> BTreeSet<u16> {
+        let groups = self.progress().into_iter().flat_map(|batch| [batch.source, batch.target]);
+        groups.chain(self.cleaned_group.get()).filter(|group| *group != 0).collect()
+    }
+
+    fn next(&self, control: &Control) -> Option<Batch> {
+        // The targets of a copy count as one batch.
+        let sources = self
+            .progress()
+            .into_iter()
+            .map(|batch| (batch.source, batch.target * u16::from(batch.source == 0)));
+        if sources.collect::<BTreeSet<_>>().len() >= control.settings.batches_max {
+            return None;
+        }
+        let busy = self.busy_groups();
+        let slots_max = if self.is_paused.get() { 0 } else { control.settings.slots_at_once };
+        control.read(|product| product.next_batch(&busy, slots_max))
+    }
+
+    fn begin(&self, batch: &Batch, control: &Rc<Control>) -> Rc<Running> {
+        let running = Rc::new(Running::new(
+            batch,
+            self.is_paused.get(),
+            &self.options_of(control, &batch.slots),
+            control,
+        ));
+        self.running.borrow_mut().insert(batch.target, Rc::clone(&running));
+        running
+    }
+
+    async fn migrate(&self, control: &Rc<Control>, mut batch: Batch, running: &Rc<Running>) {
+        let (slots, key) = (slot_set(&batch.slots), batch.target);
+        info!(control.log, "slots migrate"; "slots" => %slots, "source" => batch.source,
+            "target" => batch.target, "state" => ?batch.state);
+        let verifies =
+            options::of_slots(control, &batch.slots).verify == admin_api::moves::Comparison::All;
+        let mut with_user = None;
+        loop {
+            with_user = with_user.or(control.read(|product| batch_with_source_user(product, key)));
+            match self.step(control, &batch, running).await {
+                Ok(Some(next)) => {
+                    running.set_error(None);
+                    batch = next;
+                }
+                Ok(None) => break,
+                Err(error) => {
+                    running.report_evictions().await;
+                    let error = error.to_string();
+                    warn!(control.log, "a migration makes no progress, trying again"; "slots" => %slots,
+                        "source" => batch.source, "target" => batch.target, "error" => &error);
+                    running.set_error(Some(error));
+                    let checked = async {
+                        let checked =
+                            self.check_servers(control, &[batch.source, batch.target]).await;
+                        running.do_servers_answer.set(checked.is_ok());
+                    };
+                    tokio::join!(biased; checked, sleep(RETRY_DELAY));
+                }
+            }
+        }
+        if let Some(ends) = with_user {
+            self.user_deletions.delete(control, ends).await;
+        }
+        self.forget_blocking_keys(control, running).await;
+        self.note_arrivals(control).await;
+        self.running.borrow_mut().remove(&key);
+        running.report_evictions().await;
+        if let [all @ (1..), different] = running.compared.get()
+            && verifies
+        {
+            let text = format!(
+                "compare {all} keys of slots {slots} after their move: {different} differ, which clients may have changed meanwhile"
+            );
+            control.note(OWN_NAME, text, None).await;
+        }
+        if let Some(text) = running.note_of_large_keys() {
+            control.note(OWN_NAME, text, None).await;
+        }
+        control.changed.notify_waiters();
+    }
+}
+
+fn of_server(error: impl std::fmt::Display) -> DashboardError {
+    DashboardError::Server(error.to_string())
+}

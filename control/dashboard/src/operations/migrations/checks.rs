@@ -1,0 +1,110 @@
+//! Checks the servers of a batch, before and while its keys move.
+
+use std::slice;
+
+use transfer::{KeyTransfer, StrayAdvice, TransferError, TransferRequest, check_clients};
+
+use super::requests::ask_readiness;
+use super::source_users;
+use crate::control::{Control, codis_proxies, histories};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::product::{Batch, BatchMethod, key_count};
+
+/// Checks the servers of a pending batch, and chooses how its keys move.
+pub(super) async fn prepare(
+    control: &Control,
+    batch: &Batch,
+    transfer: Option<KeyTransfer>,
+) -> Result<BatchMethod, TransferError> {
+    let Some(transfer) = transfer else { return Ok(BatchMethod::default()) };
+    let fit = codis_proxies::check_sources(control, [&transfer.request().source]).await;
+    fit.map_err(|refusal| TransferError::Unfit { text: refusal.to_string() })?;
+    let transfer::Prepared { forward_method, keeps_target } =
+        with_target(control, batch, transfer).prepare().await?;
+    // Other sources are not replaced during a migration.
+    let has_source_user =
+        keeps_target && source_users::create(control, (batch.source, batch.target)).await?;
+    Ok(BatchMethod { forward_method, keeps_target, has_source_user })
+}
+
+/// Adds what the checks of the target need.
+pub(super) fn with_target(control: &Control, batch: &Batch, transfer: KeyTransfer) -> KeyTransfer {
+    let is_new =
+        control.read(|product| product.slots().iter().all(|slot| slot.group_id != batch.target));
+    let for_copies = format!(
+        "delete them with `keyway admin --dashboard {} migrations delete-stray {}`",
+        control.settings.model.admin_addr,
+        transfer.request().slots
+    );
+    let for_others = "docs/operating/stray-keys.md describes how to continue".to_owned();
+    transfer.with_new_target(is_new).with_stray_advice(StrayAdvice { for_copies, for_others })
+}
+
+/// Checks that the keys of a batch may move one by one although it was requested as a copy, and reports that they do.
+pub(super) async fn check_fallback(
+    control: &Control,
+    batch: &Batch,
+    transfer: &KeyTransfer,
+) -> Result<(), DashboardError> {
+    let Some(refusal) = transfer.copy_refusal() else { return Ok(()) };
+    let allows_scripts = |slot: &u16| {
+        control.read(|product| product.slot(*slot).is_ok_and(|slot| slot.action.allows_scripts))
+    };
+    if !batch.slots.iter().all(allows_scripts)
+        && check_clients(slice::from_ref(transfer), &ask_readiness(control).await).await.is_err()
+    {
+        return Err(DashboardError::Server(format!(
+            "{refusal}. Clients use scripts, so keys only move one by one with a confirmation: correct the cause. Or, if \
+             the scripts declare all keys, cancel the migration, set `migration_method = \"migrate\"` and request it again"
+        )));
+    }
+    let text = format!("move the keys of group {} one by one, because {refusal}", batch.source);
+    if control.events().iter().all(|event| event.action != text) {
+        control.note(OWN_NAME, text, None).await;
+    }
+    Ok(())
+}
+
+/// Fails while the source or the target has returned without its data. Its replica has keys that would not move, or could
+/// not take over without losing those that have.
+pub(super) async fn check_data(control: &Control, batch: &Batch) -> Result<(), DashboardError> {
+    histories::check_primary(control, batch.source).await?;
+    histories::check_primary(control, batch.target).await
+}
+
+/// The same for the processes that a transfer has reached: either may have restarted since the batch was checked (INVARIANT M-10).
+pub(super) async fn confirm_data(control: &Control, batch: &Batch) -> Result<(), DashboardError> {
+    #[cfg(feature = "sim")]
+    if crate::sim::has_defect(crate::sim::Defect::UnconfirmedProcess) {
+        return Ok(());
+    }
+    histories::confirm_primary(control, batch.source).await?;
+    histories::confirm_primary(control, batch.target).await
+}
+
+/// Whether a transfer still connects the primaries of its batch.
+pub(super) fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
+    let TransferRequest { source, target, .. } = transfer.request();
+    let primary = |group| control.primary_addr(group);
+    primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
+}
+
+/// Returns when one of the servers of a transfer has been replaced.
+pub(super) async fn replaced(control: &Control, batch: &Batch, transfer: &KeyTransfer) {
+    while is_current(control, batch, transfer) {
+        control.changed.notified().await;
+    }
+}
+
+/// The share of the source's keys that belongs to a batch. 0 if the source does not answer.
+pub(super) async fn estimate_keys(control: &Control, batch: &Batch) -> u64 {
+    let addr = control.primary(batch.source);
+    let slots = control.read(|product| {
+        product.slots().iter().filter(|slot| slot.group_id == batch.source).count()
+    });
+    let Some(addr) = addr else { return 0 };
+    let keys = control.servers.info(&addr).await.map_or(0, |info| key_count(&info));
+    let (part, all) = (batch.slots.len() as u64, slots.max(1) as u64);
+    keys.saturating_mul(part) / all
+}

@@ -1,0 +1,278 @@
+//! Copies all pending slots of a source, from one snapshot: `product/copies.rs` has their states.
+//!
+//! Slots stay pending until their switch. So promotions, failovers and a cancel are possible at any time. Each of them ends
+//! the copy, and what is still pending starts again.
+
+use std::rc::Rc;
+
+use admin_api::moves::CopyPhase;
+use slog::{info, warn};
+use tokio::time::{Instant, sleep};
+use transfer::{KeyTransfer, SlotCopy, TransferError};
+
+use super::checks::{
+    check_data, check_fallback, confirm_data, estimate_keys, is_current, with_target,
+};
+use super::running::Running;
+use super::{Migrations, of_server, slot_set};
+use crate::clients::store::Document;
+use crate::control::Control;
+use crate::error::DashboardError;
+use crate::operations::in_sync;
+use crate::product::copies::{can_begin, leftovers_in, pending_batches, switched, with_copy};
+use crate::product::{Batch, Product, ProductChange};
+
+/// The slots of a copy that have the same target.
+struct CopyPart {
+    batch: Batch,
+    running: Rc<Running>,
+    transfer: KeyTransfer,
+}
+
+/// What has happened to a pending batch.
+pub(super) enum Copied {
+    /// Its keys have to move one by one.
+    No,
+    /// Its slots have switched, or some of them are no longer pending.
+    Ended,
+    /// It has failed, and may start again.
+    Failed,
+}
+
+impl Migrations {
+    /// Copies the slots of a pending batch, and all others of its source.
+    pub(super) async fn copy(
+        &self,
+        control: &Rc<Control>,
+        batch: &Batch,
+        running: &Rc<Running>,
+    ) -> Result<Copied, DashboardError> {
+        let mut batches = control.read(|product| pending_batches(product, batch));
+        let Some(all) = batches.extract_if(.., |one| one.target == batch.target).next() else {
+            return Ok(Copied::Ended);
+        };
+        let first = self.choose(control, all, running).await?;
+        if !first.transfer.is_copy() {
+            running.end_copy(batch);
+            return check_fallback(control, batch, &first.transfer).await.map(|()| Copied::No);
+        }
+        self.prepare_part(control, &first).await?;
+        let mut parts = vec![first];
+        // A target that fails must not stop the others again.
+        if !running.has_failed_copy.get() {
+            self.add_parts(control, batches, &mut parts).await;
+        }
+        running.set_error(None);
+        let copied = Box::pin(switch(self, control, &parts)).await;
+        running.set_error(copied.as_ref().err().map(ToString::to_string));
+        self.end_copy(control, &parts, matches!(copied, Ok(true))).await;
+        let Err(error) = copied else { return Ok(Copied::Ended) };
+        warn!(control.log, "a copy has failed, and starts again later"; "source" => batch.source, "error" => %error);
+        running.report_evictions().await;
+        running.has_failed_copy.set(true);
+        parts.truncate(1);
+        // Each attempt needs a snapshot.
+        let delay = running.copy_delays.borrow_mut().next_delay();
+        tokio::select! {
+            biased;
+            () = outdated(control, &parts) => {}
+            () = running.retried.notified() => {}
+            () = sleep(delay) => {}
+        }
+        Ok(Copied::Failed)
+    }
+
+    async fn choose(
+        &self,
+        control: &Control,
+        batch: Batch,
+        running: &Rc<Running>,
+    ) -> Result<CopyPart, DashboardError> {
+        let transfer = self
+            .transfer(control, &batch, running)?
+            .ok_or_else(|| of_server("the slots are offline"))?;
+        let transfer = transfer
+            .with_limits(Rc::clone(&running.limits))
+            .with_chosen_method()
+            .await
+            .map_err(of_server)?;
+        Ok(CopyPart { batch, running: Rc::clone(running), transfer })
+    }
+
+    async fn prepare_part(&self, control: &Control, part: &CopyPart) -> Result<(), DashboardError> {
+        let CopyPart { batch, running, transfer } = part;
+        // The mark of this switch would also apply to an unfinished copy in the other direction, and could keep its keys.
+        if control.read(|product| leftovers_in(product, batch.source).contains_key(&batch.target)) {
+            let _ = self.delete_leftovers(control, batch.source, Some(batch.target)).await;
+        }
+        running.begin_copy(batch, estimate_keys(control, batch).await);
+        check_data(control, batch).await?;
+        self.handle_stray_keys(control, transfer, running).await?;
+        self.note_processes(control, transfer).await?;
+        with_target(control, batch, transfer.clone()).prepare_copy().await.map_err(of_server)
+    }
+
+    /// Adds the batches whose targets are free and ready. The others begin later, on their own.
+    async fn add_parts(
+        &self,
+        control: &Rc<Control>,
+        batches: Vec<Batch>,
+        parts: &mut Vec<CopyPart>,
+    ) {
+        for batch in batches {
+            if self.busy_groups().contains(&batch.target)
+                || !control.read(|product| can_begin(product, &batch))
+            {
+                continue;
+            }
+            let (running, target) = (self.begin(&batch, control), batch.target);
+            let prepared = async {
+                self.delete_leftovers(control, target, Some(batch.source)).await?;
+                let part = self.choose(control, batch, &running).await?;
+                match part.transfer.is_copy() {
+                    true => self.prepare_part(control, &part).await.map(|()| Some(part)),
+                    false => Ok(None),
+                }
+            };
+            match prepared.await {
+                Ok(Some(part)) => parts.push(part),
+                Ok(None) | Err(_) => drop(self.running.borrow_mut().remove(&target)),
+            }
+        }
+    }
+
+    /// Deletes what a copy has left. If that fails, `leftovers.rs` repeats it.
+    async fn end_copy(&self, control: &Control, parts: &[CopyPart], has_switched: bool) {
+        let phase = if has_switched { CopyPhase::Cleaning } else { CopyPhase::Discarding };
+        for CopyPart { batch, running, .. } in parts {
+            running.is_final.set(has_switched);
+            running.progress.borrow_mut().copy = Some(phase.into());
+            if has_switched {
+                self.add_arrival(batch);
+                info!(control.log, "slots have migrated"; "slots" => %slot_set(&batch.slots), "source" => batch.source,
+                    "target" => batch.target, "keys" => running.progress.borrow().keys);
+            }
+        }
+        for (index, CopyPart { batch, .. }) in parts.iter().enumerate() {
+            let _ = match has_switched {
+                true if index == 0 => self.delete_leftovers(control, batch.source, None).await,
+                true => Ok(()),
+                false => self.delete_leftovers(control, batch.target, Some(batch.source)).await,
+            };
+            if index > 0 {
+                self.running.borrow_mut().remove(&batch.target);
+            }
+        }
+    }
+}
+
+/// Copies the slots and switches them. False if the product has changed meanwhile.
+async fn switch(
+    migrations: &Migrations,
+    control: &Control,
+    parts: &[CopyPart],
+) -> Result<bool, DashboardError> {
+    let transfers: Vec<KeyTransfer> = parts.iter().map(|part| part.transfer.clone()).collect();
+    let slots: Vec<u16> = parts.iter().flat_map(|part| part.batch.slots.clone()).collect();
+    let set_hold_error = |error: Option<String>| {
+        parts.iter().for_each(|part| drop(part.running.hold_error.replace(error.clone())));
+    };
+    set_hold_error(None);
+    let mut copy = SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
+    // ORDER: from now on, the copy fails if one of its servers restarts.
+    for part in parts {
+        confirm_data(control, &part.batch).await?;
+    }
+    // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
+    if !store_step(migrations, control, (parts, &copy), with_copy).await? {
+        return Ok(false);
+    }
+    loop {
+        let Some(()) = while_valid(control, parts, copy.catch_up()).await? else {
+            return Ok(false);
+        };
+        let confirm = || in_sync::confirm(control, parts.iter().map(|part| part.batch.target));
+        confirm().await?;
+        let begun = Instant::now();
+        if let Err(error) = control.hold(&slots).await {
+            warn!(control.log, "copied slots cannot switch yet"; "error" => %error);
+            set_hold_error(Some(error.to_string()));
+            continue;
+        }
+        set_hold_error(None);
+        let switched = match while_valid(control, parts, copy.settle(control.release(&slots))).await
+        {
+            Ok(Some(false)) => continue,
+            Ok(Some(true)) if let Err(error) = confirm().await => Err(error),
+            Ok(Some(true)) => {
+                #[cfg(feature = "sim")]
+                clean_up_early(parts).await;
+                store_step(migrations, control, (parts, &copy), switched).await
+            }
+            ended => ended.map(|_| false),
+        };
+        // After a failed write, it is not known which group has the slots. The next leader finds out.
+        if !control.has_resigned() {
+            control.release(&slots).await;
+        }
+        info!(control.log, "slots were held for a switch"; "ms" => begun.elapsed().as_millis());
+        return switched;
+    }
+}
+
+/// Stores a step of all parts, and the marks of the copy with it: the next leader needs them to delete the leftovers
+/// (INVARIANT M-7). False if the product has changed meanwhile.
+async fn store_step(
+    migrations: &Migrations,
+    control: &Control,
+    (parts, copy): (&[CopyPart], &SlotCopy),
+    step: fn(&Product, &Batch) -> Vec<ProductChange>,
+) -> Result<bool, DashboardError> {
+    for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
+        migrations.note_switch(control, (batch.source, batch.target), mark);
+    }
+    let plan = |product: &Product| {
+        let valid = parts.iter().filter(|_| is_valid(control, parts));
+        Ok(valid.flat_map(|part| step(product, &part.batch)).collect())
+    };
+    let marks = [(Document::Migrations, Some(migrations.encode()))];
+    Ok(!control.change_with(&marks, plan).await?.is_empty())
+}
+
+/// Whether the slots are pending, and their groups have the same primaries.
+fn is_valid(control: &Control, parts: &[CopyPart]) -> bool {
+    parts.iter().all(|CopyPart { batch, transfer, .. }| {
+        control.read(|product| can_begin(product, batch)) && is_current(control, batch, transfer)
+    })
+}
+
+async fn outdated(control: &Control, parts: &[CopyPart]) {
+    while is_valid(control, parts) {
+        control.changed.notified().await;
+    }
+}
+
+async fn while_valid<T>(
+    control: &Control,
+    parts: &[CopyPart],
+    step: impl Future<Output = Result<T, TransferError>>,
+) -> Result<Option<T>, DashboardError> {
+    tokio::select! {
+        biased;
+        () = outdated(control, parts) => Ok(None),
+        result = step => result.map(Some).map_err(of_server),
+    }
+}
+
+/// A defect that the simulation must find.
+#[cfg(feature = "sim")]
+async fn clean_up_early(parts: &[CopyPart]) {
+    use transfer::sim::{CopyDefect, has_defect};
+    for part in parts.iter().filter(|_| has_defect(CopyDefect::EarlyCleanUp)) {
+        if let Ok(leftovers) = transfer::Leftovers::connect(part.transfer.clone()).await {
+            let _ = leftovers.delete(&part.transfer.request().slots).await;
+            // The coordinator is slow, so that many faults occur before the switch is stored.
+            sleep(std::time::Duration::from_secs(5)).await;
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Drains a group: its slots migrate to the other groups, and then it is removed with its servers.
+//!
+//! Only the wish is stored. Each round derives the next step from the product, so every leader can continue:
+//!
+//! | the group                   | step                                                |
+//! |-----------------------------|-----------------------------------------------------|
+//! | has slots without an action | their migrations are requested                      |
+//! | has slots that migrate      | none                                                |
+//! | has keys, but no slots      | none without a confirmation: a problem shows this   |
+//! | has neither                 | it is removed                                       |
+//!
+//! Bounds: one entry per group; a drain with an obstacle is repeated after [`RECHECK_DELAY`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use coordinator::codis3::{ActionState, GroupId, Slot};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{Migrations, requests};
+use crate::clients::store::Document;
+use crate::control::Control;
+use crate::control::guard::{self, Consent, copies};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::order::Allowed;
+use crate::product::{Product, ProductChange, Refusal, is_promoting, slots_text};
+
+/// The delay after an obstacle. The check may search a whole server.
+const RECHECK_DELAY: Duration = Duration::from_secs(10);
+
+/// A group that is being drained.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Drain {
+    pub(super) allow: Allowed,
+    /// The group is removed even if it still has keys.
+    is_confirmed: bool,
+    /// Why it makes no progress, and since when.
+    #[serde(skip)]
+    pub(super) obstacle: Option<(DashboardError, Instant)>,
+}
+
+impl Migrations {
+    /// The groups that are being drained.
+    pub(crate) fn draining(&self) -> BTreeSet<u16> {
+        self.drains.borrow().keys().copied().collect()
+    }
+
+    /// Refuses slots for a group that is being drained.
+    pub(crate) fn check_targets(&self, slots: &[(u16, u16)]) -> Result<(), Refusal> {
+        match slots.iter().find(|(_, group)| self.drains.borrow().contains_key(group)) {
+            Some((_, group)) => Err(Refusal::new(format!(
+                "group {group} is being drained, and receives no slots: cancel the drain first"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Begins to drain a group. A repeated request replaces the accepted risks.
+    pub(crate) async fn drain(
+        &self,
+        control: &Control,
+        group: u16,
+        allow: Allowed,
+        consent: Consent,
+    ) -> Result<(), DashboardError> {
+        let planned = |product: &Product| {
+            check_no_arrivals(product, group)?;
+            plan(product, group, &self.draining())
+        };
+        let allow =
+            requests::check(control, &control.read(planned)?, allow, &Default::default(), consent)
+                .await?;
+        guard::check(consent, copies::risk_of_group(control, group).await)?;
+        // Another drain may have begun during the checks.
+        control.read(planned)?;
+        let drain = Drain { allow, is_confirmed: consent == Consent::Given, obstacle: None };
+        self.drains.borrow_mut().insert(group, drain);
+        control.store_document(Document::Migrations, self.encode()).await?;
+        self.request_remaining(control, group).await
+    }
+
+    /// Ends the drain of a group, and cancels its migrations. Slots that have migrated stay where they are.
+    pub(crate) async fn cancel_drain(
+        &self,
+        control: &Control,
+        group: u16,
+    ) -> Result<(), DashboardError> {
+        if !self.drains.borrow().contains_key(&group) {
+            return Err(Refusal::new(format!("group {group} is not being drained")).into());
+        }
+        self.end_drain(control, group).await?;
+        let own = |product: &Product| slots_where(product, |slot| slot.group_id == group);
+        control.change(|product| product.withdraw_migrations(&own(product))).await?;
+        self.cancel(&control.read(own));
+        Ok(())
+    }
+
+    /// The drains that end if the migrations of these slots are cancelled.
+    pub(crate) fn drains_of(&self, product: &Product, slots: &[u16]) -> BTreeSet<u16> {
+        let slots = slots.iter().filter_map(|slot| product.slot(*slot).ok());
+        let open = slots.filter(|slot| slot.action.state != ActionState::Finished);
+        open.map(|slot| slot.group_id).filter(|id| self.drains.borrow().contains_key(id)).collect()
+    }
+
+    /// Forgets that a group is being drained.
+    pub(crate) async fn end_drain(
+        &self,
+        control: &Control,
+        group: u16,
+    ) -> Result<(), DashboardError> {
+        self.drains.borrow_mut().remove(&group);
+        control.store_document(Document::Migrations, self.encode()).await
+    }
+
+    /// Forgets all drains, because the product was replaced: their numbers may now be those of other groups.
+    pub(crate) async fn forget_drains(&self, control: &Control) {
+        if !self.drains.take().is_empty() {
+            control.save_document(Document::Migrations, self.encode()).await;
+        }
+    }
+
+    /// Takes the next step of each drain.
+    pub(super) async fn continue_drains(&self, control: &Control) {
+        if !control.may_act() {
+            return;
+        }
+        for group in self.draining() {
+            let Some(drain) = self.drains.borrow().get(&group).cloned() else { continue };
+            if drain.obstacle.is_some_and(|(_, since)| since.elapsed() < RECHECK_DELAY) {
+                continue;
+            }
+            let error = self.continue_drain(control, group, drain.is_confirmed).await.err();
+            if let Some(current) = self.drains.borrow_mut().get_mut(&group)
+                && current.is_confirmed == drain.is_confirmed
+            {
+                current.obstacle = error.map(|error| (error, Instant::now()));
+            }
+        }
+    }
+
+    async fn continue_drain(
+        &self,
+        control: &Control,
+        group: u16,
+        is_confirmed: bool,
+    ) -> Result<(), DashboardError> {
+        let Some(members) = control.read(|product| product.group(group).cloned()) else {
+            return self.end_drain(control, group).await;
+        };
+        let is_waiting =
+            |slot: &Slot| slot.group_id == group && slot.action.state == ActionState::Nothing;
+        if control.read(|product| product.slots().iter().any(is_waiting)) {
+            return self.request_remaining(control, group).await;
+        }
+        if !control.read(|product| self.is_drained(product, group)) {
+            return Ok(());
+        }
+        if !is_confirmed {
+            guard::check(Consent::Missing, copies::risk_of_group(control, group).await)?;
+        }
+        let removed = control.change(|product| {
+            let id = GroupId::new(group).filter(|_| self.is_drained(product, group));
+            Ok(id.map(ProductChange::RemoveGroup).into_iter().collect())
+        });
+        if removed.await?.is_empty() {
+            return Ok(());
+        }
+        self.end_drain(control, group).await?;
+        let addrs: Vec<&str> = members.servers.iter().map(|server| server.addr.as_str()).collect();
+        let text =
+            format!("remove the drained group {group} with its servers {}", addrs.join(", "));
+        control.note(OWN_NAME, text.trim_end().to_owned(), None).await;
+        Ok(())
+    }
+
+    /// Requests the migrations of the slots that have none yet.
+    async fn request_remaining(&self, control: &Control, group: u16) -> Result<(), DashboardError> {
+        let requested = |product: &Product| {
+            // The drain may have been cancelled while this change waited for its turn.
+            let Some(allow) = self.drains.borrow().get(&group).map(|drain| drain.allow) else {
+                return Ok(Vec::new());
+            };
+            requests::changes(product, &plan(product, group, &self.draining())?, allow)
+        };
+        control.change(requested).await.map(drop)
+    }
+
+    /// Whether a group that is being drained is no longer in use (INVARIANT D-2).
+    fn is_drained(&self, product: &Product, group: u16) -> bool {
+        let is_used = |slot: &Slot| slot.group_id == group || slot.action.target_id == group;
+        self.drains.borrow().contains_key(&group)
+            && !product.slots().iter().any(is_used)
+            && !is_promoting(product, group)
+            && !self.progress().iter().any(|batch| batch.source == group || batch.target == group)
+    }
+}
+
+/// The numbers of some slots.
+pub(super) fn slots_where(product: &Product, is_wanted: impl Fn(&Slot) -> bool) -> Vec<u16> {
+    product.slots().iter().filter(|slot| is_wanted(slot)).map(|slot| slot.id).collect()
+}
+
+fn check_no_arrivals(product: &Product, group: u16) -> Result<(), Refusal> {
+    product.existing_group(group)?;
+    let arriving = slots_where(product, |slot| slot.action.target_id == group);
+    if arriving.is_empty() {
+        return Ok(());
+    }
+    let slots = slots_text(&arriving);
+    Err(Refusal::new(format!(
+        "slots {slots} migrate to group {group}: wait for this migration, or cancel it"
+    )))
+}
+
+/// The new groups of the slots that do not migrate yet. The smallest groups get the most, each one a range.
+fn plan(
+    product: &Product,
+    group: u16,
+    draining: &BTreeSet<u16>,
+) -> Result<Vec<(u16, u16)>, Refusal> {
+    let leaving = slots_where(product, |slot| {
+        slot.group_id == group && slot.action.state == ActionState::Nothing
+    });
+    let others = product.groups().filter(|one| one.id != group && !draining.contains(&one.id));
+    let mut sizes: BTreeMap<u16, usize> =
+        others.filter(|one| !one.servers.is_empty()).map(|one| (one.id, 0)).collect();
+    for slot in product.slots() {
+        let migrates = slot.action.state != ActionState::Nothing;
+        let owner = if migrates { slot.action.target_id } else { slot.group_id };
+        sizes.entry(owner).and_modify(|size| *size += 1);
+    }
+    let mut targets = Vec::with_capacity(leaving.len());
+    for _ in &leaving {
+        let Some((target, size)) = sizes.iter_mut().min_by_key(|(_, size)| **size) else {
+            let text = format!("no other group can take the slots of group {group}: add one first");
+            return Err(Refusal::new(text));
+        };
+        *size += 1;
+        targets.push(*target);
+    }
+    targets.sort_unstable();
+    Ok(leaving.into_iter().zip(targets).collect())
+}

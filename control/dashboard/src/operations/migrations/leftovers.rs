@@ -1,0 +1,208 @@
+//! Deletes the keys that copies have left in groups which do not serve their slots (INVARIANT M-3).
+//!
+//! A batch does that itself. If it fails, or its leader ends, it is repeated here while the group takes part in no batch.
+
+use std::rc::Rc;
+
+use admin_api::moves::MoveOptions;
+use routing::{BackendAddr, SlotId};
+use slog::warn;
+use tokio::time::sleep;
+use transfer::{KeyTransfer, Leftovers, Replicas, SwitchMark, TransferObserver, TransferRequest};
+
+use super::kept_keys::KeptKeys;
+use super::running::replicas_of;
+use super::{Migrations, RETRY_DELAY, of_server, slot_set};
+use crate::clients::store::Document;
+use crate::control::{Control, histories};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
+use crate::product::{Product, Refusal, is_promoting, slots_text};
+
+/// The replicas of a group whose leftovers are deleted. One that takes over must not have them any more.
+struct Cleaned(Option<Rc<Replicas>>);
+
+impl TransferObserver for Cleaned {
+    fn must_stop(&self) -> bool {
+        false
+    }
+
+    fn moved(&self, _: u64, _: u64) {}
+
+    fn found_big_key(&self, _: SlotId, _: u32, _: &str, _: u64, _: bool) {}
+
+    fn source_replicas(&self) -> Option<Rc<Replicas>> {
+        self.0.clone()
+    }
+}
+
+impl Migrations {
+    /// Deletes leftovers until it is aborted.
+    pub(super) async fn clean_up(self: Rc<Self>, control: Rc<Control>) {
+        loop {
+            self.update_kept_keys(&control).await;
+            let groups = control.read(groups_with_leftovers);
+            self.leftover_errors.borrow_mut().retain(|group, _| groups.contains(group));
+            for group in groups {
+                if control.may_act() && !self.busy_groups().contains(&group) {
+                    self.cleaned_group.set(Some(group));
+                    let _ = self.delete_leftovers(&control, group, None).await;
+                    self.cleaned_group.set(None);
+                    control.changed.notify_waiters();
+                }
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Remembers the processes of the servers of a copy, so that their restart is noticed before leftovers are deleted.
+    pub(super) async fn note_processes(
+        &self,
+        control: &Control,
+        transfer: &KeyTransfer,
+    ) -> Result<(), DashboardError> {
+        let mut run_ids = transfer.run_ids().await.map_err(of_server)?;
+        let is_primary = |addr: &str| {
+            control.read(|product| {
+                product.groups().any(|group| product.primary(group.id) == Some(addr))
+            })
+        };
+        for (addr, id) in self.run_ids.borrow().iter().filter(|(addr, _)| is_primary(addr)) {
+            run_ids.entry(addr.clone()).or_insert_with(|| id.clone());
+        }
+        if self.run_ids.replace(run_ids.clone()) != run_ids {
+            control.save_document(Document::Migrations, self.encode()).await;
+        }
+        Ok(())
+    }
+
+    /// Remembers the mark of a copy. If its source has leftovers from a switch to another process, that mark stays.
+    pub(super) fn note_switch(
+        &self,
+        control: &Control,
+        (source, target): (u16, u16),
+        mark: &SwitchMark,
+    ) {
+        let has_leftovers = |group, owner| {
+            control.read(|product| leftovers_in(product, group).contains_key(&owner))
+        };
+        let mut switches = self.switches.borrow_mut();
+        if !has_leftovers(target, source) {
+            switches.remove(&(target, source));
+        }
+        if !has_leftovers(source, target)
+            || switches.get(&(source, target)).is_none_or(|old| old.has_process_of(mark))
+        {
+            switches.insert((source, target), mark.clone());
+        }
+    }
+
+    /// Reports leftovers that become stray keys.
+    async fn keep(
+        &self,
+        control: &Control,
+        kept: KeptKeys,
+        has_switched: bool,
+    ) -> Result<(), DashboardError> {
+        let KeptKeys { group, slots, reason } = &kept;
+        let text = format!(
+            "keep the keys of slots {} in group {group} as stray keys: {reason}",
+            slots_text(slots)
+        );
+        control.note(OWN_NAME, text, None).await;
+        // An unfinished copy stops its migration, which is a problem already.
+        if has_switched {
+            self.kept_keys.borrow_mut().retain(|old| (old.group, &old.slots) != (*group, slots));
+            self.kept_keys.borrow_mut().push(kept);
+            control.store_document(Document::Migrations, self.encode()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the leftovers in a group that is busy for the caller; with `only`, those of the slots of one other group.
+    pub(super) async fn delete_leftovers(
+        &self,
+        control: &Control,
+        group: u16,
+        only: Option<u16>,
+    ) -> Result<(), DashboardError> {
+        let mut result = Ok(());
+        let mut owners = control.read(|product| leftovers_in(product, group));
+        owners.retain(|owner, _| only.is_none_or(|only| only == *owner));
+        for (owner, slots) in owners {
+            result = result.and(self.delete_slots(control, group, owner, &slots).await);
+        }
+        let mut errors = self.leftover_errors.borrow_mut();
+        match &result {
+            Ok(()) => drop(errors.remove(&group)),
+            Err(error) if errors.insert(group, error.to_string()).is_none() => {
+                warn!(control.log, "cannot delete the keys that a copy has left"; "group" => group, "error" => %error);
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    async fn delete_slots(
+        &self,
+        control: &Control,
+        group: u16,
+        owner: u16,
+        slots: &[u16],
+    ) -> Result<(), DashboardError> {
+        // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
+        let primary = control.primary_addr(group);
+        if let Some((source, target)) = primary.clone().zip(control.primary_addr(owner)) {
+            self.check_servers(control, &[group, owner]).await?;
+            histories::check_primary(control, owner).await?;
+            histories::check_primary(control, group).await?;
+            let (options, keeps_target) = (MoveOptions::default(), false);
+            let request =
+                TransferRequest { source, target, slots: slot_set(slots), options, keeps_target };
+            let observer = Rc::new(Cleaned(replicas_of(control, group, false)));
+            let transfer =
+                KeyTransfer::new(request, control.context_between(group, owner), observer);
+            let mut leftovers = Leftovers::connect(transfer).await.map_err(of_server)?;
+            // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
+            control.store_document(Document::Migrations, self.encode()).await?;
+            let is_same = || {
+                control.read(|product| {
+                    leftovers_in(product, group).get(&owner).is_some_and(|now| now == slots)
+                })
+            };
+            if !is_same() {
+                return Err(of_server("the slots have just changed their group"));
+            }
+            let run_ids = self.run_ids.borrow().clone();
+            let switch = self.switches.borrow().get(&(group, owner)).cloned();
+            match leftovers.reason_to_keep(&run_ids, switch.as_ref()).await.map_err(of_server)? {
+                Some(reason) => {
+                    self.keep(
+                        control,
+                        KeptKeys { group, slots: slots.to_vec(), reason },
+                        switch.is_some(),
+                    )
+                    .await?;
+                }
+                None => leftovers.delete(&slot_set(slots)).await.map_err(of_server)?,
+            }
+            // If it has just restarted without its data, the replica that replaces it still has the keys. This also updates
+            // its number of keys, which would otherwise be reported as keys without slots.
+            histories::check_primary(control, group).await?;
+        }
+        let deleted = |product: &Product| {
+            // A replica that is being promoted may have stopped following before the deletion.
+            let is_same = product.primary(group) == primary.as_ref().map(BackendAddr::as_str);
+            match is_same && !is_promoting(product, group) {
+                true => Ok(cleaned(product, group, slots)),
+                false => Err(Refusal::new("the primary was replaced during the deletion")),
+            }
+        };
+        control.change(deleted).await?;
+        if self.switches.borrow_mut().remove(&(group, owner)).is_some() {
+            control.save_document(Document::Migrations, self.encode()).await;
+        }
+        Ok(())
+    }
+}

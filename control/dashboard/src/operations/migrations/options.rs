@@ -1,0 +1,106 @@
+//! The options of a single request for migrations. They are stored with its slots.
+
+use admin_api::moves::{MethodChoice, MoveOptions, StrayKeys};
+use coordinator::codis3::{ActionState, Slot, SlotAction};
+
+use super::{Migrations, requests};
+use crate::control::Control;
+use crate::control::guard::Consent;
+use crate::error::DashboardError;
+use crate::order::Allowed;
+use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
+
+/// The stored options of slots that migrate together.
+pub(super) fn of_slots(control: &Control, slots: &[u16]) -> MoveOptions {
+    let stored =
+        control.read(|product| Some(product.slot(*slots.first()?).ok()?.action.options.clone()));
+    serde_json::from_value(stored.unwrap_or_default().into()).unwrap_or_default()
+}
+
+pub(super) fn may_copy(control: &Control, options: &MoveOptions) -> bool {
+    control.settings.copies_slots || options.method == MethodChoice::Copy
+}
+
+impl Migrations {
+    /// Checks a request, and stores it. For slots that wait with keys above `max_key_bytes`, it only changes that limit.
+    pub(crate) async fn request(
+        &self,
+        control: &Control,
+        slots: &[(u16, u16)],
+        allow: Allowed,
+        options: &MoveOptions,
+        consent: Consent,
+    ) -> Result<(), DashboardError> {
+        options.check(KEY_SPACE).map_err(Refusal::new)?;
+        if control.read(|product| with_key_limit(product, slots, 0)).is_some() {
+            control
+                .change(|product| {
+                    Ok(with_key_limit(product, slots, options.max_key_bytes).unwrap_or_default())
+                })
+                .await?;
+            self.running
+                .borrow()
+                .values()
+                .filter(|it| slots.iter().any(|(_, target)| *target == it.progress.borrow().target))
+                .for_each(|it| it.set_error(None));
+            return Ok(());
+        }
+        self.check_targets(slots)?;
+        let allow = requests::check(control, slots, allow, options, consent).await?;
+        let mut stored = options.changed();
+        stored.retain(|name, _| !name.starts_with("allow_"));
+        let requested = |product: &Product| {
+            self.check_targets(slots)?;
+            let mut changes = requests::changes(product, slots, allow)?;
+            for change in &mut changes {
+                if let ProductChange::Slot(slot) = change {
+                    slot.action.options.clone_from(&stored);
+                    self.consents.borrow_mut().insert(slot.id, consent);
+                }
+            }
+            Ok(changes)
+        };
+        control.change(requested).await.map(drop)
+    }
+
+    /// The options for slots, within the rates for all migrations.
+    pub(super) fn options_of(&self, control: &Control, slots: &[u16]) -> MoveOptions {
+        let (own, (keys, bytes)) = (of_slots(control, slots), self.rates());
+        let lower = |rates: [u64; 2]| rates.into_iter().filter(|rate| *rate > 0).min().unwrap_or(0);
+        // INVARIANT D-10: `stray_keys.rs` deletes them.
+        let stray = if own.stray == StrayKeys::Delete { StrayKeys::Refuse } else { own.stray };
+        MoveOptions {
+            keys_per_second: lower([own.keys_per_second, keys]),
+            bytes_per_second: lower([own.bytes_per_second, bytes]),
+            stray,
+            ..own
+        }
+    }
+
+    /// `None`: their request deletes no stray keys.
+    pub(super) fn requested_deletion(&self, control: &Control, slots: &[u16]) -> Option<Consent> {
+        let is_confirmed =
+            slots.iter().all(|slot| self.consents.borrow().get(slot) == Some(&Consent::Given));
+        (of_slots(control, slots).stray == StrayKeys::Delete).then(|| Consent::of(is_confirmed))
+    }
+}
+
+/// `None` unless all slots are on their way to these groups, with such a limit.
+fn with_key_limit(
+    product: &Product,
+    slots: &[(u16, u16)],
+    bytes: u64,
+) -> Option<Vec<ProductChange>> {
+    let change = |(id, target): &(u16, u16)| {
+        let slot = product.slot(*id).ok().filter(|it| {
+            it.action.target_id == *target && it.action.state != ActionState::Nothing
+        })?;
+        let mut options = slot.action.options.clone();
+        *options.get_mut("max_key_bytes")? = bytes.into();
+        Some(ProductChange::Slot(Slot {
+            action: SlotAction { options, ..slot.action.clone() },
+            ..slot.clone()
+        }))
+    };
+    slots.iter().map(change).collect()
+}

@@ -1,0 +1,338 @@
+//! The steps of a batch. Each one can be repeated, also by another leader.
+//!
+//! | state     | step                                                        |
+//! |-----------|-------------------------------------------------------------|
+//! | pending   | the slots are copied (`copy.rs`), or both servers are checked |
+//! | preparing | all proxies lock the slots                                  |
+//! | prepared  | all proxies unlock them: requests move their keys first     |
+//! | migrating | all other keys move; then the source is searched again      |
+//! | finished  | all proxies forget the source                               |
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::moves::{LARGE_KEYS_ADVICE, MoveOptions};
+use coordinator::codis3::ActionState;
+use routing::BackendAddr;
+use slog::{info, warn};
+use tokio::time::timeout;
+use transfer::{
+    KeyTransfer, Remaining, TransferError, TransferObserver, TransferRequest, Transferred,
+};
+
+use super::checks::{check_data, confirm_data, estimate_keys, is_current, prepare, replaced};
+use super::copy::Copied;
+use super::running::Running;
+use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, source_users, turns};
+use crate::control::{Control, strict};
+use crate::error::DashboardError;
+use crate::product::copies::can_begin;
+use crate::product::{Batch, batch_with_source_user};
+
+/// The timeout for a server before its slots are locked.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Migrations {
+    /// Returns the batch in its next state; `None`: it has ended.
+    pub(super) async fn step(
+        &self,
+        control: &Rc<Control>,
+        batch: &Batch,
+        running: &Rc<Running>,
+    ) -> Result<Option<Batch>, DashboardError> {
+        if running.waits_for_promotion() {
+            let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
+            return Ok(Some(batch.clone()));
+        }
+        let next = |state| Some(Batch { state, ..batch.clone() });
+        let transfer = self.transfer(control, batch, running)?;
+        let is_cancelled = running.is_cancelled.get();
+        match batch.state {
+            ActionState::Nothing => Ok(None),
+            ActionState::Pending | ActionState::Preparing if is_cancelled => {
+                control.change(|product| Ok(batch.cancelled(product))).await?;
+                update_proxies(control, batch).await;
+                Ok(None)
+            }
+            ActionState::Pending => self.start(control, batch, transfer, running).await,
+            ActionState::Preparing => {
+                self.check_servers(control, &[batch.source, batch.target]).await?;
+                // INVARIANT D-3.
+                let (new, old) = control.read(|product| {
+                    let new = batch.with_state(product, ActionState::Prepared);
+                    (new, batch.with_state(product, ActionState::Preparing))
+                });
+                control.lock(&batch.slots, &new, &old, None).await?;
+                Ok(next(ActionState::Prepared))
+            }
+            ActionState::Prepared => {
+                // While the slots are locked, the old source of a cancelled migration executes its last commands.
+                if let Some(transfer) = &transfer
+                    && let Err(error) = transfer.fence_target().await.map_err(of_server)
+                {
+                    return self.give_back(control, batch, error).await.map(Some);
+                }
+                control
+                    .change(|product| Ok(batch.with_state(product, ActionState::Migrating)))
+                    .await?;
+                update_proxies(control, batch).await;
+                Ok(next(ActionState::Migrating))
+            }
+            ActionState::Migrating => {
+                self.check_servers(control, &[batch.source, batch.target]).await?;
+                // After a crash, some proxies may still have locked the slots.
+                control.fill(&batch.slots).await?;
+                self.move_keys(control, batch, transfer, running).await
+            }
+            ActionState::Finished => {
+                self.finish(control, batch, running).await?;
+                Ok(None)
+            }
+        }
+    }
+
+    /// Copies a pending batch, or prepares it for moving keys one by one. Slots that still wait afterwards are chosen again.
+    async fn start(
+        &self,
+        control: &Rc<Control>,
+        batch: &Batch,
+        transfer: Option<KeyTransfer>,
+        running: &Rc<Running>,
+    ) -> Result<Option<Batch>, DashboardError> {
+        if !control.read(|product| can_begin(product, batch)) {
+            return Ok(None);
+        }
+        check_data(control, batch).await?;
+        // INVARIANT D-11.
+        self.delete_leftovers(control, batch.target, Some(batch.source)).await?;
+        if transfer
+            .as_ref()
+            .is_some_and(|it| super::options::may_copy(control, &it.request().options))
+        {
+            match Box::pin(self.copy(control, batch, running)).await? {
+                Copied::No => {}
+                Copied::Ended => return Ok(None),
+                Copied::Failed => return Ok(Some(batch.clone())),
+            }
+        }
+        if let Some(transfer) = &transfer {
+            strict::check_target(control, batch.target)?;
+            self.handle_stray_keys(control, transfer, running).await?;
+            self.find_blocking_keys(control, transfer, running).await;
+        }
+        self.user_deletions.cancel((batch.source, batch.target)).await;
+        let method = prepare(control, batch, transfer).await.map_err(of_server)?;
+        let begun = control.change(|product| Ok(batch.begun(product, method))).await?;
+        if begun.is_empty() && method.has_source_user {
+            self.user_deletions.delete(control, (batch.source, batch.target)).await;
+        }
+        let next = Batch { state: ActionState::Preparing, ..batch.clone() };
+        Ok(Some(next).filter(|_| !begun.is_empty()))
+    }
+
+    /// All keys have arrived: the slots belong to the target.
+    async fn finish(
+        &self,
+        control: &Control,
+        batch: &Batch,
+        running: &Running,
+    ) -> Result<(), DashboardError> {
+        self.check_servers(control, &[batch.target]).await?;
+        control.fill(&batch.slots).await?;
+        control.change(|product| Ok(batch.arrived(product))).await?;
+        self.add_arrival(batch);
+        // Now with the replicas of the target.
+        update_proxies(control, batch).await;
+        info!(control.log, "slots have migrated"; "slots" => %slot_set(&batch.slots), "source" => batch.source,
+            "target" => batch.target, "keys" => running.progress.borrow().keys);
+        Ok(())
+    }
+
+    /// Checks that the primaries of groups answer. Otherwise, proxies wait for them during an update of the slots, and no
+    /// other update is possible, such as that for a failover.
+    pub(super) async fn check_servers(
+        &self,
+        control: &Control,
+        groups: &[u16],
+    ) -> Result<(), DashboardError> {
+        let addrs: Vec<String> = control.read(|product| {
+            let primaries = groups.iter().filter_map(|group| product.primary(*group));
+            primaries.map(str::to_owned).collect()
+        });
+        let silent = control.servers.silent(&addrs, CHECK_TIMEOUT).await;
+        match silent.into_iter().next() {
+            Some((addr, error)) => Err(of_server(format!("{addr}: {error}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// The target does not answer while the slots are locked. No proxy has used it yet, so the source serves them again.
+    async fn give_back(
+        &self,
+        control: &Control,
+        batch: &Batch,
+        error: DashboardError,
+    ) -> Result<Batch, DashboardError> {
+        // After a cancelled migration, both servers have keys.
+        if !control.read(|product| batch.keeps_target(product)) {
+            return Err(error);
+        }
+        let state = ActionState::Preparing;
+        control.change(|product| Ok(batch.with_state(product, state))).await?;
+        warn!(control.log, "the source serves slots again, because their target does not answer";
+            "slots" => %slot_set(&batch.slots), "target" => batch.target, "error" => %error);
+        update_proxies(control, batch).await;
+        Ok(Batch { state, ..batch.clone() })
+    }
+
+    async fn move_keys(
+        &self,
+        control: &Control,
+        batch: &Batch,
+        transfer: Option<KeyTransfer>,
+        running: &Rc<Running>,
+    ) -> Result<Option<Batch>, DashboardError> {
+        if let Some(mut transfer) = transfer {
+            running.progress.borrow_mut().keys_total = estimate_keys(control, batch).await;
+            loop {
+                // Also during a pause: a target loses the user when it restarts.
+                let admitted = source_users::admit(control, batch.target).await;
+                let mut is_cancelled = running.is_cancelled.get();
+                if is_cancelled {
+                    self.check_servers(control, &[batch.source, batch.target]).await?;
+                    check_data(control, batch).await?;
+                    turns::check_cancellation(control, batch, &transfer, running).await;
+                    is_cancelled = running.is_cancelled.get();
+                }
+                // ORDER: after these requests, because a promotion can begin during them.
+                if running.waits_for_promotion() || !is_current(control, batch, &transfer) {
+                    // The transfer needs the new primary.
+                    return Ok(Some(batch.clone()));
+                }
+                if running.has_new_rates.replace(false)
+                    && let Some(changed) = self.transfer(control, batch, running)?
+                {
+                    transfer = changed;
+                }
+                if is_cancelled {
+                    return turns::turn(control, batch, running).await.map(Some);
+                }
+                if running.is_paused.get() {
+                    let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
+                    continue;
+                }
+                check_data(control, batch).await?;
+                if let Err(TransferError::Unfit { text }) = admitted {
+                    warn!(control.log, "keys migrate without a user for their source"; "error" => text);
+                    transfer = transfer.with_source_user(false);
+                } else {
+                    admitted.map_err(of_server)?;
+                }
+                let left = tokio::select! {
+                    biased;
+                    left = self.move_and_check(control, &transfer, running) => left,
+                    // A server that hangs would delay the batch until its request times out.
+                    () = replaced(control, batch, &transfer) => continue,
+                };
+                let left = match left {
+                    Ok(Remaining::OnlySkipped(slots)) => return Err(large_keys(&slots)),
+                    Ok(left) => left,
+                    Err(error) => {
+                        return turns::after_failure(control, batch, &transfer, running, error)
+                            .await
+                            .map(Some);
+                    }
+                };
+                if left == Remaining::Nothing
+                    && may_finish(control, batch, &transfer, running).await?
+                {
+                    break;
+                }
+            }
+        }
+        running.is_final.set(true);
+        control.change(|product| Ok(batch.with_state(product, ActionState::Finished))).await?;
+        Ok(Some(Batch { state: ActionState::Finished, ..batch.clone() }))
+    }
+
+    /// The transfer of a batch; `None`: there are no keys.
+    pub(super) fn transfer(
+        &self,
+        control: &Control,
+        batch: &Batch,
+        running: &Rc<Running>,
+    ) -> Result<Option<KeyTransfer>, DashboardError> {
+        let addr = |group: u16| {
+            let addr = control.primary(group);
+            let addr =
+                addr.ok_or_else(|| DashboardError::Server(format!("group {group} has no server")))?;
+            addr.parse()
+                .map_err(|error: routing::RoutingError| DashboardError::Server(error.to_string()))
+        };
+        if batch.source == 0 {
+            return Ok(None);
+        }
+        let (source, target): (BackendAddr, BackendAddr) =
+            (addr(batch.source)?, addr(batch.target)?);
+        let allow_eviction = control.read(|product| batch.allows_eviction(product));
+        let options = MoveOptions { allow_eviction, ..self.options_of(control, &batch.slots) };
+        let request = TransferRequest {
+            source,
+            target,
+            slots: slot_set(&batch.slots),
+            options,
+            keeps_target: control.read(|product| batch.keeps_target(product)),
+        };
+        let observer = Rc::clone(running) as Rc<dyn TransferObserver>;
+        let context = control.context_between(batch.source, batch.target);
+        let has_user =
+            control.read(|product| batch_with_source_user(product, batch.target)).is_some();
+        let transfer = KeyTransfer::new(request, context, observer).with_source_user(has_user);
+        Ok(Some(transfer.with_notes(Rc::clone(&running.notes))))
+    }
+
+    /// Moves the keys, and returns what the source still has.
+    async fn move_and_check(
+        &self,
+        control: &Control,
+        transfer: &KeyTransfer,
+        running: &Running,
+    ) -> Result<Remaining, TransferError> {
+        self.find_blocking_keys(control, transfer, running).await;
+        let left = match transfer.move_keys().await? {
+            Transferred::Interrupted => Remaining::Interrupted,
+            Transferred::Finished => transfer.check_source().await?,
+        };
+        // INVARIANT D-8.
+        if left == Remaining::Nothing && !transfer.confirm_deletions().await? {
+            return Ok(Remaining::Interrupted);
+        }
+        Ok(left)
+    }
+}
+
+/// Whether a batch may finish after its transfer has found no more keys on the source.
+async fn may_finish(
+    control: &Control,
+    batch: &Batch,
+    transfer: &KeyTransfer,
+    running: &Running,
+) -> Result<bool, DashboardError> {
+    confirm_data(control, batch).await?;
+    // The replica of the source may have keys that its old primary has sent.
+    let is_replaced = running.waits_for_promotion() || !is_current(control, batch, transfer);
+    Ok(!running.is_cancelled.get() && !is_replaced)
+}
+
+/// Called after the state of a batch has changed. An error must not repeat the earlier step: some proxies use the new state
+/// already, and keys have moved. A proxy that does not accept the update gets it as soon as it answers.
+async fn update_proxies(control: &Control, batch: &Batch) {
+    if let Err(error) = control.fill(&batch.slots).await {
+        warn!(control.log, "a proxy does not know the state of a migration yet";
+            "slots" => %slot_set(&batch.slots), "error" => %error);
+    }
+}
+
+fn large_keys(slots: &admin_api::SlotSet) -> DashboardError {
+    of_server(format!("slots {slots} still have large keys: {LARGE_KEYS_ADVICE}"))
+}

@@ -1,0 +1,87 @@
+//! Deletes the keys that a target has in the slots of a pending batch, if an operator has requested it.
+//!
+//! Invariants: D-10 no leader deletes stray keys after another one has begun their batch.
+
+use std::rc::Rc;
+
+use coordinator::codis3::ActionState;
+use tokio::task::JoinSet;
+use transfer::{KeyCount, KeyTransfer, StrayDeletion};
+
+use super::running::Running;
+use super::{Migrations, of_server};
+use crate::clients::store::Document;
+use crate::control::Control;
+use crate::control::guard::{self, COUNT_TIME, Consent};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::product::{Batch, Refusal, slots_text};
+
+impl Migrations {
+    /// Lets the waiting batches whose slots are all among these delete the stray keys of their target. Keys that the source
+    /// does not have need consent. The batch checks this again for each key.
+    pub(crate) async fn delete_stray_keys(
+        &self,
+        control: &Control,
+        slots: &[u16],
+        consent: Consent,
+    ) -> Result<(), DashboardError> {
+        let is_waiting = |slot: &u16| {
+            let state =
+                control.read(|product| Some(product.slots().get(usize::from(*slot))?.action.state));
+            slots.contains(slot) && state == Some(ActionState::Pending)
+        };
+        let mut found: Vec<Rc<Running>> = self.running.borrow().values().cloned().collect();
+        found.retain(|one| one.progress.borrow().slots.iter().all(is_waiting));
+        if found.is_empty() {
+            if self.delete_kept_keys(control, slots, consent).await? {
+                return Ok(());
+            }
+            let text = "no migration waits with only these slots; `keyway admin status` shows the slots of each one";
+            return Err(Refusal::new(text).into());
+        }
+        let mut comparisons = JoinSet::new();
+        for running in &found {
+            let progress = running.progress.borrow().clone();
+            let (source, target, slots) = (progress.source, progress.target, progress.slots);
+            let batch = Batch { source, target, state: ActionState::Pending, slots };
+            if let Some(transfer) = self.transfer(control, &batch, running)? {
+                comparisons
+                    .spawn_local(async move { StrayDeletion::risk(&transfer, COUNT_TIME).await });
+            }
+        }
+        let mut risks = Vec::new();
+        for risk in comparisons.join_all().await {
+            risks.extend(risk.map_err(of_server)?);
+        }
+        guard::check(consent, (!risks.is_empty()).then(|| risks.join(". ")))?;
+        found.iter().for_each(|running| running.stray_deletion.set(Some(consent)));
+        Ok(())
+    }
+
+    /// Ends the deletions of earlier leaders, and deletes the stray keys if that was requested (INVARIANT D-10).
+    pub(super) async fn handle_stray_keys(
+        &self,
+        control: &Control,
+        transfer: &KeyTransfer,
+        running: &Running,
+    ) -> Result<(), DashboardError> {
+        StrayDeletion::fence(transfer).await.map_err(of_server)?;
+        let requested = self.requested_deletion(
+            control,
+            &Vec::from_iter(transfer.request().slots.iter().map(routing::SlotId::number)),
+        );
+        let Some(consent) = running.stray_deletion.get().or(requested) else { return Ok(()) };
+        let deletion = StrayDeletion::connect(transfer).await.map_err(of_server)?;
+        // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
+        control.store_document(Document::Migrations, self.encode()).await?;
+        running.stray_deletion.set(None);
+        let deleted = deletion.run(consent == Consent::Given).await.map_err(of_server);
+        let keys = KeyCount { keys: running.deleted.take(), is_complete: true };
+        let (slots, target) =
+            (slots_text(&running.progress.borrow().slots), &transfer.request().target);
+        let text = format!("delete the stray keys of slots {slots} on {target}: {keys}");
+        control.note(OWN_NAME, text, deleted.as_ref().err().map(ToString::to_string)).await;
+        deleted
+    }
+}

@@ -1,0 +1,235 @@
+//! Adds servers to a product: finds their roles, and gives offline slots to them.
+//!
+//! | keys                    | slots                                                            |
+//! |-------------------------|------------------------------------------------------------------|
+//! | no new server has any   | all offline slots are spread evenly over the new groups          |
+//! | one new server has some | it gets all offline slots; a rebalance gives some to the others  |
+//! | several have some       | refused: only the operator can know which keys belong to a slot  |
+//!
+//! If slots are assigned already, new groups get none. Keys that clients would not find need a confirmation.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use coordinator::codis3::Slot;
+use tokio::task::JoinSet;
+use transfer::KeyCount;
+
+use crate::control::guard::{self, Consent};
+use crate::control::{Control, slots_of};
+use crate::error::DashboardError;
+use crate::product::{Product, ProductChange, Refusal, key_count};
+
+/// The most servers in a chain of replicas.
+const CHAIN_MAX: usize = 8;
+
+/// Checks that a server answers and can belong to a group.
+pub(crate) async fn check(control: &Control, addr: &str) -> Result<(), DashboardError> {
+    config::check_server(addr).map_err(|error| Refusal::new(error.to_string()))?;
+    let proxy =
+        || Refusal::new(format!("{addr} is a proxy, not a server: name a Redis or Valkey server"));
+    // A `codis-proxy` answers INFO like one of its servers.
+    if control.read(|product| product.proxies().iter().any(|one| one.proxy_addr == addr)) {
+        return Err(proxy().into());
+    }
+    let role = control.servers.role(addr).await.map_err(DashboardError::Server)?;
+    if role.is_proxy {
+        return Err(proxy().into());
+    }
+    if let Some(known) = known_as(control, addr).await {
+        return Err(Refusal::new(format!("{addr} is the same server as {known}")).into());
+    }
+    if role.is_cluster_node {
+        let text = format!("{addr} is a node of a Redis Cluster, which has slots of its own");
+        return Err(Refusal::new(text).into());
+    }
+    Ok(())
+}
+
+/// Another address by which the product has this server already.
+pub(crate) async fn known_as(control: &Control, addr: &str) -> Option<String> {
+    let run_id = run_id(control, addr).await?;
+    let known: Vec<String> = control.read(|product| {
+        let servers = product.groups().flat_map(|group| &group.servers);
+        servers.map(|server| server.addr.clone()).filter(|known| known != addr).collect()
+    });
+    let mut questions = JoinSet::new();
+    for known in known {
+        let servers = Rc::clone(&control.servers);
+        questions.spawn_local(async move {
+            let info = servers.info(&known).await.ok()?;
+            info.get("run_id").cloned().map(|id| (known, id))
+        });
+    }
+    while let Some(answer) = questions.join_next().await {
+        if let Ok(Some((known, id))) = answer
+            && id == run_id
+        {
+            return Some(known);
+        }
+    }
+    None
+}
+
+async fn run_id(control: &Control, addr: &str) -> Option<String> {
+    control.servers.info(addr).await.ok()?.get("run_id").cloned()
+}
+
+/// The primary of a server, with the replicas that belong to the group: those of a primary, or the chain up from a replica.
+async fn find_group(
+    control: &Control,
+    addr: &str,
+) -> Result<(String, Vec<String>), DashboardError> {
+    let (mut current, mut chain) = (addr.to_owned(), Vec::new());
+    while chain.len() < CHAIN_MAX && !chain.contains(&current) {
+        check(control, &current).await.map_err(|error| match chain.last() {
+            Some(replica) => {
+                Refusal::new(format!("{replica} replicates {current}: {error}")).into()
+            }
+            None => error,
+        })?;
+        let role = control.servers.role(&current).await.map_err(DashboardError::Server)?;
+        if role.primary.is_some() || !role.replicas.is_empty() {
+            control.servers.check_port(&current).await.map_err(Refusal::new)?;
+        }
+        match role.primary {
+            Some(primary) => chain.push(std::mem::replace(&mut current, primary)),
+            None if chain.is_empty() => return Ok((current, role.replicas)),
+            None => return Ok((current, chain)),
+        }
+    }
+    let text = format!("{addr} has no primary: {} are all replicas", chain.join(", "));
+    Err(Refusal::new(text).into())
+}
+
+/// Creates a group for each primary, with its replicas.
+pub(crate) async fn add(
+    control: &Control,
+    addrs: &[String],
+    consent: Consent,
+) -> Result<(), DashboardError> {
+    if addrs.is_empty() {
+        return Err(Refusal::new("there are no addresses: enter at least one server").into());
+    }
+    // In the order of the request, so that the numbers of the groups are as expected.
+    let mut primaries: Vec<(String, BTreeSet<String>)> = Vec::new();
+    for addr in addrs {
+        let (primary, replicas) = find_group(control, addr).await?;
+        match primaries.iter_mut().find(|(known, _)| *known == primary) {
+            Some((_, known)) => known.extend(replicas),
+            None => primaries.push((primary, replicas.into_iter().collect())),
+        }
+    }
+    let has_known = control.read(|product| {
+        let mut addrs = primaries.iter().map(|(addr, _)| addr);
+        addrs.find(|addr| product.group_of_server(addr).is_some()).cloned()
+    });
+    if let Some(addr) = has_known {
+        return Err(Refusal::new(format!("{addr} already belongs to a group")).into());
+    }
+    let (mut with_keys, mut ids, mut counts) = (Vec::new(), BTreeSet::new(), Vec::new());
+    for (addr, _) in &primaries {
+        let info = control.servers.info(addr).await;
+        let info = info.map_err(|_| DashboardError::Server(format!("{addr} does not answer")))?;
+        if info.get("run_id").is_some_and(|id| !ids.insert(id.clone())) {
+            return Err(Refusal::new(format!("{addr} is given twice, with different names")).into());
+        }
+        let keys = KeyCount { keys: key_count(&info), is_complete: true };
+        if keys.keys > 0 {
+            with_keys.push(addr.clone());
+            counts.push(format!("{addr} has {keys}"));
+        }
+    }
+    let before = control.read(Product::clone);
+    let changes = plan(&before, &primaries, &with_keys)?;
+    guard::check(consent, risk(control, &before, &changes, &counts).await?)?;
+    // In one change: after an error, the product has all servers with their slots, or none.
+    let added = |product: &Product| match has_slots(product) == has_slots(&before) {
+        true => plan(product, &primaries, &with_keys),
+        false => Err(Refusal::new("the slots have just changed: try again")),
+    };
+    let changes = control.change(added).await?;
+    let filled = control.fill(&slots_of(&changes)).await;
+    filled
+        .map_err(|error| DashboardError::Unfinished(format!("the servers were added, but {error}")))
+}
+
+/// The keys that clients would not find after these changes. `counts` has a text for each new primary with keys.
+async fn risk(
+    control: &Control,
+    before: &Product,
+    changes: &[ProductChange],
+    counts: &[String],
+) -> Result<Option<String>, Refusal> {
+    let keys = counts.join(" and ");
+    if has_slots(before) {
+        let text = format!(
+            "{keys}, which clients would not find, because a new group gets no slots. If these are the keys of some \
+             slots, create a group for the server and assign these slots to it"
+        );
+        return Ok((!counts.is_empty()).then_some(text));
+    }
+    if counts.len() > 1 {
+        return Err(Refusal::new(format!(
+            "{keys}, and their slots are not known. If a proxy serves them, add this proxy: it brings its slots. \
+             Otherwise create a group for each server, and assign its slots to it"
+        )));
+    }
+    let (mut with_groups, mut slots) = (before.clone(), Vec::new());
+    for change in changes {
+        match change {
+            ProductChange::Slot(slot) => slots.push((slot.id, slot.group_id)),
+            change => with_groups.apply(std::slice::from_ref(change)),
+        }
+    }
+    // Only groups that exist already can have other keys.
+    if before.groups().all(|group| group.servers.is_empty()) {
+        return Ok(None);
+    }
+    Ok(guard::slots::risk(control, &with_groups, &slots).await)
+}
+
+/// Plans a group for each primary with its replicas. If no slot has a group yet, the new groups get all slots.
+fn plan(
+    product: &Product,
+    primaries: &[(String, BTreeSet<String>)],
+    with_keys: &[String],
+) -> Result<Vec<ProductChange>, Refusal> {
+    let mut copy = product.clone();
+    let (mut groups, mut owner) = (Vec::new(), None);
+    for (primary, replicas) in primaries {
+        let id = copy.free_group().ok_or_else(|| Refusal::new("there are too many groups"))?;
+        let id = id.number();
+        copy.apply(&[copy.create_group(id)?]);
+        for addr in std::iter::once(primary).chain(replicas) {
+            copy.apply(&[copy.add_server(id, addr, "")?]);
+        }
+        if with_keys.contains(primary) {
+            owner = Some(id);
+        }
+        groups.push(id);
+    }
+    let new = groups.iter().filter_map(|id| copy.group(*id).cloned().map(ProductChange::Group));
+    let mut changes: Vec<ProductChange> = new.collect();
+    if !has_slots(product) {
+        let receivers = owner.map_or(groups, |id| vec![id]);
+        changes.extend(copy.assign(&spread(&copy, &receivers))?);
+    }
+    Ok(changes)
+}
+
+fn has_slots(product: &Product) -> bool {
+    product.slots().iter().any(|slot| slot.group_id != 0)
+}
+
+/// Offline slots in even ranges.
+fn spread(product: &Product, groups: &[u16]) -> Vec<(u16, u16)> {
+    let is_offline = |slot: &&Slot| slot.group_id == 0 && slot.action.index == 0;
+    let slots: Vec<u16> = product.slots().iter().filter(is_offline).map(|slot| slot.id).collect();
+    let len = slots.len();
+    let group = |place: usize| groups.get(place * groups.len() / len.max(1)).copied();
+    slots.iter().enumerate().filter_map(|(place, slot)| Some((*slot, group(place)?))).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,295 @@
+//! The placement rules of a product. Each slot update of a proxy contains them.
+//!
+//! Pending rules are stored like others, and no slot changes its group meanwhile. No proxy gets the new rules before they are stored.
+//! The leader completes a change that an error, a failover or the end of another leader has interrupted.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use admin_api::readiness::ReadinessReport;
+use coordinator::codis3::{ActionState, Proxy};
+use routing::placement::{RuleEdit, RuleSet, suggest};
+use slog::warn;
+use tokio::task::JoinSet;
+use transfer::{ProxyReports, RuleChange, SlotPrimaries, usage_of};
+
+use crate::control::guard::{self, Consent};
+use crate::control::{Control, all_slots, histories};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::operations::in_sync;
+use crate::order::OrderResult;
+use crate::product::{Product, ProductChange, Refusal, is_promoting};
+
+/// The pause before an incomplete change is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Held while the rules are changed.
+pub(crate) type RuleTurn = tokio::sync::Mutex<()>;
+
+/// Gives a new product the rules of the settings.
+pub(crate) async fn begin(control: &Control) {
+    let is_new = control.store.generations().current().number == 0
+        && control.read(|it| it.groups().next().is_none());
+    let set = control.settings.placement.clone();
+    if is_new && control.read(|product| *product.placement() != set) {
+        // After an error the leader has resigned. The proxies are updated when they are queried.
+        let _ = control.change(|_| Ok(vec![ProductChange::Placement(set)])).await;
+    }
+}
+
+/// Completes interrupted changes while this dashboard leads.
+pub(crate) async fn run(control: Rc<Control>, turn: Rc<RuleTurn>) {
+    let mut last = String::new();
+    loop {
+        if let Ok(_turn) = turn.try_lock()
+            && let Err(error) = resume(&control).await
+            && std::mem::replace(&mut last, error) != last
+        {
+            warn!(control.log, "a change of the placement rules is not complete"; "error" => &last);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn resume(control: &Control) -> Result<(), String> {
+    let pending = control.read(|product| product.placement().clone());
+    let Some(new) = &pending.next else { return Ok(()) };
+    let (before, context) = (control.read(Product::clone), control.context());
+    let mut rules = RuleSet::of(pending.rules.clone());
+    if pending.wait_ms.is_some() {
+        control.send_settings().await.map_err(|error| error.to_string())?;
+        let processes = checked_processes(control, &before).await?;
+        let check_driver = &|| check_servers(control, &before);
+        let change = RuleChange {
+            old: &pending.rules,
+            new,
+            primaries: &primaries(&before),
+            context: &context,
+            check_driver,
+            confirmation: &|primary| in_sync::confirmation(control, primary),
+        };
+        rules = Box::pin(change.resume()).await?;
+        check_same(control, &processes).await?;
+    }
+    let verb = if rules.rules == *new { "complete" } else { "undo" };
+    set(control, &before, rules).await?;
+    control
+        .note(OWN_NAME, format!("{verb} an interrupted change of the placement rules"), None)
+        .await;
+    Ok(())
+}
+
+/// Changes the rules. Without any `consent`, only returns the plan.
+pub(crate) async fn change(
+    control: &Control,
+    turn: &RuleTurn,
+    edit: &RuleEdit,
+    consent: Option<Consent>,
+) -> Result<OrderResult, DashboardError> {
+    let busy = |_| Refusal::new("the rules are being changed: try again");
+    let turn = consent.map(|_| turn.try_lock()).transpose().map_err(busy)?;
+    if turn.is_some() {
+        resume(control).await.map_err(Refusal::new)?;
+    }
+    let before = control.read(Product::clone);
+    check_idle(&before, &before)?;
+    let (old, context) = (&before.placement().rules, control.context());
+    let new = edit.applied_to(old).map_err(|error| Refusal::new(error.to_string()))?;
+    let check_driver = &|| check_servers(control, &before);
+    let change = RuleChange {
+        old,
+        new: &new,
+        primaries: &primaries(&before),
+        context: &context,
+        check_driver,
+        confirmation: &|primary| in_sync::confirmation(control, primary),
+    };
+    let proxies = if new == *old { Vec::new() } else { reports(control).await? };
+    let plan = change.plan(&proxies).await.map_err(Refusal::new)?;
+    let Some(consent) = consent else { return Ok(OrderResult::RulePlan(plan)) };
+    guard::check(consent, plan.risk.clone())?;
+    let processes = checked_processes(control, &before).await.map_err(Refusal::new)?;
+    let step = async |rules: RuleSet| {
+        if rules.next.is_none() {
+            check_same(control, &processes).await?;
+        }
+        set(control, &before, rules).await
+    };
+    Box::pin(change.run(&plan, &proxies, step)).await.map_err(Refusal::new)?;
+    Ok(OrderResult::Done)
+}
+
+/// The primaries between which keys may move, each with its run id if it answers.
+type Processes = BTreeMap<String, Option<String>>;
+
+/// Fails while a primary may lack the keys of its group. No search would find them, and they would stay on the wrong server when a
+/// replica takes over.
+async fn checked_processes(control: &Control, product: &Product) -> Result<Processes, String> {
+    let groups = product.used_groups().into_iter().filter(|_| !primaries(product).are_same());
+    let groups =
+        BTreeMap::from_iter(groups.filter_map(|id| Some((product.primary(id)?.to_owned(), id))));
+    let processes = run_ids(control, groups.keys()).await;
+    for id in groups.into_values() {
+        histories::check_primary(control, id).await.map_err(|error| error.to_string())?;
+    }
+    Ok(processes)
+}
+
+/// Fails if one of them has restarted since.
+async fn check_same(control: &Control, before: &Processes) -> Result<(), String> {
+    let now = run_ids(control, before.keys()).await;
+    let restarted = now.into_iter().find(|(addr, id)| id.is_some() && before.get(addr) != Some(id));
+    restarted.map_or(Ok(()), |(addr, _)| Err(format!("{addr} has restarted")))
+}
+
+async fn run_ids(control: &Control, addrs: impl Iterator<Item = &String> + Clone) -> Processes {
+    control.servers.refresh(addrs.clone().cloned().collect()).await;
+    let last = control.servers.last();
+    let run_id = |addr: &String| Some(last.get(addr)?.state.as_ref()?.run_id.clone());
+    addrs.map(|addr| (addr.clone(), run_id(addr))).collect()
+}
+
+/// Stores a step of the change that began with `before`, and gives it to all proxies.
+async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), String> {
+    let plan = |product: &Product| {
+        if product.placement().rules != before.placement().rules {
+            return Err(Refusal::new("the product has got other rules"));
+        }
+        if set.next.is_some() {
+            check_idle(product, before)?;
+        }
+        Ok(Vec::from_iter(
+            (*product.placement() != set).then(|| ProductChange::Placement(set.clone())),
+        ))
+    };
+    control.change(plan).await.map_err(|error| error.to_string())?;
+    // New rules wait for the requests of all slots. An update only ends those of a primary that hangs if it names its slots.
+    control.fill(&all_slots()).await.map_err(|error| error.to_string())?;
+    if set.next.is_none() {
+        return Ok(());
+    }
+    // One may have joined meanwhile, and those without a lease get no updates.
+    let reports = reports(control).await.map_err(|error| error.to_string())?;
+    match reports.iter().all(|(report, _)| report.placement == set) {
+        true => Ok(()),
+        false => Err("a proxy has missed the change: try again".to_owned()),
+    }
+}
+
+/// Fails unless keys may move between the primaries of `before`.
+fn check_servers(control: &Control, before: &Product) -> Result<(), String> {
+    let is_same = |product: &Product| {
+        before
+            .used_groups()
+            .iter()
+            .all(|id| product.primary(*id) == before.primary(*id) && !is_promoting(product, *id))
+    };
+    match control.may_act() && control.read(is_same) {
+        true => Ok(()),
+        false => Err("a group gets another primary, or the product another leader".to_owned()),
+    }
+}
+
+/// Refuses a change of the rules unless all slots have the same servers as `before`, and keep them.
+fn check_idle(product: &Product, before: &Product) -> Result<(), Refusal> {
+    let is_idle = product
+        .slots()
+        .iter()
+        .all(|slot| slot.action.state == ActionState::Nothing && slot.leftovers.is_empty());
+    let addrs = |product: &Product| {
+        Vec::from_iter(
+            product.slots().iter().map(|it| product.primary(it.group_id).map(str::to_owned)),
+        )
+    };
+    if is_idle && addrs(product) == addrs(before) {
+        return Ok(());
+    }
+    Err(Refusal::new(
+        "slots migrate, or their old group still has their keys: change the rules afterwards",
+    ))
+}
+
+fn primaries(product: &Product) -> SlotPrimaries {
+    SlotPrimaries::of(
+        product.slots().iter().map(|slot| product.primary(slot.group_id).unwrap_or_default()),
+    )
+}
+
+/// Suggests rules for the clients of all proxies.
+pub(crate) async fn advise(control: &Control) -> Result<OrderResult, DashboardError> {
+    let reports = reports(control).await?;
+    let (rules, primaries) =
+        control.read(|product| (product.placement().rules.clone(), primaries(product)));
+    Ok(OrderResult::Advice(
+        transfer::advise(reports, &rules, &primaries, &control.context()).await.into(),
+    ))
+}
+
+/// Fails for a proxy that does not answer, or knows no rules.
+async fn reports(control: &Control) -> Result<Vec<ProxyReports>, Refusal> {
+    let mut questions = JoinSet::new();
+    for proxy in control.all_proxies() {
+        let client = Rc::clone(&control.proxies);
+        questions.spawn_local(async move {
+            let report = client.placement(&proxy).await.map_err(Refusal::new)?;
+            Ok((report, client.readiness(&proxy).await.unwrap_or_default()))
+        });
+    }
+    questions.join_all().await.into_iter().collect()
+}
+
+/// Refuses a proxy that would ignore the rules of the product.
+pub(crate) async fn check_proxy(control: &Control, proxy: &Proxy) -> Result<(), Refusal> {
+    if control.read(|product| product.placement().is_empty()) {
+        return Ok(());
+    }
+    control.proxies.placement(proxy).await.map(drop).map_err(Refusal::new)
+}
+
+/// The risk of migrations that end the time of a single group, if clients use commands that need it.
+pub(crate) async fn risk_of_growth(
+    control: &Control,
+    moved: usize,
+    proxies: &[ReadinessReport],
+) -> Option<String> {
+    let commands = proxies.iter().flat_map(|it| &it.commands).filter(|one| !one.is_script);
+    let mut names: Vec<String> = commands.map(|one| one.command.to_uppercase()).collect();
+    names.sort_unstable();
+    names.dedup();
+    let product = control.read(Product::clone);
+    if names.is_empty()
+        || product.used_groups().iter().filter(|id| **id != 0).count() > 1
+        || moved == product.slots().len()
+    {
+        return None;
+    }
+    let (current, usage) =
+        (&product.placement().rules, usage_of(&reports(control).await.unwrap_or_default()));
+    let rules =
+        suggest(current, &usage.links, &[]).into_iter().filter(|one| one.framework.is_some());
+    let rules = Vec::from_iter(rules.map(|one| format!("`{}`", one.rule))).join(", ");
+    let offer =
+        if rules.is_empty() { String::new() } else { format!(", such as the rules {rules}") };
+    Some(format!(
+        "clients use commands that will fail, because their keys will be on several servers: {}. \
+         `keyway admin placement suggest` shows what they need{offer}",
+        names.join(", ")
+    ))
+}
+
+/// The risk of replacing rules without a search.
+pub(crate) fn risk_of_rules(old: &RuleSet, new: &RuleSet) -> Option<String> {
+    if old.wait_ms.is_some() && old != new {
+        return Some(
+            "keys were moving for new placement rules, so clients may not find some of them"
+                .to_owned(),
+        );
+    }
+    let is_safe = old.rules == new.rules || old.next.as_ref() == Some(&new.rules);
+    let text = |set: &RuleSet| Vec::from_iter(set.rules.iter().map(ToString::to_string)).join(" ");
+    (!is_safe).then(|| {
+        format!("the placement rules `{}` would be replaced by `{}`, so clients may not find their keys", text(old), text(new))
+    })
+}

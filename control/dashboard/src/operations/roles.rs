@@ -1,0 +1,313 @@
+//! The loop that keeps each group as the product describes it.
+//!
+//! ```text
+//! answers of servers ──► compare ─┬─► park
+//!                                 └─► ask again ──► compare ──► store the lineage ──► other steps
+//! ```
+//!
+//! `product/compare.rs` decides; this file only executes. `roles/requests.rs` has the orders of operators.
+//!
+//! Bounds: one task for each group, and one for each replica that is parked; a server gets at most one role per [`RETRY_DELAY`].
+
+pub(crate) mod min_replicas;
+mod requests;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinator::codis3::{PromotingState, SyncState};
+use slog::{info, warn};
+use tokio::time::{Instant, sleep, timeout};
+
+pub(crate) use self::requests::{check_replica, promote, release, request, synchronize};
+use crate::clients::servers::NewRole;
+use crate::control::{Control, histories, losses};
+use crate::error::DashboardError;
+use crate::events::OWN_NAME;
+use crate::operations::failover::Failover;
+use crate::product::{Cause, Comparison, Product, RoleStep, ServerState};
+
+/// The answers of this time are compared together.
+const MERGE_TIME: Duration = Duration::from_millis(20);
+
+/// How often the groups are compared without a new answer.
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
+
+/// The time between two changes of a server's role.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The time that a replica usually needs to connect.
+const CONNECT_TIME: Duration = Duration::from_millis(100);
+
+/// The last change of a server's role.
+#[derive(Clone, Debug)]
+pub(crate) struct RoleAttempt {
+    at: Instant,
+    /// Why it has failed.
+    pub(crate) error: Option<String>,
+    /// Why the server has not saved its role.
+    pub(crate) unsaved: Option<String>,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Roles {
+    /// The groups that have a task.
+    busy: RefCell<BTreeSet<u16>>,
+    /// The replicas that are being parked.
+    parking: RefCell<BTreeSet<String>>,
+    /// By address.
+    attempts: RefCell<BTreeMap<String, RoleAttempt>>,
+}
+
+impl Roles {
+    /// The last change of a server's role.
+    pub(crate) fn attempt(&self, addr: &str) -> Option<RoleAttempt> {
+        self.attempts.borrow().get(addr).cloned()
+    }
+
+    /// Compares and repairs until it is aborted.
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>, failover: Rc<Failover>) {
+        loop {
+            let (changed, answered) =
+                (control.changed.notified(), control.servers.answered.notified());
+            let begun = Instant::now();
+            if control.may_act() {
+                self.start_tasks(&control, &failover);
+            }
+            // With hundreds of groups, the other tasks still get most of the time.
+            let pause = (begun.elapsed() * 8).clamp(MERGE_TIME, IDLE_PERIOD / 2);
+            let woken = async {
+                tokio::select! {
+                    biased;
+                    () = changed => {}
+                    () = answered => {}
+                }
+            };
+            let _ = timeout(IDLE_PERIOD, woken).await;
+            sleep(pause).await;
+        }
+    }
+
+    fn start_tasks(self: &Rc<Self>, control: &Rc<Control>, failover: &Rc<Failover>) {
+        let all = failover.compare(control, None);
+        self.attempts.borrow_mut().retain(|addr, _| control.servers.last().contains_key(addr));
+        let removed = control.histories.groups().into_iter().filter(|id| !all.contains_key(id));
+        let is_open = |(id, compared): &(&u16, &Comparison)| {
+            failover.advise(control, **id, compared);
+            self.park(control, **id, compared);
+            compared.lineage != control.histories.of(**id)
+                || compared.steps.iter().any(|step| self.is_due(failover, **id, compared, step))
+        };
+        for id in all.iter().filter(is_open).map(|(id, _)| *id).chain(removed) {
+            if self.busy.borrow_mut().insert(id) {
+                let (roles, term, failover) =
+                    (Rc::clone(self), Rc::clone(control), Rc::clone(failover));
+                control.spawn(async move {
+                    if let Err(error) = roles.reconcile(&term, &failover, id).await {
+                        warn!(term.log, "cannot store the state of a group"; "group" => id, "error" => %error);
+                        sleep(RETRY_DELAY).await;
+                    }
+                    roles.busy.borrow_mut().remove(&id);
+                });
+            }
+        }
+    }
+
+    /// Parks replicas at once, because a restarted primary sends its snapshot after some seconds. The task of the group may
+    /// wait for the coordinator meanwhile.
+    fn park(self: &Rc<Self>, control: &Rc<Control>, id: u16, compared: &Comparison) {
+        for step in &compared.steps {
+            let RoleStep::Park(addr) = step else { continue };
+            let has_failed = self
+                .attempt(addr)
+                .is_some_and(|last| last.error.is_some() && last.at.elapsed() < RETRY_DELAY);
+            if has_failed || !self.parking.borrow_mut().insert(addr.clone()) {
+                continue;
+            }
+            // The event of the failover is enough.
+            let is_noted = !compared.steps.iter().any(|step| matches!(step, RoleStep::TakeOver(_)));
+            let (roles, term, addr) = (Rc::clone(self), Rc::clone(control), addr.clone());
+            control.spawn(async move {
+                let action = roles.change(&term, id, &addr, NewRole::Parked).await;
+                roles.parking.borrow_mut().remove(&addr);
+                note(&term, id, action.filter(|_| is_noted));
+            });
+        }
+    }
+
+    fn is_due(&self, failover: &Failover, id: u16, compared: &Comparison, step: &RoleStep) -> bool {
+        let addr = match step {
+            RoleStep::Park(_) => return false,
+            RoleStep::Follow(addr) | RoleStep::Refill(addr) => addr,
+            RoleStep::Lead => &compared.lineage.primary,
+            RoleStep::Mark(..) => return true,
+            RoleStep::TakeOver(_) | RoleStep::Adopt(_) => return failover.is_due(id),
+        };
+        self.attempt(addr).is_none_or(|last| last.at.elapsed() >= RETRY_DELAY)
+    }
+
+    /// Takes the steps of a group.
+    async fn reconcile(
+        &self,
+        control: &Rc<Control>,
+        failover: &Rc<Failover>,
+        id: u16,
+    ) -> Result<(), DashboardError> {
+        let due = || {
+            let compared =
+                failover.compare(control, Some(id)).remove(&id).filter(|_| control.may_act());
+            let steps = compared.iter().flat_map(|one| {
+                one.steps.iter().filter(|step| self.is_due(failover, id, one, step))
+            });
+            steps.cloned().collect::<Vec<_>>()
+        };
+        histories::refresh(control, id).await;
+        if !control.may_act() {
+            return Ok(());
+        }
+        histories::update(control, id, |_| {}).await?;
+        losses::correct(control, id).await?;
+        let steps = due();
+        for step in &steps {
+            // Each step takes time, in which the group can change.
+            if due().contains(step) {
+                self.take(control, failover, id, step).await?;
+            }
+        }
+        if steps.iter().any(|step| matches!(step, RoleStep::Follow(_))) {
+            sleep(CONNECT_TIME).await;
+            histories::refresh(control, id).await;
+        }
+        Ok(())
+    }
+
+    async fn take(
+        &self,
+        control: &Rc<Control>,
+        failover: &Rc<Failover>,
+        id: u16,
+        step: &RoleStep,
+    ) -> Result<(), DashboardError> {
+        let primary = control.primary(id).unwrap_or_default();
+        match step {
+            // See `park`.
+            RoleStep::Park(_) => {}
+            RoleStep::Follow(addr) => {
+                note(control, id, self.change(control, id, addr, NewRole::Replica(&primary)).await);
+            }
+            RoleStep::Refill(addr) => {
+                requests::refill(control, addr).await?;
+                note(
+                    control,
+                    id,
+                    Some(format!(
+                        "{addr} gets a full synchronization, because it may have refused commands before its restart"
+                    )),
+                );
+            }
+            RoleStep::Lead => {
+                note(control, id, self.change(control, id, &primary, NewRole::Primary).await);
+            }
+            RoleStep::Mark(addr, state) => return mark(control, id, addr, *state).await,
+            RoleStep::TakeOver(addr) => failover.replace(control, id, addr, Cause::Dead),
+            RoleStep::Adopt(addr) => failover.replace(control, id, addr, Cause::Swapped),
+        }
+        Ok(())
+    }
+
+    /// Gives a server a role, unless it or its group has changed since the comparison. Returns the text for the event log.
+    async fn change(
+        &self,
+        control: &Control,
+        id: u16,
+        addr: &str,
+        role: NewRole<'_>,
+    ) -> Option<String> {
+        let seen = control.servers.last().get(addr).and_then(|last| last.state.clone())?;
+        let group = || control.read(|product| product.group(id).cloned()).unwrap_or_default();
+        let before = group();
+        let is_expected = |state: &ServerState| {
+            let now = group();
+            let is_idle = role == NewRole::Parked || now.promoting.state == PromotingState::Nothing;
+            let is_same_group = now
+                .servers
+                .iter()
+                .map(|one| &one.addr)
+                .eq(before.servers.iter().map(|one| &one.addr));
+            let is_same = (&state.run_id, &state.history) == (&seen.run_id, &seen.history);
+            is_idle
+                && is_same_group
+                && is_same
+                && state.link.is_some() == seen.link.is_some()
+                && control.may_act()
+        };
+        let changed = control.servers.set_role(addr, role, is_expected).await;
+        let (error, unsaved) = (changed.clone().err(), changed.ok().flatten());
+        let attempt = RoleAttempt { at: Instant::now(), error: error.clone(), unsaved };
+        let last = self.attempts.borrow_mut().insert(addr.to_owned(), attempt);
+        if let Some(error) = error {
+            if last.is_none_or(|last| last.error.as_ref() != Some(&error)) {
+                warn!(control.log, "cannot set the role of a server, trying again"; "server" => addr, "error" => error);
+            }
+            return None;
+        }
+        let is_requested = before
+            .servers
+            .iter()
+            .any(|one| one.addr == addr && one.action.state == SyncState::Pending);
+        let action = match role {
+            NewRole::Replica(primary) if seen.follows(primary) => return None,
+            NewRole::Replica(primary) => format!("{addr} follows the primary {primary}"),
+            NewRole::Primary => format!("{addr} was a replica, and is the primary again"),
+            NewRole::Parked => {
+                format!("{addr} has stopped replicating, to keep its {} keys safe", seen.keys)
+            }
+        };
+        info!(control.log, "a server has its role"; "server" => addr, "result" => &action);
+        (role == NewRole::Parked || !is_requested).then_some(action)
+    }
+}
+
+/// Adds an event. The next step must not wait for the coordinator.
+fn note(control: &Rc<Control>, id: u16, action: Option<String>) {
+    if let Some(action) = action {
+        let term = Rc::clone(control);
+        control
+            .spawn(async move { term.note(OWN_NAME, format!("group {id}: {action}"), None).await });
+    }
+}
+
+/// Stores whether a server has the data of its primary, and updates the proxies if it serves reads.
+async fn mark(
+    control: &Rc<Control>,
+    id: u16,
+    addr: &str,
+    state: SyncState,
+) -> Result<(), DashboardError> {
+    let primary = control.primary(id);
+    let marked = |product: &Product| {
+        let is_idle =
+            product.group(id).is_some_and(|group| group.promoting.state == PromotingState::Nothing);
+        let is_same = is_idle && product.primary(id) == primary.as_deref();
+        Ok(product.set_sync_state(addr, state).filter(|_| is_same).into_iter().collect())
+    };
+    control.change(marked).await?;
+    let serves_reads = |product: &Product| {
+        product.group(id).is_some_and(|group| {
+            group.servers.iter().any(|one| one.addr == addr && one.replica_group)
+        })
+    };
+    if control.read(serves_reads) {
+        // A proxy that does not answer must not delay the repair of the group.
+        let term = Rc::clone(control);
+        control.spawn(async move {
+            if let Err(error) = term.fill_group(id).await {
+                warn!(term.log, "a proxy does not know yet which replicas serve reads"; "group" => id, "error" => %error);
+            }
+        });
+    }
+    Ok(())
+}

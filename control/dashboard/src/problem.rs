@@ -1,0 +1,47 @@
+//! Something that needs the attention of an operator, and its remedy.
+
+use crate::order::Order;
+
+/// Something that is wrong, or a risk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// A stable name for programs, such as `dead_primary`.
+    pub kind: &'static str,
+    /// What is wrong, and its effect. Without a command.
+    pub text: String,
+    /// Nothing is wrong yet.
+    pub is_warning: bool,
+    /// The group that it concerns.
+    pub group: Option<u16>,
+    /// What ends it.
+    pub remedy: Option<Remedy>,
+}
+
+/// A request that ends a problem.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remedy {
+    /// The text of its button.
+    pub label: String,
+    /// The arguments of `keyway admin`.
+    pub command: String,
+    /// The same as an order.
+    pub order: Order,
+}
+
+impl Problem {
+    pub(crate) fn new(kind: &'static str, text: impl Into<String>) -> Self {
+        Self { kind, text: text.into(), is_warning: false, group: None, remedy: None }
+    }
+
+    pub(crate) fn warning(self) -> Self {
+        Self { is_warning: true, ..self }
+    }
+
+    pub(crate) fn of_group(self, group: u16) -> Self {
+        Self { group: Some(group), ..self }
+    }
+
+    pub(crate) fn with_remedy(self, remedy: Remedy) -> Self {
+        Self { remedy: Some(remedy), ..self }
+    }
+}
