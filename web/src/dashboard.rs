@@ -137,6 +137,11 @@ fn refused(error: &DashboardError) -> Refusal {
         DashboardError::Store(_) | DashboardError::Unfinished(_) => {
             Refusal::unfinished(error.to_string())
         }
+        DashboardError::Refused(dashboard::product::Refusal::Busy(activity))
+            if activity.ends_by_itself() =>
+        {
+            Refusal::busy(error.to_string())
+        }
         error => Refusal::new(error.to_string()),
     }
 }

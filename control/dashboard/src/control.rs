@@ -42,9 +42,9 @@ use crate::clients::servers::Servers;
 use crate::clients::store::{Document, NewDocument, Store};
 use crate::error::DashboardError;
 use crate::events::{Events, ProductEvent, RequestCounts};
-use crate::operations::keys::backups::Reservations;
+
 use crate::product::copies::without_lost_leftovers;
-use crate::product::{KEY_SPACE, Product, ProductChange, Refusal};
+use crate::product::{Activity, KEY_SPACE, Operation, Product, ProductChange, Refusal};
 use crate::settings::DashboardSettings;
 
 /// The product of a leader, and the ways to change it.
@@ -76,7 +76,7 @@ pub(crate) struct Control {
     pub(crate) maintained: RefCell<MaintainedServers>,
     /// What the Sentinels have.
     pub(crate) sentinels: Configuration,
-    pub(crate) reservations: Reservations,
+
     standing: Standing,
     /// The time that primaries get for big keys.
     pub(crate) graces: Rc<Graces>,
@@ -116,7 +116,7 @@ impl Control {
             replicas: RefCell::default(),
             maintained: RefCell::default(),
             sentinels: Configuration::default(),
-            reservations: Reservations::default(),
+
             standing: Standing::default(),
             graces: Rc::default(),
             has_resigned: Cell::new(false),
@@ -158,7 +158,7 @@ impl Control {
     ) -> Result<Vec<ProductChange>, DashboardError> {
         let _turn = self.turn.lock().await;
         let changes = self.read(plan)?;
-        self.read(|product| self.reservations.check(product, &changes))?;
+        self.read(|product| product.admit_changes(&changes))?;
         let changes =
             self.read(|product| product.keep_durable(without_lost_leftovers(product, changes)))?;
         self.store(&changes, documents).await?;
@@ -168,8 +168,27 @@ impl Control {
 
     /// Fails if another dashboard has become the leader. That one finds every connection which exists now, and closes it.
     pub(crate) async fn confirm_term(&self) -> Result<(), DashboardError> {
+        self.confirm_term_after(|| Ok(())).await
+    }
+
+    /// The same after a step during which no change is being stored.
+    pub(crate) async fn confirm_term_after(
+        &self,
+        step: impl FnOnce() -> Result<(), Refusal>,
+    ) -> Result<(), DashboardError> {
         let _turn = self.turn.lock().await;
+        step()?;
         self.store(&[], &[]).await
+    }
+
+    /// Refuses an operation that has to wait for another one.
+    pub(crate) fn admit(&self, operation: Operation) -> Result<(), Refusal> {
+        self.read(|product| product.admit(operation))
+    }
+
+    /// Notes what commands do with the keys.
+    pub(crate) fn set_reserved(&self, activities: BTreeSet<Activity>) {
+        self.product.borrow_mut().reserved = activities;
     }
 
     /// The number of this leader.

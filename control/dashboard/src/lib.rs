@@ -46,7 +46,6 @@ pub use leader::actor::{
 };
 pub use leader::overview::{DashboardRole, LastTerm, ProductOverview};
 pub use operations::failover::SilentPrimary;
-pub use operations::keys::LATER;
 pub use operations::migrations::BatchProgress;
 pub use operations::sentinels::agreed_primaries;
 pub use order::source_url::SourceUrl;

@@ -34,6 +34,7 @@ use std::rc::Rc;
 pub(crate) struct Operations {
     pub(crate) migrations: Rc<migrations::Migrations>,
     pub(crate) imports: Rc<keys::imports::Imports>,
+    pub(crate) backups: Rc<keys::backups::Backups>,
     pub(crate) members: Rc<members::Members>,
     pub(crate) rule_turn: Rc<placement::RuleTurn>,
 }

@@ -6,6 +6,7 @@
 //!
 //! | file            | contents                                                  |
 //! |-----------------|-----------------------------------------------------------|
+//! | `activities.rs` | what runs, and what may begin beside it                   |
 //! | `groups.rs`     | groups and their servers                                  |
 //! | `promotion.rs`  | a replica becomes the primary of its group                |
 //! | `silence.rs`    | since when a server has not answered the observers        |
@@ -35,6 +36,7 @@ use routing::durability::ClientAccess;
 use routing::placement::RuleSet;
 use thiserror::Error;
 
+mod activities;
 mod batches;
 mod compare;
 pub(crate) mod copies;
@@ -53,6 +55,8 @@ mod slots;
 mod uneven_files;
 mod weighted;
 
+pub(crate) use activities::Operation;
+pub use activities::{Activity, LATER};
 pub use batches::{
     Batch, BatchMethod, batch_with_source_user, followers, is_promoting, sources_of,
 };
@@ -90,13 +94,19 @@ pub fn slot_set(slots: &[u16]) -> SlotSet {
 
 /// The reason why a request is impossible. It has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct Refusal(String);
+pub enum Refusal {
+    /// Something else runs, and has to end first.
+    #[error("{0}: {advice}", advice = .0.advice())]
+    Busy(Activity),
+    /// Every other reason.
+    #[error("{0}")]
+    Other(String),
+}
 
 impl Refusal {
     /// A refusal with this text.
     pub fn new(text: impl Into<String>) -> Self {
-        Self(text.into())
+        Self::Other(text.into())
     }
 }
 
@@ -137,6 +147,8 @@ pub struct Product {
     access: ClientAccess,
     /// Slots that are locked for the switch of a copy. Not stored.
     held: BTreeSet<u16>,
+    /// What commands do with the keys. Not stored.
+    pub(crate) reserved: BTreeSet<Activity>,
 }
 
 impl Default for Product {
@@ -151,6 +163,7 @@ impl Default for Product {
             durability: Durability::default(),
             access: ClientAccess::Open,
             held: BTreeSet::new(),
+            reserved: BTreeSet::new(),
         }
     }
 }

@@ -13,6 +13,9 @@ pub(crate) enum RequestError {
     /// The same, but it would accept the request with a confirmation.
     #[error("{0}")]
     Unconfirmed(String),
+    /// The same, but it can succeed when another operation has ended.
+    #[error("{0}")]
+    Busy(String),
     /// The request was not sent, or only reads.
     #[error("{0}")]
     Failed(String),
@@ -33,8 +36,11 @@ impl RequestError {
 
     /// The text of an error, if it is a refusal.
     pub(crate) fn refusal_of(error: &anyhow::Error) -> Option<String> {
-        matches!(error.downcast_ref(), Some(Self::Refused(_) | Self::Unconfirmed(_)))
-            .then(|| format!("{error:#}"))
+        matches!(
+            error.downcast_ref(),
+            Some(Self::Refused(_) | Self::Unconfirmed(_) | Self::Busy(_))
+        )
+        .then(|| format!("{error:#}"))
     }
 }
 

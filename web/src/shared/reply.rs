@@ -24,16 +24,28 @@ pub(crate) struct Refusal {
     pub(crate) needs_confirmation: bool,
     /// The request has failed after it had begun.
     is_unfinished: bool,
+    /// The same request can succeed when another operation has ended.
+    is_busy: bool,
 }
 
 impl Refusal {
     pub(crate) fn new(cause: impl Into<String>) -> Self {
-        Self { cause: cause.into(), needs_confirmation: false, is_unfinished: false }
+        Self {
+            cause: cause.into(),
+            needs_confirmation: false,
+            is_unfinished: false,
+            is_busy: false,
+        }
     }
 
     /// A request that has failed, and may have had a part of its effect.
     pub(crate) fn unfinished(cause: String) -> Self {
         Self { is_unfinished: true, ..Self::new(cause) }
+    }
+
+    /// A request that has to wait for another operation.
+    pub(crate) fn busy(cause: String) -> Self {
+        Self { is_busy: true, ..Self::new(cause) }
     }
 
     /// A request that has this risk, and needs a confirmation.
@@ -59,6 +71,8 @@ struct RemoteError<'a> {
     confirm: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     unfinished: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    busy: bool,
 }
 
 impl ResponseError for Refusal {
@@ -72,6 +86,7 @@ impl ResponseError for Refusal {
             stack: None,
             confirm: self.needs_confirmation,
             unfinished: self.is_unfinished,
+            busy: self.is_busy,
         };
         HttpResponse::build(self.status_code())
             .reason("refused")

@@ -35,7 +35,7 @@ use crate::clients::store::Document;
 use crate::error::DashboardError;
 use crate::order::Order;
 use crate::problem::{Problem, Remedy};
-use crate::product::{Durability, Product, ProductChange, Refusal};
+use crate::product::{Durability, Operation, Product, ProductChange, Refusal};
 
 /// How long a new leader waits for proxies. A slower one still refuses its updates (G-1).
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -252,10 +252,10 @@ impl Control {
             mode = mode.max(new.mode);
             false
         });
-        let is_current = self.standing.is_current()
-            && accepted.iter().all(|it| self.store.generations().includes(*it));
-        if is_current {
-            self.read(|product| self.reservations.check_free(product))?;
+        let is_later = !accepted.iter().all(|it| self.store.generations().includes(*it));
+        let is_current = self.standing.is_current() && !is_later;
+        if self.standing.is_current() {
+            self.admit(Operation::Restore { is_later })?;
         }
         // An import that an outdated store remembers may have ended. It must not delete the keys again.
         let newest = self
@@ -263,16 +263,19 @@ impl Control {
             .into_iter()
             .max_by_key(|it| (it.generation.epoch, it.generation.number));
         changes.push(ProductChange::Access(newest.map(|it| it.access).unwrap_or_default()));
+        let mut next = self.read(Product::clone);
+        next.apply(&changes);
         let kept = if is_current {
             self.read(|it| it.durability().with_mode(mode))
         } else {
-            let mut next = self.read(Product::clone);
-            next.apply(&changes);
             let newer = self.newer_proxies();
             let awaited = ProxyTable::best(newer.iter()).map(|table| table.awaited.as_slice());
             Durability::resumed(mode, &next, awaited.unwrap_or_default())
         };
         changes.extend((!mode.is_off()).then_some(ProductChange::Durability(kept)));
+        if !mode.is_off() && self.read(|product| product.durability().mode.is_off()) {
+            next.admit(Operation::DurableWrites)?;
+        }
         let changes = self.read(|product| product.keep_durable(changes))?;
         let mut obsolete = vec![Document::NewerProxies, Document::Maintenance, Document::Import];
         self.read(|product| obsolete.extend(product.groups().map(|it| Document::History(it.id))));

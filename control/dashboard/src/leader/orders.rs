@@ -28,8 +28,7 @@ pub(crate) async fn execute_and_note(
     order.check_form()?;
     let record = Record::begin(control, &operations.migrations, &order);
     let executed = Box::pin(async {
-        match crate::operations::keys::execute(control, &operations.imports, &order, consent).await
-        {
+        match crate::operations::keys::execute(control, operations, &order, consent).await {
             Some(result) => result,
             None => execute(control, operations, order, consent).await,
         }

@@ -21,6 +21,7 @@ use crate::leader::problems::{open_ports, product as problems};
 use crate::leader::standby::Standby;
 use crate::leader::{isolation, orders, reachability};
 use crate::operations::failover::{Failover, SilentPrimary};
+use crate::operations::keys::backups::Backups;
 use crate::operations::keys::imports::Imports;
 use crate::operations::members::panels::follow_dashboards;
 use crate::operations::members::{self, expectations};
@@ -70,14 +71,14 @@ impl Leader {
         let maintained = store.load_document(Document::Maintenance).await?;
         let leased = store.load_document(Document::Leases).await?;
         let imports = Rc::new(Imports::restore(&store.load_document(Document::Import).await?));
-        let backup = store.load_document(Document::Backup).await?;
+        let backups = Rc::new(Backups::restore(&store.load_document(Document::Backup).await?));
         let store = Rc::new(store);
         let leases = Leases::new(Rc::clone(&store), Rc::clone(&proxies), lease_source, &leased);
         let log = log.clone();
         let control = Control::new(settings, proxies, store, leases, product, events, log);
         control.maintained.replace(serde_json::from_slice(&maintained).unwrap_or_default());
         control.losses.restore(&failovers);
-        control.reservations.last_backup.set(serde_json::from_slice(&backup).ok());
+
         let control = Rc::new(control);
         histories::load(&control).await?;
         let members = Rc::default();
@@ -89,7 +90,13 @@ impl Leader {
         let (failover, roles) = (Rc::new(failover), Rc::default());
         let leader = Rc::new(Self {
             control: Rc::clone(&control),
-            operations: Operations { migrations, imports, members, rule_turn: Rc::default() },
+            operations: Operations {
+                migrations,
+                imports,
+                backups,
+                members,
+                rule_turn: Rc::default(),
+            },
             observer,
             failover,
             roles,
@@ -110,8 +117,12 @@ impl Leader {
     fn start_acting(&self) {
         let (control, shared, observer) =
             (&self.control, || Rc::clone(&self.control), || Rc::clone(&self.observer));
+        for activity in control.read(Product::activities) {
+            info!(control.log, "an operation of an earlier leader is open"; "operation" => %activity, "next" => activity.succession());
+        }
         control.spawn(Rc::clone(&self.operations.migrations).run(shared()));
         control.spawn(Rc::clone(&self.operations.imports).run(shared()));
+        control.spawn(Rc::clone(&self.operations.backups).run(shared()));
         control.spawn(promotions::run(shared()));
         control.spawn(Rc::clone(&self.failover).run(shared()));
         control.spawn(Rc::clone(&self.roles).run(shared(), Rc::clone(&self.failover)));
@@ -203,7 +214,7 @@ impl Leader {
             maintained: self.control.maintained.borrow().keys().cloned().collect(),
             import: self.operations.imports.shown(&self.control),
             is_import_finished: self.operations.imports.is_finished(),
-            last_backup_ms: self.control.reservations.last_backup.get(),
+            last_backup_ms: self.operations.backups.last_backup.get(),
             failovers: self.control.losses.records(),
         }
     }

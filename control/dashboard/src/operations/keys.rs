@@ -10,26 +10,25 @@ pub(crate) mod backups;
 pub(crate) mod imports;
 
 use admin_api::keys::{KeyGroup, KeyLayout};
-use coordinator::codis3::ActionState;
 
-use self::imports::Imports;
+use super::Operations;
 use crate::control::guard::Consent;
 use crate::control::{Control, histories};
 use crate::error::DashboardError;
 use crate::order::{Order, OrderResult};
-use crate::product::{Product, Refusal, is_promoting, slot_set};
+use crate::product::{Operation, Product, Refusal, slot_set};
 
 /// `None`: the order has another subject.
 pub(crate) async fn execute(
     control: &Control,
-    imports: &Imports,
+    Operations { backups, imports, .. }: &Operations,
     order: &Order,
     consent: Consent,
 ) -> Option<Result<OrderResult, DashboardError>> {
     Some(match order {
-        Order::ReserveKeys { id, is_load } => backups::reserve(control, id, *is_load).await,
-        Order::MarkKeys { id } => backups::mark(control, id).await,
-        Order::ReleaseKeys { id, result } => backups::release(control, id, *result).await,
+        Order::ReserveKeys { id, is_load } => backups.reserve(control, id, *is_load).await,
+        Order::MarkKeys { id } => backups.mark(control, id).await,
+        Order::ReleaseKeys { id, result } => backups.release(control, id, *result).await,
         Order::StartImport { sources } => Box::pin(imports.start(control, sources, consent)).await,
         Order::VerifyImport => imports.verify(control),
         Order::FinishImport { is_forced: false } => imports.finish(control),
@@ -41,19 +40,9 @@ pub(crate) async fn execute(
 
 /// Where the keys are. Fails while some of them have no certain place.
 fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal> {
-    let obstacle = match () {
-        () if product.slots().iter().any(|slot| slot.action.state != ActionState::Nothing) => {
-            "slots migrate"
-        }
-        () if product.slots().iter().any(|slot| slot.group_id == 0) => "some slots have no group",
-        () if product.placement().next.is_some() => "the placement rules are changing",
-        () if product.used_groups().iter().any(|id| is_promoting(product, *id)) => {
-            "a group gets another primary"
-        }
-        () => "",
-    };
-    if !obstacle.is_empty() {
-        return Err(Refusal::new(format!("{obstacle}: {LATER}")));
+    product.admit(Operation::KeyStep)?;
+    if product.slots().iter().any(|slot| slot.group_id == 0) {
+        return Err(Refusal::new("some slots have no group: assign them first"));
     }
     let group = |id: u16| {
         let slots =
@@ -67,9 +56,6 @@ fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal>
     })
 }
 
-/// The end of a refusal that ends by itself.
-pub const LATER: &str = "try again afterwards";
-
 /// The same, if each primary is known to have the data of its group.
 async fn checked_layout(control: &Control) -> Result<KeyLayout, DashboardError> {
     control.check_current()?;
@@ -77,12 +63,13 @@ async fn checked_layout(control: &Control) -> Result<KeyLayout, DashboardError> 
     for group in &layout.groups {
         histories::check_primary(control, group.id).await?;
     }
-    check_layout(control, &layout).map(|()| layout)
+    check_layout(control, &layout)?;
+    Ok(layout)
 }
 
-fn check_layout(control: &Control, layout: &KeyLayout) -> Result<(), DashboardError> {
+fn check_layout(control: &Control, layout: &KeyLayout) -> Result<(), Refusal> {
     match control.read(|product| layout_of(control, product))? == *layout {
         true => Ok(()),
-        false => Err(Refusal::new("a group has got another primary, or other slots").into()),
+        false => Err(Refusal::new("a group has got another primary, or other slots")),
     }
 }

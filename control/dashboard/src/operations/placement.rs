@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::readiness::ReadinessReport;
-use coordinator::codis3::{ActionState, Proxy};
+use coordinator::codis3::Proxy;
 use routing::placement::{RuleEdit, RuleSet, suggest};
 use slog::warn;
 use tokio::task::JoinSet;
@@ -20,7 +20,7 @@ use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::operations::in_sync;
 use crate::order::OrderResult;
-use crate::product::{Product, ProductChange, Refusal, is_promoting};
+use crate::product::{Operation, Product, ProductChange, Refusal, is_promoting};
 
 /// The pause before an incomplete change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ pub(crate) async fn change(
         resume(control).await.map_err(Refusal::new)?;
     }
     let before = control.read(Product::clone);
-    check_idle(&before, &before)?;
+    before.admit(Operation::RuleChange)?;
     let (old, context) = (&before.placement().rules, control.context());
     let new = edit.applied_to(old).map_err(|error| Refusal::new(error.to_string()))?;
     let check_driver = &|| check_servers(control, &before);
@@ -157,8 +157,8 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
         if product.placement().rules != before.placement().rules {
             return Err(Refusal::new("the product has got other rules"));
         }
-        if set.next.is_some() {
-            check_idle(product, before)?;
+        if set.next.is_some() && primaries(product) != primaries(before) {
+            return Err(Refusal::new("slots have just got another server: try again"));
         }
         Ok(Vec::from_iter(
             (*product.placement() != set).then(|| ProductChange::Placement(set.clone())),
@@ -190,25 +190,6 @@ fn check_servers(control: &Control, before: &Product) -> Result<(), String> {
         true => Ok(()),
         false => Err("a group gets another primary, or the product another leader".to_owned()),
     }
-}
-
-/// Refuses a change of the rules unless all slots have the same servers as `before`, and keep them.
-fn check_idle(product: &Product, before: &Product) -> Result<(), Refusal> {
-    let is_idle = product
-        .slots()
-        .iter()
-        .all(|slot| slot.action.state == ActionState::Nothing && slot.leftovers.is_empty());
-    let addrs = |product: &Product| {
-        Vec::from_iter(
-            product.slots().iter().map(|it| product.primary(it.group_id).map(str::to_owned)),
-        )
-    };
-    if is_idle && addrs(product) == addrs(before) {
-        return Ok(());
-    }
-    Err(Refusal::new(
-        "slots migrate, or their old group still has their keys: change the rules afterwards",
-    ))
 }
 
 fn primaries(product: &Product) -> SlotPrimaries {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use coordinator::codis3::{ActionState, Group, Slot};
+use coordinator::codis3::Group;
 use routing::durability::{AwaitedGroup, DurabilityForm, DurabilityMode, RunIds};
 use serde::{Deserialize, Serialize};
 
@@ -173,16 +173,15 @@ impl Product {
         }
         let mut next = self.clone();
         next.apply(&changes);
-        if let Some(reason) = next
-            .obstacle_to_durability(self.durability.mode.is_off())
-            .filter(|_| !next.durability.mode.is_off())
-        {
+        if !next.durability.mode.is_off() && !next.sentinels.servers.is_empty() {
             let remedy = if self.durability.mode.is_off() {
                 "end that first"
             } else {
                 "this needs `durability off`"
             };
-            return Err(Refusal::new(format!("{reason}: {remedy}")));
+            return Err(Refusal::new(format!(
+                "a product cannot have both Sentinels and durable writes, because Sentinels may promote a replica that is not in sync: {remedy}"
+            )));
         }
         let mut kept = next.durability.clone();
         for (id, set) in &mut kept.sets {
@@ -194,29 +193,5 @@ impl Product {
         }
         changes.extend((kept != next.durability).then_some(ProductChange::Durability(kept)));
         Ok(changes)
-    }
-
-    /// `is_new`: the mode was off until now, so keys may be leaving their sources without a confirmation.
-    fn obstacle_to_durability(&self, is_new: bool) -> Option<&'static str> {
-        let is_moving = |slot: &Slot| {
-            slot.group_id != 0
-                && matches!(
-                    slot.action.state,
-                    ActionState::Preparing | ActionState::Prepared | ActionState::Migrating
-                )
-        };
-        let has_several = self.used_groups().range(1..).count() > 1;
-        match () {
-            () if !self.sentinels.servers.is_empty() => Some(
-                "a product cannot have both Sentinels and durable writes, because Sentinels may promote a replica that is not in sync",
-            ),
-            () if is_new && self.slots.iter().any(is_moving) => {
-                Some("writes cannot become durable while keys move one by one")
-            }
-            () if is_new && self.placement.next.is_some() && has_several => {
-                Some("writes cannot become durable while placement rules change")
-            }
-            () => None,
-        }
     }
 }

@@ -1,9 +1,9 @@
 //! Groups and their servers. The first server of a group is its primary.
 
-use coordinator::codis3::{Group, GroupId, GroupServer, PromotingState, SyncAction, SyncState};
+use coordinator::codis3::{Group, GroupId, GroupServer, SyncAction, SyncState};
 use routing::TLS_SCHEME;
 
-use super::{Product, ProductChange, Refusal};
+use super::{Operation, Product, ProductChange, Refusal};
 
 /// The maximum length of the name of a data center.
 const DATACENTER_CHARS_MAX: usize = 100;
@@ -195,11 +195,7 @@ impl Product {
             return Ok(group);
         }
         // INVARIANT F-5.
-        if group.promoting.state != PromotingState::Nothing {
-            let text = format!("group {id} promotes a replica: try again when it has finished");
-            return Err(Refusal::new(text));
-        }
-        Ok(group)
+        self.admit(Operation::GroupChange(id)).map(|()| group)
     }
 }
 

@@ -14,7 +14,7 @@ use coordinator::codis3::{
 };
 
 use super::groups::{last_sync_index, place_of};
-use super::{Product, ProductChange, Refusal};
+use super::{Operation, Product, ProductChange, Refusal};
 
 /// Why a replica is promoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,15 +73,8 @@ pub fn begin_promotion(
 
 /// Whether the migrations of a group permit a promotion, see [`begin_promotion`].
 pub(crate) fn check_migrations(product: &Product, id: u16, cause: Cause) -> Result<(), Refusal> {
-    let is_moving = |slot: &Slot| {
-        !matches!(slot.action.state, ActionState::Nothing | ActionState::Pending)
-            && (slot.group_id == id || slot.action.target_id == id)
-    };
     match cause {
-        Cause::Planned if product.slots.iter().any(is_moving) => Err(Refusal::new(format!(
-            "slots migrate from or to group {id}: wait until they have arrived, or cancel their \
-             migration"
-        ))),
+        Cause::Planned => product.admit(Operation::PlannedPromotion(id)),
         Cause::Lost | Cause::Dead | Cause::Swapped if !slots_at_risk(product, id).is_empty() => {
             Err(Refusal::new(format!(
                 "slots migrate from group {id}, and its replica may have outdated copies of keys that have \

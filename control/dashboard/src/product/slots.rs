@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use coordinator::codis3::{ActionState, Slot, SlotAction};
 
 use super::copies::check_no_leftovers;
-use super::{KEY_SPACE, Product, ProductChange, Refusal, slot_set};
+use super::{KEY_SPACE, Operation, Product, ProductChange, Refusal, slot_set};
 
 /// The most ranges of slots in a text.
 const RANGES_MAX: usize = 8;
@@ -28,6 +28,7 @@ impl Product {
     /// # Errors
     /// A slot migrates, or a group has no server.
     pub fn assign(&self, slots: &[(u16, u16)]) -> Result<Vec<ProductChange>, Refusal> {
+        self.admit(Operation::Move)?;
         let mut changes = Vec::with_capacity(slots.len());
         for (id, group) in slots {
             let slot = self.idle_slot(*id)?;
@@ -45,6 +46,7 @@ impl Product {
     /// # Errors
     /// A slot migrates already or belongs to the group, or the group has no server.
     pub fn request_migrations(&self, slots: &[(u16, u16)]) -> Result<Vec<ProductChange>, Refusal> {
+        self.admit(Operation::Move)?;
         let last = self.slots.iter().map(|slot| slot.action.index).max().unwrap_or(0);
         let (mut changes, mut seen) = (Vec::with_capacity(slots.len()), BTreeSet::new());
         for (index, (id, target)) in (last + 1..).zip(slots) {
@@ -121,9 +123,7 @@ impl Product {
     /// INVARIANT D-1.
     fn idle_slot(&self, id: u16) -> Result<&Slot, Refusal> {
         let slot = self.slot(id)?;
-        if self.placement.next.is_some() {
-            return Err(Refusal::new("the placement rules are being changed: try again"));
-        }
+
         if slot.action.state == ActionState::Nothing {
             return Ok(slot);
         }

@@ -114,7 +114,7 @@ impl<'a> Client<'a> {
             request = request.basic_auth(user, password);
         }
         let response = send(request, body, RESPONSE_TIMEOUT).await.map_err(Into::into);
-        let [is_unconfirmed, is_unfinished] = ["Confirm", "Unfinished"]
+        let [is_unconfirmed, is_unfinished, is_busy] = ["Confirm", "Unfinished", "Busy"]
             .map(|mark| response.as_ref().is_ok_and(|it| has_mark(it, mark)));
         let flag = self.confirmation.filter(|_| is_unconfirmed).map(|(flag, _)| flag);
         let body = response.and_then(successful).map_err(|error| {
@@ -133,7 +133,9 @@ impl<'a> Client<'a> {
             };
             match is_unconfirmed {
                 true => RequestError::Unconfirmed(text),
-                false => RequestError::new(&error, text, is_change),
+                // A dashboard of 0.3.0 sets no mark.
+false if is_busy || text.ends_with(dashboard::product::LATER) => RequestError::Busy(text),
+false => RequestError::new(&error, text, is_change),
             }
         })?;
         Ok(String::from_utf8_lossy(&body).into_owned())

@@ -8,172 +8,163 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use admin_api::keys::{KeyLayout, KeyMoment};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::{LATER, check_layout, checked_layout};
+use super::{check_layout, checked_layout};
 use crate::clients::store::Document;
 use crate::control::{Control, histories};
 use crate::error::DashboardError;
 use crate::events::now_ms;
 use crate::operations::in_sync;
 use crate::order::{KeysResult, OrderResult};
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Activity, Operation, Refusal};
 
 const RESERVATION_TIME: Duration = Duration::from_secs(20);
+const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
 const RESERVATIONS_MAX: usize = 16;
 const ID_BYTES_MAX: usize = 64;
 
 struct Reservation {
     until: Instant,
-    is_load: bool,
+    /// A save or a load.
+    activity: Activity,
     layout: KeyLayout,
 }
 
-/// See the module.
+/// The reservations of commands.
 #[derive(Default)]
-pub(crate) struct Reservations {
-    all: RefCell<BTreeMap<String, Reservation>>,
-
+pub(crate) struct Backups {
+    reservations: RefCell<BTreeMap<String, Reservation>>,
     /// The moment of the last backup, in milliseconds since 1970.
     pub(crate) last_backup: Cell<Option<u64>>,
 }
 
-impl Reservations {
-    /// Refuses changes that would give keys another group.
-    pub(crate) fn check(
-        &self,
-        product: &Product,
-        changes: &[ProductChange],
-    ) -> Result<(), Refusal> {
-        let moves_keys = |change: &ProductChange| match change {
-            ProductChange::Slot(new) => !product
-                .slot(new.id)
-                .is_ok_and(|old| (old.group_id, &old.action) == (new.group_id, &new.action)),
-            ProductChange::Placement(new) => new != product.placement(),
-            _ => false,
-        };
-        if changes.iter().any(moves_keys) { self.check_free(product) } else { Ok(()) }
+impl Backups {
+    pub(crate) fn restore(stored: &[u8]) -> Self {
+        Self { last_backup: Cell::new(serde_json::from_slice(stored).ok()), ..Self::default() }
     }
 
-    /// Fails during an import, a backup or a load.
-    pub(crate) fn check_free(&self, product: &Product) -> Result<(), Refusal> {
-        check_open(product)?;
-        match self.current().values().next() {
-            Some(one) => Err(Refusal::new(format!(
-                "keys are being {}: {LATER}",
-                if one.is_load { "loaded" } else { "saved" }
-            ))),
-            None => Ok(()),
+    /// Ends the reservations that were not extended, until it is aborted.
+    pub(crate) async fn run(self: Rc<Self>, control: Rc<Control>) {
+        loop {
+            sleep(EXPIRY_PERIOD).await;
+            self.retain(&control, |_, reservation| reservation.until > Instant::now());
         }
     }
 
-    fn current(&self) -> std::cell::RefMut<'_, BTreeMap<String, Reservation>> {
-        let mut all = self.all.borrow_mut();
-        all.retain(|_, one| one.until > Instant::now());
-        all
-    }
-
-    fn add(&self, id: &str, is_load: bool, layout: &KeyLayout) -> Result<(), Refusal> {
-        let mut all = self.current();
-        let mut others = all.iter().filter(|(other, _)| *other != id);
-        if others.any(|(_, one)| one.is_load || is_load) || all.len() > RESERVATIONS_MAX {
-            return Err(Refusal::new(format!("another command saves or loads keys: {LATER}")));
-        }
-        let until = Instant::now() + RESERVATION_TIME;
-        all.insert(id.to_owned(), Reservation { until, is_load, layout: layout.clone() });
-        Ok(())
+    fn retain(&self, control: &Control, is_kept: impl Fn(&str, &Reservation) -> bool) {
+        let mut all = self.reservations.borrow_mut();
+        all.retain(|id, reservation| is_kept(id, reservation));
+        control.set_reserved(all.values().map(|reservation| reservation.activity).collect());
     }
 
     fn layout(&self, id: &str) -> Result<KeyLayout, Refusal> {
-        let found = self.current().get(id).map(|one| one.layout.clone());
+        let found = self.reservations.borrow().get(id).map(|one| one.layout.clone());
         found.ok_or_else(|| {
             Refusal::new("the reservation has ended, or the product has another leader")
         })
     }
-}
 
-fn check_open(product: &Product) -> Result<(), Refusal> {
-    match product.access().is_open() {
-        true => Ok(()),
-        false => Err(Refusal::new("an import runs: finish or cancel it first")),
-    }
-}
-
-pub(super) async fn reserve(
-    control: &Control,
-    id: &str,
-    is_load: bool,
-) -> Result<OrderResult, DashboardError> {
-    if id.len() > ID_BYTES_MAX {
-        return Err(Refusal::new(format!("an id has at most {ID_BYTES_MAX} bytes")).into());
-    }
-    let (reservations, layout) = (&control.reservations, checked_layout(control).await?);
-    if reservations.layout(id).is_ok() {
-        reservations.add(id, is_load, &layout)?;
-        return Ok(OrderResult::Layout(layout));
-    }
-    // ORDER: no change is being stored meanwhile.
-    let added = control.change(|product| {
-        check_open(product)?;
-        check_layout(control, &layout).map_err(|error| Refusal::new(error.to_string()))?;
-        reservations.add(id, is_load, &layout).map(|()| Vec::new())
-    });
-    added.await.map(|_| OrderResult::Layout(layout.clone()))
-}
-
-/// INVARIANT D-15.
-pub(super) async fn mark(control: &Control, id: &str) -> Result<OrderResult, DashboardError> {
-    let layout = control.reservations.layout(id)?;
-    let of_server = |error: transfer::TransferError| DashboardError::Server(error.to_string());
-    let positions =
-        transfer::positions(&layout.groups, &control.context()).await.map_err(of_server)?;
-    // The snapshots have begun, so a later restart fails the backup.
-    control.check_current()?;
-    for group in &layout.groups {
-        histories::confirm_primary(control, group.id).await?;
-    }
-    check_layout(control, &control.reservations.layout(id)?)?;
-    let begun = Instant::now();
-    let (positions, time_ms) = control.holding_all(async { (positions.await, now_ms()) }).await?;
-    let held_ms = begun.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
-    // A newer leader would have released the slots.
-    control.confirm_term().await?;
-    check_layout(control, &layout)?;
-    Ok(OrderResult::Moment(KeyMoment {
-        time_ms,
-        held_ms,
-        positions: positions.map_err(of_server)?,
-    }))
-}
-
-pub(super) async fn release(
-    control: &Control,
-    id: &str,
-    result: Option<KeysResult>,
-) -> Result<OrderResult, DashboardError> {
-    let reservations = &control.reservations;
-    let ended = async {
-        match result {
-            Some(KeysResult::Saved(time)) => {
-                let time = reservations.last_backup.get().max(Some(time.min(now_ms())));
-                control
-                    .store_document(Document::Backup, serde_json::to_vec(&time).unwrap_or_default())
-                    .await?;
-                reservations.last_backup.set(time);
-            }
-            Some(KeysResult::Loaded(_)) => {
-                let layout = reservations.layout(id)?;
-                in_sync::confirm(control, layout.groups.iter().map(|group| group.id)).await?;
-                check_layout(control, &layout)?;
-            }
-            None => {}
+    pub(super) async fn reserve(
+        &self,
+        control: &Control,
+        id: &str,
+        is_load: bool,
+    ) -> Result<OrderResult, DashboardError> {
+        if id.len() > ID_BYTES_MAX {
+            return Err(Refusal::new(format!("an id has at most {ID_BYTES_MAX} bytes")).into());
         }
-        Ok(OrderResult::Done)
-    };
-    let ended = ended.await;
-    reservations.current().remove(id);
-    ended
+        let layout = checked_layout(control).await?;
+        let (operation, activity) = if is_load {
+            (Operation::Load, Activity::Load)
+        } else {
+            (Operation::Save, Activity::Save)
+        };
+        let add = || {
+            let until = Instant::now() + RESERVATION_TIME;
+            self.reservations
+                .borrow_mut()
+                .insert(id.to_owned(), Reservation { until, activity, layout: layout.clone() });
+            self.retain(control, |_, _| true);
+        };
+        let begin = || {
+            control.admit(operation)?;
+            if self.reservations.borrow().len() >= RESERVATIONS_MAX {
+                return Err(Refusal::Busy(Activity::Save));
+            }
+            check_layout(control, &layout).map(|()| add())
+        };
+        if self.reservations.borrow().get(id).is_some_and(|known| known.activity == activity) {
+            add();
+        } else {
+            control.confirm_term_after(begin).await?;
+        }
+        Ok(OrderResult::Layout(layout))
+    }
+
+    /// INVARIANT D-15.
+    pub(super) async fn mark(
+        &self,
+        control: &Control,
+        id: &str,
+    ) -> Result<OrderResult, DashboardError> {
+        let layout = self.layout(id)?;
+        let of_server = |error: transfer::TransferError| DashboardError::Server(error.to_string());
+        let positions =
+            transfer::positions(&layout.groups, &control.context()).await.map_err(of_server)?;
+        // The snapshots have begun, so a later restart fails the backup.
+        control.check_current()?;
+        for group in &layout.groups {
+            histories::confirm_primary(control, group.id).await?;
+        }
+        check_layout(control, &self.layout(id)?)?;
+        let begun = Instant::now();
+        let (positions, time_ms) =
+            control.holding_all(async { (positions.await, now_ms()) }).await?;
+        let held_ms = begun.elapsed().as_millis().try_into().unwrap_or(u64::MAX);
+        // A newer leader would have released the slots.
+        control.confirm_term().await?;
+        check_layout(control, &layout)?;
+        Ok(OrderResult::Moment(KeyMoment {
+            time_ms,
+            held_ms,
+            positions: positions.map_err(of_server)?,
+        }))
+    }
+
+    pub(super) async fn release(
+        &self,
+        control: &Control,
+        id: &str,
+        result: Option<KeysResult>,
+    ) -> Result<OrderResult, DashboardError> {
+        let ended = async {
+            match result {
+                Some(KeysResult::Saved(time)) => {
+                    let time = self.last_backup.get().max(Some(time.min(now_ms())));
+                    control
+                        .store_document(
+                            Document::Backup,
+                            serde_json::to_vec(&time).unwrap_or_default(),
+                        )
+                        .await?;
+                    self.last_backup.set(time);
+                }
+                Some(KeysResult::Loaded(_)) => {
+                    let layout = self.layout(id)?;
+                    in_sync::confirm(control, layout.groups.iter().map(|group| group.id)).await?;
+                    check_layout(control, &layout)?;
+                }
+                None => {}
+            }
+            Ok(OrderResult::Done)
+        };
+        let ended = ended.await;
+        self.retain(control, |other, _| other != id);
+        ended
+    }
 }

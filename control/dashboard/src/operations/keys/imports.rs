@@ -37,7 +37,7 @@ use crate::error::DashboardError;
 use crate::order::OrderResult;
 use crate::order::source_url::SourceUrl;
 use crate::problem::Problem;
-use crate::product::{Product, ProductChange, Refusal};
+use crate::product::{Operation, Product, ProductChange, Refusal};
 
 const SOURCES_MAX: usize = 256;
 
@@ -253,7 +253,7 @@ impl Imports {
         }
         let _turn =
             self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
-        control.read(|product| control.reservations.check_free(product))?;
+        control.admit(Operation::Import)?;
         let (layout, context) = (checked_layout(control).await?, control.context());
         for proxy in control.all_proxies() {
             let stats = control.proxies.stats(&proxy).await;
@@ -279,7 +279,6 @@ impl Imports {
         // ORDER: a leader that finds the sources deletes all keys. So they are stored after the last client has written.
         self.store(control, ImportRecord::default()).await?;
         let closed = async {
-            control.read(|product| control.reservations.check_free(product))?;
             close(control, &layout).await?;
             check_empty(&mut targets).await
         };

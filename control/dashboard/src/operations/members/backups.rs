@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::control::Control;
 use crate::order::form::check_count;
-use crate::product::{Durability, Product, ProductChange, Refusal, is_promoting};
+use crate::product::{Durability, Operation, Product, ProductChange, Refusal};
 
 /// The newest format that this version reads. Only a backup with placement rules has it.
 const FORMAT: u64 = 3;
@@ -36,14 +36,7 @@ pub(super) struct Backup {
 /// The backup of the current product, in JSON.
 pub(super) fn write(control: &Control) -> Result<String, Refusal> {
     let backup = control.read(|product| {
-        if let Some(group) = product.groups().find(|group| is_promoting(product, group.id)) {
-            let text =
-                format!("group {} promotes a replica: try again when it has finished", group.id);
-            return Err(Refusal::new(text));
-        }
-        if product.placement().next.is_some() {
-            return Err(Refusal::new("the placement rules are being changed: try again"));
-        }
+        product.admit(Operation::StateBackup)?;
         let is_used = |slot: &&Slot| slot.group_id != 0 || slot.action.target_id != 0;
         Ok(Backup {
             format: if product.durability().mode.is_off() {

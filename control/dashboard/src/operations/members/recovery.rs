@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use admin_api::SlotForm;
 use admin_api::generation::{Generation, GroupMembers};
-use coordinator::codis3::{ActionState, Proxy, Slot};
+use coordinator::codis3::{Proxy, Slot};
 use routing::placement::RuleSet;
 
 use super::backups::Backup;
@@ -20,7 +20,7 @@ use crate::control::guard::{self, Consent};
 use crate::control::{Control, ProxyTable, all_slots};
 use crate::error::DashboardError;
 use crate::operations::placement::risk_of_rules;
-use crate::product::{Product, ProductChange, Refusal, is_promoting};
+use crate::product::{Product, ProductChange, Refusal};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -98,16 +98,7 @@ pub(super) async fn restore(
             control.read(|product| risk_of_rules(product.placement(), new.placement())),
         )?;
     }
-    let plan = |product: &Product| {
-        let is_busy = product.slots().iter().any(|slot| slot.action.state != ActionState::Nothing)
-            || product.placement().next.is_some()
-            || product.groups().any(|group| is_promoting(product, group.id));
-        if is_current && is_busy {
-            let text = "slots migrate, rules change, or a group promotes a replica: wait until that has ended";
-            return Err(Refusal::new(text));
-        }
-        Ok(product.changes_to(&new))
-    };
+    let plan = |product: &Product| Ok(product.changes_to(&new));
     let text = format!("the product was restored; groups: {}{corrected}", new.groups().count());
     replace(control, &all, Some(backup.generation), &text, plan).await
 }

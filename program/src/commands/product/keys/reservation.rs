@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use admin_api::keys::{KeyLayout, KeyMoment};
 use anyhow::{Context as _, Result, ensure};
-use dashboard::{KeysResult, LATER, Order};
+use dashboard::{KeysResult, Order};
 use tokio::time::{Instant, sleep};
 
 use super::Client;
+use crate::admin::error::RequestError;
 use crate::commands::slots::show;
 
 const WAIT_MAX: Duration = Duration::from_mins(10);
@@ -39,12 +40,11 @@ impl<'a> Reservation<'a> {
                 Ok(layout) => return Ok(layout),
                 Err(error) => error,
             };
-            let text = format!("{error:#}");
-            let Some(reason) = text.strip_suffix(LATER).filter(|_| Instant::now() < end) else {
+            let Some(reason) = obstacle(&error).filter(|_| Instant::now() < end) else {
                 return Err(error);
             };
             if reason != last {
-                show(&format!("{reason}the command waits\n"));
+                show(&format!("{reason}: the command waits\n"));
                 reason.clone_into(&mut last);
             }
             sleep(EXTENSION_PERIOD).await;
@@ -106,4 +106,10 @@ impl<'a> Reservation<'a> {
     pub(super) async fn release(&self, result: Option<KeysResult>) -> Result<()> {
         self.dashboard.order(&Order::ReleaseKeys { id: self.id.clone(), result }).await.map(drop)
     }
+}
+
+/// The operation that a refused request has to wait for.
+fn obstacle(error: &anyhow::Error) -> Option<&str> {
+    let RequestError::Busy(text) = error.downcast_ref()? else { return None };
+    Some(text.rsplit_once(": ").map_or(text, |(obstacle, _advice)| obstacle))
 }

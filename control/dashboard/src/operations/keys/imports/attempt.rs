@@ -382,7 +382,7 @@ impl Attempt<'_> {
             return Ok(false);
         }
         self.step(layout, import.check_targets()).await?;
-        check_layout(control, layout)?;
+        check_layout(control, layout).map_err(DashboardError::from)?;
         let opened = imports.open(control, true).await;
         if control.read(|product| product.access().is_open()) {
             control

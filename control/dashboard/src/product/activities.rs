@@ -1,0 +1,306 @@
+//! What runs in a product, and what may begin beside it.
+//!
+//! Pure. Every change of a leader passes [`Product::admit_changes`], so an operation cannot skip the table.
+//!
+//! Invariants: O-1 only [`Operation::waits_for`] decides which operations exclude each other. A failover waits for nothing but
+//! another promotion in its group.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use coordinator::codis3::{ActionState, PromotingState};
+
+use super::{Product, ProductChange, Refusal};
+
+/// The end of the text of a refusal that ends by itself. The command line of 0.3.0 only recognizes that.
+pub const LATER: &str = "try again afterwards";
+
+/// Something that has begun in a product, and has not ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Activity {
+    /// Foreign servers are copied into the product.
+    Import,
+    /// Keys move one by one, so both groups have some of them.
+    MoveByKey {
+        /// 0: the slots were offline.
+        source: u16,
+        /// The new group of the slots.
+        target: u16,
+        /// All keys have arrived, but not all proxies know that.
+        has_arrived: bool,
+    },
+    /// Slots wait for their move, or are being copied.
+    Move,
+    /// A copy has left keys in a group that does not serve them.
+    CleanUp,
+    /// New placement rules are pending.
+    RuleChange,
+    /// This group gets another primary.
+    Promotion(u16),
+    /// A command saves all keys.
+    Save,
+    /// A command loads keys.
+    Load,
+}
+
+/// Something that is about to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    /// Slots get another group, with or without their keys.
+    Move,
+    RuleChange,
+    /// The promotion of a replica whose primary serves.
+    PlannedPromotion(u16),
+    /// Every other change of the servers of a group, including a failover.
+    GroupChange(u16),
+    Import,
+    Save,
+    Load,
+    /// The next step of an import, a save or a load.
+    KeyStep,
+    /// The mode for durable writes stops being `off`.
+    DurableWrites,
+    /// A backup of groups and slots.
+    StateBackup,
+    /// `is_later`: the store has not had the generation of that backup, so its import may have ended since.
+    Restore {
+        is_later: bool,
+    },
+}
+
+impl Operation {
+    /// The table of conflicts (INVARIANT O-1). Each row names all activities, so a new one needs a decision in each.
+    fn waits_for(self, activity: Activity, product: &Product) -> bool {
+        use Activity::{CleanUp, Import, Load, Move, MoveByKey, Promotion, RuleChange, Save};
+        match self {
+            Self::Move => match activity {
+                RuleChange | Import | Save | Load => true,
+                Move | MoveByKey { .. } | CleanUp | Promotion(_) => false,
+            },
+            Self::RuleChange => match activity {
+                Move | MoveByKey { .. } | CleanUp | Import | Save | Load => true,
+                Promotion(group) => product.used_groups().contains(&group),
+                // It completes that one first.
+                RuleChange => false,
+            },
+            Self::PlannedPromotion(own) => match activity {
+                Promotion(group) => group == own,
+                MoveByKey { source, target, .. } => source == own || target == own,
+                Move | CleanUp | RuleChange | Import | Save | Load => false,
+            },
+            Self::GroupChange(own) => activity == Promotion(own),
+            Self::Import | Self::Save | Self::Load | Self::KeyStep => match activity {
+                Move | MoveByKey { .. } | RuleChange => true,
+                Promotion(group) => product.used_groups().contains(&group),
+                Import | Load => self != Self::KeyStep,
+                Save => matches!(self, Self::Import | Self::Load),
+                CleanUp => false,
+            },
+            // Keys may be leaving their servers without a confirmation.
+            Self::DurableWrites => match activity {
+                MoveByKey { source, has_arrived, .. } => source != 0 && !has_arrived,
+                RuleChange => product.used_groups().range(1..).count() > 1,
+                Move | CleanUp | Promotion(_) | Import | Save | Load => false,
+            },
+            Self::StateBackup => match activity {
+                Promotion(_) | RuleChange => true,
+                Move | MoveByKey { .. } | CleanUp | Import | Save | Load => false,
+            },
+            Self::Restore { is_later } => match activity {
+                Move | MoveByKey { .. } | RuleChange | Promotion(_) => true,
+                Import | Save | Load => !is_later,
+                CleanUp => false,
+            },
+        }
+    }
+}
+
+impl Activity {
+    /// Whether it ends without an operator, so that a refused request can be repeated.
+    #[must_use]
+    pub fn ends_by_itself(self) -> bool {
+        self != Self::Import
+    }
+
+    /// What a new leader does with it.
+    pub(crate) fn succession(self) -> &'static str {
+        match self {
+            Self::MoveByKey { .. } | Self::CleanUp => "continues",
+            Self::Move | Self::Import => "begins again",
+            Self::RuleChange | Self::Promotion(_) => "is completed or undone",
+            Self::Save | Self::Load => "is reserved again by its command",
+        }
+    }
+
+    /// The end of a refusal.
+    pub(super) fn advice(self) -> &'static str {
+        if self.ends_by_itself() { LATER } else { "finish or cancel it first" }
+    }
+}
+
+impl fmt::Display for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Import => write!(f, "an import runs"),
+            Self::MoveByKey { source, target, .. } => {
+                write!(
+                    f,
+                    "slots migrate {}, and their keys move one by one",
+                    super::route_text(*source, *target)
+                )
+            }
+            Self::Move => write!(f, "slots migrate"),
+            Self::CleanUp => write!(f, "a group still has keys of slots that it does not serve"),
+            Self::RuleChange => write!(f, "the placement rules are being changed"),
+            Self::Promotion(group) => write!(f, "group {group} promotes a replica"),
+            Self::Save => write!(f, "keys are being saved"),
+            Self::Load => write!(f, "keys are being loaded"),
+        }
+    }
+}
+
+impl Product {
+    /// Everything that runs.
+    pub(crate) fn activities(&self) -> BTreeSet<Activity> {
+        let mut all = self.reserved.clone();
+        for slot in &self.slots {
+            let (source, target) = (slot.group_id, slot.action.target_id);
+            all.extend(match slot.action.state {
+                ActionState::Nothing => None,
+                ActionState::Pending => Some(Activity::Move),
+                state => Some(Activity::MoveByKey {
+                    source,
+                    target,
+                    has_arrived: state == ActionState::Finished,
+                }),
+            });
+            all.extend((!slot.leftovers.is_empty()).then_some(Activity::CleanUp));
+        }
+        let promoting =
+            self.groups().filter(|group| group.promoting.state != PromotingState::Nothing);
+        all.extend(promoting.map(|group| Activity::Promotion(group.id)));
+        all.extend(self.placement.next.is_some().then_some(Activity::RuleChange));
+        all.extend((!self.access.is_open()).then_some(Activity::Import));
+        all
+    }
+
+    /// Refuses an operation that has to wait.
+    pub(crate) fn admit(&self, operation: Operation) -> Result<(), Refusal> {
+        let obstacle =
+            self.activities().into_iter().find(|activity| operation.waits_for(*activity, self));
+        obstacle.map_or(Ok(()), |activity| Err(Refusal::Busy(activity)))
+    }
+
+    /// The same for the operations that these changes begin.
+    pub(crate) fn admit_changes(&self, changes: &[ProductChange]) -> Result<(), Refusal> {
+        let mut begun = Vec::from_iter(changes.iter().filter_map(|change| self.begun_by(change)));
+        begun.dedup();
+        begun.into_iter().try_for_each(|operation| self.admit(operation))
+    }
+
+    fn begun_by(&self, change: &ProductChange) -> Option<Operation> {
+        match change {
+            ProductChange::Slot(new) => {
+                let old = self
+                    .slot(new.id)
+                    .ok()
+                    .filter(|old| old.action.state == ActionState::Nothing)?;
+                (old.group_id != new.group_id || old.action != new.action)
+                    .then_some(Operation::Move)
+            }
+            ProductChange::Placement(new) => (self.placement.next.is_none()
+                && *new != self.placement)
+                .then_some(Operation::RuleChange),
+            ProductChange::Access(new) => {
+                (self.access.is_open() && !new.is_open()).then_some(Operation::Import)
+            }
+            ProductChange::Durability(new) => (self.durability.mode.is_off() && !new.mode.is_off())
+                .then_some(Operation::DurableWrites),
+            // Only `idle_group` gives a group for a new change, and a promotion changes its own.
+            ProductChange::Group(_)
+            | ProductChange::RemoveGroup(_)
+            | ProductChange::Proxy(_)
+            | ProductChange::RemoveProxy(_)
+            | ProductChange::Sentinels(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use routing::durability::ClientAccess;
+
+    use super::*;
+
+    const BY_KEY: Activity = Activity::MoveByKey { source: 1, target: 2, has_arrived: false };
+
+    /// Group 1 has slot 0, and group 2 has slot 1.
+    fn product_with(activity: Option<Activity>) -> Product {
+        let mut product = Product::default();
+        for id in [1, 2] {
+            product.apply(&[product.create_group(id).unwrap()]);
+            product.apply(&[product.add_server(id, &format!("h:{id}"), "").unwrap()]);
+        }
+        product.apply(&product.assign(&[(0, 1), (1, 2)]).unwrap());
+        let Some(activity) = activity else { return product };
+        let slot = &mut product.slots[0];
+        match activity {
+            Activity::Import => product.access = ClientAccess::Loading,
+            Activity::Move => slot.action.state = ActionState::Pending,
+            Activity::MoveByKey { target, .. } => {
+                (slot.action.state, slot.action.target_id) = (ActionState::Migrating, target)
+            }
+            Activity::CleanUp => slot.leftovers = [2].into(),
+            Activity::RuleChange => product.placement.next = Some(Vec::new()),
+            Activity::Promotion(_) => {
+                product.groups.values_mut().next().unwrap().promoting.state =
+                    PromotingState::Prepared
+            }
+            Activity::Save | Activity::Load => product.reserved = [activity].into(),
+        }
+        product
+    }
+
+    #[test]
+    fn each_operation_waits_for_the_activities_of_its_row() {
+        use Activity::{CleanUp, Import, Load, Move, Promotion, RuleChange, Save};
+        let columns = [Move, BY_KEY, CleanUp, RuleChange, Promotion(1), Import, Save, Load];
+        for (operation, row) in [
+            (Operation::Move, "...x.xxx"),
+            (Operation::RuleChange, "xxx.xxxx"),
+            (Operation::PlannedPromotion(1), ".x..x..."),
+            (Operation::PlannedPromotion(3), "........"),
+            (Operation::GroupChange(1), "....x..."),
+            (Operation::GroupChange(2), "........"),
+            (Operation::Import, "xx.xxxxx"),
+            (Operation::Save, "xx.xxx.x"),
+            (Operation::Load, "xx.xxxxx"),
+            (Operation::KeyStep, "xx.xx..."),
+            (Operation::DurableWrites, ".x.x...."),
+            (Operation::StateBackup, "...xx..."),
+            (Operation::Restore { is_later: false }, "xx.xxxxx"),
+            (Operation::Restore { is_later: true }, "xx.xx..."),
+        ] {
+            assert_eq!(product_with(None).admit(operation), Ok(()));
+            for (activity, mark) in columns.into_iter().zip(row.chars()) {
+                let expected = if mark == 'x' { Err(Refusal::Busy(activity)) } else { Ok(()) };
+                assert_eq!(
+                    product_with(Some(activity)).admit(operation),
+                    expected,
+                    "{operation:?}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_that_begins_an_operation_cannot_skip_the_table() {
+        let moved = product_with(None).request_migrations(&[(1, 1)]).unwrap();
+        let closed = [ProductChange::Access(ClientAccess::Loading)];
+        for changes in [moved.as_slice(), &closed] {
+            assert_eq!(product_with(None).admit_changes(changes), Ok(()));
+            let refusal = product_with(Some(Activity::Save)).admit_changes(changes).unwrap_err();
+            assert_eq!(refusal.to_string(), "keys are being saved: try again afterwards");
+        }
+    }
+}
