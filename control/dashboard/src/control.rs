@@ -15,6 +15,7 @@ mod holds;
 mod lookups;
 pub(crate) mod losses;
 pub(crate) mod notes;
+pub(crate) mod primaries;
 mod slot_requests;
 pub(crate) mod strict;
 mod updates;

@@ -73,6 +73,7 @@ pub(crate) use promotion::{check_migrations, slots_at_risk, undo_promotion};
 pub use rebalance::{RebalancePlan, plan_rebalance};
 pub(crate) use recent::{Loss, Recents};
 pub(crate) use refusals::MODULES_FIELD;
+pub(crate) use server_state::Position;
 pub(crate) use server_state::{
     IGNORES_LIMIT_FIELD, MIN_REPLICAS_FIELD, PARKED, PORT_MISMATCH_FIELD, ROLE_REFUSAL_FIELD,
     SCHEME_FIELD, SYNC_DELAY_FIELD, ServerState, followed,

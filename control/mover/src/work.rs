@@ -88,6 +88,7 @@ impl Work {
 pub(crate) fn context(moves: &Moves, name: &str) -> TransferContext {
     let deps = &moves.deps;
     TransferContext {
+        run_ids: transfer::RunIds::new(),
         placement: routing::placement::Placement::new(moves.key_space, &(deps.rules)().rules),
         credentials_of: Rc::clone(&deps.credentials_of),
         name: format!("keyway-mover-{}-{name}", deps.name),

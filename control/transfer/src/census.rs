@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::error::TransferError;
 use crate::request::TransferContext;
 use crate::scan::Scan;
-use crate::server::{ServerConn, ServerError};
+use crate::server::ServerError;
 
 /// A number of keys. Its text is `12 keys`, or `at least 12 keys`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl KeyCensus {
         addr: &BackendAddr,
         context: &TransferContext,
     ) -> Result<(), ServerError> {
-        let mut conn = ServerConn::connect(addr, &(context.credentials_of)(addr), None).await?;
+        let mut conn = context.connect(addr, None).await?;
         for database in conn.databases().await? {
             conn.select(database).await?;
             let mut scan = Scan::new(&context.placement);

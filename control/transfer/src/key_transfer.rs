@@ -13,7 +13,7 @@ use crate::memory::TransferNotes;
 use crate::observer::{self, ComparedKey, TransferObserver};
 use crate::rate_limiter::TransferLimits;
 use crate::request::{TransferContext, TransferRequest};
-use crate::server::{CONNECT_TIMEOUT, ServerConn, ServerError};
+use crate::server::{ServerConn, ServerError};
 use crate::stray::StrayAdvice;
 
 /// Time limit for a PING to the target, before the source sends keys to it.
@@ -152,11 +152,7 @@ impl KeyTransfer {
     }
 
     pub(crate) async fn connect(&self, addr: &BackendAddr) -> Result<ServerConn, ServerError> {
-        let credentials = (self.context.credentials_of)(addr);
-        let mut conn = ServerConn::connect(addr, &credentials, None).await?;
-        // It reads keys, so another move would take it for an application. Not every user may set a name.
-        conn.ask(&[b"CLIENT", b"SETNAME", b"keyway-transfer"], CONNECT_TIMEOUT).await?;
-        Ok(conn)
+        self.context.connect_unfenced(addr).await
     }
 
     /// Connections to the source and to the target.
@@ -186,8 +182,7 @@ impl KeyTransfer {
     pub(crate) async fn connect_source(&self) -> Result<ServerConn, ServerError> {
         let source = &self.request.source;
         self.fence(source).await?;
-        let credentials = (self.context.credentials_of)(source);
-        ServerConn::connect(source, &credentials, Some(&self.context.name)).await
+        self.context.connect(source, Some(&self.context.name)).await
     }
 
     /// A connection to the target, after a PING. If the target hung, MIGRATE would block the source
@@ -253,8 +248,7 @@ pub(crate) fn primary_of(group: &KeyGroup) -> Result<BackendAddr, TransferError>
 }
 
 async fn fence_server(addr: &BackendAddr, context: &TransferContext) -> Result<(), ServerError> {
-    let credentials = (context.credentials_of)(addr);
-    ServerConn::connect(addr, &credentials, None).await?.fence(&context.name).await
+    context.connect(addr, None).await?.fence(&context.name).await
 }
 
 /// Waits until a server has executed all commands that it has received, and closes the connections of transfers with

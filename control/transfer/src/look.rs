@@ -11,7 +11,7 @@ use crate::error::TransferError;
 use crate::key_transfer::KeyTransfer;
 use crate::request::{Remaining, TransferContext};
 use crate::scan::{Scan, extrapolate, sizes};
-use crate::server::{ServerConn, ServerError};
+use crate::server::ServerError;
 
 /// Searches the source for keys of the slots, in all databases.
 pub(crate) async fn check_source(transfer: &KeyTransfer) -> Result<Remaining, ServerError> {
@@ -59,7 +59,7 @@ pub async fn count_keys(
     time: Option<Duration>,
     must_stop: impl Fn() -> bool,
 ) -> Result<Option<u64>, TransferError> {
-    let mut conn = ServerConn::connect(addr, &(context.credentials_of)(addr), None).await?;
+    let mut conn = context.connect(addr, None).await?;
     let databases = databases(&conn.info("keyspace").await?);
     let (begun, mut keys, mut seen) = (Instant::now(), 0, 0);
     for database in &databases {

@@ -199,7 +199,7 @@ async fn connections(
     server: &BackendAddr,
     context: &TransferContext,
 ) -> Result<(SeenConns, Option<ClientError>), ServerError> {
-    let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
+    let mut conn = context.connect(server, None).await?;
     let list = async |conn: &mut ServerConn| {
         let reply = conn.expect(&[b"CLIENT", b"LIST"]).await?;
         Ok::<_, ServerError>(

@@ -2,11 +2,13 @@
 
 use admin_api::SlotSet;
 use admin_api::moves::MoveOptions;
+use net::client::info_field;
 use routing::BackendAddr;
 use routing::placement::Placement;
 use slog::Logger;
 
-use crate::server::CredentialsOf;
+use crate::copy::leftovers::owner::RunIds;
+use crate::server::{CONNECT_TIMEOUT, CredentialsOf, ServerConn, ServerError};
 
 /// Which keys move, and how.
 #[derive(Clone, Debug)]
@@ -37,8 +39,38 @@ pub struct TransferContext {
     /// longer executes their commands. So a repeated transfer needs the same name as before, also after
     /// a crash or in another process, and transfers that run at the same time need different names.
     pub name: String,
+    /// The processes that the driver has checked. A connection to one of these addresses fails if it reaches another process.
+    pub run_ids: RunIds,
     /// The log.
     pub log: Logger,
+}
+
+impl TransferContext {
+    /// Connects to a server (INVARIANT O-2). [`ServerConn::fence`] finds the connection by its name.
+    pub(crate) async fn connect(
+        &self,
+        addr: &BackendAddr,
+        name: Option<&str>,
+    ) -> Result<ServerConn, ServerError> {
+        let mut conn = ServerConn::connect(addr, &(self.credentials_of)(addr), name).await?;
+        if let Some(checked) = self.run_ids.get(addr.as_str())
+            && info_field(&conn.info("server").await?, "run_id").unwrap_or_default() != checked
+        {
+            return Err(ServerError::Replaced(addr.clone()));
+        }
+        Ok(conn)
+    }
+
+    /// The same for a connection that nobody has to find.
+    pub(crate) async fn connect_unfenced(
+        &self,
+        addr: &BackendAddr,
+    ) -> Result<ServerConn, ServerError> {
+        let mut conn = self.connect(addr, None).await?;
+        // It reads keys, so another move would take it for an application. Not every user may set a name.
+        conn.ask(&[b"CLIENT", b"SETNAME", b"keyway-transfer"], CONNECT_TIMEOUT).await?;
+        Ok(conn)
+    }
 }
 
 /// The result of checking the servers.

@@ -90,8 +90,7 @@ impl<'t> StrayDeletion<'t> {
     /// The target does not answer, refuses a request, or is a proxy.
     pub async fn connect(transfer: &'t KeyTransfer) -> Result<Self, TransferError> {
         let addr = &transfer.request.target;
-        let credentials = (transfer.context.credentials_of)(addr);
-        let mut target = ServerConn::connect(addr, &credentials, Some(DELETION_NAME)).await?;
+        let mut target = transfer.context.connect(addr, Some(DELETION_NAME)).await?;
         prepare::server_info(&mut target).await?;
         Ok(Self { transfer, target })
     }

@@ -88,6 +88,7 @@ impl Servers {
             keeps_target: true,
         };
         let context = TransferContext {
+            run_ids: transfer::RunIds::new(),
             placement: routing::placement::Placement::default(),
             credentials_of: Rc::new(|_| Credentials::default()),
             name: "keyway-test-1".to_owned(),

@@ -161,6 +161,7 @@ mod tests {
         let refused = Refusal::new("use of closed proxy");
         assert_eq!(refused.status_code().as_u16(), 800);
         let form = RemoteError {
+            busy: false,
             cause: "use of closed proxy",
             stack: None,
             confirm: false,

@@ -17,7 +17,7 @@ use crate::clients::store::Document;
 use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::{OWN_NAME, now};
-use crate::product::{Comparison, Lineage, Mandate, PrimaryState, Product, Scene, Sight, compare};
+use crate::product::{Comparison, Lineage, Mandate, Product, Scene, Sight, compare};
 
 /// See the module.
 #[derive(Default)]
@@ -194,43 +194,4 @@ fn migrating_groups(product: &Product) -> BTreeSet<u16> {
     let moving = slots
         .filter(|slot| !matches!(slot.action.state, ActionState::Nothing | ActionState::Pending));
     moving.flat_map(|slot| [slot.group_id, slot.action.target_id]).collect()
-}
-
-/// Fails while the primary of a group may not have the group's data. Keys must neither leave it nor arrive there.
-/// If it does not answer, the caller finds that out.
-pub(crate) async fn check_primary(control: &Control, id: u16) -> Result<(), DashboardError> {
-    silent_primary(control, id).await.map(drop)
-}
-
-/// The same, and it must answer. For a caller that relies on the process to which it has connected before.
-pub(crate) async fn confirm_primary(control: &Control, id: u16) -> Result<(), DashboardError> {
-    let Some(addr) = silent_primary(control, id).await? else { return Ok(()) };
-    Err(DashboardError::Server(format!(
-        "the primary {addr} does not answer, so it is unknown whether it has the data of group {id}"
-    )))
-}
-
-/// Asks the primary, because it may have restarted since its last answer. Returns its address if it does not answer.
-async fn silent_primary(control: &Control, id: u16) -> Result<Option<String>, DashboardError> {
-    let servers = control.read(|product| product.group(id).map(|group| group.servers.clone()));
-    let mut addrs = servers.into_iter().flatten().map(|server| server.addr);
-    let Some(addr) = addrs.next() else { return Ok(None) };
-    let state = || {
-        compare_group(control, id, &Mandate::default())
-            .map(|one| if one.rescuer.is_some() { PrimaryState::Lost } else { one.primary })
-    };
-    control.servers.refresh(vec![addr.clone()]).await;
-    if state() != Some(PrimaryState::Serving) {
-        // A new process is compared with its replicas.
-        control.servers.refresh(addrs.collect()).await;
-    }
-    match state() {
-        Some(PrimaryState::Lost | PrimaryState::Undecided | PrimaryState::Demoted(_)) => {
-            Err(DashboardError::Server(format!(
-                "the primary {addr} may not have the data of group {id}: solve the problem of this group first"
-            )))
-        }
-        Some(PrimaryState::Silent | PrimaryState::Unasked) => Ok(Some(addr)),
-        Some(PrimaryState::Serving) | None => Ok(None),
-    }
 }

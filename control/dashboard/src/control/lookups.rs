@@ -45,6 +45,7 @@ impl Control {
         let logins = self.settings.logins.clone();
         let (low, high) = (source.min(target), source.max(target));
         TransferContext {
+            run_ids: transfer::RunIds::new(),
             placement: self.read(|product| Placement::new(KEY_SPACE, &product.placement().rules)),
             credentials_of: Rc::new(move |addr| logins.of(addr.as_str())),
             // The same for every leader and both directions: a new transfer ends the connections of an old one.

@@ -10,10 +10,12 @@ pub(crate) mod backups;
 pub(crate) mod imports;
 
 use admin_api::keys::{KeyGroup, KeyLayout};
+use transfer::{ImportTargets, TransferError};
 
 use super::Operations;
+use crate::control::Control;
 use crate::control::guard::Consent;
-use crate::control::{Control, histories};
+use crate::control::primaries::CheckedPrimaries;
 use crate::error::DashboardError;
 use crate::order::{Order, OrderResult};
 use crate::product::{Operation, Product, Refusal, slot_set};
@@ -56,15 +58,25 @@ fn layout_of(control: &Control, product: &Product) -> Result<KeyLayout, Refusal>
     })
 }
 
-/// The same, if each primary is known to have the data of its group.
-async fn checked_layout(control: &Control) -> Result<KeyLayout, DashboardError> {
-    control.check_current()?;
-    let layout = control.read(|product| layout_of(control, product))?;
-    for group in &layout.groups {
-        histories::check_primary(control, group.id).await?;
+/// The place of all keys, with the processes that have them.
+struct CheckedLayout<'c> {
+    layout: KeyLayout,
+    primaries: CheckedPrimaries<'c>,
+}
+
+impl<'c> CheckedLayout<'c> {
+    async fn of(control: &'c Control) -> Result<Self, DashboardError> {
+        control.check_current()?;
+        let layout = control.read(|product| layout_of(control, product))?;
+        let primaries = control.check_primaries(layout.groups.iter().map(|group| group.id)).await?;
+        check_layout(control, &layout)?;
+        Ok(Self { layout, primaries })
     }
-    check_layout(control, &layout)?;
-    Ok(layout)
+
+    /// The only connections that may write to the groups.
+    async fn connect(&self) -> Result<ImportTargets, TransferError> {
+        ImportTargets::connect(&self.layout.groups, &self.primaries.context()).await
+    }
 }
 
 fn check_layout(control: &Control, layout: &KeyLayout) -> Result<(), Refusal> {

@@ -3,7 +3,7 @@
 //! Pending rules are stored like others, and no slot changes its group meanwhile. No proxy gets the new rules before they are stored.
 //! The leader completes a change that an error, a failover or the end of another leader has interrupted.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use tokio::task::JoinSet;
 use transfer::{ProxyReports, RuleChange, SlotPrimaries, usage_of};
 
 use crate::control::guard::{self, Consent};
-use crate::control::{Control, all_slots, histories};
+use crate::control::{Control, all_slots};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::operations::in_sync;
 use crate::order::OrderResult;
-use crate::product::{Operation, Product, ProductChange, Refusal, is_promoting};
+use crate::product::{Operation, Product, ProductChange, Refusal};
 
 /// The pause before an incomplete change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -56,22 +56,25 @@ pub(crate) async fn run(control: Rc<Control>, turn: Rc<RuleTurn>) {
 async fn resume(control: &Control) -> Result<(), String> {
     let pending = control.read(|product| product.placement().clone());
     let Some(new) = &pending.next else { return Ok(()) };
-    let (before, context) = (control.read(Product::clone), control.context());
+    let before = control.read(Product::clone);
     let mut rules = RuleSet::of(pending.rules.clone());
     if pending.wait_ms.is_some() {
         control.send_settings().await.map_err(|error| error.to_string())?;
-        let processes = checked_processes(control, &before).await?;
-        let check_driver = &|| check_servers(control, &before);
+        let checked = control
+            .check_primaries(searched_groups(&before))
+            .await
+            .map_err(|error| error.to_string())?;
+        let check_driver = &|| checked.check_settled().map_err(|refusal| refusal.to_string());
         let change = RuleChange {
             old: &pending.rules,
             new,
             primaries: &primaries(&before),
-            context: &context,
+            context: &checked.context(),
             check_driver,
             confirmation: &|primary| in_sync::confirmation(control, primary),
         };
         rules = Box::pin(change.resume()).await?;
-        check_same(control, &processes).await?;
+        checked.confirm().await.map_err(|error| error.to_string())?;
     }
     let verb = if rules.rules == *new { "complete" } else { "undo" };
     set(control, &before, rules).await?;
@@ -95,14 +98,18 @@ pub(crate) async fn change(
     }
     let before = control.read(Product::clone);
     before.admit(Operation::RuleChange)?;
-    let (old, context) = (&before.placement().rules, control.context());
+    let old = &before.placement().rules;
     let new = edit.applied_to(old).map_err(|error| Refusal::new(error.to_string()))?;
-    let check_driver = &|| check_servers(control, &before);
+    let moves_keys = consent.is_some() && new != *old;
+    let checked = control
+        .check_primaries(searched_groups(&before).into_iter().filter(|_| moves_keys))
+        .await?;
+    let check_driver = &|| checked.check_settled().map_err(|refusal| refusal.to_string());
     let change = RuleChange {
         old,
         new: &new,
         primaries: &primaries(&before),
-        context: &context,
+        context: &checked.context(),
         check_driver,
         confirmation: &|primary| in_sync::confirmation(control, primary),
     };
@@ -110,10 +117,10 @@ pub(crate) async fn change(
     let plan = change.plan(&proxies).await.map_err(Refusal::new)?;
     let Some(consent) = consent else { return Ok(OrderResult::RulePlan(plan)) };
     guard::check(consent, plan.risk.clone())?;
-    let processes = checked_processes(control, &before).await.map_err(Refusal::new)?;
+
     let step = async |rules: RuleSet| {
-        if rules.next.is_none() {
-            check_same(control, &processes).await?;
+        if rules.rules == new {
+            checked.confirm().await.map_err(|error| error.to_string())?;
         }
         set(control, &before, rules).await
     };
@@ -121,34 +128,10 @@ pub(crate) async fn change(
     Ok(OrderResult::Done)
 }
 
-/// The primaries between which keys may move, each with its run id if it answers.
-type Processes = BTreeMap<String, Option<String>>;
-
-/// Fails while a primary may lack the keys of its group. No search would find them, and they would stay on the wrong server when a
-/// replica takes over.
-async fn checked_processes(control: &Control, product: &Product) -> Result<Processes, String> {
-    let groups = product.used_groups().into_iter().filter(|_| !primaries(product).are_same());
-    let groups =
-        BTreeMap::from_iter(groups.filter_map(|id| Some((product.primary(id)?.to_owned(), id))));
-    let processes = run_ids(control, groups.keys()).await;
-    for id in groups.into_values() {
-        histories::check_primary(control, id).await.map_err(|error| error.to_string())?;
-    }
-    Ok(processes)
-}
-
-/// Fails if one of them has restarted since.
-async fn check_same(control: &Control, before: &Processes) -> Result<(), String> {
-    let now = run_ids(control, before.keys()).await;
-    let restarted = now.into_iter().find(|(addr, id)| id.is_some() && before.get(addr) != Some(id));
-    restarted.map_or(Ok(()), |(addr, _)| Err(format!("{addr} has restarted")))
-}
-
-async fn run_ids(control: &Control, addrs: impl Iterator<Item = &String> + Clone) -> Processes {
-    control.servers.refresh(addrs.clone().cloned().collect()).await;
-    let last = control.servers.last();
-    let run_id = |addr: &String| Some(last.get(addr)?.state.as_ref()?.run_id.clone());
-    addrs.map(|addr| (addr.clone(), run_id(addr))).collect()
+/// The groups between which keys may move. If a primary lacked the keys of its group, no search would find them, and they would
+/// stay on the wrong server when a replica takes over.
+fn searched_groups(product: &Product) -> BTreeSet<u16> {
+    if primaries(product).are_same() { BTreeSet::new() } else { product.used_groups() }
 }
 
 /// Stores a step of the change that began with `before`, and gives it to all proxies.
@@ -175,20 +158,6 @@ async fn set(control: &Control, before: &Product, set: RuleSet) -> Result<(), St
     match reports.iter().all(|(report, _)| report.placement == set) {
         true => Ok(()),
         false => Err("a proxy has missed the change: try again".to_owned()),
-    }
-}
-
-/// Fails unless keys may move between the primaries of `before`.
-fn check_servers(control: &Control, before: &Product) -> Result<(), String> {
-    let is_same = |product: &Product| {
-        before
-            .used_groups()
-            .iter()
-            .all(|id| product.primary(*id) == before.primary(*id) && !is_promoting(product, *id))
-    };
-    match control.may_act() && control.read(is_same) {
-        true => Ok(()),
-        false => Err("a group gets another primary, or the product another leader".to_owned()),
     }
 }
 

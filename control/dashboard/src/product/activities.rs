@@ -248,13 +248,13 @@ mod tests {
             Activity::Import => product.access = ClientAccess::Loading,
             Activity::Move => slot.action.state = ActionState::Pending,
             Activity::MoveByKey { target, .. } => {
-                (slot.action.state, slot.action.target_id) = (ActionState::Migrating, target)
+                (slot.action.state, slot.action.target_id) = (ActionState::Migrating, target);
             }
             Activity::CleanUp => slot.leftovers = [2].into(),
             Activity::RuleChange => product.placement.next = Some(Vec::new()),
             Activity::Promotion(_) => {
                 product.groups.values_mut().next().unwrap().promoting.state =
-                    PromotingState::Prepared
+                    PromotingState::Prepared;
             }
             Activity::Save | Activity::Load => product.reserved = [activity].into(),
         }

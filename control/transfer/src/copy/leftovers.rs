@@ -62,7 +62,7 @@ pub(crate) async fn connect_beside(
     addr: &BackendAddr,
 ) -> Result<ServerConn, ServerError> {
     let name = format!("{NAME_PREFIX}{:08x}:{}", fastrand::u32(..), transfer.request.slots);
-    ServerConn::connect(addr, &(transfer.context.credentials_of)(addr), Some(&name)).await
+    transfer.context.connect(addr, Some(&name)).await
 }
 
 /// The deletion of the keys of slots on the *source* of a transfer. Its target must serve the slots (INVARIANT M-3).

@@ -18,7 +18,7 @@ use super::{ProxyReports, SlotPrimaries, on_each};
 use crate::other_clients::OtherClients;
 use crate::request::TransferContext;
 use crate::scan::{Scan, extrapolate};
-use crate::server::{ServerConn, ServerError};
+use crate::server::ServerError;
 
 const SAMPLE_KEYS: usize = 10_000;
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -163,7 +163,7 @@ async fn stored_keys(
     context: &TransferContext,
     count: usize,
 ) -> Result<Vec<(StoredKey, u64)>, ServerError> {
-    let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
+    let mut conn = context.connect(server, None).await?;
     let (databases, mut all) = (net::probe::databases(&conn.info("keyspace").await?), Vec::new());
     let count = count.div_ceil(databases.len().max(1));
     for database in databases {

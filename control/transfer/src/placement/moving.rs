@@ -61,10 +61,7 @@ impl<'m, 'c> KeyMover<'m, 'c> {
     /// Makes sure that no server executes a request of an earlier attempt later.
     pub(super) async fn fence(change: &RuleChange<'_>) -> Result<(), ServerError> {
         for addr in change.primaries.servers().iter().filter(|_| !change.primaries.are_same()) {
-            ServerConn::connect(addr, &(change.context.credentials_of)(addr), None)
-                .await?
-                .fence(WRITER_NAME)
-                .await?;
+            change.context.connect(addr, None).await?.fence(WRITER_NAME).await?;
         }
         Ok(())
     }
@@ -76,8 +73,7 @@ impl<'m, 'c> KeyMover<'m, 'c> {
     ) -> Result<Self, ServerError> {
         let mut servers = Vec::new();
         for addr in BTreeSet::from_iter(keys.routes.keys().flat_map(|(from, to, _)| [from, to])) {
-            let mut conn =
-                ServerConn::connect(addr, &(change.context.credentials_of)(addr), None).await?;
+            let mut conn = change.context.connect(addr, None).await?;
             let replicas = listed_replicas(&conn.info("replication").await?)
                 .filter(|replica| replica.is_online)
                 .count();

@@ -19,7 +19,7 @@ use super::{RuleChange, SlotPrimaries, on_each};
 use crate::error::key_text;
 use crate::request::TransferContext;
 use crate::scan::{Scan, extrapolate};
-use crate::server::{ServerConn, ServerError};
+use crate::server::ServerError;
 
 /// The memory for names, each with [`NAME_OVERHEAD`]: enough for some million keys.
 const NAME_BYTES_MAX: usize = 384 << 20;
@@ -116,7 +116,7 @@ impl Search {
         server: &BackendAddr,
         context: &TransferContext,
     ) -> Result<Misplaced, ServerError> {
-        let mut conn = ServerConn::connect(server, &(context.credentials_of)(server), None).await?;
+        let mut conn = context.connect(server, None).await?;
         let info = conn.info("default").await?;
         // A server that loads its data lists only some of its databases.
         if info_field(&info, "role") != Some("master") || info_field(&info, "loading") == Some("1")

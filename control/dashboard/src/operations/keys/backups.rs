@@ -14,9 +14,9 @@ use std::time::Duration;
 use admin_api::keys::{KeyLayout, KeyMoment};
 use tokio::time::{Instant, sleep};
 
-use super::{check_layout, checked_layout};
+use super::{CheckedLayout, check_layout};
 use crate::clients::store::Document;
-use crate::control::{Control, histories};
+use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::now_ms;
 use crate::operations::in_sync;
@@ -78,7 +78,7 @@ impl Backups {
         if id.len() > ID_BYTES_MAX {
             return Err(Refusal::new(format!("an id has at most {ID_BYTES_MAX} bytes")).into());
         }
-        let layout = checked_layout(control).await?;
+        let layout = CheckedLayout::of(control).await?.layout;
         let (operation, activity) = if is_load {
             (Operation::Load, Activity::Load)
         } else {
@@ -114,13 +114,9 @@ impl Backups {
     ) -> Result<OrderResult, DashboardError> {
         let layout = self.layout(id)?;
         let of_server = |error: transfer::TransferError| DashboardError::Server(error.to_string());
-        let positions =
-            transfer::positions(&layout.groups, &control.context()).await.map_err(of_server)?;
         // The snapshots have begun, so a later restart fails the backup.
-        control.check_current()?;
-        for group in &layout.groups {
-            histories::confirm_primary(control, group.id).await?;
-        }
+        let context = CheckedLayout::of(control).await?.primaries.context();
+        let positions = transfer::positions(&layout.groups, &context).await.map_err(of_server)?;
         check_layout(control, &self.layout(id)?)?;
         let begun = Instant::now();
         let (positions, time_ms) =

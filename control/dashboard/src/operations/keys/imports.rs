@@ -29,7 +29,7 @@ use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{Instant, timeout};
 use transfer::{ImportSource, ImportTargets, Origins, SourceNotes, TransferError};
 
-use super::{check_layout, checked_layout};
+use super::{CheckedLayout, check_layout};
 use crate::clients::store::Document;
 use crate::control::Control;
 use crate::control::guard::{self, Consent};
@@ -254,7 +254,8 @@ impl Imports {
         let _turn =
             self.turn.try_lock().map_err(|_| Refusal::new("another import begins or ends"))?;
         control.admit(Operation::Import)?;
-        let (layout, context) = (checked_layout(control).await?, control.context());
+        let checked = CheckedLayout::of(control).await?;
+        let context = checked.primaries.context();
         for proxy in control.all_proxies() {
             let stats = control.proxies.stats(&proxy).await;
             check_proxy(
@@ -263,8 +264,7 @@ impl Imports {
                     .map_err(|it| Refusal::new(format!("the proxy {}: {it}", proxy.admin_addr)))?,
             )?;
         }
-        let mut targets =
-            ImportTargets::connect(&layout.groups, &context).await.map_err(of_server)?;
+        let mut targets = checked.connect().await.map_err(of_server)?;
         check_empty(&mut targets).await?;
         let origins = Origins::find(&given, &context).await.map_err(of_server)?;
         let mut import = attempt::connect(&origins, &mut targets, None).await.map_err(of_server)?;
@@ -279,7 +279,7 @@ impl Imports {
         // ORDER: a leader that finds the sources deletes all keys. So they are stored after the last client has written.
         self.store(control, ImportRecord::default()).await?;
         let closed = async {
-            close(control, &layout).await?;
+            close(control, &checked.layout).await?;
             check_empty(&mut targets).await
         };
         if let Err(error) = closed.await {
@@ -370,9 +370,7 @@ impl Imports {
         check_complete()?;
         let _turn = self.stop().await;
         check_complete()?;
-        ImportTargets::connect(&checked_layout(control).await?.groups, &control.context())
-            .await
-            .map_err(of_server)?;
+        CheckedLayout::of(control).await?.connect().await.map_err(of_server)?;
         self.open(control, true).await?;
         Ok(OrderResult::Text(
             "the product is open for writes, without the last changes of the sources".to_owned(),
@@ -392,14 +390,14 @@ impl Imports {
         guard::check(consent, Some(risk))?;
         let _turn = self.stop().await;
         running(control, self)?;
-        let (layout, context) = (checked_layout(control).await?, control.context());
-        let mut targets =
-            ImportTargets::connect(&layout.groups, &context).await.map_err(of_server)?;
+        let checked = CheckedLayout::of(control).await?;
+        let context = checked.primaries.context();
+        let mut targets = checked.connect().await.map_err(of_server)?;
         // INVARIANT D-14.
-        close(control, &layout).await?;
+        close(control, &checked.layout).await?;
         self.store(control, ImportRecord::default()).await?;
         targets.clear(&context).await.map_err(of_server)?;
-        check_layout(control, &layout)?;
+        check_layout(control, &checked.layout)?;
         self.open(control, false).await.map(|()| OrderResult::Done)
     }
 

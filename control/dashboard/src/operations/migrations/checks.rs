@@ -2,11 +2,11 @@
 
 use std::slice;
 
-use transfer::{KeyTransfer, StrayAdvice, TransferError, TransferRequest, check_clients};
+use transfer::{KeyTransfer, StrayAdvice, TransferError, check_clients};
 
 use super::requests::ask_readiness;
 use super::source_users;
-use crate::control::{Control, codis_proxies, histories};
+use crate::control::{Control, codis_proxies};
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::{Batch, BatchMethod, key_count};
@@ -64,37 +64,6 @@ pub(super) async fn check_fallback(
         control.note(OWN_NAME, text, None).await;
     }
     Ok(())
-}
-
-/// Fails while the source or the target has returned without its data. Its replica has keys that would not move, or could
-/// not take over without losing those that have.
-pub(super) async fn check_data(control: &Control, batch: &Batch) -> Result<(), DashboardError> {
-    histories::check_primary(control, batch.source).await?;
-    histories::check_primary(control, batch.target).await
-}
-
-/// The same for the processes that a transfer has reached: either may have restarted since the batch was checked (INVARIANT M-10).
-pub(super) async fn confirm_data(control: &Control, batch: &Batch) -> Result<(), DashboardError> {
-    #[cfg(feature = "sim")]
-    if crate::sim::has_defect(crate::sim::Defect::UnconfirmedProcess) {
-        return Ok(());
-    }
-    histories::confirm_primary(control, batch.source).await?;
-    histories::confirm_primary(control, batch.target).await
-}
-
-/// Whether a transfer still connects the primaries of its batch.
-pub(super) fn is_current(control: &Control, batch: &Batch, transfer: &KeyTransfer) -> bool {
-    let TransferRequest { source, target, .. } = transfer.request();
-    let primary = |group| control.primary_addr(group);
-    primary(batch.source).as_ref() == Some(source) && primary(batch.target).as_ref() == Some(target)
-}
-
-/// Returns when one of the servers of a transfer has been replaced.
-pub(super) async fn replaced(control: &Control, batch: &Batch, transfer: &KeyTransfer) {
-    while is_current(control, batch, transfer) {
-        control.changed.notified().await;
-    }
 }
 
 /// The share of the source's keys that belongs to a batch. 0 if the source does not answer.

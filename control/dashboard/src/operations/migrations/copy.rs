@@ -10,20 +10,20 @@ use slog::{info, warn};
 use tokio::time::{Instant, sleep};
 use transfer::{KeyTransfer, SlotCopy, TransferError};
 
-use super::checks::{
-    check_data, check_fallback, confirm_data, estimate_keys, is_current, with_target,
-};
+use super::checks::{check_fallback, estimate_keys, with_target};
 use super::running::Running;
 use super::{Migrations, of_server, slot_set};
 use crate::clients::store::Document;
 use crate::control::Control;
+use crate::control::primaries::CheckedPrimaries;
 use crate::error::DashboardError;
 use crate::operations::in_sync;
 use crate::product::copies::{can_begin, leftovers_in, pending_batches, switched, with_copy};
 use crate::product::{Batch, Product, ProductChange};
 
 /// The slots of a copy that have the same target.
-struct CopyPart {
+struct CopyPart<'c> {
+    primaries: CheckedPrimaries<'c>,
     batch: Batch,
     running: Rc<Running>,
     transfer: KeyTransfer,
@@ -82,42 +82,47 @@ impl Migrations {
         Ok(Copied::Failed)
     }
 
-    async fn choose(
+    async fn choose<'c>(
         &self,
-        control: &Control,
+        control: &'c Control,
         batch: Batch,
         running: &Rc<Running>,
-    ) -> Result<CopyPart, DashboardError> {
+    ) -> Result<CopyPart<'c>, DashboardError> {
+        let primaries = control.check_primaries([batch.source, batch.target]).await?;
         let transfer = self
-            .transfer(control, &batch, running)?
+            .transfer(control, &primaries, &batch, running)
             .ok_or_else(|| of_server("the slots are offline"))?;
         let transfer = transfer
             .with_limits(Rc::clone(&running.limits))
             .with_chosen_method()
             .await
             .map_err(of_server)?;
-        Ok(CopyPart { batch, running: Rc::clone(running), transfer })
+        Ok(CopyPart { primaries, batch, running: Rc::clone(running), transfer })
     }
 
-    async fn prepare_part(&self, control: &Control, part: &CopyPart) -> Result<(), DashboardError> {
-        let CopyPart { batch, running, transfer } = part;
+    async fn prepare_part(
+        &self,
+        control: &Control,
+        part: &CopyPart<'_>,
+    ) -> Result<(), DashboardError> {
+        let CopyPart { batch, running, transfer, .. } = part;
         // The mark of this switch would also apply to an unfinished copy in the other direction, and could keep its keys.
         if control.read(|product| leftovers_in(product, batch.source).contains_key(&batch.target)) {
             let _ = self.delete_leftovers(control, batch.source, Some(batch.target)).await;
         }
         running.begin_copy(batch, estimate_keys(control, batch).await);
-        check_data(control, batch).await?;
+
         self.handle_stray_keys(control, transfer, running).await?;
         self.note_processes(control, transfer).await?;
         with_target(control, batch, transfer.clone()).prepare_copy().await.map_err(of_server)
     }
 
     /// Adds the batches whose targets are free and ready. The others begin later, on their own.
-    async fn add_parts(
+    async fn add_parts<'c>(
         &self,
-        control: &Rc<Control>,
+        control: &'c Rc<Control>,
         batches: Vec<Batch>,
-        parts: &mut Vec<CopyPart>,
+        parts: &mut Vec<CopyPart<'c>>,
     ) {
         for batch in batches {
             if self.busy_groups().contains(&batch.target)
@@ -142,7 +147,7 @@ impl Migrations {
     }
 
     /// Deletes what a copy has left. If that fails, `leftovers.rs` repeats it.
-    async fn end_copy(&self, control: &Control, parts: &[CopyPart], has_switched: bool) {
+    async fn end_copy(&self, control: &Control, parts: &[CopyPart<'_>], has_switched: bool) {
         let phase = if has_switched { CopyPhase::Cleaning } else { CopyPhase::Discarding };
         for CopyPart { batch, running, .. } in parts {
             running.is_final.set(has_switched);
@@ -170,7 +175,7 @@ impl Migrations {
 async fn switch(
     migrations: &Migrations,
     control: &Control,
-    parts: &[CopyPart],
+    parts: &[CopyPart<'_>],
 ) -> Result<bool, DashboardError> {
     let transfers: Vec<KeyTransfer> = parts.iter().map(|part| part.transfer.clone()).collect();
     let slots: Vec<u16> = parts.iter().flat_map(|part| part.batch.slots.clone()).collect();
@@ -181,7 +186,7 @@ async fn switch(
     let mut copy = SlotCopy::connect(&transfers, std::env::temp_dir()).await.map_err(of_server)?;
     // ORDER: from now on, the copy fails if one of its servers restarts.
     for part in parts {
-        confirm_data(control, &part.batch).await?;
+        part.primaries.confirm().await?;
     }
     // ORDER: the write checks the epoch. So every later leader finds the connections, and closes them.
     if !store_step(migrations, control, (parts, &copy), with_copy).await? {
@@ -225,7 +230,7 @@ async fn switch(
 async fn store_step(
     migrations: &Migrations,
     control: &Control,
-    (parts, copy): (&[CopyPart], &SlotCopy),
+    (parts, copy): (&[CopyPart<'_>], &SlotCopy),
     step: fn(&Product, &Batch) -> Vec<ProductChange>,
 ) -> Result<bool, DashboardError> {
     for (CopyPart { batch, .. }, mark) in parts.iter().zip(copy.switch_marks()) {
@@ -240,13 +245,13 @@ async fn store_step(
 }
 
 /// Whether the slots are pending, and their groups have the same primaries.
-fn is_valid(control: &Control, parts: &[CopyPart]) -> bool {
-    parts.iter().all(|CopyPart { batch, transfer, .. }| {
-        control.read(|product| can_begin(product, batch)) && is_current(control, batch, transfer)
+fn is_valid(control: &Control, parts: &[CopyPart<'_>]) -> bool {
+    parts.iter().all(|CopyPart { batch, primaries, .. }| {
+        control.read(|product| can_begin(product, batch)) && !primaries.is_replaced()
     })
 }
 
-async fn outdated(control: &Control, parts: &[CopyPart]) {
+async fn outdated(control: &Control, parts: &[CopyPart<'_>]) {
     while is_valid(control, parts) {
         control.changed.notified().await;
     }
@@ -254,7 +259,7 @@ async fn outdated(control: &Control, parts: &[CopyPart]) {
 
 async fn while_valid<T>(
     control: &Control,
-    parts: &[CopyPart],
+    parts: &[CopyPart<'_>],
     step: impl Future<Output = Result<T, TransferError>>,
 ) -> Result<Option<T>, DashboardError> {
     tokio::select! {
@@ -266,7 +271,7 @@ async fn while_valid<T>(
 
 /// A defect that the simulation must find.
 #[cfg(feature = "sim")]
-async fn clean_up_early(parts: &[CopyPart]) {
+async fn clean_up_early(parts: &[CopyPart<'_>]) {
     use transfer::sim::{CopyDefect, has_defect};
     for part in parts.iter().filter(|_| has_defect(CopyDefect::EarlyCleanUp)) {
         if let Ok(leftovers) = transfer::Leftovers::connect(part.transfer.clone()).await {

@@ -5,20 +5,21 @@
 use std::rc::Rc;
 
 use admin_api::moves::MoveOptions;
-use routing::{BackendAddr, SlotId};
+use coordinator::codis3::ActionState;
+use routing::SlotId;
 use slog::warn;
 use tokio::time::sleep;
-use transfer::{KeyTransfer, Leftovers, Replicas, SwitchMark, TransferObserver, TransferRequest};
+use transfer::{KeyTransfer, Leftovers, Replicas, SwitchMark, TransferObserver};
 
 use super::kept_keys::KeptKeys;
 use super::running::replicas_of;
 use super::{Migrations, RETRY_DELAY, of_server, slot_set};
 use crate::clients::store::Document;
-use crate::control::{Control, histories};
+use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::copies::{cleaned, groups_with_leftovers, leftovers_in};
-use crate::product::{Product, Refusal, is_promoting, slots_text};
+use crate::product::{Batch, slots_text};
 
 /// The replicas of a group whose leftovers are deleted. One that takes over must not have them any more.
 struct Cleaned(Option<Rc<Replicas>>);
@@ -152,20 +153,21 @@ impl Migrations {
         slots: &[u16],
     ) -> Result<(), DashboardError> {
         // The leftovers of an offline slot may be its only keys. They stay, as stray keys.
-        let primary = control.primary_addr(group);
-        if let Some((source, target)) = primary.clone().zip(control.primary_addr(owner)) {
-            self.check_servers(control, &[group, owner]).await?;
-            histories::check_primary(control, owner).await?;
-            histories::check_primary(control, group).await?;
-            let (options, keeps_target) = (MoveOptions::default(), false);
-            let request =
-                TransferRequest { source, target, slots: slot_set(slots), options, keeps_target };
+        let groups = if owner == 0 { Vec::new() } else { vec![owner, group] };
+        self.check_servers(control, &groups).await?;
+        let primaries = control.check_primaries(groups).await?;
+        if owner != 0 {
+            let batch = Batch {
+                source: group,
+                target: owner,
+                state: ActionState::Nothing,
+                slots: slots.to_vec(),
+            };
             let observer = Rc::new(Cleaned(replicas_of(control, group, false)));
-            let transfer =
-                KeyTransfer::new(request, control.context_between(group, owner), observer);
+            let transfer = primaries.transfer(&batch, MoveOptions::default(), observer);
+            let transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
             let mut leftovers = Leftovers::connect(transfer).await.map_err(of_server)?;
-            // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
-            control.store_document(Document::Migrations, self.encode()).await?;
+            control.confirm_term().await?;
             let is_same = || {
                 control.read(|product| {
                     leftovers_in(product, group).get(&owner).is_some_and(|now| now == slots)
@@ -189,17 +191,12 @@ impl Migrations {
             }
             // If it has just restarted without its data, the replica that replaces it still has the keys. This also updates
             // its number of keys, which would otherwise be reported as keys without slots.
-            histories::check_primary(control, group).await?;
+            primaries.confirm().await?;
         }
-        let deleted = |product: &Product| {
-            // A replica that is being promoted may have stopped following before the deletion.
-            let is_same = product.primary(group) == primary.as_ref().map(BackendAddr::as_str);
-            match is_same && !is_promoting(product, group) {
-                true => Ok(cleaned(product, group, slots)),
-                false => Err(Refusal::new("the primary was replaced during the deletion")),
-            }
-        };
-        control.change(deleted).await?;
+        // A replica that is being promoted may have stopped following before the deletion.
+        control
+            .change(|product| primaries.check_settled().map(|()| cleaned(product, group, slots)))
+            .await?;
         if self.switches.borrow_mut().remove(&(group, owner)).is_some() {
             control.save_document(Document::Migrations, self.encode()).await;
         }

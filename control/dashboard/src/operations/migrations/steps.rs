@@ -13,17 +13,15 @@ use std::time::Duration;
 
 use admin_api::moves::{LARGE_KEYS_ADVICE, MoveOptions};
 use coordinator::codis3::ActionState;
-use routing::BackendAddr;
 use slog::{info, warn};
 use tokio::time::timeout;
-use transfer::{
-    KeyTransfer, Remaining, TransferError, TransferObserver, TransferRequest, Transferred,
-};
+use transfer::{KeyTransfer, Remaining, TransferError, TransferObserver, Transferred};
 
-use super::checks::{check_data, confirm_data, estimate_keys, is_current, prepare, replaced};
+use super::checks::{estimate_keys, prepare};
 use super::copy::Copied;
 use super::running::Running;
 use super::{Migrations, SEARCH_PERIOD, of_server, slot_set, source_users, turns};
+use crate::control::primaries::CheckedPrimaries;
 use crate::control::{Control, strict};
 use crate::error::DashboardError;
 use crate::product::copies::can_begin;
@@ -45,7 +43,6 @@ impl Migrations {
             return Ok(Some(batch.clone()));
         }
         let next = |state| Some(Batch { state, ..batch.clone() });
-        let transfer = self.transfer(control, batch, running)?;
         let is_cancelled = running.is_cancelled.get();
         match batch.state {
             ActionState::Nothing => Ok(None),
@@ -54,7 +51,7 @@ impl Migrations {
                 update_proxies(control, batch).await;
                 Ok(None)
             }
-            ActionState::Pending => self.start(control, batch, transfer, running).await,
+            ActionState::Pending => self.start(control, batch, running).await,
             ActionState::Preparing => {
                 self.check_servers(control, &[batch.source, batch.target]).await?;
                 // INVARIANT D-3.
@@ -67,8 +64,10 @@ impl Migrations {
             }
             ActionState::Prepared => {
                 // While the slots are locked, the old source of a cancelled migration executes its last commands.
-                if let Some(transfer) = &transfer
-                    && let Err(error) = transfer.fence_target().await.map_err(of_server)
+                let context = control.context_between(batch.source, batch.target);
+                if let Some(target) =
+                    control.primary_addr(batch.target).filter(|_| batch.source != 0)
+                    && let Err(error) = transfer::fence(&target, &context).await.map_err(of_server)
                 {
                     return self.give_back(control, batch, error).await.map(Some);
                 }
@@ -82,7 +81,10 @@ impl Migrations {
                 self.check_servers(control, &[batch.source, batch.target]).await?;
                 // After a crash, some proxies may still have locked the slots.
                 control.fill(&batch.slots).await?;
-                self.move_keys(control, batch, transfer, running).await
+                match batch.source {
+                    0 => note_arrival(control, batch, running).await,
+                    _ => self.move_keys(control, batch, running).await,
+                }
             }
             ActionState::Finished => {
                 self.finish(control, batch, running).await?;
@@ -96,13 +98,13 @@ impl Migrations {
         &self,
         control: &Rc<Control>,
         batch: &Batch,
-        transfer: Option<KeyTransfer>,
         running: &Rc<Running>,
     ) -> Result<Option<Batch>, DashboardError> {
         if !control.read(|product| can_begin(product, batch)) {
             return Ok(None);
         }
-        check_data(control, batch).await?;
+        let primaries = control.check_primaries([batch.source, batch.target]).await?;
+        let transfer = self.transfer(control, &primaries, batch, running);
         // INVARIANT D-11.
         self.delete_leftovers(control, batch.target, Some(batch.source)).await?;
         if transfer
@@ -189,106 +191,91 @@ impl Migrations {
         &self,
         control: &Control,
         batch: &Batch,
-        transfer: Option<KeyTransfer>,
         running: &Rc<Running>,
     ) -> Result<Option<Batch>, DashboardError> {
-        if let Some(mut transfer) = transfer {
-            running.progress.borrow_mut().keys_total = estimate_keys(control, batch).await;
-            loop {
-                // Also during a pause: a target loses the user when it restarts.
-                let admitted = source_users::admit(control, batch.target).await;
-                let mut is_cancelled = running.is_cancelled.get();
-                if is_cancelled {
-                    self.check_servers(control, &[batch.source, batch.target]).await?;
-                    check_data(control, batch).await?;
-                    turns::check_cancellation(control, batch, &transfer, running).await;
-                    is_cancelled = running.is_cancelled.get();
-                }
-                // ORDER: after these requests, because a promotion can begin during them.
-                if running.waits_for_promotion() || !is_current(control, batch, &transfer) {
-                    // The transfer needs the new primary.
-                    return Ok(Some(batch.clone()));
-                }
-                if running.has_new_rates.replace(false)
-                    && let Some(changed) = self.transfer(control, batch, running)?
-                {
-                    transfer = changed;
-                }
-                if is_cancelled {
-                    return turns::turn(control, batch, running).await.map(Some);
-                }
-                if running.is_paused.get() {
-                    let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
-                    continue;
-                }
-                check_data(control, batch).await?;
-                if let Err(TransferError::Unfit { text }) = admitted {
-                    warn!(control.log, "keys migrate without a user for their source"; "error" => text);
-                    transfer = transfer.with_source_user(false);
-                } else {
-                    admitted.map_err(of_server)?;
-                }
-                let left = tokio::select! {
-                    biased;
-                    left = self.move_and_check(control, &transfer, running) => left,
-                    // A server that hangs would delay the batch until its request times out.
-                    () = replaced(control, batch, &transfer) => continue,
-                };
-                let left = match left {
-                    Ok(Remaining::OnlySkipped(slots)) => return Err(large_keys(&slots)),
-                    Ok(left) => left,
-                    Err(error) => {
-                        return turns::after_failure(control, batch, &transfer, running, error)
-                            .await
-                            .map(Some);
-                    }
-                };
-                if left == Remaining::Nothing
-                    && may_finish(control, batch, &transfer, running).await?
-                {
-                    break;
+        let groups = [batch.source, batch.target];
+        let addrs = groups.map(|group| control.primary(group));
+        // The step begins again with the new primary.
+        let must_restart =
+            || running.waits_for_promotion() || groups.map(|group| control.primary(group)) != addrs;
+        running.progress.borrow_mut().keys_total = estimate_keys(control, batch).await;
+        loop {
+            // Also during a pause: a target loses the user when it restarts.
+            let admitted = source_users::admit(control, batch.target).await;
+            let is_cancelled = running.is_cancelled.get();
+            if must_restart() {
+                return Ok(Some(batch.clone()));
+            }
+            if running.is_paused.get() && !is_cancelled {
+                let _ = timeout(SEARCH_PERIOD, control.changed.notified()).await;
+                continue;
+            }
+            if is_cancelled {
+                self.check_servers(control, &groups).await?;
+            }
+            let primaries = control.check_primaries(groups).await?;
+            running.has_new_rates.set(false);
+            let transfer = self.transfer(control, &primaries, batch, running);
+            let mut transfer = transfer.ok_or_else(|| of_server("the slots are offline"))?;
+            let turns =
+                is_cancelled && turns::check_cancellation(control, batch, &transfer, running).await;
+            // ORDER: after these requests, because a promotion can begin during them.
+            if must_restart() || (is_cancelled && !turns) {
+                continue;
+            }
+            if turns {
+                return turns::turn(control, batch, running).await.map(Some);
+            }
+            if let Err(TransferError::Unfit { text }) = admitted {
+                warn!(control.log, "keys migrate without a user for their source"; "error" => text);
+                transfer = transfer.with_source_user(false);
+            } else {
+                admitted.map_err(of_server)?;
+            }
+            let left = tokio::select! {
+                biased;
+                left = self.move_and_check(control, &transfer, running) => left,
+                // A server that hangs would delay the batch until its request times out.
+                () = primaries.replaced() => continue,
+            };
+            match left {
+                Ok(Remaining::OnlySkipped(slots)) => return Err(large_keys(&slots)),
+                Ok(Remaining::Nothing) if !must_restart() => primaries.confirm().await?,
+                Ok(_) => continue,
+                Err(error) => {
+                    return turns::after_failure(
+                        control,
+                        batch,
+                        (&primaries, &transfer),
+                        running,
+                        error,
+                    )
+                    .await
+                    .map(Some);
                 }
             }
+            // The replica of the source may have keys that its old primary has sent.
+            if !running.is_cancelled.get() && !must_restart() {
+                return note_arrival(control, batch, running).await;
+            }
         }
-        running.is_final.set(true);
-        control.change(|product| Ok(batch.with_state(product, ActionState::Finished))).await?;
-        Ok(Some(Batch { state: ActionState::Finished, ..batch.clone() }))
     }
 
     /// The transfer of a batch; `None`: there are no keys.
     pub(super) fn transfer(
         &self,
         control: &Control,
+        primaries: &CheckedPrimaries<'_>,
         batch: &Batch,
         running: &Rc<Running>,
-    ) -> Result<Option<KeyTransfer>, DashboardError> {
-        let addr = |group: u16| {
-            let addr = control.primary(group);
-            let addr =
-                addr.ok_or_else(|| DashboardError::Server(format!("group {group} has no server")))?;
-            addr.parse()
-                .map_err(|error: routing::RoutingError| DashboardError::Server(error.to_string()))
-        };
-        if batch.source == 0 {
-            return Ok(None);
-        }
-        let (source, target): (BackendAddr, BackendAddr) =
-            (addr(batch.source)?, addr(batch.target)?);
+    ) -> Option<KeyTransfer> {
         let allow_eviction = control.read(|product| batch.allows_eviction(product));
         let options = MoveOptions { allow_eviction, ..self.options_of(control, &batch.slots) };
-        let request = TransferRequest {
-            source,
-            target,
-            slots: slot_set(&batch.slots),
-            options,
-            keeps_target: control.read(|product| batch.keeps_target(product)),
-        };
-        let observer = Rc::clone(running) as Rc<dyn TransferObserver>;
-        let context = control.context_between(batch.source, batch.target);
         let has_user =
             control.read(|product| batch_with_source_user(product, batch.target)).is_some();
-        let transfer = KeyTransfer::new(request, context, observer).with_source_user(has_user);
-        Ok(Some(transfer.with_notes(Rc::clone(&running.notes))))
+        let transfer =
+            primaries.transfer(batch, options, Rc::clone(running) as Rc<dyn TransferObserver>)?;
+        Some(transfer.with_source_user(has_user).with_notes(Rc::clone(&running.notes)))
     }
 
     /// Moves the keys, and returns what the source still has.
@@ -311,17 +298,15 @@ impl Migrations {
     }
 }
 
-/// Whether a batch may finish after its transfer has found no more keys on the source.
-async fn may_finish(
+/// Stores that the source of a batch has no more keys.
+async fn note_arrival(
     control: &Control,
     batch: &Batch,
-    transfer: &KeyTransfer,
     running: &Running,
-) -> Result<bool, DashboardError> {
-    confirm_data(control, batch).await?;
-    // The replica of the source may have keys that its old primary has sent.
-    let is_replaced = running.waits_for_promotion() || !is_current(control, batch, transfer);
-    Ok(!running.is_cancelled.get() && !is_replaced)
+) -> Result<Option<Batch>, DashboardError> {
+    running.is_final.set(true);
+    control.change(|product| Ok(batch.with_state(product, ActionState::Finished))).await?;
+    Ok(Some(Batch { state: ActionState::Finished, ..batch.clone() }))
 }
 
 /// Called after the state of a batch has changed. An error must not repeat the earlier step: some proxies use the new state

@@ -10,7 +10,6 @@ use transfer::{KeyCount, KeyTransfer, StrayDeletion};
 
 use super::running::Running;
 use super::{Migrations, of_server};
-use crate::clients::store::Document;
 use crate::control::Control;
 use crate::control::guard::{self, COUNT_TIME, Consent};
 use crate::error::DashboardError;
@@ -45,7 +44,8 @@ impl Migrations {
             let progress = running.progress.borrow().clone();
             let (source, target, slots) = (progress.source, progress.target, progress.slots);
             let batch = Batch { source, target, state: ActionState::Pending, slots };
-            if let Some(transfer) = self.transfer(control, &batch, running)? {
+            let primaries = control.check_primaries([source, target]).await?;
+            if let Some(transfer) = self.transfer(control, &primaries, &batch, running) {
                 comparisons
                     .spawn_local(async move { StrayDeletion::risk(&transfer, COUNT_TIME).await });
             }
@@ -73,8 +73,7 @@ impl Migrations {
         );
         let Some(consent) = running.stray_deletion.get().or(requested) else { return Ok(()) };
         let deletion = StrayDeletion::connect(transfer).await.map_err(of_server)?;
-        // ORDER: the write checks the epoch. So every later leader finds the connection, and closes it.
-        control.store_document(Document::Migrations, self.encode()).await?;
+        control.confirm_term().await?;
         running.stray_deletion.set(None);
         let deleted = deletion.run(consent == Consent::Given).await.map_err(of_server);
         let keys = KeyCount { keys: running.deleted.take(), is_complete: true };

@@ -7,32 +7,32 @@ use coordinator::codis3::ActionState;
 use slog::info;
 use transfer::{KeyTransfer, TransferError};
 
-use super::checks::is_current;
 use super::running::Running;
 use super::{of_server, slot_set};
 use crate::control::Control;
+use crate::control::primaries::CheckedPrimaries;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::product::Batch;
 
-/// Withdraws the cancellation of a batch whose keys cannot return.
+/// Whether the keys of a cancelled batch can return. Otherwise, withdraws the cancellation.
 pub(super) async fn check_cancellation(
     control: &Control,
     batch: &Batch,
     transfer: &KeyTransfer,
     running: &Running,
-) {
-    if let Some(reason) = transfer::rollback_refusal(transfer).await {
-        running.is_cancelled.set(false);
-        note(control, batch, batch.target, reason).await;
-    }
+) -> bool {
+    let Some(reason) = transfer::rollback_refusal(transfer).await else { return true };
+    running.is_cancelled.set(false);
+    note(control, batch, batch.target, reason).await;
+    false
 }
 
 /// Turns a batch that has failed, if only the other direction is possible. Otherwise returns the error.
 pub(super) async fn after_failure(
     control: &Control,
     batch: &Batch,
-    transfer: &KeyTransfer,
+    (primaries, transfer): (&CheckedPrimaries<'_>, &KeyTransfer),
     running: &Running,
     error: TransferError,
 ) -> Result<Batch, DashboardError> {
@@ -41,7 +41,7 @@ pub(super) async fn after_failure(
     }
     let reason = transfer::reason_to_turn(transfer).await;
     // ORDER: after these requests, because a promotion can begin during them.
-    let may_turn = !running.waits_for_promotion() && is_current(control, batch, transfer);
+    let may_turn = !running.waits_for_promotion() && !primaries.is_replaced();
     let Some(reason) = reason.filter(|_| may_turn) else { return Err(of_server(error)) };
     let turned = turn(control, batch, running).await?;
     running.has_turned_again.set(true);

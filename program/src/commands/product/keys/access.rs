@@ -90,6 +90,7 @@ pub(super) async fn context(layout: &KeyLayout, logins: &Logins) -> Result<Trans
     }
     let logins = logins.clone();
     Ok(TransferContext {
+        run_ids: transfer::RunIds::new(),
         placement: Placement::new(KeySpace::Codis, &layout.rules),
         credentials_of: Rc::new(move |addr| logins.of(addr.as_str())),
         name: "keyway-keys".to_owned(),

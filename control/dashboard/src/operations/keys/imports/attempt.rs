@@ -7,7 +7,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use admin_api::keys::{ImportCheck, ImportFeed, ImportPhase, KeyComparison, KeyLayout};
+use admin_api::keys::{ImportCheck, ImportFeed, ImportPhase, KeyComparison};
 use admin_api::moves::CopyReport;
 use net::Backoff;
 use routing::durability::ClientAccess;
@@ -24,7 +24,7 @@ use crate::control::Control;
 use crate::error::DashboardError;
 use crate::events::OWN_NAME;
 use crate::operations::in_sync;
-use crate::operations::keys::{check_layout, checked_layout};
+use crate::operations::keys::{CheckedLayout, check_layout};
 use crate::operations::migrations::running::replicas_of;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
@@ -223,39 +223,32 @@ impl Attempt<'_> {
     /// Runs requests to servers until an order or a failover ends them.
     async fn step<T>(
         &self,
-        layout: &KeyLayout,
+        checked: &CheckedLayout<'_>,
         step: impl Future<Output = Result<T, TransferError>>,
     ) -> Result<T, Ended> {
         let mut wishes = self.imports.wishes.subscribe();
-        let replaced = async {
-            let is_primary = |it: &admin_api::keys::KeyGroup| {
-                self.control.read(|product| product.primary(it.id) == Some(&it.primary))
-            };
-            while layout.groups.iter().all(is_primary) {
-                self.control.changed.notified().await;
-            }
-        };
         tokio::select! {
             biased;
             _ = wishes.wait_for(|it| it.stops > 0) => Err(Ended::Stopped),
-            () = replaced => Err(DashboardError::Server("a group has got another primary".to_owned()).into()),
+            () = checked.primaries.replaced() => Err(DashboardError::Server("a group has got another primary".to_owned()).into()),
             result = Box::pin(step) => result.map_err(Ended::Failed),
         }
     }
 
     async fn run(&mut self) -> Result<(), Ended> {
         let (imports, control) = (self.imports, self.control);
-        let (layout, context) = (&checked_layout(control).await?, control.context());
+        let checked = &CheckedLayout::of(control).await?;
+        let context = checked.primaries.context();
         let mut record = imports.record.borrow().clone();
         let mut given = record.parsed(control).map_err(DashboardError::from)?;
-        let origins = self.step(layout, Origins::find(&given, &context)).await?;
+        let origins = self.step(checked, Origins::find(&given, &context)).await?;
         let mut noted = record.clone();
         noted.sources.iter_mut().for_each(|(_, notes)| origins.note_restarts(notes));
         if !noted.sources.iter().map(|it| &it.1).eq(record.sources.iter().map(|it| &it.1)) {
             imports.store(control, noted).await?;
         }
         let prepared = async {
-            let mut targets = ImportTargets::connect(&layout.groups, &context).await?;
+            let mut targets = checked.connect().await?;
             if control.read(|product| product.access() == ClientAccess::ReadOnly) {
                 origins.check_not_emptied(targets.keys().await?)?;
             }
@@ -269,9 +262,9 @@ impl Attempt<'_> {
             }
             import.check_duplicates().await.map(|()| import)
         };
-        let mut import = self.step(layout, prepared).await?;
+        let mut import = self.step(checked, prepared).await?;
         // INVARIANT D-14.
-        close(control, layout).await?;
+        close(control, &checked.layout).await?;
         for ((stored, source), notes) in
             record.sources.iter_mut().zip(&mut given).zip(&origins.notes)
         {
@@ -289,7 +282,7 @@ impl Attempt<'_> {
             is_stuck: false,
             ..old.clone()
         });
-        self.step(layout, import.copy()).await?;
+        self.step(checked, import.copy()).await?;
         let frozen = imports.freeze_report(control);
         if let Err(error) = set_access(control, ClientAccess::ReadOnly).await {
             // The observer updates a proxy that has missed it.
@@ -299,13 +292,13 @@ impl Attempt<'_> {
         info!(control.log, "an import has copied all keys"; "keys" => imports.report.borrow().keys);
         imports.enter(ImportPhase::Following);
         self.following_since = Some(Instant::now());
-        self.follow(layout, &mut import, &given).await
+        self.follow(checked, &mut import, &given).await
     }
 
     /// Returns when the product is open.
     async fn follow(
         &self,
-        layout: &KeyLayout,
+        checked: &CheckedLayout<'_>,
         import: &mut KeyImport,
         given: &[ImportSource],
     ) -> Result<(), Ended> {
@@ -319,7 +312,7 @@ impl Attempt<'_> {
                     (outage.is_some(), outage.or_else(|| import.deferral()));
                 Ok(report.is_cut)
             };
-            let is_cut = self.step(layout, round).await?;
+            let is_cut = self.step(checked, round).await?;
             let task = imports.wishes.borrow().task.as_ref().map(|(task, _)| *task);
             // A given replica may have been promoted while its primary still answers.
             let is_checked = task.is_some_and(|it| it != Task::Finish { is_forced: true });
@@ -334,12 +327,12 @@ impl Attempt<'_> {
                         _ => Ok(()),
                     }
                 };
-                self.step(layout, search).await?;
+                self.step(checked, search).await?;
                 searched_at = Instant::now();
             }
             if let Some(task) = task {
-                imports.report.borrow_mut().keys_total = self.step(layout, import.keys()).await?;
-                if self.execute(layout, import, task).await? {
+                imports.report.borrow_mut().keys_total = self.step(checked, import.keys()).await?;
+                if self.execute(checked, import, task).await? {
                     return Ok(());
                 }
                 imports.enter(ImportPhase::Following);
@@ -350,7 +343,7 @@ impl Attempt<'_> {
     /// True if it has opened the product.
     async fn execute(
         &self,
-        layout: &KeyLayout,
+        checked: &CheckedLayout<'_>,
         import: &mut KeyImport,
         task: Task,
     ) -> Result<bool, Ended> {
@@ -359,14 +352,16 @@ impl Attempt<'_> {
             imports.count(it.equal + it.equal_in_type + it.changing + it.differing);
         };
         let Task::Finish { is_forced } = task else {
-            imports.end_task(Some(self.step(layout, import.verify(progress)).await?), None);
+            imports.end_task(Some(self.step(checked, import.verify(progress)).await?), None);
             return Ok(false);
         };
-        let refusal = match self.step(layout, import.finish(is_forced, progress)).await? {
-            Finish::Complete => in_sync::confirm(control, layout.groups.iter().map(|it| it.id))
-                .await
-                .err()
-                .map(|it| it.to_string()),
+        let refusal = match self.step(checked, import.finish(is_forced, progress)).await? {
+            Finish::Complete => {
+                in_sync::confirm(control, checked.layout.groups.iter().map(|it| it.id))
+                    .await
+                    .err()
+                    .map(|it| it.to_string())
+            }
             Finish::Refused(reason) => Some(reason),
             Finish::Differs(comparison) => {
                 let text = "the keys of the product differ from those of the sources";
@@ -381,8 +376,8 @@ impl Attempt<'_> {
             imports.end_task(None, refusal);
             return Ok(false);
         }
-        self.step(layout, import.check_targets()).await?;
-        check_layout(control, layout).map_err(DashboardError::from)?;
+        self.step(checked, import.check_targets()).await?;
+        check_layout(control, &checked.layout).map_err(DashboardError::from)?;
         let opened = imports.open(control, true).await;
         if control.read(|product| product.access().is_open()) {
             control

@@ -1,0 +1,162 @@
+//! Whether a server is still the primary that has the data of its group.
+//!
+//! Invariants: O-2 an operation reads, writes and deletes keys only through [`CheckedPrimaries`]. Its connections fail if they
+//! reach another process. A server that does not answer gives no such value. Failovers need none.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use admin_api::moves::MoveOptions;
+use routing::BackendAddr;
+use transfer::{KeyTransfer, TransferContext, TransferObserver, TransferRequest};
+
+use super::{Control, histories};
+use crate::error::DashboardError;
+use crate::product::{Batch, Mandate, Position, PrimaryState, Refusal, is_promoting, slot_set};
+
+/// The processes that were the primaries of some groups, and had their data. It cannot outlast the term of its leader.
+pub(crate) struct CheckedPrimaries<'c> {
+    control: &'c Control,
+    by_group: BTreeMap<u16, Process>,
+}
+
+struct Process {
+    addr: BackendAddr,
+    run_id: String,
+    /// It changes when the process has been a replica.
+    branch: Option<Position>,
+}
+
+impl Control {
+    /// Asks the primaries of these groups, without group 0. Fails unless each is known to have the data of its group.
+    pub(crate) async fn check_primaries(
+        &self,
+        groups: impl IntoIterator<Item = u16>,
+    ) -> Result<CheckedPrimaries<'_>, DashboardError> {
+        let mut by_group = BTreeMap::new();
+        for group in groups.into_iter().filter(|group| *group != 0) {
+            by_group
+                .insert(group, self.check_primary(group).await.map_err(DashboardError::Server)?);
+        }
+        Ok(CheckedPrimaries { control: self, by_group })
+    }
+
+    async fn check_primary(&self, group: u16) -> Result<Process, String> {
+        let addr =
+            self.primary_addr(group).ok_or_else(|| format!("group {group} has no server"))?;
+        let state = self.servers.state(addr.as_str()).await.map_err(|error| {
+            format!("{error}, so it is unknown whether it has the data of group {group}")
+        })?;
+        let has_data = || {
+            histories::compare_group(self, group, &Mandate::default()).is_some_and(|compared| {
+                compared.primary == PrimaryState::Serving
+                    && compared.rescuer.is_none()
+                    && compared.lineage.run_id == state.run_id
+            })
+        };
+        if !has_data() {
+            // A new process is compared with its replicas.
+            let servers =
+                self.read(|product| product.group(group).map(|group| group.servers.clone()));
+            self.servers
+                .refresh(
+                    servers.into_iter().flatten().skip(1).map(|replica| replica.addr).collect(),
+                )
+                .await;
+        }
+        if !has_data() {
+            return Err(format!(
+                "the primary {addr} may not have the data of group {group}: solve the problem of this group first"
+            ));
+        }
+        Ok(Process { addr, run_id: state.run_id, branch: state.branch })
+    }
+}
+
+impl CheckedPrimaries<'_> {
+    /// The context of connections that only reach these processes.
+    pub(crate) fn context(&self) -> TransferContext {
+        self.bound(self.control.context())
+    }
+
+    fn bound(&self, context: TransferContext) -> TransferContext {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::UnconfirmedProcess) {
+            return context;
+        }
+        let run_ids = self
+            .by_group
+            .values()
+            .map(|process| (process.addr.to_string(), process.run_id.clone()));
+        TransferContext { run_ids: run_ids.collect(), ..context }
+    }
+
+    /// The transfer between the groups of a batch. `None`: its slots are offline, so they have no keys.
+    pub(crate) fn transfer(
+        &self,
+        batch: &Batch,
+        options: MoveOptions,
+        observer: Rc<dyn TransferObserver>,
+    ) -> Option<KeyTransfer> {
+        let is_checked = |group: &u16| *group == 0 || self.by_group.contains_key(group);
+        debug_assert!([batch.source, batch.target].iter().all(is_checked), "O-2: {batch:?}");
+        let request = TransferRequest {
+            source: self.by_group.get(&batch.source)?.addr.clone(),
+            target: self.by_group.get(&batch.target)?.addr.clone(),
+            slots: slot_set(&batch.slots),
+            options,
+            keeps_target: self.control.read(|product| batch.keeps_target(product)),
+        };
+        let context = self.bound(self.control.context_between(batch.source, batch.target));
+        Some(KeyTransfer::new(request, context, observer))
+    }
+
+    /// Whether the product has another primary for one of the groups.
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.control.read(|product| {
+            self.by_group
+                .iter()
+                .any(|(group, process)| product.primary(*group) != Some(process.addr.as_str()))
+        })
+    }
+
+    /// Returns when it has.
+    pub(crate) async fn replaced(&self) {
+        while !self.is_replaced() {
+            self.control.changed.notified().await;
+        }
+    }
+
+    /// Fails also while a promotion runs: its replica may not get further writes.
+    pub(crate) fn check_settled(&self) -> Result<(), Refusal> {
+        let promotes = self
+            .control
+            .read(|product| self.by_group.keys().any(|group| is_promoting(product, *group)));
+        if promotes || self.is_replaced() || !self.control.may_act() {
+            return Err(Refusal::new(
+                "a group gets another primary, or the product another leader",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Asks the servers again, and fails unless they have been the primaries all the time (INVARIANT M-10).
+    pub(crate) async fn confirm(&self) -> Result<(), DashboardError> {
+        #[cfg(feature = "sim")]
+        if crate::sim::has_defect(crate::sim::Defect::UnconfirmedProcess) {
+            return Ok(());
+        }
+        for (group, before) in &self.by_group {
+            let now = self.control.check_primary(*group).await.map_err(DashboardError::Server)?;
+            // A primary forgets its branch when it gets a new backlog.
+            if now.run_id != before.run_id || (now.branch.is_some() && now.branch != before.branch)
+            {
+                return Err(DashboardError::Server(format!(
+                    "{} has restarted, or another server has taken over from it",
+                    before.addr
+                )));
+            }
+        }
+        Ok(())
+    }
+}
